@@ -167,7 +167,7 @@ impl Engine {
             return true;
         }
         self.apply_interest(edge);
-        let is_done = self.receive_until(edge, self.config.limits.turn_work);
+        let is_done = self.receive_until(edge, self.budget.total());
         // A delivery may have closed the connection.
         let Some(connection) = self.connections.find_mut(key).filter(|c| c.is_open()) else {
             return true;

@@ -172,7 +172,7 @@ impl Engine {
         }
         self.record_closed(key, reason);
         self.log_closed(key);
-        self.turn_work += END_WORK;
+        self.budget.charge(END_WORK);
         let Some(connection) = self.connections.find_mut(key) else {
             return false;
         };

@@ -100,9 +100,9 @@ impl Engine {
         }
         self.apply_interest(edge);
         // A share of its own, because the budget of a busy shard is always used up.
-        let work_max = self.turn_work + self.config.limits.turn_work / 4 + 1;
+        let work_max = self.budget.spent() + self.budget.total() / 4 + 1;
         for to in self.crossing.delayed.shards.iter() {
-            while self.turn_work < work_max
+            while self.budget.spent() < work_max
                 && self.crossing.has_room(edge, to)
                 && let Some(record) = self.crossing.delayed.pop(to)
             {
@@ -128,7 +128,7 @@ impl Engine {
     }
 
     fn send_delayed_record(&mut self, edge: &mut impl Edge, to: u16, record: &[u8]) {
-        self.turn_work += record.len();
+        self.budget.charge(record.len());
         if let Some(Record::Message(message)) = Record::read(&mut &*record, &[]) {
             self.forward_delayed(edge, &message);
         } else {

@@ -147,7 +147,7 @@ impl Engine {
         }
         self.stats.out_msgs += 1;
         self.stats.out_bytes += publish.body.len() as u64;
-        self.turn_work += len + DELIVERY_WORK;
+        self.budget.charge(len + DELIVERY_WORK);
         true
     }
 
@@ -170,7 +170,7 @@ impl Engine {
         let wants_no_responders = publisher.client.no_responders;
         let no_echo_to = (!publisher.client.echo).then_some(key);
         let has_limits = publisher.rights.is_some();
-        let mut work_max = self.config.limits.turn_work.saturating_sub(self.turn_work);
+        let mut work_max = self.budget.total().saturating_sub(self.budget.spent());
         if publisher.lagging_until > self.now {
             // A throttled publisher may deliver only one message at a time.
             (work_max, run.is_plain) = (0, false);
@@ -342,7 +342,7 @@ impl Engine {
                 );
                 self.log.add(Level::Debug, &publisher.peer, text);
             }
-            if self.is_turn_full() {
+            if self.budget.is_used_up() {
                 self.expired.push_back((key, id));
             } else {
                 self.remove_if_expired(key, id);
@@ -400,7 +400,7 @@ impl Engine {
         let (set, _) = self.interest.matched(found);
         let mut meter = Meter::default();
         let own = set.plain.position(&mut meter, |target| target.conn == key);
-        self.turn_work += meter.work();
+        self.budget.charge(meter.work());
         let Some(own) = own else {
             return;
         };

@@ -82,7 +82,7 @@ impl Engine {
         };
         let mut targets = Vec::new();
         loop {
-            let fitting = work_max.saturating_sub(self.turn_work) / each;
+            let fitting = work_max.saturating_sub(self.budget.spent()) / each;
             let count = fitting.clamp(1, RECEIVERS_PER_STEP);
             if steps.next_plain < steps.plain_count {
                 self.find_next_receivers(edge, steps, count, &mut targets);
@@ -105,7 +105,7 @@ impl Engine {
             if steps.is_at_end() && !self.try_current_members(steps, publish.subject) {
                 return true;
             }
-            if self.turn_work >= work_max {
+            if self.budget.spent() >= work_max {
                 break;
             }
         }
@@ -126,7 +126,7 @@ impl Engine {
         let mut meter = Meter::default();
         let plain = &steps.receivers.set().plain;
         let some = plain.walk_some(steps.next_plain, count, &mut meter);
-        self.turn_work += meter.work();
+        self.budget.charge(meter.work());
         targets.clear();
         if steps.next_plain > 0 && self.is_mutant(Mutant::ServesTwice) {
             targets.push(plain[steps.next_plain - 1]);
@@ -274,10 +274,10 @@ impl Engine {
             Some(own) => pick_other_member(&set.groups[group], own, &mut self.rng, &mut meter),
             None => self.rng.below(count),
         };
-        self.turn_work += meter.work();
+        self.budget.charge(meter.work());
         for _ in 0..count {
             count_steps(1);
-            self.turn_work += VISIT_WORK;
+            self.budget.charge(VISIT_WORK);
             let member = steps.receivers.set().groups[group].members[at];
             if self.is_still_receiver(edge, steps, &member)
                 && self.send_step(steps, publish, &[member], true)

@@ -140,11 +140,11 @@ impl Engine {
         self.stats.out_msgs += tally.copies;
         self.stats.out_bytes += tally.payload_bytes;
         self.stats.crossed_out += tally.crossed;
-        self.turn_work += if self.is_mutant(Mutant::FreeVisits) {
+        self.budget.charge(if self.is_mutant(Mutant::FreeVisits) {
             tally.payload_bytes as usize
         } else {
             tally.meter.work()
-        };
+        });
     }
 }
 

@@ -37,7 +37,7 @@ impl Engine {
         self.flush_urgent(edge);
         // Connections that are added during the loop are left for the next call.
         let mut count = self.deferred.dirty.len();
-        while count > 0 && self.flush_budget > 0 {
+        while count > 0 && self.budget.writes_left() > 0 {
             self.flush_some_dirty(edge, &mut count);
         }
     }
@@ -47,7 +47,7 @@ impl Engine {
         let mut keys = [ConnKey(0); BATCH_MAX];
         let mut len = 0;
         let mut work = 0;
-        while *count > 0 && len < BATCH_MAX && work < self.flush_budget {
+        while *count > 0 && len < BATCH_MAX && work < self.budget.writes_left() {
             *count -= 1;
             let Some(key) = self.deferred.dirty.pop_front() else {
                 break;
@@ -167,7 +167,7 @@ impl Engine {
                     c.outbox.pending_bytes() >= self.config.limits.pending_bytes_max / 2
                 })
             };
-            if self.flush_budget > 0 || is_near_limit(key) {
+            if self.budget.writes_left() > 0 || is_near_limit(key) {
                 self.flush(edge, key);
             }
         }
@@ -239,7 +239,7 @@ impl Engine {
         connection
             .outbox
             .handle_transmitted(&mut self.pool, accepted);
-        self.flush_budget = self.flush_budget.saturating_sub(accepted + FLUSH_WORK);
+        self.budget.charge_write(accepted + FLUSH_WORK);
         if accepted > 0 || !connection.is_stuck {
             connection.last_progress = self.now;
         }

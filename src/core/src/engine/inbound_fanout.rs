@@ -18,7 +18,7 @@ impl Engine {
     #[inline]
     fn inbound_search_work_max(&self, work_max: usize) -> usize {
         // If everything must be delivered at once, the rest is practically unlimited.
-        let rest = work_max.saturating_sub(self.turn_work);
+        let rest = work_max.saturating_sub(self.budget.spent());
         rest.max(self.search_work_max())
     }
 
@@ -54,7 +54,7 @@ impl Engine {
         let Some(search) = inbound.search.take() else {
             return true;
         };
-        let rest = work_max.saturating_sub(self.turn_work);
+        let rest = work_max.saturating_sub(self.budget.spent());
         let result = self.interest.continue_search(search, rest);
         self.charge_interest();
         match result {
@@ -74,7 +74,7 @@ impl Engine {
     ) -> bool {
         let (set, _) = self.interest.matched(found);
         let plain = if message.to_plain { set.plain.len() } else { 0 };
-        let work_left = work_max.saturating_sub(self.turn_work);
+        let work_left = work_max.saturating_sub(self.budget.spent());
         let receivers = plain + message.groups.iter().len();
         is_long(receivers, message.body_len, work_left, &self.config.limits)
     }
@@ -94,7 +94,7 @@ impl Engine {
             ..*message
         }
         .write(&mut record);
-        self.turn_work += record.len();
+        self.budget.charge(record.len());
         self.stats.crossed_in += 1;
         let own_publisher = self.own_publisher(message);
         let source = Source {

@@ -138,7 +138,7 @@ impl Engine {
             if flow == Flow::Closed || (may_have_ended && !self.is_open(key)) {
                 return None;
             }
-            if flow == Flow::Pause || self.is_turn_full() {
+            if flow == Flow::Pause || self.budget.is_used_up() {
                 has_backlog = at < input.len();
                 break;
             }

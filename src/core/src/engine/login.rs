@@ -107,9 +107,9 @@ impl Engine {
             }
         }
         // Each login is charged as work, so that many of them are spread over several turns.
-        self.turn_work += CONNECT_WORK;
+        self.budget.charge(CONNECT_WORK);
         if parsed.signature.is_some() {
-            self.turn_work += SIGNATURE_WORK;
+            self.budget.charge(SIGNATURE_WORK);
         }
         connection.client.merge(parsed);
         self.check_login(edge, key)

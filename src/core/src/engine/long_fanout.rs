@@ -59,9 +59,9 @@ impl Engine {
         let (set, _) = self.interest.matched(found);
         let receivers = set.receivers();
         let work = receivers * (publish.body.len() + DELIVERY_WORK);
-        let turn_work = self.config.limits.turn_work;
+        let turn_work = self.budget.total();
         // Small deliveries are not worth a pause of the publisher.
-        self.turn_work + work > turn_work + turn_work / 8 && receivers > 1
+        self.budget.spent() + work > turn_work + turn_work / 8 && receivers > 1
     }
 
     /// Starts the delivery of a message that takes several turns. `op` is the complete operation.
@@ -92,7 +92,7 @@ impl Engine {
             let mut meter = Meter::default();
             let names = set.groups.walk(&mut meter).iter();
             groups = names.map(|group| group.name_hash).collect();
-            self.turn_work += meter.work();
+            self.budget.charge(meter.work());
         }
         let mut is_received = false;
         if !self.interest.shards(found).is_empty() {
@@ -221,16 +221,16 @@ impl Engine {
         if self.long_fanouts.is_empty() {
             return;
         }
-        let turn_work = self.config.limits.turn_work;
-        let work_max = turn_work.max(self.turn_work + turn_work / FANOUT_BUDGET_DIVISOR);
+        let turn_work = self.budget.total();
+        let work_max = turn_work.max(self.budget.spent() + turn_work / FANOUT_BUDGET_DIVISOR);
         while let Some(mut job) = self.long_fanouts.pop_front() {
-            let each_max = work_max.min(self.turn_work + turn_work / FANOUT_BUDGET_DIVISOR);
+            let each_max = work_max.min(self.budget.spent() + turn_work / FANOUT_BUDGET_DIVISOR);
             if self.continue_long_fanout(edge, &mut job, each_max) {
                 self.finish_long_fanout(edge, job);
             } else {
                 self.long_fanouts.push_back(job);
             }
-            if self.turn_work >= work_max {
+            if self.budget.spent() >= work_max {
                 return;
             }
         }

@@ -86,10 +86,10 @@ impl Engine {
         let sizes = connections.map(|(connection, key)| (connection.memory_bytes(), key));
         let mut sizes: Vec<(usize, ConnKey)> = sizes.filter(|&(bytes, _)| bytes > 0).collect();
         sizes.sort_unstable_by(|a, b| b.cmp(a));
-        let work_max = self.turn_work + self.config.limits.turn_work;
+        let work_max = self.budget.spent() + self.budget.total();
         let mut freed = 0;
         for (bytes, key) in sizes {
-            if freed >= excess || self.turn_work >= work_max {
+            if freed >= excess || self.budget.spent() >= work_max {
                 return;
             }
             self.close_for_memory(edge, key, bytes);

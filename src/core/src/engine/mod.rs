@@ -14,6 +14,7 @@
 //! engines of different shards share no memory.
 
 mod amounts;
+mod budget;
 mod catch_up;
 mod close;
 mod closed;
@@ -84,6 +85,7 @@ use crate::quote::Printable;
 use crate::rng::Rng;
 use crate::route::DialId;
 use crate::time::Time;
+use budget::Budget;
 use closed::ClosedConnections;
 use connection::{Connection, Connections, Peer};
 use crossing::ShardTraffic;
@@ -314,13 +316,8 @@ pub struct Engine {
     memory: MemoryCheck,
     /// Progress of stopping the shard. `None` if no shard of the server has begun to stop.
     stopping: Option<Box<Stopping>>,
-    /// Work done in this turn so far, in the unit of [`Limits::turn_work`].
-    turn_work: usize,
+    budget: Budget,
     part_ends: PartEnds,
-    /// Value of `turn_work` at which the connection that is being served has to wait.
-    input_work_max: usize,
-    /// Remaining budget for socket writes in this turn, in bytes.
-    flush_budget: usize,
 
     /// Reusable buffer for batches received from other shards.
     inbound: Vec<u8>,
@@ -418,6 +415,7 @@ impl Engine {
                 is_busy: false,
                 config: Arc::clone(&setup.config),
             },
+            budget: Budget::new(setup.config.limits.turn_work),
             config: setup.config,
             ready: VecDeque::new(),
             newly_ready: VecDeque::new(),
@@ -435,10 +433,7 @@ impl Engine {
             trim_at: None,
             memory: MemoryCheck::default(),
             stopping: None,
-            turn_work: 0,
             part_ends: PartEnds::default(),
-            input_work_max: usize::MAX,
-            flush_budget: 0,
             inbound: Vec::new(),
             buffer: vec![0; receive::RECEIVE_BUFFER_BYTES],
             held_input_bytes: 0,
@@ -593,7 +588,7 @@ impl Engine {
             trace(&mut self.log, &connection.peer, line);
         }
         connection.outbox.push(&mut self.pool, line, &[]);
-        self.turn_work += line.len();
+        self.budget.charge(line.len());
         let pending = connection.outbox.pending_bytes();
         if pending > self.config.limits.pending_bytes_max {
             self.deferred.overfull.push(key);

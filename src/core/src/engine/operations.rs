@@ -29,7 +29,7 @@ impl Engine {
             return Flow::Closed;
         }
         if let Op::Subscribe { sid, .. } | Op::Unsubscribe { sid, .. } = *op {
-            self.turn_work += SUBSCRIPTION_WORK;
+            self.budget.charge(SUBSCRIPTION_WORK);
             if !self.expired.is_empty()
                 && let Some(id) = self.interest.find(key, sid)
             {
@@ -176,7 +176,7 @@ impl Engine {
     pub(super) fn charge_interest(&mut self) {
         let work = self.interest.take_work();
         if !self.is_mutant(Mutant::FreeVisits) {
-            self.turn_work += work;
+            self.budget.charge(work);
         }
     }
 
@@ -390,7 +390,7 @@ impl Engine {
             && std::mem::take(&mut connection.misses_info);
         self.enqueue(key, encode::PONG);
         if self.deferred.urgent.last() != Some(&key) {
-            self.turn_work += FLUSH_WORK;
+            self.budget.charge(FLUSH_WORK);
             self.deferred.urgent.push(key);
         }
         if missed_info {

@@ -34,7 +34,7 @@ impl Engine {
     /// Returns the work after which a search for receivers is suspended.
     #[inline]
     pub(super) fn search_work_max(&self) -> usize {
-        self.config.limits.turn_work / SEARCH_BUDGET_DIVISOR
+        self.budget.total() / SEARCH_BUDGET_DIVISOR
     }
 
     /// Finds the receivers of a message. If the search takes several turns, pauses the publisher
@@ -48,7 +48,7 @@ impl Engine {
         let Some(publisher) = self.connections.find_mut(key) else {
             return Err(Flow::Closed);
         };
-        let work_max = self.config.limits.turn_work / SEARCH_BUDGET_DIVISOR;
+        let work_max = self.budget.total() / SEARCH_BUDGET_DIVISOR;
         match self
             .interest
             .match_within(subject, &mut publisher.hint, work_max)
@@ -102,8 +102,8 @@ impl Engine {
         if self.pending_matches.is_empty() {
             return;
         }
-        let work_max = self.turn_work + self.search_work_max().max(1);
-        while self.turn_work < work_max
+        let work_max = self.budget.spent() + self.search_work_max().max(1);
+        while self.budget.spent() < work_max
             && let Some(mut pending) = self.next_pending_match()
         {
             let key = pending.publisher;
@@ -117,7 +117,7 @@ impl Engine {
                 }
                 let result = self
                     .interest
-                    .continue_search(search, work_max - self.turn_work);
+                    .continue_search(search, work_max - self.budget.spent());
                 self.charge_interest();
                 match result {
                     Ok(found) => hint = found,

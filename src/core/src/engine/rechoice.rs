@@ -127,7 +127,7 @@ impl Engine {
                 break;
             }
         }
-        self.turn_work += meter.work();
+        self.budget.charge(meter.work());
         for (key, id) in members {
             match self.connections.find_mut(key) {
                 Some(connection) if !connection.is_open() => {
@@ -191,14 +191,14 @@ impl Engine {
         if !self.crossing.has_room(edge, shard) {
             let mut record = Vec::new();
             message.write(&mut record);
-            self.turn_work += record.len();
+            self.budget.charge(record.len());
             self.crossing.delayed.push(shard, record);
             return true;
         }
         self.crossing.push_record(shard, |out| message.write(out));
         self.stats.rechosen += 1;
         self.stats.crossed_out += 1;
-        self.turn_work += message.tail.len();
+        self.budget.charge(message.tail.len());
         if !self.crossing.full.is_empty() {
             self.publish(edge);
         }

@@ -123,8 +123,8 @@ impl Engine {
     #[cold]
     pub(super) fn update_some_connections(&mut self, edge: &mut impl Edge) {
         self.continue_reviews();
-        let work_max = self.turn_work + self.config.limits.turn_work / UPDATE_BUDGET_DIVISOR;
-        while self.turn_work < work_max
+        let work_max = self.budget.end_of_share(UPDATE_BUDGET_DIVISOR);
+        while self.budget.spent() < work_max
             && let Some(next) = self.updates.next
         {
             let key = self.connections.keys_from(next).next();
@@ -188,7 +188,7 @@ impl Engine {
         }
         let old_revision = mem::replace(&mut connection.revision, revision);
         let is_route = connection.peer.is_route;
-        self.turn_work += UPDATE_WORK;
+        self.budget.charge(UPDATE_WORK);
         self.update_timers(key);
         if is_route {
             return self.update_route(edge, key, old_revision);
@@ -271,7 +271,7 @@ impl Engine {
     ) -> bool {
         match parse(input, limits) {
             Ok(Parsed::Op(Op::Publish(publish), _)) => {
-                self.update_receivers(edge, publish.subject, self.config.limits.turn_work)
+                self.update_receivers(edge, publish.subject, self.budget.total())
             }
             _ => true,
         }
@@ -328,9 +328,9 @@ impl Engine {
         for group in set.groups.walk(&mut meter) {
             add_outdated(group.members.walk(&mut meter));
         }
-        self.turn_work += meter.work();
+        self.budget.charge(meter.work());
         for (key, sub) in outdated {
-            if self.turn_work >= work_max {
+            if self.budget.spent() >= work_max {
                 return false;
             }
             self.update_receiver(edge, key, sub);

@@ -37,7 +37,7 @@ impl Engine {
 
     #[cold]
     pub(super) fn refuse_publish(&mut self, key: ConnKey, subject: &[u8]) {
-        self.turn_work += REFUSAL_WORK;
+        self.budget.charge(REFUSAL_WORK);
         let subject = Quoted(subject);
         self.enqueue_error(
             key,
@@ -58,7 +58,7 @@ impl Engine {
         queue: Option<&[u8]>,
         sid: &[u8],
     ) {
-        self.turn_work += REFUSAL_WORK;
+        self.budget.charge(REFUSAL_WORK);
         let subject = Quoted(subject);
         let mut text = format!("Permissions Violation for Subscription to {subject}");
         let mut logged = String::new();
@@ -123,7 +123,7 @@ impl Engine {
     /// Checks the first `count` subscriptions of a connection, and moves those that stay to the end
     /// of its list.
     pub(super) fn review_some(&mut self, key: ConnKey, count: usize) {
-        self.turn_work += count * REVIEW_WORK;
+        self.budget.charge(count * REVIEW_WORK);
         for _ in 0..count {
             let Some(connection) = self.connections.find(key) else {
                 return;

@@ -48,7 +48,7 @@ impl Engine {
         };
         let mut count = connection.subs.len();
         let mut bytes = connection.subs.memory_bytes();
-        self.turn_work += self.expired.len() * VISIT_WORK;
+        self.budget.charge(self.expired.len() * VISIT_WORK);
         for &(_, id) in self.expired.iter().filter(|(conn, _)| *conn == key) {
             if let Some(sub) = self.interest.find_sub(id)
                 && sub.conn() == key

@@ -97,14 +97,14 @@ impl Engine {
         if self.crossing.tickets.contended == [ShardSet::NONE; 2] {
             return in_bytes;
         }
-        let work_max = self.config.limits.turn_work / 2;
+        let work_max = self.budget.total() / 2;
         let first = self.crossing.tickets.rotate();
         for lane in Lane::ALL {
             let waiting = self.crossing.tickets.contended[lane.index()];
             // Start with a different shard each time, so that no shard always comes last.
             let (before, from) = waiting.split_at(first);
             for shard in from.iter().chain(before.iter()) {
-                while in_bytes < TURN_IN_BYTES / 2 && self.turn_work < work_max {
+                while in_bytes < TURN_IN_BYTES / 2 && self.budget.spent() < work_max {
                     let has_room = match lane {
                         Lane::Data => {
                             !self.crossing.congested.contains(shard)

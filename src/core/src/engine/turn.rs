@@ -48,10 +48,7 @@ impl Engine {
     /// runs timers.
     pub fn turn(&mut self, edge: &mut impl Edge, ready: &[Ready], now: Time) -> Next {
         self.now = now;
-        self.turn_work = 0;
-        self.input_work_max = self.config.limits.turn_work;
-        // The write budget exceeds the work budget. Otherwise pending data would accumulate.
-        self.flush_budget = self.config.limits.turn_work * 2;
+        self.budget.begin_turn(self.config.limits.turn_work);
         for ready in ready {
             self.handle_readiness(*ready);
         }
@@ -62,13 +59,13 @@ impl Engine {
         self.apply_interest(edge);
         let in_bytes = self.serve_tickets(edge);
         self.serve_ready(edge, in_bytes);
-        self.part_ends.input = self.turn_work;
+        self.part_ends.input = self.budget.spent();
         self.continue_long_fanouts(edge);
         self.continue_pending_matches(edge);
-        self.part_ends.long_operations = self.turn_work;
+        self.part_ends.long_operations = self.budget.spent();
         self.receive_batches(edge);
         self.send_delayed(edge);
-        self.part_ends.other_shards = self.turn_work;
+        self.part_ends.other_shards = self.budget.spent();
         if self.is_cluster_shard() {
             self.serve_routes(edge);
         }
@@ -158,22 +155,22 @@ impl Engine {
     /// A client that sends a PING therefore does not wait until busy clients have been served. The
     /// others keep half of the budget.
     fn serve_ready(&mut self, edge: &mut impl Edge, mut in_bytes: usize) {
-        let turn_work = self.config.limits.turn_work;
+        let turn_work = self.budget.total();
         let backlogged = self.ready.len();
         let share = if backlogged == 0 { 1 } else { 2 };
         while in_bytes < TURN_IN_BYTES / share
-            && self.turn_work < turn_work / share
+            && self.budget.spent() < turn_work / share
             && let Some(key) = self.newly_ready.pop_front()
         {
             if backlogged > 0 || !self.newly_ready.is_empty() {
-                self.input_work_max = self.turn_work + turn_work / NEW_INPUT_DIVISOR;
+                self.budget.limit_input(turn_work / NEW_INPUT_DIVISOR);
             }
             in_bytes += self.serve_next(edge, key);
-            self.input_work_max = turn_work;
+            self.budget.end_input_limit();
         }
         self.flush_urgent(edge);
         for _ in 0..backlogged {
-            if in_bytes >= TURN_IN_BYTES || self.is_turn_full() {
+            if in_bytes >= TURN_IN_BYTES || self.budget.is_used_up() {
                 return;
             }
             if let Some(key) = self.ready.pop_front() {
@@ -199,12 +196,6 @@ impl Engine {
             self.mark_ready(key);
         }
         received
-    }
-
-    /// Returns whether the work budget of this turn is used up, or the part of it for the
-    /// connection that is being served.
-    pub(super) fn is_turn_full(&self) -> bool {
-        self.turn_work >= self.input_work_max.min(self.config.limits.turn_work)
     }
 
     /// Reads from a connection and handles the input. Returns the number of bytes received and
@@ -245,7 +236,7 @@ impl Engine {
             connection.catch_up = CatchUp::Behind;
         }
         let (received, asked) = self.receive(edge, key, budget);
-        self.turn_work += READ_WORK + edge.take_read_overhead();
+        self.budget.charge(READ_WORK + edge.take_read_overhead());
         self.finish_read(edge, key, received, asked)
     }
 
@@ -336,10 +327,10 @@ impl Engine {
     /// The connections are served in rotation. A connection with a million subscriptions therefore
     /// does not delay the release of the others.
     fn remove_some_subscriptions(&mut self, edge: &mut impl Edge) {
-        let work_max = self.turn_work + self.config.limits.turn_work / REMOVAL_BUDGET_DIVISOR;
+        let work_max = self.budget.end_of_share(REMOVAL_BUDGET_DIVISOR);
         while let Some((key, id)) = self.expired.pop_front() {
             self.remove_if_expired(key, id);
-            if self.turn_work >= work_max {
+            if self.budget.spent() >= work_max {
                 return;
             }
         }
@@ -351,7 +342,7 @@ impl Engine {
                 };
                 is_done = self.interest.remove_some(&mut connection.subs, 1);
                 self.charge_interest();
-                if is_done || self.turn_work >= work_max {
+                if is_done || self.budget.spent() >= work_max {
                     break;
                 }
             }
@@ -360,7 +351,7 @@ impl Engine {
             } else {
                 self.unsubscribing.push_back(key);
             }
-            if self.turn_work >= work_max {
+            if self.budget.spent() >= work_max {
                 return;
             }
         }

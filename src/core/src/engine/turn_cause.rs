@@ -43,7 +43,7 @@ impl Engine {
     pub fn largest_turn_part(&self) -> TurnPart {
         let ends = &self.part_ends;
         // Writes have a budget of their own.
-        let writes = (self.config.limits.turn_work * 2).saturating_sub(self.flush_budget);
+        let writes = self.budget.written();
         let parts = [
             (ends.input, TurnPart::Input),
             (
@@ -56,7 +56,7 @@ impl Engine {
             ),
             (writes, TurnPart::Writes),
             (
-                self.turn_work.saturating_sub(ends.other_shards),
+                self.budget.spent().saturating_sub(ends.other_shards),
                 TurnPart::Maintenance,
             ),
         ];

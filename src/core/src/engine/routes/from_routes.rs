@@ -117,7 +117,8 @@ impl Engine {
                 groups: list.groups(),
                 ..Message::plain(message.subject, tail, message.body.len())
             };
-            self.turn_work += self.crossing.push_message(shard, key, &record);
+            self.budget
+                .charge(self.crossing.push_message(shard, key, &record));
             self.stats.crossed_out += 1;
             self.crossing.list = list;
         }

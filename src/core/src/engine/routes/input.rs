@@ -111,7 +111,7 @@ impl Engine {
             if flow == Flow::Closed || !self.is_open(key) {
                 return false;
             }
-            if flow == Flow::Pause || self.is_turn_full() {
+            if flow == Flow::Pause || self.budget.is_used_up() {
                 rest.has_backlog = rest.at < input.len();
                 break;
             }
@@ -230,7 +230,7 @@ impl Engine {
         {
             return wait;
         }
-        self.turn_work += SUBSCRIPTION_WORK;
+        self.budget.charge(SUBSCRIPTION_WORK);
         let Some(connection) = self.connections.find_mut(key) else {
             return Flow::Closed;
         };
@@ -253,7 +253,7 @@ impl Engine {
             return false;
         };
         connection.last_activity = self.now;
-        self.turn_work += SUBSCRIPTION_WORK;
+        self.budget.charge(SUBSCRIPTION_WORK);
         self.interest.remove(&mut connection.subs, id);
         true
     }

@@ -22,7 +22,7 @@ fn limits() -> Limits {
 /// Runs one turn and checks that its work was limited.
 fn short_turn(w: &mut TestShard) -> Next {
     let next = w.turn();
-    let work = w.engine.turn_work;
+    let work = w.engine.budget.spent();
     assert!(work <= WORK_MAX, "a turn with {work} units of work");
     next
 }
