@@ -198,10 +198,7 @@ impl Engine {
                     continue;
                 };
                 connection.catch_up = then;
-                if !connection.is_ready {
-                    connection.is_ready = true;
-                    self.newly_ready.push_back(key);
-                }
+                self.ready.push_new(key, &mut connection.queued);
             }
         }
     }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::catch_up::CatchUp;
+use super::queues::QueueMarks;
 use crate::auth::{Nonce, User};
 use crate::client::{Client, CloseReason, Outbox, PingTimer};
 use crate::interest::{ConnKey, ConnSubs, MatchHint};
@@ -111,14 +112,11 @@ pub(crate) struct Traffic {
 pub(crate) struct Connection {
     pub(crate) outbox: Outbox,
     pub(crate) state: ConnectionState,
-    /// Whether the connection is queued for writing its pending data.
-    pub(crate) is_dirty: bool,
+    pub(crate) queued: QueueMarks,
     /// Whether the socket is full. The edge reports when it has room again.
     pub(crate) is_blocked: bool,
     /// Whether the last write was incomplete because the socket was full.
     pub(crate) is_stuck: bool,
-    /// Whether the connection is queued for handling its input.
-    pub(crate) is_ready: bool,
     /// Whether the protocol lines of the connection are logged. This is fixed when the connection
     /// is opened, as in gnatsd 1.2.0.
     pub(crate) is_traced: bool,
@@ -197,10 +195,9 @@ impl Connection {
         Connection {
             outbox: Outbox::default(),
             state: ConnectionState::Open,
-            is_dirty: false,
+            queued: QueueMarks::default(),
             is_blocked: false,
             is_stuck: false,
-            is_ready: false,
             is_traced,
             is_watched: is_traced,
             gate: LoginGate::Open,

@@ -141,10 +141,7 @@ impl Engine {
         connection.traffic.out_msgs += 1;
         connection.traffic.out_bytes += publish.body.len() as u64;
         connection.last_activity = self.now;
-        if !connection.is_dirty {
-            connection.is_dirty = true;
-            self.deferred.dirty.push_back(target.conn);
-        }
+        self.writes.push(target.conn, &mut connection.queued);
         self.stats.out_msgs += 1;
         self.stats.out_bytes += publish.body.len() as u64;
         self.budget.charge(len + DELIVERY_WORK);
@@ -374,8 +371,7 @@ impl Engine {
     /// Closes connections with more pending data than allowed. Each one is logged and counted as a
     /// slow consumer.
     pub(super) fn close_slow_consumers(&mut self, edge: &mut impl Edge) {
-        let mut overfull = std::mem::take(&mut self.deferred.overfull);
-        for key in overfull.drain(..) {
+        while let Some(key) = self.writes.overfull.pop() {
             let Some(connection) = self.connections.find(key).filter(|c| c.is_open()) else {
                 continue;
             };
@@ -385,7 +381,6 @@ impl Engine {
             self.log.add(Level::Info, &connection.peer, text);
             self.end_at_once(edge, key, CloseReason::SlowConsumerPending);
         }
-        self.deferred.overfull = overfull;
     }
 
     /// Sends a 503 status to the publisher of a request to `subject` that nobody received.

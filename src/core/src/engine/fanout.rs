@@ -5,6 +5,7 @@
 use super::amounts::{RUN_BYTES_MAX, early_flush_bytes};
 use super::connection::{Connection, Connections};
 use super::crossing::ShardTraffic;
+use super::queues::WriteQueue;
 use super::records::Message;
 use super::{Deferred, Engine, Limits, Mutant};
 use crate::client::ChunkPool;
@@ -47,6 +48,7 @@ pub(super) struct Fanout<'a> {
     pub(super) set: &'a MatchSet,
     pub(super) rng: &'a mut Rng,
     pool: &'a mut ChunkPool,
+    writes: &'a mut WriteQueue,
     pub(super) deferred: &'a mut Deferred,
     pub(super) crossing: &'a mut ShardTraffic,
     pub(super) scratch: &'a mut Vec<u8>,
@@ -114,6 +116,7 @@ impl Engine {
             set,
             rng: &mut self.rng,
             pool: &mut self.pool,
+            writes: &mut self.writes,
             deferred: &mut self.deferred,
             crossing: &mut self.crossing,
             scratch: &mut self.scratch,
@@ -168,7 +171,7 @@ impl Fanout<'_> {
     pub(super) fn is_plain(&self) -> bool {
         self.tally.lagging_subscriber.is_none()
             && self.deferred.expired.is_empty()
-            && self.deferred.overfull.is_empty()
+            && self.writes.overfull.is_empty()
             && self.deferred.watched.is_empty()
     }
 
@@ -176,7 +179,7 @@ impl Fanout<'_> {
     /// immediately.
     #[inline]
     pub(super) fn has_full_batch(&self) -> bool {
-        !self.deferred.large.is_empty() | self.is_batch_full
+        !self.writes.large.is_empty() | self.is_batch_full
     }
 
     /// Delivers a message to all subscriptions outside queue groups and to one member of each queue
@@ -463,9 +466,8 @@ impl Fanout<'_> {
         let pending = connection.outbox.pending_bytes();
         let meter = &mut self.tally.meter;
         meter.charge(pending.saturating_sub(before) + DELIVERY_WORK);
-        if !connection.is_dirty && pending > 0 {
-            connection.is_dirty = true;
-            self.deferred.dirty.push_back(target.conn);
+        if pending > 0 {
+            self.writes.push(target.conn, &mut connection.queued);
         }
         if connection.is_watched {
             self.deferred.watched.push(target.sub);
@@ -479,9 +481,7 @@ impl Fanout<'_> {
     /// Marks a connection that must be closed as a slow consumer. It gets no more messages.
     #[cold]
     fn mark_overfull(&mut self, key: ConnKey) {
-        if self.deferred.overfull.last() != Some(&key) {
-            self.deferred.overfull.push(key);
-        }
+        self.writes.overfull.push(key);
     }
 
     /// Handles a connection with much pending data. The data is flushed soon, or the connection
@@ -509,7 +509,7 @@ impl Fanout<'_> {
         }
         // The socket has not been offered this data yet.
         if !connection.is_blocked {
-            self.deferred.large.push(key);
+            self.writes.large.push(key);
         }
     }
 }

@@ -32,11 +32,9 @@ impl Engine {
     pub(super) fn flush_dirty(&mut self, edge: &mut impl Edge) {
         self.close_slow_consumers(edge);
         self.flush_log(edge);
-        // These connections are in the list `dirty`, too.
-        self.deferred.large.clear();
         self.flush_urgent(edge);
         // Connections that are added during the loop are left for the next call.
-        let mut count = self.deferred.dirty.len();
+        let mut count = self.writes.begin_flush();
         while count > 0 && self.budget.writes_left() > 0 {
             self.flush_some_dirty(edge, &mut count);
         }
@@ -49,12 +47,12 @@ impl Engine {
         let mut work = 0;
         while *count > 0 && len < BATCH_MAX && work < self.budget.writes_left() {
             *count -= 1;
-            let Some(key) = self.deferred.dirty.pop_front() else {
+            let Some(key) = self.writes.pop() else {
                 break;
             };
             // The list can contain a key twice if it was reused for a new connection.
             if let Some(connection) = self.connections.find_mut(key)
-                && mem::take(&mut connection.is_dirty)
+                && connection.queued.leave_dirty()
             {
                 work += connection.outbox.pending_bytes() + FLUSH_WORK;
                 keys[len] = key;
@@ -125,15 +123,13 @@ impl Engine {
 
     /// Writes to the connections that wait for a PONG.
     pub(super) fn flush_urgent(&mut self, edge: &mut impl Edge) {
-        if self.deferred.urgent.is_empty() {
+        if self.writes.urgent.is_empty() {
             return;
         }
         self.flush_log(edge);
-        let mut urgent = std::mem::take(&mut self.deferred.urgent);
-        for key in urgent.drain(..) {
+        while let Some(key) = self.writes.urgent.pop() {
             self.flush(edge, key);
         }
-        self.deferred.urgent = urgent;
     }
 
     /// Hands the collected log lines to the edge, before the responses that they explain are
@@ -148,7 +144,7 @@ impl Engine {
     /// none.
     #[inline]
     pub(super) fn flush_large(&mut self, edge: &mut impl Edge) -> bool {
-        let has_large = !self.deferred.large.is_empty();
+        let has_large = !self.writes.large.is_empty();
         if has_large {
             self.flush_each_large(edge);
         }
@@ -157,8 +153,7 @@ impl Engine {
 
     fn flush_each_large(&mut self, edge: &mut impl Edge) {
         self.flush_log(edge);
-        let mut large = std::mem::take(&mut self.deferred.large);
-        for key in large.drain(..) {
+        while let Some(key) = self.writes.large.pop() {
             // Without a write budget, write only to connections that could otherwise be closed as
             // slow consumers before their socket was tried.
             let is_near_limit = |key| {
@@ -171,7 +166,6 @@ impl Engine {
                 self.flush(edge, key);
             }
         }
-        self.deferred.large = large;
     }
 
     /// Writes the pending data of a connection until nothing is left, the socket is full or
@@ -193,10 +187,7 @@ impl Engine {
                 break;
             }
             if written >= FLUSH_BYTES_MAX {
-                if !connection.is_dirty {
-                    connection.is_dirty = true;
-                    self.deferred.dirty.push_back(key);
-                }
+                self.writes.push(key, &mut connection.queued);
                 break;
             }
             let mut slices = [IoSlice::new(&[]); SLICES_MAX];

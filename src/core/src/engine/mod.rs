@@ -43,6 +43,7 @@ mod long_subject;
 mod memory;
 mod operations;
 mod pending_matches;
+mod queues;
 mod receive;
 mod rechoice;
 mod reconfigure;
@@ -94,6 +95,7 @@ use log::Log;
 use long_fanout::LongFanout;
 use memory::MemoryCheck;
 use pending_matches::PendingMatch;
+use queues::{ReadyQueue, WriteQueue};
 use reconfigure::Updates;
 use routes::Routes;
 use snapshot::ShardStats;
@@ -240,18 +242,9 @@ impl NewConnection {
     }
 }
 
-/// Work that is deferred to a later part of the turn.
+/// Work that is deferred until the current message has been copied to its receivers.
 #[derive(Debug, Default)]
 struct Deferred {
-    /// Connections with data to write at the end of the turn.
-    dirty: VecDeque<ConnKey>,
-    /// Connections with a PONG to write. They are written before the others, so that a large
-    /// fan-out does not delay the PONG.
-    urgent: Vec<ConnKey>,
-    /// Connections with so much pending data that it is written before the end of the turn.
-    large: Vec<ConnKey>,
-    /// Connections that exceed `max_pending` and must be closed as slow consumers.
-    overfull: Vec<ConnKey>,
     /// Subscriptions to remove because the current message was their last one.
     expired: Vec<SubId>,
     /// Subscriptions that received the current message and need further handling: a log line or a
@@ -285,10 +278,8 @@ pub struct Engine {
     closed: ClosedConnections,
     log: Log,
 
-    /// Connections with input to handle, served in rotation.
-    ready: VecDeque<ConnKey>,
-    /// Connections that have received input since the last turn, and had none before.
-    newly_ready: VecDeque<ConnKey>,
+    ready: ReadyQueue,
+    writes: WriteQueue,
     deferred: Deferred,
     /// Messages whose delivery takes several turns, served in rotation.
     long_fanouts: VecDeque<LongFanout>,
@@ -417,8 +408,8 @@ impl Engine {
             },
             budget: Budget::new(setup.config.limits.turn_work),
             config: setup.config,
-            ready: VecDeque::new(),
-            newly_ready: VecDeque::new(),
+            ready: ReadyQueue::default(),
+            writes: WriteQueue::default(),
             deferred: Deferred::default(),
             long_fanouts: VecDeque::new(),
             pending_matches: VecDeque::new(),
@@ -540,6 +531,9 @@ impl Engine {
             "each subscription has its connection"
         );
         self.check_memory_counts();
+        let keys = self.connections.keys_from(0);
+        let marks = keys.filter_map(|key| Some((key, &self.connections.find(key)?.queued)));
+        queues::check_marks(&self.ready, &self.writes, marks);
         let held_input = self
             .connections
             .keys_from(0)
@@ -591,16 +585,13 @@ impl Engine {
         self.budget.charge(line.len());
         let pending = connection.outbox.pending_bytes();
         if pending > self.config.limits.pending_bytes_max {
-            self.deferred.overfull.push(key);
+            self.writes.overfull.push(key);
         } else if pending >= amounts::early_flush_bytes(&self.config.limits)
             && !connection.is_blocked
         {
-            self.deferred.large.push(key);
+            self.writes.large.push(key);
         }
-        if !connection.is_dirty {
-            connection.is_dirty = true;
-            self.deferred.dirty.push_back(key);
-        }
+        self.writes.push(key, &mut connection.queued);
     }
 
     /// Sends `-ERR '<text>'` to a client without closing its connection.

@@ -389,9 +389,8 @@ impl Engine {
             && connection.client.protocol >= 1
             && std::mem::take(&mut connection.misses_info);
         self.enqueue(key, encode::PONG);
-        if self.deferred.urgent.last() != Some(&key) {
+        if self.writes.urgent.push(key) {
             self.budget.charge(FLUSH_WORK);
-            self.deferred.urgent.push(key);
         }
         if missed_info {
             self.send_info(key);

@@ -171,7 +171,7 @@ impl Engine {
     fn accepts_rtt_ping(&self, connection: &Connection) -> bool {
         connection.client.had_first_pong
             || connection.gate == LoginGate::Open
-                && !connection.is_ready
+                && !connection.queued.is_ready()
                 && self.now.since(connection.start) > FIRST_PING_WAIT
     }
 

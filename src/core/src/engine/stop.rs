@@ -108,7 +108,6 @@ impl Engine {
     /// Runs a turn of a stopping shard.
     #[cold]
     pub(super) fn turn_while_stopping(&mut self, edge: &mut impl Edge) -> Next {
-        self.ready.append(&mut self.newly_ready);
         if self.is_mutant(Mutant::BusyStop) {
             self.serve_while_stopping(edge);
         }
@@ -130,7 +129,7 @@ impl Engine {
         }
         let has_work = !self.ready.is_empty()
             || !self.long_fanouts.is_empty()
-            || !self.deferred.dirty.is_empty()
+            || !self.writes.is_empty()
             || !self.crossing.unread.is_empty();
         if has_work {
             Next::Again
@@ -224,14 +223,11 @@ impl Engine {
     /// Discards the input of closed connections. A client that can only read after it has sent its
     /// data then still receives everything.
     fn discard_ready_input(&mut self, edge: &mut impl Edge) {
-        for _ in 0..self.ready.len() {
-            let Some(key) = self.ready.pop_front() else {
-                return;
-            };
+        for key in self.ready.take_all() {
             let Some(connection) = self.connections.find_mut(key) else {
                 continue;
             };
-            connection.is_ready = false;
+            connection.queued.leave_ready();
             if !matches!(connection.state, ConnectionState::Lingering { .. }) {
                 continue;
             }
@@ -248,9 +244,9 @@ impl Engine {
     /// Handles input although the shard is stopping. Only a [`Mutant`] does this.
     #[cold]
     fn serve_while_stopping(&mut self, edge: &mut impl Edge) {
-        for key in mem::take(&mut self.ready) {
+        for key in self.ready.take_all() {
             if let Some(connection) = self.connections.find_mut(key) {
-                connection.is_ready = false;
+                connection.queued.leave_ready();
             }
             if self.serve(edge, key, READ_BYTES).1 {
                 self.mark_ready(key);

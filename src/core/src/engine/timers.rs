@@ -259,7 +259,7 @@ impl Engine {
             return false;
         }
         match connection.final_read {
-            FinalRead::Done { .. } if !connection.is_ready => true,
+            FinalRead::Done { .. } if !connection.queued.is_ready() => true,
             // More data than a PONG may be unread, but reading must end at some time. The time
             // counts from the first read, because the deadline may have passed long ago while the
             // process was stopped.

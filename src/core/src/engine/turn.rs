@@ -85,12 +85,11 @@ impl Engine {
         self.trim_pool();
         let more_to_free = self.pool.free_retired();
         let is_idle = self.ready.is_empty()
-            && self.newly_ready.is_empty()
             && self.long_fanouts.is_empty()
             && self.pending_matches.is_empty()
             && self.unsubscribing.is_empty()
             && self.expired.is_empty()
-            && self.deferred.dirty.is_empty()
+            && self.writes.is_empty()
             && !self.is_reconfiguring()
             && !self.routes.as_ref().is_some_and(|routes| routes.has_work());
         // Ask for room only when no more batches are pushed in this turn.
@@ -124,27 +123,17 @@ impl Engine {
         };
         if ready.writable && connection.is_blocked {
             connection.is_blocked = false;
-            if !connection.is_dirty {
-                connection.is_dirty = true;
-                self.deferred.dirty.push_back(ready.key);
-            }
+            self.writes.push(ready.key, &mut connection.queued);
         }
-        if ready.readable
-            && let Some(connection) = self.connections.find_mut(ready.key)
-            && !connection.is_ready
-        {
-            connection.is_ready = true;
-            self.newly_ready.push_back(ready.key);
+        if ready.readable {
+            self.ready.push_new(ready.key, &mut connection.queued);
         }
     }
 
     /// Adds a connection to the queue for handling input.
     pub(super) fn mark_ready(&mut self, key: ConnKey) {
-        if let Some(connection) = self.connections.find_mut(key)
-            && !connection.is_ready
-        {
-            connection.is_ready = true;
-            self.ready.push_back(key);
+        if let Some(connection) = self.connections.find_mut(key) {
+            self.ready.push_backlogged(key, &mut connection.queued);
         }
     }
 
@@ -156,13 +145,13 @@ impl Engine {
     /// others keep half of the budget.
     fn serve_ready(&mut self, edge: &mut impl Edge, mut in_bytes: usize) {
         let turn_work = self.budget.total();
-        let backlogged = self.ready.len();
+        let backlogged = self.ready.backlogged();
         let share = if backlogged == 0 { 1 } else { 2 };
         while in_bytes < TURN_IN_BYTES / share
             && self.budget.spent() < turn_work / share
-            && let Some(key) = self.newly_ready.pop_front()
+            && let Some(key) = self.ready.pop_new()
         {
-            if backlogged > 0 || !self.newly_ready.is_empty() {
+            if !self.ready.is_empty() {
                 self.budget.limit_input(turn_work / NEW_INPUT_DIVISOR);
             }
             in_bytes += self.serve_next(edge, key);
@@ -173,7 +162,7 @@ impl Engine {
             if in_bytes >= TURN_IN_BYTES || self.budget.is_used_up() {
                 return;
             }
-            if let Some(key) = self.ready.pop_front() {
+            if let Some(key) = self.ready.pop_backlogged() {
                 in_bytes += self.serve_next(edge, key);
             }
         }
@@ -182,7 +171,7 @@ impl Engine {
     /// Serves a connection that was taken from a queue of ready connections. Returns the number of
     /// bytes received.
     fn serve_next(&mut self, edge: &mut impl Edge, key: ConnKey) -> usize {
-        let budget = if self.ready.is_empty() && self.newly_ready.is_empty() {
+        let budget = if self.ready.is_empty() {
             READ_BYTES_ALONE
         } else {
             READ_BYTES
@@ -190,7 +179,7 @@ impl Engine {
         let Some(connection) = self.connections.find_mut(key) else {
             return 0;
         };
-        connection.is_ready = false;
+        connection.queued.leave_ready();
         let (received, stays_ready) = self.serve(edge, key, budget);
         if stays_ready {
             self.mark_ready(key);

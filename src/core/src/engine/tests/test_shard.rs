@@ -271,13 +271,13 @@ impl TestShard {
     /// Checks that an idle engine has not forgotten any work.
     fn check_idle(&mut self, until: Option<Time>) {
         self.engine.check_invariants();
-        assert!(self.engine.deferred.dirty.is_empty() && self.engine.ready.is_empty());
+        assert!(self.engine.writes.is_empty() && self.engine.ready.is_empty());
         let keys: Vec<ConnKey> = self.engine.connections.keys_from(0).collect();
         for key in keys {
             let connection = self.engine.connections.find(key).expect("a key in use");
             let socket = self.sockets.peer(key);
             assert!(
-                !connection.is_dirty && !connection.is_ready,
+                !connection.is_dirty && !connection.queued.is_ready(),
                 "{key:?} is still marked as dirty or ready"
             );
             if let Some(at) = connection.timer_at {

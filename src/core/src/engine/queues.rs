@@ -1,0 +1,191 @@
+//! Queues of the connections that have input to handle or data to write.
+//!
+//! A connection is in each queue at most once. It carries a mark for each queue, which only this
+//! module can change. A queue may also contain the key of a connection that has been released, so
+//! the mark decides whether a key that leaves the queue counts.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::mem;
+
+use crate::interest::ConnKey;
+
+/// Record in a connection of the queues that contain it.
+#[derive(Debug, Default)]
+pub(crate) struct QueueMarks {
+    is_ready: bool,
+    is_dirty: bool,
+}
+
+impl QueueMarks {
+    /// Returns whether the connection is queued for handling its input.
+    #[inline]
+    pub(super) fn is_ready(&self) -> bool {
+        self.is_ready
+    }
+
+    /// Records that the key of the connection was taken from the [`ReadyQueue`].
+    #[inline]
+    pub(super) fn leave_ready(&mut self) {
+        self.is_ready = false;
+    }
+
+    /// Records that the key of the connection was taken from the [`WriteQueue`]. Returns `false` if
+    /// the key was queued for an earlier connection.
+    #[inline]
+    pub(super) fn leave_dirty(&mut self) -> bool {
+        mem::take(&mut self.is_dirty)
+    }
+}
+
+/// Connections with input to handle.
+#[derive(Debug, Default)]
+pub(super) struct ReadyQueue {
+    /// Connections that have received input since the last turn, and had none before.
+    new: VecDeque<ConnKey>,
+    /// Connections that have been served and have more input. They are served in rotation.
+    backlogged: VecDeque<ConnKey>,
+}
+
+impl ReadyQueue {
+    /// Adds a connection that had no input before, unless it is queued.
+    #[inline]
+    pub(super) fn push_new(&mut self, key: ConnKey, marks: &mut QueueMarks) {
+        if !mem::replace(&mut marks.is_ready, true) {
+            self.new.push_back(key);
+        }
+    }
+
+    /// Adds a connection that has more input, unless it is queued.
+    #[inline]
+    pub(super) fn push_backlogged(&mut self, key: ConnKey, marks: &mut QueueMarks) {
+        if !mem::replace(&mut marks.is_ready, true) {
+            self.backlogged.push_back(key);
+        }
+    }
+
+    /// Removes the first connection with new input. [`QueueMarks::leave_ready`] must follow.
+    #[inline]
+    pub(super) fn pop_new(&mut self) -> Option<ConnKey> {
+        self.new.pop_front()
+    }
+
+    /// Removes the first connection with a backlog. [`QueueMarks::leave_ready`] must follow.
+    #[inline]
+    pub(super) fn pop_backlogged(&mut self) -> Option<ConnKey> {
+        self.backlogged.pop_front()
+    }
+
+    /// Removes all connections. [`QueueMarks::leave_ready`] must follow for each.
+    pub(super) fn take_all(&mut self) -> VecDeque<ConnKey> {
+        self.backlogged.append(&mut self.new);
+        mem::take(&mut self.backlogged)
+    }
+
+    /// Returns the number of connections with a backlog.
+    #[inline]
+    pub(super) fn backlogged(&self) -> usize {
+        self.backlogged.len()
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.new.is_empty() && self.backlogged.is_empty()
+    }
+}
+
+/// List of connections that is filled and emptied many times, and keeps its memory.
+#[derive(Debug, Default)]
+pub(super) struct KeyList {
+    keys: VecDeque<ConnKey>,
+}
+
+impl KeyList {
+    /// Appends a connection. Returns `false` and does nothing if it is already the last one.
+    #[inline]
+    pub(super) fn push(&mut self, key: ConnKey) -> bool {
+        let is_new = self.keys.back() != Some(&key);
+        if is_new {
+            self.keys.push_back(key);
+        }
+        is_new
+    }
+
+    /// Removes the first connection.
+    #[inline]
+    pub(super) fn pop(&mut self) -> Option<ConnKey> {
+        self.keys.pop_front()
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+}
+
+/// Connections with data to write.
+#[derive(Debug, Default)]
+pub(super) struct WriteQueue {
+    /// Connections that are written at the end of the turn, oldest first.
+    dirty: VecDeque<ConnKey>,
+    /// Connections with a PONG to write. They are written before the others, so that a large
+    /// fan-out does not delay the PONG.
+    pub(super) urgent: KeyList,
+    /// Connections with so much pending data that it is written before the end of the turn.
+    pub(super) large: KeyList,
+    /// Connections that exceed `max_pending` and must be closed as slow consumers.
+    pub(super) overfull: KeyList,
+}
+
+impl WriteQueue {
+    /// Queues a connection for a write at the end of the turn, unless it is queued.
+    #[inline]
+    pub(super) fn push(&mut self, key: ConnKey, marks: &mut QueueMarks) {
+        if !marks.is_dirty {
+            marks.is_dirty = true;
+            self.dirty.push_back(key);
+        }
+    }
+
+    /// Starts the writes at the end of a turn, which include the connections with much pending
+    /// data. Returns the number of queued connections.
+    #[inline]
+    pub(super) fn begin_flush(&mut self) -> usize {
+        self.large.keys.clear();
+        self.dirty.len()
+    }
+
+    /// Removes the connection that has waited longest. [`QueueMarks::leave_dirty`] must follow.
+    #[inline]
+    pub(super) fn pop(&mut self) -> Option<ConnKey> {
+        self.dirty.pop_front()
+    }
+
+    /// Returns whether no connection is queued for a write at the end of the turn.
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.dirty.is_empty()
+    }
+}
+
+/// Checks that each of the marked connections is in its queues.
+///
+/// # Panics
+/// If a connection is missing. The engine would never serve it again.
+pub(super) fn check_marks<'a>(
+    ready: &ReadyQueue,
+    writes: &WriteQueue,
+    connections: impl Iterator<Item = (ConnKey, &'a QueueMarks)>,
+) {
+    let ready: BTreeSet<_> = ready.new.iter().chain(&ready.backlogged).collect();
+    let dirty: BTreeSet<_> = writes.dirty.iter().collect();
+    for (key, marks) in connections {
+        assert!(
+            !marks.is_ready || ready.contains(&key),
+            "{key:?} is not queued for input"
+        );
+        assert!(
+            !marks.is_dirty || dirty.contains(&key),
+            "{key:?} is not queued for a write"
+        );
+    }
+}
