@@ -180,7 +180,7 @@ impl Engine {
         connection.ended = Some(reason);
         connection.pause = None;
         connection.has_backlog = false;
-        self.held_input_bytes -= std::mem::take(&mut connection.input).capacity();
+        self.input.discard(&mut connection.input);
         self.interest.waive_charge(&mut connection.subs);
         connection.client.texts = None;
         self.stats.connections -= 1;
@@ -190,7 +190,7 @@ impl Engine {
             return false;
         };
         if !connection.subs.is_empty() {
-            self.unsubscribing.push_back(key);
+            self.removals.push_closed(key);
         }
         edge.ended(key, reason);
         if self.is_cluster_shard() {

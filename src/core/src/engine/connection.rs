@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::catch_up::CatchUp;
+use super::input_buffers::HeldInput;
 use super::queues::QueueMarks;
 use crate::auth::{Nonce, User};
 use crate::client::{Client, CloseReason, Outbox, PingTimer};
@@ -145,7 +146,7 @@ pub(crate) struct Connection {
     pub(crate) hint: MatchHint,
     pub(crate) subs: ConnSubs,
     /// Received data that has not been handled yet, for example an incomplete operation.
-    pub(crate) input: Vec<u8>,
+    pub(crate) input: HeldInput,
     /// Length in bytes that `input` must reach before it is parsed again.
     pub(crate) input_needed: usize,
     /// Whether `input` may contain complete operations, because handling it was interrupted.
@@ -212,7 +213,7 @@ impl Connection {
             duplicate_check: 0,
             hint: MatchHint::default(),
             subs: ConnSubs::new(peer.cid),
-            input: Vec::new(),
+            input: HeldInput::default(),
             input_needed: 0,
             has_backlog: false,
             is_subject_checked: false,

@@ -14,7 +14,7 @@ use super::log::Level;
 use super::runs::LastPublish;
 use super::{Edge, Engine};
 use crate::client::CloseReason;
-use crate::interest::{ConnKey, MatchHint, MatchRef, SubId};
+use crate::interest::{ConnKey, MatchHint, MatchRef};
 use crate::meter::{DELIVERY_WORK, Meter};
 use crate::permissions::ReplySubject;
 use crate::proto::{ParseLimits, Publish, bytes_equal, encode, parse_repeat};
@@ -322,50 +322,6 @@ impl Engine {
         let is_spent = publisher.throttle_credit_bytes <= bytes;
         publisher.throttle_credit_bytes = publisher.throttle_credit_bytes.saturating_sub(bytes);
         is_spent
-    }
-
-    /// Removes the subscriptions that have just reached their maximum number of messages. If the
-    /// work budget of this turn is used up, the others are removed in later turns.
-    pub(super) fn remove_expired(&mut self, publisher: Option<ConnKey>) {
-        let mut expired = std::mem::take(&mut self.deferred.expired);
-        for id in expired.drain(..) {
-            let sub = self.interest.sub(id);
-            let key = sub.conn();
-            if let Some(publisher) = publisher.and_then(|key| self.connections.find(key)) {
-                let sid = Printable(sub.sid());
-                let text = format_args!(
-                    "Auto-unsubscribe limit of {} reached for sid '{sid}'",
-                    sub.max
-                );
-                self.log.add(Level::Debug, &publisher.peer, text);
-            }
-            if self.budget.is_used_up() {
-                self.expired.push_back((key, id));
-            } else {
-                self.remove_if_expired(key, id);
-            }
-        }
-        self.deferred.expired = expired;
-    }
-
-    /// Removes a subscription if it has reached its maximum number of messages. Does nothing if it
-    /// has been removed, even if its id belongs to another subscription now.
-    pub(super) fn remove_if_expired(&mut self, key: ConnKey, id: SubId) {
-        let Some(sub) = self.interest.find_sub(id) else {
-            return;
-        };
-        let Some(connection) = self.connections.find_mut(key) else {
-            return;
-        };
-        if sub.conn() != key || sub.max == 0 || sub.delivered < sub.max {
-            return;
-        }
-        if connection.is_traced {
-            let text = format_args!("<-> [DELSUB {}]", Printable(sub.sid()));
-            self.log.add(Level::Trace, &connection.peer, text);
-        }
-        self.interest.remove(&mut connection.subs, id);
-        self.charge_interest();
     }
 
     /// Closes connections with more pending data than allowed. Each one is logged and counted as a

@@ -2,8 +2,6 @@
 //!
 //! This is step 2 (parse) of the PUB path, see ARCHITECTURE.md.
 
-use std::mem;
-
 use super::connection::LoginGate;
 use super::deliver::Input;
 use super::flow::{Flow, Wait};
@@ -75,10 +73,7 @@ impl Engine {
         connection.has_backlog = rest.has_backlog;
         connection.input_needed = rest.needed;
         if rest.at < input.len() {
-            let mut held = mem::take(&mut self.spare_small_input);
-            held.extend_from_slice(&input[rest.at..]);
-            self.held_input_bytes += held.capacity();
-            connection.input = held;
+            self.input.hold(&mut connection.input, &input[rest.at..]);
         }
     }
 

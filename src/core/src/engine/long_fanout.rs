@@ -12,6 +12,7 @@
 //!   that time (rule K1). The shard of the member that gets the message is chosen for each queue
 //!   group at the same time.
 
+use std::collections::VecDeque;
 use std::mem;
 
 use super::connection::Connection;
@@ -19,6 +20,7 @@ use super::deliver::{Delivered, Input};
 use super::delivery_progress::{DeliverySteps, Source};
 use super::fanout::{Outgoing, write_tail};
 use super::flow::Flow;
+use super::input_buffers::HeldInput;
 use super::records::{Message, Origin};
 use super::{Edge, Engine, Mutant};
 use crate::interest::{ConnKey, MatchRef, Target};
@@ -31,12 +33,12 @@ const FANOUT_BUDGET_DIVISOR: usize = 4;
 
 /// Delivery of a message that continues over several turns.
 #[derive(Debug)]
-pub(super) struct LongFanout {
+struct LongFanout {
     publisher: ConnKey,
     /// Connection id of the publisher, because its key can be reused after its end.
     cid: u64,
     /// The complete publish operation, or several that differ only in their payloads.
-    ops: Vec<u8>,
+    ops: HeldInput,
     /// Number of operations in `ops`.
     count: usize,
     limits: ParseLimits,
@@ -45,10 +47,21 @@ pub(super) struct LongFanout {
     steps: DeliverySteps,
 }
 
-impl LongFanout {
-    /// Returns the size of the operations that are kept for the delivery, in bytes.
+/// Messages whose delivery takes several turns. They are served in rotation.
+#[derive(Debug, Default)]
+pub(super) struct LongFanouts {
+    jobs: VecDeque<LongFanout>,
+}
+
+impl LongFanouts {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.jobs.is_empty()
+    }
+
+    /// Returns the size of the operations that are kept for the deliveries, in bytes.
     pub(super) fn held_bytes(&self) -> usize {
-        self.ops.capacity()
+        self.jobs.iter().map(|job| job.ops.capacity()).sum()
     }
 }
 
@@ -99,10 +112,11 @@ impl Engine {
             (is_received, groups) = self.send_to_shards(found, source, publish);
         }
         let steps = self.begin_delivery(found, source, publish, true, groups);
-        self.push_long_fanout(LongFanout {
+        let ops = self.hold_operations(op);
+        self.long_fanouts.jobs.push_back(LongFanout {
             publisher: key,
             cid,
-            ops: op.to_vec(),
+            ops,
             count: 1,
             limits: *limits,
             is_received,
@@ -186,10 +200,11 @@ impl Engine {
         publisher.is_delivering = true;
         let cid = publisher.peer.cid;
         let steps = self.begin_delivery(found, source, &publish, true, Vec::new());
-        self.push_long_fanout(LongFanout {
+        let ops = self.hold_operations(&input[..len * count]);
+        self.long_fanouts.jobs.push_back(LongFanout {
             publisher: key,
             cid,
-            ops: input[..len * count].to_vec(),
+            ops,
             count,
             limits: *limits,
             is_received: false,
@@ -199,10 +214,11 @@ impl Engine {
         (before + len * count, self.pause_for_delivery(key))
     }
 
-    /// Adds a delivery to the queue. Its operations count as input that the shard holds.
-    fn push_long_fanout(&mut self, job: LongFanout) {
-        self.held_input_bytes += job.held_bytes();
-        self.long_fanouts.push_back(job);
+    /// Copies the operations of a delivery. They count as input that the shard holds.
+    fn hold_operations(&mut self, ops: &[u8]) -> HeldInput {
+        let mut held = HeldInput::default();
+        self.input.hold(&mut held, ops);
+        held
     }
 
     /// Returns how a publisher continues after the start of a long delivery.
@@ -223,12 +239,12 @@ impl Engine {
         }
         let turn_work = self.budget.total();
         let work_max = turn_work.max(self.budget.spent() + turn_work / FANOUT_BUDGET_DIVISOR);
-        while let Some(mut job) = self.long_fanouts.pop_front() {
+        while let Some(mut job) = self.long_fanouts.jobs.pop_front() {
             let each_max = work_max.min(self.budget.spent() + turn_work / FANOUT_BUDGET_DIVISOR);
             if self.continue_long_fanout(edge, &mut job, each_max) {
                 self.finish_long_fanout(edge, job);
             } else {
-                self.long_fanouts.push_back(job);
+                self.long_fanouts.jobs.push_back(job);
             }
             if self.budget.spent() >= work_max {
                 return;
@@ -256,8 +272,7 @@ impl Engine {
     }
 
     /// Ends a long delivery. Its publisher gets the responses to the operation and continues.
-    fn finish_long_fanout(&mut self, edge: &mut impl Edge, job: LongFanout) {
-        self.held_input_bytes -= job.held_bytes();
+    fn finish_long_fanout(&mut self, edge: &mut impl Edge, mut job: LongFanout) {
         let key = job.publisher;
         let cid = job.cid;
         let is_publisher = |c: &Connection| c.peer.cid == cid && c.is_open();
@@ -281,6 +296,7 @@ impl Engine {
                 self.throttle(key, publish.subject, len, lagging_subscriber);
             }
         }
+        self.input.discard(&mut job.ops);
         self.end_delivery(job.steps);
         self.close_slow_consumers(edge);
         // If the publisher is paused for another reason, the end of that pause resumes it.

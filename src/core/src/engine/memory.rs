@@ -50,7 +50,7 @@ impl Engine {
     /// not count, because they are already being removed.
     #[inline]
     pub(super) fn client_memory(&self) -> usize {
-        let buffers = self.pool.lent_bytes() + self.held_input_bytes;
+        let buffers = self.pool.lent_bytes() + self.input.held_bytes();
         buffers + self.interest.charged_bytes() + self.memory.permits.bytes()
     }
 

@@ -34,6 +34,7 @@ mod inbound;
 mod inbound_batch;
 mod inbound_fanout;
 mod input;
+mod input_buffers;
 mod lanes;
 pub mod limits;
 mod log;
@@ -48,6 +49,7 @@ mod receive;
 mod rechoice;
 mod reconfigure;
 mod records;
+mod removals;
 mod report;
 mod rights;
 mod routes;
@@ -64,7 +66,6 @@ mod timers;
 mod turn;
 mod turn_cause;
 
-use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -91,12 +92,15 @@ use closed::ClosedConnections;
 use connection::{Connection, Connections, Peer};
 use crossing::ShardTraffic;
 use deadlines::Deadlines;
+use input_buffers::InputBuffers;
 use log::Log;
-use long_fanout::LongFanout;
+use long_fanout::LongFanouts;
 use memory::MemoryCheck;
-use pending_matches::PendingMatch;
+use pending_matches::PendingMatches;
 use queues::{ReadyQueue, WriteQueue};
 use reconfigure::Updates;
+use removals::Removals;
+use rights::Reviews;
 use routes::Routes;
 use snapshot::ShardStats;
 use stop::Stopping;
@@ -281,23 +285,15 @@ pub struct Engine {
     ready: ReadyQueue,
     writes: WriteQueue,
     deferred: Deferred,
-    /// Messages whose delivery takes several turns, served in rotation.
-    long_fanouts: VecDeque<LongFanout>,
-    /// Publishers that wait until the receivers of their next message have been found.
-    pending_matches: VecDeque<PendingMatch>,
+    long_fanouts: LongFanouts,
+    pending_matches: PendingMatches,
     crossing: ShardTraffic,
     /// Routes to other servers. `None` on the shards of clients.
     routes: Option<Box<Routes>>,
     /// For each shard, a cache slot for the last subject matched for its messages.
     peer_hints: Vec<MatchHint>,
-    /// Subscriptions that have received their maximum number of messages and must be removed, with
-    /// their connections.
-    expired: VecDeque<(ConnKey, SubId)>,
-    /// Closed connections whose subscriptions have not all been removed yet.
-    unsubscribing: VecDeque<ConnKey>,
-    /// Connections whose subscriptions are being checked again because their permissions have
-    /// changed.
-    reviews: VecDeque<ConnKey>,
+    removals: Removals,
+    reviews: Reviews,
     /// PING timers, one for each open connection.
     ping_timers: Deadlines,
     /// Timers of connections, except for the PING timers.
@@ -312,17 +308,7 @@ pub struct Engine {
 
     /// Reusable buffer for batches received from other shards.
     inbound: Vec<u8>,
-    /// Receive buffer that all connections of the shard share.
-    buffer: Vec<u8>,
-    /// Memory of the unhandled input of all connections in bytes.
-    held_input_bytes: usize,
-    /// Spare buffer for an incomplete operation at the end of a read. Under full load, almost every
-    /// read ends with one.
-    spare_small_input: Vec<u8>,
-    /// Spare buffer for the next large operation.
-    spare_large_input: Vec<u8>,
-    /// Whether a large operation has been received since the last check for unused spare memory.
-    was_large_input_used: bool,
+    input: InputBuffers,
     /// Reusable buffer for messages that must be encoded again for their receivers.
     scratch: Vec<u8>,
     #[cfg(feature = "mutants")]
@@ -411,14 +397,13 @@ impl Engine {
             ready: ReadyQueue::default(),
             writes: WriteQueue::default(),
             deferred: Deferred::default(),
-            long_fanouts: VecDeque::new(),
-            pending_matches: VecDeque::new(),
+            long_fanouts: LongFanouts::default(),
+            pending_matches: PendingMatches::default(),
             crossing: ShardTraffic::new(setup.shards, setup.shard, setup.cluster_shard),
             routes,
             peer_hints: vec![MatchHint::default(); usize::from(setup.shards)],
-            expired: VecDeque::new(),
-            unsubscribing: VecDeque::new(),
-            reviews: VecDeque::new(),
+            removals: Removals::default(),
+            reviews: Reviews::default(),
             ping_timers: Deadlines::default(),
             timers: Deadlines::default(),
             trim_at: None,
@@ -426,11 +411,7 @@ impl Engine {
             stopping: None,
             part_ends: PartEnds::default(),
             inbound: Vec::new(),
-            buffer: vec![0; receive::RECEIVE_BUFFER_BYTES],
-            held_input_bytes: 0,
-            spare_small_input: Vec::new(),
-            spare_large_input: Vec::new(),
-            was_large_input_used: false,
+            input: InputBuffers::new(),
             scratch: Vec::new(),
             #[cfg(feature = "mutants")]
             mutant: None,
@@ -539,10 +520,9 @@ impl Engine {
             .keys_from(0)
             .filter_map(|key| self.connections.find(key))
             .map(|c| c.input.capacity());
-        let delivering = self.long_fanouts.iter().map(LongFanout::held_bytes);
         assert_eq!(
-            held_input.chain(delivering).sum::<usize>(),
-            self.held_input_bytes,
+            held_input.sum::<usize>() + self.long_fanouts.held_bytes(),
+            self.input.held_bytes(),
             "all held input is counted"
         );
         let open = self

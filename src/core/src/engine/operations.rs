@@ -30,7 +30,7 @@ impl Engine {
         }
         if let Op::Subscribe { sid, .. } | Op::Unsubscribe { sid, .. } = *op {
             self.budget.charge(SUBSCRIPTION_WORK);
-            if !self.expired.is_empty()
+            if !self.removals.expired().is_empty()
                 && let Some(id) = self.interest.find(key, sid)
             {
                 // The client has received the last message and may use the sid again.

@@ -5,6 +5,8 @@
 //! The search continues in the following turns, see [`Interest::continue_search`]. When it is
 //! finished, the publisher is served at once, so that the result is still current.
 
+use std::collections::VecDeque;
+
 #[cfg(doc)]
 use crate::interest::Interest;
 
@@ -22,12 +24,49 @@ const SEARCHES_MAX: usize = 4;
 
 /// Publisher that waits for the receivers of its next message.
 #[derive(Debug)]
-pub(super) struct PendingMatch {
+struct PendingMatch {
     publisher: ConnKey,
     /// Connection id of the publisher, because its key can be reused after its end.
     cid: u64,
     /// `None` if the search has not started.
     search: Option<SearchId>,
+}
+
+/// Publishers that wait until the receivers of their next message have been found.
+#[derive(Debug, Default)]
+pub(super) struct PendingMatches {
+    /// Publishers with a suspended search, oldest first. There are at most [`SEARCHES_MAX`].
+    searching: VecDeque<PendingMatch>,
+    /// Publishers whose search has not started, oldest first.
+    waiting: VecDeque<PendingMatch>,
+}
+
+impl PendingMatches {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.searching.is_empty() && self.waiting.is_empty()
+    }
+
+    /// Returns whether another search may be suspended.
+    fn may_suspend(&self) -> bool {
+        self.searching.len() < SEARCHES_MAX
+    }
+
+    fn push(&mut self, pending: PendingMatch) {
+        if pending.search.is_some() {
+            debug_assert!(self.may_suspend(), "too many searches are suspended");
+            self.searching.push_back(pending);
+        } else {
+            self.waiting.push_back(pending);
+        }
+    }
+
+    /// Removes and returns the publisher to continue with. If no further search may start, this is
+    /// the first one with a suspended search.
+    fn pop(&mut self) -> Option<PendingMatch> {
+        let waiting = self.may_suspend().then(|| self.waiting.pop_front());
+        waiting.flatten().or_else(|| self.searching.pop_front())
+    }
 }
 
 impl Engine {
@@ -68,32 +107,18 @@ impl Engine {
         };
         publisher.is_delivering = true;
         let cid = publisher.peer.cid;
-        let search = if self.suspended_searches() < SEARCHES_MAX {
+        let search = if self.pending_matches.may_suspend() {
             Some(search)
         } else {
             self.interest.cancel_search(search);
             None
         };
-        self.pending_matches.push_back(PendingMatch {
+        self.pending_matches.push(PendingMatch {
             publisher: key,
             cid,
             search,
         });
         Flow::Wait(Wait::Match)
-    }
-
-    fn suspended_searches(&self) -> usize {
-        let pending = self.pending_matches.iter();
-        pending.filter(|pending| pending.search.is_some()).count()
-    }
-
-    /// Removes and returns the publisher to continue with. If no further search may start, this is
-    /// the first one with a suspended search.
-    fn next_pending_match(&mut self) -> Option<PendingMatch> {
-        let may_start = self.suspended_searches() < SEARCHES_MAX;
-        let mut pending = self.pending_matches.iter();
-        let at = pending.position(|pending| may_start || pending.search.is_some())?;
-        self.pending_matches.remove(at)
     }
 
     /// Continues the suspended searches, oldest first, until a part of the work budget of this turn
@@ -104,7 +129,7 @@ impl Engine {
         }
         let work_max = self.budget.spent() + self.search_work_max().max(1);
         while self.budget.spent() < work_max
-            && let Some(mut pending) = self.next_pending_match()
+            && let Some(mut pending) = self.pending_matches.pop()
         {
             let key = pending.publisher;
             let is_publisher = |c: &&Connection| c.peer.cid == pending.cid && c.is_open();
@@ -123,7 +148,7 @@ impl Engine {
                     Ok(found) => hint = found,
                     Err(search) => {
                         pending.search = Some(search);
-                        self.pending_matches.push_front(pending);
+                        self.pending_matches.searching.push_front(pending);
                         return;
                     }
                 }

@@ -169,7 +169,7 @@ impl Engine {
             return true;
         }
         connection.has_backlog = true;
-        self.hold_input(key, input.to_vec());
+        self.input.hold(&mut connection.input, input);
         false
     }
 

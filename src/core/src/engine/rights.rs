@@ -3,6 +3,7 @@
 //! The permission lists are in `crate::permissions`. After a refusal, the client gets an error and
 //! its connection stays open, as in gnatsd 1.2.0.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::Engine;
@@ -19,6 +20,18 @@ const SYSTEM_PREFIX: &[u8] = b"_SYS.";
 /// Maximum number of subscriptions of a connection that are checked again in one turn after its
 /// permissions changed.
 const REVIEWS_PER_TURN: usize = 1024;
+
+/// Connections whose subscriptions are being checked again because their permissions have changed.
+#[derive(Debug, Default)]
+pub(super) struct Reviews {
+    keys: VecDeque<ConnKey>,
+}
+
+impl Reviews {
+    pub(super) fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+}
 
 impl Engine {
     /// Returns whether a connection may publish to a subject. If the publish is only allowed as a
@@ -90,7 +103,7 @@ impl Engine {
         let left = connection.subs.len();
         if left > REVIEWS_PER_TURN {
             connection.pause = Some(Pause::Review { left });
-            self.reviews.push_back(key);
+            self.reviews.keys.push_back(key);
             self.updates.is_active = true;
         } else {
             self.review_some(key, left);
@@ -99,13 +112,13 @@ impl Engine {
 
     /// Continues a check of many subscriptions.
     pub(super) fn continue_reviews(&mut self) {
-        let Some(&key) = self.reviews.front() else {
+        let Some(&key) = self.reviews.keys.front() else {
             return;
         };
         let connection = self.connections.find(key);
         let Some(Pause::Review { left }) = connection.and_then(|c| c.pause) else {
             // The connection has ended.
-            self.reviews.pop_front();
+            self.reviews.keys.pop_front();
             return;
         };
         let count = left.min(REVIEWS_PER_TURN);
@@ -115,7 +128,7 @@ impl Engine {
             connection.pause = (left > 0).then_some(Pause::Review { left });
         }
         if left == 0 {
-            self.reviews.pop_front();
+            self.reviews.keys.pop_front();
             self.mark_ready(key);
         }
     }

@@ -202,7 +202,7 @@ impl Engine {
                 };
                 connection.pause = None;
                 connection.has_backlog = false;
-                self.held_input_bytes -= mem::take(&mut connection.input).capacity();
+                self.input.discard(&mut connection.input);
                 connection.waiting_publishers = Vec::new();
                 connection.ended = Some(CloseReason::ServerShutdown);
                 self.stats.connections -= 1;
@@ -231,7 +231,7 @@ impl Engine {
             if !matches!(connection.state, ConnectionState::Lingering { .. }) {
                 continue;
             }
-            match edge.receive(key, &mut self.buffer[..READ_BYTES]) {
+            match edge.receive(key, self.input.shared(READ_BYTES)) {
                 Received::Bytes(_) => self.mark_ready(key),
                 Received::Blocked => edge.arm_read(key),
                 // The client may have closed only its write side.

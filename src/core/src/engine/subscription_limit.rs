@@ -48,8 +48,14 @@ impl Engine {
         };
         let mut count = connection.subs.len();
         let mut bytes = connection.subs.memory_bytes();
-        self.budget.charge(self.expired.len() * VISIT_WORK);
-        for &(_, id) in self.expired.iter().filter(|(conn, _)| *conn == key) {
+        self.budget
+            .charge(self.removals.expired().len() * VISIT_WORK);
+        for &(_, id) in self
+            .removals
+            .expired()
+            .iter()
+            .filter(|(conn, _)| *conn == key)
+        {
             if let Some(sub) = self.interest.find_sub(id)
                 && sub.conn() == key
                 && sub.is_expired()

@@ -6,7 +6,6 @@
 //!
 //! This module calls all steps of the PUB path, see ARCHITECTURE.md.
 
-use std::mem;
 use std::time::Duration;
 
 use super::amounts::{READ_BYTES, READ_BYTES_ALONE, TURN_IN_BYTES};
@@ -24,12 +23,6 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 /// Part of the work budget of a turn that a connection may use at once if it had no input before
 /// the turn. The rest of its input is handled with that of the other busy connections.
 const NEW_INPUT_DIVISOR: usize = 8;
-/// Part of the work budget of a turn that is used for removing the subscriptions of closed
-/// connections.
-const REMOVAL_BUDGET_DIVISOR: usize = 4;
-/// Maximum number of subscriptions of a closed connection that are removed before it is the turn of
-/// the next one.
-const REMOVALS_AT_ONCE: usize = 64;
 
 /// What the caller must do after a turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,8 +80,7 @@ impl Engine {
         let is_idle = self.ready.is_empty()
             && self.long_fanouts.is_empty()
             && self.pending_matches.is_empty()
-            && self.unsubscribing.is_empty()
-            && self.expired.is_empty()
+            && self.removals.is_empty()
             && self.writes.is_empty()
             && !self.is_reconfiguring()
             && !self.routes.as_ref().is_some_and(|routes| routes.has_work());
@@ -106,13 +98,11 @@ impl Engine {
         let is_wanted = match self.trim_at {
             Some(at) if at > self.now => return,
             Some(_) => {
-                if !mem::take(&mut self.was_large_input_used) {
-                    self.spare_large_input = Vec::new();
-                }
+                self.input.trim();
                 let more_to_trim = self.pool.trim();
-                more_to_trim || self.spare_large_input.capacity() > 0
+                more_to_trim || self.input.has_spare()
             }
-            None => self.pool.has_spares() || self.spare_large_input.capacity() > 0,
+            None => self.pool.has_spares() || self.input.has_spare(),
         };
         self.trim_at = is_wanted.then(|| self.now + TRIM_INTERVAL);
     }
@@ -211,7 +201,7 @@ impl Engine {
             return (0, false);
         }
         if connection.has_backlog {
-            let input = self.take_input(key);
+            let input = self.input.take(&mut connection.input);
             self.handle_input(edge, key, &input);
             let Some(connection) = self.connections.find_mut(key) else {
                 return (0, false);
@@ -285,7 +275,7 @@ impl Engine {
     fn discard_input(&mut self, edge: &mut impl Edge, key: ConnKey) -> bool {
         /// Maximum number of input bytes to discard before the connection is reset.
         const DISCARDED_BYTES_MAX: u32 = 4 * 1024 * 1024;
-        let received = edge.receive(key, &mut self.buffer[..READ_BYTES]);
+        let received = edge.receive(key, self.input.shared(READ_BYTES));
         let Some(connection) = self.connections.find_mut(key) else {
             return false;
         };
@@ -306,42 +296,6 @@ impl Engine {
             Received::Eof | Received::Failed => {
                 self.close_socket(edge, key);
                 false
-            }
-        }
-    }
-
-    /// Removes expired subscriptions and those of closed connections, until a part of the work
-    /// budget of this turn is used up.
-    ///
-    /// The connections are served in rotation. A connection with a million subscriptions therefore
-    /// does not delay the release of the others.
-    fn remove_some_subscriptions(&mut self, edge: &mut impl Edge) {
-        let work_max = self.budget.end_of_share(REMOVAL_BUDGET_DIVISOR);
-        while let Some((key, id)) = self.expired.pop_front() {
-            self.remove_if_expired(key, id);
-            if self.budget.spent() >= work_max {
-                return;
-            }
-        }
-        while let Some(key) = self.unsubscribing.pop_front() {
-            let mut is_done = false;
-            for _ in 0..REMOVALS_AT_ONCE {
-                let Some(connection) = self.connections.find_mut(key) else {
-                    break;
-                };
-                is_done = self.interest.remove_some(&mut connection.subs, 1);
-                self.charge_interest();
-                if is_done || self.budget.spent() >= work_max {
-                    break;
-                }
-            }
-            if is_done {
-                self.release_if_done(edge, key);
-            } else {
-                self.unsubscribing.push_back(key);
-            }
-            if self.budget.spent() >= work_max {
-                return;
             }
         }
     }

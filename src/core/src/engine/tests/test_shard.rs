@@ -277,7 +277,7 @@ impl TestShard {
             let connection = self.engine.connections.find(key).expect("a key in use");
             let socket = self.sockets.peer(key);
             assert!(
-                !connection.is_dirty && !connection.queued.is_ready(),
+                !connection.queued.is_ready(),
                 "{key:?} is still marked as dirty or ready"
             );
             if let Some(at) = connection.timer_at {

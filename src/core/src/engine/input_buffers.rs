@@ -1,0 +1,204 @@
+//! Memory for the input of connections.
+//!
+//! All connections of a shard share one receive buffer. A connection has a buffer of its own only
+//! while it holds input, and this buffer grows with the received bytes, not with the announced size
+//! of a message. If all connections together hold much input, the shard reads in small pieces.
+
+use std::mem;
+use std::ops::Deref;
+
+use super::amounts::{READ_BYTES, READ_BYTES_ALONE};
+
+/// Maximum size of an incomplete operation that is copied into the shared receive buffer before the
+/// next read, in bytes. The rest of a larger one is appended to the connection's own buffer.
+pub(super) const PARTIAL_INPUT_COPIED_BYTES_MAX: usize = 64 * 1024;
+/// Size of the shared receive buffer in bytes.
+const RECEIVE_BUFFER_BYTES: usize = PARTIAL_INPUT_COPIED_BYTES_MAX + READ_BYTES_ALONE;
+/// Maximum size of the buffer that is kept for the next large operation, in bytes.
+const SPARE_LARGE_INPUT_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Part of a large operation that must have been received before it gets the spare buffer.
+/// Otherwise clients could collect these buffers by announcing large messages.
+const SPARE_LARGE_INPUT_SHARE: usize = 16;
+/// Maximum size of the buffer that is kept for the next incomplete operation, in bytes. It is
+/// small, because the buffer may end up in an idle connection.
+const SPARE_SMALL_INPUT_BYTES_MAX: usize = 1024;
+/// Total size in bytes of the unhandled input of all connections above which the shard reads in
+/// small pieces.
+const HELD_INPUT_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Number of bytes to read at a time while the connections hold too much input.
+const READ_BYTES_MIN: usize = 4 * 1024;
+
+const _: () = assert!(READ_BYTES <= PARTIAL_INPUT_COPIED_BYTES_MAX);
+
+/// Received data that has not been handled yet. Only [`InputBuffers`] can change it, so that its
+/// memory is always counted.
+#[derive(Debug, Default)]
+pub(crate) struct HeldInput(Vec<u8>);
+
+impl HeldInput {
+    /// Returns the memory of the input in bytes.
+    #[inline]
+    pub(super) fn capacity(&self) -> usize {
+        self.0.capacity()
+    }
+}
+
+impl Deref for HeldInput {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+/// Buffers for the input of all connections of a shard.
+#[derive(Debug)]
+pub(super) struct InputBuffers {
+    /// Receive buffer that all connections share. Empty while it is lent.
+    shared: Vec<u8>,
+    /// Memory of all [`HeldInput`] in bytes.
+    held_bytes: usize,
+    /// Spare buffer for an incomplete operation at the end of a read. Under full load, almost every
+    /// read ends with one.
+    spare_small: Vec<u8>,
+    /// Spare buffer for the next large operation.
+    spare_large: Vec<u8>,
+    /// Whether a large operation has been received since the last call of [`Self::trim`].
+    was_large_used: bool,
+}
+
+impl InputBuffers {
+    pub(super) fn new() -> Self {
+        InputBuffers {
+            shared: vec![0; RECEIVE_BUFFER_BYTES],
+            held_bytes: 0,
+            spare_small: Vec::new(),
+            spare_large: Vec::new(),
+            was_large_used: false,
+        }
+    }
+
+    /// Returns the memory of all unhandled input in bytes.
+    #[inline]
+    pub(super) fn held_bytes(&self) -> usize {
+        self.held_bytes
+    }
+
+    /// Returns how many bytes to read at a time, at most `wanted`.
+    #[inline]
+    pub(super) fn read_bytes(&self, wanted: usize) -> usize {
+        if self.held_bytes > HELD_INPUT_BYTES_MAX {
+            wanted.min(READ_BYTES_MIN)
+        } else {
+            wanted
+        }
+    }
+
+    /// Returns the first `len` bytes of the shared receive buffer.
+    pub(super) fn shared(&mut self, len: usize) -> &mut [u8] {
+        &mut self.shared[..len]
+    }
+
+    /// Removes the shared receive buffer, so that the engine can handle the operations in it. Pass
+    /// it to [`return_shared`](Self::return_shared) afterwards.
+    #[inline]
+    pub(super) fn lend_shared(&mut self) -> Vec<u8> {
+        debug_assert!(!self.shared.is_empty(), "the receive buffer is lent twice");
+        mem::take(&mut self.shared)
+    }
+
+    /// Takes back the shared receive buffer.
+    #[inline]
+    pub(super) fn return_shared(&mut self, buffer: Vec<u8>) {
+        debug_assert_eq!(
+            buffer.len(),
+            RECEIVE_BUFFER_BYTES,
+            "another buffer is returned"
+        );
+        self.shared = buffer;
+    }
+
+    /// Stores a copy of `bytes` in `held`, which must be empty.
+    #[inline]
+    pub(super) fn hold(&mut self, held: &mut HeldInput, bytes: &[u8]) {
+        debug_assert_eq!(held.capacity(), 0, "unhandled input would be lost");
+        held.0 = mem::take(&mut self.spare_small);
+        held.0.extend_from_slice(bytes);
+        self.held_bytes += held.capacity();
+    }
+
+    /// Removes and returns the input in `held`.
+    #[inline]
+    pub(super) fn take(&mut self, held: &mut HeldInput) -> Vec<u8> {
+        debug_assert!(
+            self.held_bytes >= held.capacity(),
+            "the input was not counted"
+        );
+        self.held_bytes -= held.capacity();
+        mem::take(&mut held.0)
+    }
+
+    /// Drops the input in `held`. A small buffer is kept for the next incomplete operation.
+    #[inline]
+    pub(super) fn discard(&mut self, held: &mut HeldInput) {
+        if held.capacity() == 0 {
+            return;
+        }
+        let mut spare = self.take(held);
+        let capacity = spare.capacity();
+        if capacity <= SPARE_SMALL_INPUT_BYTES_MAX && capacity > self.spare_small.capacity() {
+            spare.clear();
+            self.spare_small = spare;
+        }
+    }
+
+    /// Appends the first `received` bytes of the shared buffer to a large operation in `held`.
+    /// `needed` is the length of the whole operation in bytes, or 0 if it is unknown.
+    pub(super) fn append_received(&mut self, held: &mut HeldInput, received: usize, needed: usize) {
+        let mut input = self.take(held);
+        let len = input.len() + received;
+        if input.capacity() < len {
+            let spare = self.spare_large.capacity();
+            if spare >= needed.max(len) && len >= spare / SPARE_LARGE_INPUT_SHARE {
+                let mut spare = mem::take(&mut self.spare_large);
+                spare.extend_from_slice(&input);
+                input = spare;
+            } else {
+                // At most twice the received size, and no more than the operation needs.
+                let capacity = if needed > len {
+                    needed.min(2 * len)
+                } else {
+                    2 * len
+                };
+                input.reserve_exact(capacity - input.len());
+            }
+        }
+        input.extend_from_slice(&self.shared[..received]);
+        self.held_bytes += input.capacity();
+        held.0 = input;
+    }
+
+    /// Keeps the buffer of a large operation for the next one, to avoid an allocation.
+    pub(super) fn recycle_large(&mut self, mut input: Vec<u8>) {
+        let capacity = input.capacity();
+        if capacity > self.spare_large.capacity() && capacity <= SPARE_LARGE_INPUT_BYTES_MAX {
+            input.clear();
+            self.spare_large = input;
+        }
+        self.was_large_used = true;
+    }
+
+    /// Returns whether there is a spare buffer that [`trim`](Self::trim) can free.
+    #[inline]
+    pub(super) fn has_spare(&self) -> bool {
+        self.spare_large.capacity() > 0
+    }
+
+    /// Frees the spare buffer for large operations if there was none since the last call.
+    pub(super) fn trim(&mut self) {
+        if !mem::take(&mut self.was_large_used) {
+            self.spare_large = Vec::new();
+        }
+    }
+}

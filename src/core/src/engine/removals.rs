@@ -1,0 +1,125 @@
+//! Removes subscriptions that have ended without an UNSUB: expired ones, and those of closed
+//! connections. There can be a million at once, so the removal takes several turns.
+
+use std::collections::VecDeque;
+
+use super::log::Level;
+use super::{Edge, Engine};
+use crate::interest::{ConnKey, SubId};
+use crate::quote::Printable;
+
+/// Part of the work budget of a turn that is used for removing the subscriptions of closed
+/// connections.
+const REMOVAL_BUDGET_DIVISOR: usize = 4;
+/// Maximum number of subscriptions of a closed connection that are removed before it is the turn of
+/// the next one.
+const REMOVALS_AT_ONCE: usize = 64;
+
+/// Subscriptions that have ended and are still in the interest table.
+#[derive(Debug, Default)]
+pub(super) struct Removals {
+    /// Subscriptions that have received their maximum number of messages, with their connections.
+    expired: VecDeque<(ConnKey, SubId)>,
+    /// Closed connections that still have subscriptions.
+    closed: VecDeque<ConnKey>,
+}
+
+impl Removals {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.expired.is_empty() && self.closed.is_empty()
+    }
+
+    /// Returns the expired subscriptions with their connections. Some may have been removed since.
+    #[inline]
+    pub(super) fn expired(&self) -> &VecDeque<(ConnKey, SubId)> {
+        &self.expired
+    }
+
+    /// Queues all subscriptions of a closed connection for removal.
+    pub(super) fn push_closed(&mut self, key: ConnKey) {
+        self.closed.push_back(key);
+    }
+}
+
+impl Engine {
+    /// Removes the subscriptions that have just reached their maximum number of messages. If the
+    /// work budget of this turn is used up, the others are removed in later turns.
+    pub(super) fn remove_expired(&mut self, publisher: Option<ConnKey>) {
+        let mut expired = std::mem::take(&mut self.deferred.expired);
+        for id in expired.drain(..) {
+            let sub = self.interest.sub(id);
+            let key = sub.conn();
+            if let Some(publisher) = publisher.and_then(|key| self.connections.find(key)) {
+                let sid = Printable(sub.sid());
+                let text = format_args!(
+                    "Auto-unsubscribe limit of {} reached for sid '{sid}'",
+                    sub.max
+                );
+                self.log.add(Level::Debug, &publisher.peer, text);
+            }
+            if self.budget.is_used_up() {
+                self.removals.expired.push_back((key, id));
+            } else {
+                self.remove_if_expired(key, id);
+            }
+        }
+        self.deferred.expired = expired;
+    }
+
+    /// Removes a subscription if it has reached its maximum number of messages. Does nothing if it
+    /// has been removed, even if its id belongs to another subscription now.
+    pub(super) fn remove_if_expired(&mut self, key: ConnKey, id: SubId) {
+        let Some(sub) = self.interest.find_sub(id) else {
+            return;
+        };
+        let Some(connection) = self.connections.find_mut(key) else {
+            return;
+        };
+        if sub.conn() != key || sub.max == 0 || sub.delivered < sub.max {
+            return;
+        }
+        if connection.is_traced {
+            let text = format_args!("<-> [DELSUB {}]", Printable(sub.sid()));
+            self.log.add(Level::Trace, &connection.peer, text);
+        }
+        self.interest.remove(&mut connection.subs, id);
+        self.charge_interest();
+    }
+
+    /// Removes expired subscriptions and those of closed connections, until a part of the work
+    /// budget of this turn is used up.
+    ///
+    /// The connections are served in rotation. A connection with a million subscriptions therefore
+    /// does not delay the release of the others.
+    pub(super) fn remove_some_subscriptions(&mut self, edge: &mut impl Edge) {
+        let work_max = self.budget.end_of_share(REMOVAL_BUDGET_DIVISOR);
+        while let Some((key, id)) = self.removals.expired.pop_front() {
+            self.remove_if_expired(key, id);
+            if self.budget.spent() >= work_max {
+                return;
+            }
+        }
+        while let Some(key) = self.removals.closed.pop_front() {
+            let mut is_done = false;
+            for _ in 0..REMOVALS_AT_ONCE {
+                let Some(connection) = self.connections.find_mut(key) else {
+                    break;
+                };
+                is_done = self.interest.remove_some(&mut connection.subs, 1);
+                self.charge_interest();
+                if is_done || self.budget.spent() >= work_max {
+                    break;
+                }
+            }
+            if is_done {
+                self.release_if_done(edge, key);
+            } else {
+                self.removals.closed.push_back(key);
+            }
+            if self.budget.spent() >= work_max {
+                return;
+            }
+        }
+    }
+}
