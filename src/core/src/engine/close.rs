@@ -42,7 +42,7 @@ impl Engine {
     pub fn client_ids(&self) -> Vec<u64> {
         let keys = self.connections.keys_from(0);
         let clients = keys.filter_map(|key| self.connections.find(key));
-        let open = clients.filter(|c| c.is_open() && !c.peer.is_route);
+        let open = clients.filter(|c| c.is_open() && !c.peer.is_route());
         open.map(|c| c.peer.cid).collect()
     }
 
@@ -52,7 +52,7 @@ impl Engine {
         let keys: Vec<ConnKey> = self.connections.keys_from(0).collect();
         for key in keys {
             let connection = self.connections.find(key).filter(|c| c.is_open());
-            if connection.is_some_and(|c| !c.peer.is_route && ids.contains(&c.peer.cid)) {
+            if connection.is_some_and(|c| !c.peer.is_route() && ids.contains(&c.peer.cid)) {
                 self.refuse_surplus(edge, key);
             }
         }

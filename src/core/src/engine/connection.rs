@@ -81,20 +81,37 @@ pub(crate) struct Peer {
     pub(crate) ip: IpAddr,
     pub(crate) port: u16,
     pub(crate) cid: u64,
-    /// Whether the peer is another server.
-    pub(crate) is_route: bool,
+    pub(crate) kind: PeerKind,
 }
 
 impl Peer {
-    /// Returns the kind of the peer in log lines, as gnatsd 1.2.0 names it.
-    pub(crate) fn kind(&self) -> &'static str {
-        if self.is_route { "Router" } else { "Client" }
+    /// Returns whether the peer is another server.
+    pub(crate) fn is_route(&self) -> bool {
+        self.kind == PeerKind::Route
+    }
+}
+
+/// Kind of program at the other end of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PeerKind {
+    Client,
+    /// Another server of the cluster.
+    Route,
+}
+
+impl fmt::Display for PeerKind {
+    /// Writes the name that gnatsd 1.2.0 uses in its log.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            PeerKind::Client => "Client",
+            PeerKind::Route => "Router",
+        })
     }
 }
 
 impl fmt::Display for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = if self.is_route { "rid" } else { "cid" };
+        let kind = if self.is_route() { "rid" } else { "cid" };
         write!(f, "{}:{} - {kind}:{}", self.ip, self.port, self.cid)
     }
 }

@@ -231,7 +231,7 @@ impl Engine {
             self.end_with_error(edge, key, text, reason);
             return Flow::Closed;
         }
-        if connection.peer.is_route {
+        if connection.peer.is_route() {
             return self.finish_route_connect(edge, key);
         }
         let flow = match connection.pause {

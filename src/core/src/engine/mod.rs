@@ -42,6 +42,7 @@ mod login;
 mod long_fanout;
 mod long_subject;
 mod memory;
+mod mutant;
 mod operations;
 mod pending_matches;
 mod queues;
@@ -74,6 +75,7 @@ pub use edge::{Edge, Ready, Received, Sent, Transmit};
 pub use lanes::{Lane, Lanes};
 pub use limits::Limits;
 pub use log::{Level, LogLine};
+pub use mutant::Mutant;
 pub use routes::ClusterConfig;
 pub use stop::STOP_MAX;
 pub use turn::Next;
@@ -89,7 +91,7 @@ use crate::route::DialId;
 use crate::time::Time;
 use budget::Budget;
 use closed::ClosedConnections;
-use connection::{Connection, Connections, Peer};
+use connection::{Connection, Connections, Peer, PeerKind};
 use crossing::ShardTraffic;
 use deadlines::Deadlines;
 use input_buffers::InputBuffers;
@@ -128,81 +130,6 @@ pub struct Setup {
     pub hash_seed: u64,
     /// Maximum number of closed connections to keep for monitoring.
     pub closed_max: usize,
-}
-
-/// Fault that a simulation can inject to test its own checks. A server never has one.
-///
-/// The rules K1 to K5 are defined in `engine/crossing.rs`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mutant {
-    /// An operation does not wait until earlier messages from other shards have been delivered, if
-    /// this takes several turns (breaks rule K3).
-    HastyCheckpoint,
-    /// Operations do not wait for room in the queues to other shards. Data that finds no room is
-    /// lost (breaks rule K1).
-    NoCredits,
-    /// A message is sent to the shards that have room, and later again to all shards (breaks rule
-    /// K1).
-    NotAllOrNothing,
-    /// Data is written to clients before messages are sent to other shards (breaks rule K2).
-    WriteFirst,
-    /// Input is handled before new subscriptions from other shards are applied (breaks rule K3).
-    UnseenInterest,
-    /// PING, SUB and UNSUB are handled before earlier messages from other shards are delivered
-    /// (breaks rule K3).
-    UnseenData,
-    /// Removed subscriptions are never reported to the other shards if a queue is full (breaks rule
-    /// K4).
-    ForgottenRemovals,
-    /// A shard that waits for room in a full queue is not woken when there is room (breaks rule
-    /// K5).
-    NoRoomWake,
-    /// A queue group message is dropped if the chosen member no longer exists.
-    NoRechoice,
-    /// A queue group message that is forwarded to another shard does not record which shards have
-    /// been tried.
-    EndlessRechoice,
-    /// An UNSUB is handled before earlier messages from other shards are delivered.
-    UnsubBeforeData,
-    /// The publisher's own subscriptions are counted when a queue group member is chosen, even if
-    /// `echo` is off.
-    EchoOffWeights,
-    /// A shard checks for new options only at the start of a turn, and not before it handles new
-    /// input or messages (breaks rule K3).
-    LateOptions,
-    /// A shard reports that it has received new options before it has delivered earlier messages.
-    EarlyOptions,
-    /// Messages are delivered to connections that do not have the current options yet.
-    OutdatedReceivers,
-    /// A stopping shard does not wait for the messages of the other shards.
-    HastyStop,
-    /// A delivery that takes several turns also serves subscriptions that have been removed.
-    ServesRemoved,
-    /// A delivery that takes several turns leaves out a receiver between two turns.
-    SkipsReceiver,
-    /// A delivery that takes several turns serves the last receiver of a turn again in the next.
-    ServesTwice,
-    /// A publisher continues before its last message has been delivered to all receivers.
-    HastyPublisher,
-    /// Work is charged for deliveries, but not for subscriptions that are visited without one.
-    FreeVisits,
-    /// A shard uses new options as soon as it has received them, although other shards still use
-    /// the old ones. The simulated shards implement this fault, because the engine does not know
-    /// the other shards.
-    EarlySwitch,
-    /// A shard does not check for new options before it opens a connection. The caller of the
-    /// engine implements this fault.
-    OldGreeting,
-    /// Input is handled before its connection has the current options.
-    OutdatedInput,
-    /// A stopping shard still handles the input of its clients.
-    BusyStop,
-    /// Stopping shards wait for messages that other shards have sent, but not for those that are
-    /// forwarded from shard to shard. The tests of the engine detect this fault, because it needs a
-    /// rare order of events.
-    SingleRound,
-    /// A stopping shard does not wait until its clients have received their pending data.
-    HastyClose,
 }
 
 /// Connection that the server has accepted.
@@ -448,7 +375,11 @@ impl Engine {
             ip: accepted.ip,
             port: accepted.port,
             cid: accepted.cid,
-            is_route: self.is_cluster_shard(),
+            kind: if self.is_cluster_shard() {
+                PeerKind::Route
+            } else {
+                PeerKind::Client
+            },
         };
         let ping = PingTimer::new(now, self.config.limits.ping_interval);
         self.ping_timers.push(ping.due(), key);
@@ -459,7 +390,7 @@ impl Engine {
         self.connections.insert(key, connection);
         self.stats.connections += 1;
         self.stats.connections_total += 1;
-        if peer.is_route {
+        if peer.is_route() {
             return self.open_route(edge, key, &accepted, peer);
         }
         if !accepted.is_logged {
@@ -555,9 +486,9 @@ impl Engine {
             return;
         }
         if connection.is_traced {
-            let trace = match connection.peer.is_route {
-                true => routes::trace_sent,
-                false => trace_reply,
+            let trace = match connection.peer.kind {
+                PeerKind::Route => routes::trace_sent,
+                PeerKind::Client => trace_reply,
             };
             trace(&mut self.log, &connection.peer, line);
         }

@@ -187,7 +187,7 @@ impl Engine {
             return;
         }
         let old_revision = mem::replace(&mut connection.revision, revision);
-        let is_route = connection.peer.is_route;
+        let is_route = connection.peer.is_route();
         self.budget.charge(UPDATE_WORK);
         self.update_timers(key);
         if is_route {

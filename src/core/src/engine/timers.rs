@@ -224,7 +224,7 @@ impl Engine {
         self.log.add(
             Level::Debug,
             &connection.peer,
-            format_args!("{} Ping Timer", connection.peer.kind()),
+            format_args!("{} Ping Timer", connection.peer.kind),
         );
         match action {
             PingAction::Wait => {
@@ -238,7 +238,7 @@ impl Engine {
                 self.log.add(
                     Level::Debug,
                     &connection.peer,
-                    format_args!("Stale {} Connection - Closing", connection.peer.kind()),
+                    format_args!("Stale {} Connection - Closing", connection.peer.kind),
                 );
                 let text = ProtocolError::StaleConnection.wire_text();
                 self.end_with_error(edge, key, text, CloseReason::StaleConnection);

@@ -305,7 +305,7 @@ impl Engine {
             self.log.add(
                 Level::Debug,
                 &connection.peer,
-                format_args!("{} connection closed", connection.peer.kind()),
+                format_args!("{} connection closed", connection.peer.kind),
             );
         }
     }

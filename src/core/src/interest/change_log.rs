@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::hash::Hashes;
 use super::match_set::Receiver;
-use super::subs::{ConnKey, SubId};
+use super::subs::{Holder, SubId};
 use crate::meter::{CANDIDATE_WORK, Meter};
 use crate::permissions::DeliveryFilter;
 use crate::subject;
@@ -69,9 +69,8 @@ impl Fingerprints {
 pub(super) struct WildcardChange {
     pub(super) added: bool,
     sub: SubId,
-    conn: ConnKey,
+    holder: Holder,
     queue_hash: u32,
-    weight: u32,
     subject_len: u32,
     sid_len: u32,
     filter: Option<Arc<DeliveryFilter>>,
@@ -84,9 +83,8 @@ impl WildcardChange {
         Self {
             added,
             sub: receiver.sub,
-            conn: receiver.conn,
+            holder: receiver.holder,
             queue_hash: receiver.queue_hash,
-            weight: receiver.weight,
             subject_len: pattern.len() as u32,
             sid_len: receiver.sid.len() as u32,
             filter: receiver.filter.cloned(),
@@ -102,11 +100,10 @@ impl WildcardChange {
         let (sid, queue) = self.text[self.subject_len as usize..].split_at(self.sid_len as usize);
         Receiver {
             sub: self.sub,
-            conn: self.conn,
+            holder: self.holder,
             sid,
             queue,
             queue_hash: self.queue_hash,
-            weight: self.weight,
             filter: self.filter.as_ref(),
         }
     }
@@ -157,9 +154,8 @@ impl ChangeLog {
         let change = WildcardChange {
             added,
             sub: receiver.sub,
-            conn: receiver.conn,
+            holder: receiver.holder,
             queue_hash: receiver.queue_hash,
-            weight: receiver.weight,
             subject_len: pattern.len() as u32,
             sid_len: receiver.sid.len() as u32,
             filter: receiver.filter.cloned(),

@@ -6,7 +6,6 @@ use super::Interest;
 use super::announced::Announced;
 use super::hash::fold;
 use super::match_set::{BuildBuffers, MatchSet, Receiver};
-use super::remote::shard_of_key;
 use super::subs::{NOT_IN_TRIE, SubId};
 use crate::meter::Meter;
 use crate::subject;
@@ -91,8 +90,8 @@ impl Interest {
 
     /// Returns whether a record is a subscription of this shard. Other records represent
     /// subscriptions on another shard.
-    fn is_own(&self, id: SubId) -> bool {
-        self.subs.is_live(id) && shard_of_key(self.subs[id].conn()).is_none()
+    pub(super) fn is_own(&self, id: SubId) -> bool {
+        self.subs.is_live(id) && self.subs[id].is_local()
     }
 
     /// Returns the heap memory of the interest table in bytes, by purpose.

@@ -10,8 +10,7 @@ use hashbrown::HashTable;
 
 use super::filters::Filters;
 use super::hash::{Hashes, fold, spread};
-use super::remote::{key_of_shard, shard_of_key};
-use super::subs::{ConnKey, Sub, SubId};
+use super::subs::{ConnKey, Holder, Sub, SubId};
 use crate::meter::{FILTER_WORK, Meter, MeteredVec, RECEIVER_WORK, VISIT_WORK};
 use crate::permissions::DeliveryFilter;
 use crate::shard_set::ShardSet;
@@ -141,14 +140,11 @@ pub struct MatchSet {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Receiver<'a> {
     pub(super) sub: SubId,
-    pub(super) conn: ConnKey,
+    pub(super) holder: Holder,
     pub(super) sid: &'a [u8],
     pub(super) queue: &'a [u8],
     /// Keyed hash of the queue group name, or 0 without a queue group.
     pub(super) queue_hash: u32,
-    /// Number of queue group members that the receiver represents on another shard. 0 for a
-    /// subscription of this shard.
-    pub(super) weight: u32,
     /// Permission filter of the subscription, which withholds some messages.
     pub(super) filter: Option<&'a Arc<DeliveryFilter>>,
 }
@@ -157,11 +153,10 @@ impl<'a> Receiver<'a> {
     pub(super) fn new(id: SubId, sub: &'a Sub, filters: &'a Filters) -> Self {
         Self {
             sub: id,
-            conn: sub.conn(),
+            holder: sub.holder(),
             sid: sub.sid(),
             queue: sub.queue_name(),
             queue_hash: sub.queue_hash(),
-            weight: shard_of_key(sub.conn()).map_or(0, |_| sub.max as u32),
             filter: filters.get(id, sub),
         }
     }
@@ -380,22 +375,24 @@ impl MatchSet {
         meter: &mut Meter,
     ) {
         meter.charge(RECEIVER_WORK);
-        if let Some(shard) = shard_of_key(receiver.conn) {
-            if receiver.queue_hash == 0 {
-                self.add_pattern(receiver, shard);
-            } else {
-                let at = self.find_or_add_group(receiver, buffers);
-                self.add_members(at, receiver, shard);
+        let conn = match receiver.holder {
+            Holder::Conn(conn) => conn,
+            Holder::Shard { shard, .. } if receiver.queue_hash == 0 => {
+                return self.add_pattern(receiver, shard);
             }
-            return;
-        }
+            Holder::Shard { shard, weight } => {
+                let at = self.find_or_add_group(receiver, buffers);
+                let sub = receiver.sub;
+                return self.add_members(at, RemoteMembers { shard, weight, sub });
+            }
+        };
         if receiver.filter.is_some() {
             meter.charge(FILTER_WORK);
         }
         if receiver.is_denied(self.subject()) {
             return;
         }
-        let Some(target) = self.add_prefix(receiver) else {
+        let Some(target) = self.add_prefix(receiver, conn) else {
             return;
         };
         if receiver.queue_hash == 0 {
@@ -455,16 +452,12 @@ impl MatchSet {
     }
 
     /// Adds queue group members on another shard (thread) to the group with index `at`.
-    fn add_members(&mut self, at: usize, receiver: &Receiver<'_>, shard: u16) {
+    fn add_members(&mut self, at: usize, members: RemoteMembers) {
         let group = &mut self.groups[at];
-        group.remote.push(RemoteMembers {
-            shard,
-            weight: receiver.weight,
-            sub: receiver.sub,
-        });
-        group.remote_weight = group.remote_weight.saturating_add(receiver.weight);
+        group.remote.push(members);
+        group.remote_weight = group.remote_weight.saturating_add(members.weight);
         self.members += 1;
-        self.shards.insert(shard);
+        self.shards.insert(members.shard);
     }
 
     fn remove_remote(&mut self, receiver: &Receiver<'_>, meter: &mut Meter) {
@@ -494,7 +487,7 @@ impl MatchSet {
     /// Removes a receiver from a match result. A queue group is removed with its last member.
     pub(super) fn remove(&mut self, receiver: &Receiver<'_>, meter: &mut Meter) {
         let is_it = |target: &Target| target.sub == receiver.sub;
-        if shard_of_key(receiver.conn).is_some() {
+        if let Holder::Shard { .. } = receiver.holder {
             self.remove_remote(receiver, meter);
             return;
         }
@@ -550,7 +543,7 @@ impl MatchSet {
     ///
     /// The receiver then gets no messages. The copies of a single message would need more than 4
     /// GiB, too.
-    fn add_prefix(&mut self, receiver: &Receiver<'_>) -> Option<Target> {
+    fn add_prefix(&mut self, receiver: &Receiver<'_>, conn: ConnKey) -> Option<Target> {
         let shared = VERB.len() + self.subject_len as usize + 1;
         let grown = self.text.len() + shared + receiver.sid.len() + 1 + receiver.queue.len();
         if grown > u32::MAX as usize {
@@ -568,7 +561,7 @@ impl MatchSet {
         self.text.push(b' ');
         Some(Target {
             sub: receiver.sub,
-            conn: receiver.conn,
+            conn,
             prefix_start: start as u32,
             prefix_len: (self.text.len() - start) as u32,
         })
@@ -612,27 +605,18 @@ impl MatchSet {
 
     /// Returns all data that affects a delivery, in an order that is the same for equal match
     /// results. The group name is empty for subscriptions without a queue group.
-    pub(super) fn receivers_sorted(&self) -> Vec<(Vec<u8>, Target, Vec<u8>)> {
-        // Equal sets may store a prefix at different offsets.
-        let anywhere = |target: &Target| Target {
-            prefix_start: 0,
-            ..*target
-        };
+    pub(super) fn receivers_sorted(&self) -> Vec<(Vec<u8>, Holder, SubId, Vec<u8>)> {
         let line = |name: &[u8], target: &Target| {
-            (
-                name.to_vec(),
-                anywhere(target),
-                self.prefix(target).to_vec(),
-            )
+            let prefix = self.prefix(target).to_vec();
+            (name.to_vec(), Holder::Conn(target.conn), target.sub, prefix)
         };
         let elsewhere = |name: &[u8], sub: SubId, shard: u16, weight: u32| {
-            let target = Target {
+            (
+                name.to_vec(),
+                Holder::Shard { shard, weight },
                 sub,
-                conn: key_of_shard(shard),
-                prefix_start: 0,
-                prefix_len: 0,
-            };
-            (name.to_vec(), target, weight.to_le_bytes().to_vec())
+                Vec::new(),
+            )
         };
         let meter = &mut Meter::default();
         let plain = self.plain.walk(meter).iter();
@@ -673,7 +657,7 @@ impl MatchSet {
             (self.plain_shards, self.shards),
             "shards of a set"
         );
-        all.sort_by(|a, b| (&a.0, a.1.conn, a.1.sub).cmp(&(&b.0, b.1.conn, b.1.sub)));
+        all.sort();
         all
     }
 }

@@ -2,33 +2,16 @@
 //!
 //! A literal subject is stored as a hash and the set of shards that subscribe to it. A new inbox
 //! therefore costs the other shards only a few bytes. A wildcard subject or a queue group is stored
-//! like a subscription. Its connection key represents the other shard. Indexes and cached results
-//! can then treat it like a subscription of this shard.
+//! like a subscription. Its [`Holder`] is the other shard. Indexes and cached results can
+//! then treat it like a subscription of this shard.
 
 use super::announced::InterestChange;
 use super::hash::spread;
 use super::match_set::Receiver;
 use super::split_table::{Hashed, SplitTable};
-use super::subs::{ConnKey, ConnSubs};
+use super::subs::{ConnSubs, Holder};
 use super::{Interest, SidKey};
 use crate::shard_set::ShardSet;
-
-/// First connection key that represents a shard (thread) instead of a connection. The keys of
-/// connections are far smaller.
-const SHARD_KEYS_START: u32 = u32::MAX - 64;
-
-/// Returns the connection key that represents a shard (thread).
-pub(super) fn key_of_shard(shard: u16) -> ConnKey {
-    ConnKey(SHARD_KEYS_START + u32::from(shard))
-}
-
-/// Returns the shard (thread) that a connection key represents, or `None` for the key of a
-/// connection.
-#[inline]
-pub(super) fn shard_of_key(key: ConnKey) -> Option<u16> {
-    // The difference is less than 64.
-    (key.0 >= SHARD_KEYS_START && key.0 != u32::MAX).then(|| (key.0 - SHARD_KEYS_START) as u16)
-}
 
 #[derive(Debug)]
 struct Literal {
@@ -139,12 +122,15 @@ impl Interest {
     }
 
     fn apply_text(&mut self, from: u16, subject: &[u8], queue: &[u8], weight: u32) {
-        let conn = key_of_shard(from);
-        let hash = self.hashes.sid(conn.0, subject, queue);
+        let holder = Holder::Shard {
+            shard: from,
+            weight,
+        };
+        let hash = self.hashes.sid(from.into(), subject, queue);
         let found = self.remotes.texts.remove(spread(hash), |key| {
             let sub = &self.subs[key.sub];
             key.hash == hash
-                && sub.conn() == conn
+                && matches!(sub.holder(), Holder::Shard { shard, .. } if shard == from)
                 && sub.subject() == subject
                 && sub.queue_name() == queue
         });
@@ -169,17 +155,14 @@ impl Interest {
         let of_shard = &mut shards[usize::from(from)];
         let id = self
             .subs
-            .insert(conn, of_shard, subject, b"", queue, queue_hash);
-        // Records of other shards have no limit on deliveries, so `max` stores the weight.
-        self.subs[id].max = weight.into();
+            .insert(holder, of_shard, subject, b"", queue, queue_hash);
         self.remotes.texts.insert(SidKey { hash, sub: id });
         let receiver = Receiver {
             sub: id,
-            conn,
+            holder,
             sid: b"",
             queue,
             queue_hash,
-            weight,
             filter: None,
         };
         self.add_to_indexes(id, subject, &receiver);

@@ -10,6 +10,16 @@ use super::arena::Arena;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConnKey(pub u32);
 
+/// Owner of a subscription record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Holder {
+    /// A connection of this shard.
+    Conn(ConnKey),
+    /// Another shard. The record represents all of its subscriptions with the same subject and
+    /// queue group. For a queue group, `weight` is their number.
+    Shard { shard: u16, weight: u32 },
+}
+
 /// ID of a subscription on its shard (thread). An ID is reused after its subscription was removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SubId(pub(super) u32);
@@ -30,6 +40,8 @@ pub(super) const NOT_IN_TRIE: u32 = u32::MAX;
 /// Bit of `Sub::sid_len` that marks a subscription with a permission filter. A sid is far too short
 /// to need this bit.
 const FILTERED_BIT: u32 = 1 << 31;
+/// Bit of `Sub::sid_len` that marks a record of another shard.
+const SHARD_BIT: u32 = 1 << 30;
 
 /// Subscription of a client.
 ///
@@ -44,7 +56,9 @@ pub struct Sub {
     pub delivered: u64,
     /// Number of deliveries after which the subscription ends. 0 means no limit.
     pub max: u64,
-    conn: ConnKey,
+    /// Key of the connection, or number of the shard if [`SHARD_BIT`] is set. A [`Holder`] would
+    /// not fit into the cache line, so the weight of a shard is stored in `max`.
+    holder: u32,
     /// Previous subscription of the same connection. The subscriptions of a connection form a ring.
     conn_prev: u32,
     /// Next subscription of the same connection. The subscriptions of a connection form a ring.
@@ -54,7 +68,8 @@ pub struct Sub {
     /// Index in the list of subscriptions with the same subject. Unused if there is only one.
     pub(super) list_index: u32,
     subject_len: u32,
-    /// Length of the subscription's sid in bytes, combined with [`FILTERED_BIT`].
+    /// Length of the subscription's sid in bytes, combined with [`FILTERED_BIT`] and
+    /// [`SHARD_BIT`].
     sid_len: u32,
     /// Keyed hash of the queue group name, or 0 without a queue group.
     queue_hash: u32,
@@ -65,7 +80,23 @@ const _: () = assert!(size_of::<Sub>() == 64);
 impl Sub {
     /// Returns the connection of the subscription.
     pub fn conn(&self) -> ConnKey {
-        self.conn
+        debug_assert!(self.is_local(), "the record belongs to another shard");
+        ConnKey(self.holder)
+    }
+
+    /// Returns whether the record belongs to a connection of this shard.
+    pub(super) fn is_local(&self) -> bool {
+        self.sid_len & SHARD_BIT == 0
+    }
+
+    /// Returns the connection or the other shard that owns the record.
+    pub(super) fn holder(&self) -> Holder {
+        if self.is_local() {
+            return Holder::Conn(ConnKey(self.holder));
+        }
+        // Both values were stored from these types.
+        let (shard, weight) = (self.holder as u16, self.max as u32);
+        Holder::Shard { shard, weight }
     }
 
     /// Returns the subject of the subscription.
@@ -79,7 +110,7 @@ impl Sub {
     }
 
     fn sid_bytes(&self) -> u32 {
-        self.sid_len & !FILTERED_BIT
+        self.sid_len & !(FILTERED_BIT | SHARD_BIT)
     }
 
     /// Returns whether the subscription has a permission filter.
@@ -88,7 +119,7 @@ impl Sub {
     }
 
     pub(super) fn set_filtered(&mut self, is_filtered: bool) {
-        self.sid_len = self.sid_bytes() | if is_filtered { FILTERED_BIT } else { 0 };
+        self.sid_len = (self.sid_len & !FILTERED_BIT) | if is_filtered { FILTERED_BIT } else { 0 };
     }
 
     /// Returns whether the subscription has received its maximum number of messages.
@@ -120,7 +151,7 @@ impl Sub {
             text: Box::default(),
             delivered: 0,
             max: 0,
-            conn: ConnKey(NIL),
+            holder: NIL,
             conn_prev: NIL,
             conn_next: NIL,
             trie_node: NOT_IN_TRIE,
@@ -244,7 +275,7 @@ impl Subs {
     /// caller must add it to the indexes.
     pub(super) fn insert(
         &mut self,
-        conn: ConnKey,
+        holder: Holder,
         conn_subs: &mut ConnSubs,
         subject: &[u8],
         sid: &[u8],
@@ -256,20 +287,25 @@ impl Subs {
         text.extend_from_slice(sid);
         text.extend_from_slice(queue);
         assert!(
-            u32::try_from(text.len()).is_ok(),
-            "a control line is far below 4 GiB"
+            text.len() < SHARD_BIT as usize,
+            "a control line is far below 1 GiB"
         );
+        let (holder, max, kind_bit) = match holder {
+            Holder::Conn(key) => (key.0, 0, 0),
+            Holder::Shard { shard, weight } => (shard.into(), weight.into(), SHARD_BIT),
+        };
         let (prev, next) = match conn_subs.first() {
             Some(first) => (self[first].conn_prev, first.0),
             None => (NIL, NIL),
         };
         let id = SubId(self.records.insert(Sub {
             text: text.into_boxed_slice(),
-            conn,
+            holder,
+            max,
             conn_prev: prev,
             conn_next: next,
             subject_len: subject.len() as u32,
-            sid_len: sid.len() as u32,
+            sid_len: sid.len() as u32 | kind_bit,
             queue_hash,
             ..Sub::vacant()
         }));
@@ -346,8 +382,8 @@ impl Subs {
                 "neighbours of {id:?}"
             );
             assert_eq!(
-                (prev.conn, next.conn),
-                (sub.conn, sub.conn),
+                (prev.holder, next.holder),
+                (sub.holder, sub.holder),
                 "a ring is one connection's"
             );
         }

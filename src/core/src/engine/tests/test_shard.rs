@@ -278,7 +278,7 @@ impl TestShard {
             let socket = self.sockets.peer(key);
             assert!(
                 !connection.queued.is_ready(),
-                "{key:?} is still marked as dirty or ready"
+                "{key:?} is still marked as ready"
             );
             if let Some(at) = connection.timer_at {
                 assert!(

@@ -1,0 +1,76 @@
+//! Faults that the simulator injects into the engine, to prove that its checks find them.
+
+/// Fault that a simulation can inject to test its own checks. A server never has one.
+///
+/// The rules K1 to K5 are defined in `engine/crossing.rs`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mutant {
+    /// An operation does not wait until earlier messages from other shards have been delivered, if
+    /// this takes several turns (breaks rule K3).
+    HastyCheckpoint,
+    /// Operations do not wait for room in the queues to other shards. Data that finds no room is
+    /// lost (breaks rule K1).
+    NoCredits,
+    /// A message is sent to the shards that have room, and later again to all shards (breaks rule
+    /// K1).
+    NotAllOrNothing,
+    /// Data is written to clients before messages are sent to other shards (breaks rule K2).
+    WriteFirst,
+    /// Input is handled before new subscriptions from other shards are applied (breaks rule K3).
+    UnseenInterest,
+    /// PING, SUB and UNSUB are handled before earlier messages from other shards are delivered
+    /// (breaks rule K3).
+    UnseenData,
+    /// Removed subscriptions are never reported to the other shards if a queue is full (breaks rule
+    /// K4).
+    ForgottenRemovals,
+    /// A shard that waits for room in a full queue is not woken when there is room (breaks rule
+    /// K5).
+    NoRoomWake,
+    /// A queue group message is dropped if the chosen member no longer exists.
+    NoRechoice,
+    /// A queue group message that is forwarded to another shard does not record which shards have
+    /// been tried.
+    EndlessRechoice,
+    /// An UNSUB is handled before earlier messages from other shards are delivered.
+    UnsubBeforeData,
+    /// The publisher's own subscriptions are counted when a queue group member is chosen, even if
+    /// `echo` is off.
+    EchoOffWeights,
+    /// A shard checks for new options only at the start of a turn, and not before it handles new
+    /// input or messages (breaks rule K3).
+    LateOptions,
+    /// A shard reports that it has received new options before it has delivered earlier messages.
+    EarlyOptions,
+    /// Messages are delivered to connections that do not have the current options yet.
+    OutdatedReceivers,
+    /// A stopping shard does not wait for the messages of the other shards.
+    HastyStop,
+    /// A delivery that takes several turns also serves subscriptions that have been removed.
+    ServesRemoved,
+    /// A delivery that takes several turns leaves out a receiver between two turns.
+    SkipsReceiver,
+    /// A delivery that takes several turns serves the last receiver of a turn again in the next.
+    ServesTwice,
+    /// A publisher continues before its last message has been delivered to all receivers.
+    HastyPublisher,
+    /// Work is charged for deliveries, but not for subscriptions that are visited without one.
+    FreeVisits,
+    /// A shard uses new options as soon as it has received them, although other shards still use
+    /// the old ones. The simulated shards implement this fault, because the engine does not know
+    /// the other shards.
+    EarlySwitch,
+    /// A shard does not check for new options before it opens a connection. The caller of the
+    /// engine implements this fault.
+    OldGreeting,
+    /// Input is handled before its connection has the current options.
+    OutdatedInput,
+    /// A stopping shard still handles the input of its clients.
+    BusyStop,
+    /// Stopping shards wait for messages that other shards have sent, but not for those that are
+    /// forwarded from shard to shard. The tests of the engine detect this fault, because it needs a
+    /// rare order of events.
+    SingleRound,
+    /// A stopping shard does not wait until its clients have received their pending data.
+    HastyClose,
+}
