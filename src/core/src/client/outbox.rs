@@ -81,9 +81,9 @@ pub struct ChunkPool {
 
 impl Default for ChunkPool {
     fn default() -> Self {
-        // A fan-out to 100 connections needs 100 chunks (measured).
+        // A fan-out needs one chunk for each connection. Small messages often go to a thousand.
         ChunkPool {
-            small: SizeClass::new(SMALL_CHUNK_BYTES, 128),
+            small: SizeClass::new(SMALL_CHUNK_BYTES, 1024),
             large: SizeClass::new(LARGE_CHUNK_BYTES, 128),
             backlog: SizeClass::new(BACKLOG_CHUNK_BYTES, 16),
             lent_bytes: 0,
@@ -102,7 +102,7 @@ impl ChunkPool {
         }
     }
 
-    #[inline(never)]
+    #[inline]
     fn take(&mut self, chunk_bytes: usize) -> Vec<u8> {
         let chunk = self.size_class(chunk_bytes).take();
         self.lent_bytes += chunk.capacity();
@@ -218,6 +218,20 @@ impl Outbox {
             self.tail.extend_from_slice(head);
             self.tail.extend_from_slice(rest);
         } else {
+            self.push_to_new_chunk(pool, head, rest);
+        }
+    }
+
+    /// Appends data that does not fit into the last chunk. This includes every message for a client
+    /// without pending data, because its outbox has no chunk.
+    #[inline(never)]
+    fn push_to_new_chunk(&mut self, pool: &mut ChunkPool, head: &[u8], rest: &[u8]) {
+        let is_small = !self.is_busy && head.len() + rest.len() <= SMALL_CHUNK_BYTES;
+        if is_small && self.tail.capacity() == 0 {
+            self.tail = pool.take(SMALL_CHUNK_BYTES);
+            self.tail.extend_from_slice(head);
+            self.tail.extend_from_slice(rest);
+        } else {
             self.push_across_chunks(pool, head);
             self.push_across_chunks(pool, rest);
         }
@@ -274,7 +288,12 @@ impl Outbox {
     }
 
     /// Fills `slices` with the data to write to the socket next. Returns how many slices are used.
+    #[inline]
     pub fn poll_transmit<'a>(&'a self, slices: &mut [IoSlice<'a>; SLICES_MAX]) -> usize {
+        if self.full.is_empty() {
+            slices[0] = IoSlice::new(&self.tail[self.sent..]);
+            return usize::from(self.pending > 0);
+        }
         let mut count = 0;
         let mut skip = self.sent;
         for chunk in self

@@ -326,7 +326,15 @@ impl Engine {
 
     /// Closes connections with more pending data than allowed. Each one is logged and counted as a
     /// slow consumer.
+    #[inline]
     pub(super) fn close_slow_consumers(&mut self, edge: &mut impl Edge) {
+        if !self.writes.overfull.is_empty() {
+            self.close_overfull(edge);
+        }
+    }
+
+    #[cold]
+    fn close_overfull(&mut self, edge: &mut impl Edge) {
         while let Some(key) = self.writes.overfull.pop() {
             let Some(connection) = self.connections.find(key).filter(|c| c.is_open()) else {
                 continue;

@@ -29,32 +29,50 @@ impl Engine {
     /// Without a budget, a turn could take too long. A fan-out to a thousand connections needs a
     /// thousand system calls, and a subscriber that has caught up may accept a large backlog at
     /// once.
+    #[inline]
     pub(super) fn flush_dirty(&mut self, edge: &mut impl Edge) {
+        if self.writes.has_work() || !self.log.lines.is_empty() {
+            self.flush_each_dirty(edge);
+        }
+    }
+
+    fn flush_each_dirty(&mut self, edge: &mut impl Edge) {
         self.close_slow_consumers(edge);
         self.flush_log(edge);
         self.flush_urgent(edge);
         // Connections that are added during the loop are left for the next call.
         let mut count = self.writes.begin_flush();
-        while count > 0 && self.budget.writes_left() > 0 {
+        while count > 1 && self.budget.writes_left() > 0 {
             self.flush_some_dirty(edge, &mut count);
+        }
+        if count == 1
+            && self.budget.writes_left() > 0
+            && let Some((key, _)) = self.pop_dirty()
+        {
+            self.flush(edge, key);
         }
     }
 
+    /// Removes the first key from the queue for writes, and returns it with the number of pending
+    /// bytes. Returns `None` if the key was queued for a connection that has been released.
+    #[inline]
+    fn pop_dirty(&mut self) -> Option<(ConnKey, usize)> {
+        let key = self.writes.pop()?;
+        let connection = self.connections.find_mut(key)?;
+        let pending = connection.outbox.pending_bytes();
+        connection.queued.leave_dirty().then_some((key, pending))
+    }
+
     /// Writes the pending data of up to [`BATCH_MAX`] connections and subtracts them from `count`.
+    #[inline(never)]
     fn flush_some_dirty(&mut self, edge: &mut impl Edge, count: &mut usize) {
         let mut keys = [ConnKey(0); BATCH_MAX];
         let mut len = 0;
         let mut work = 0;
         while *count > 0 && len < BATCH_MAX && work < self.budget.writes_left() {
             *count -= 1;
-            let Some(key) = self.writes.pop() else {
-                break;
-            };
-            // The list can contain a key twice if it was reused for a new connection.
-            if let Some(connection) = self.connections.find_mut(key)
-                && connection.queued.leave_dirty()
-            {
-                work += connection.outbox.pending_bytes() + FLUSH_WORK;
+            if let Some((key, pending)) = self.pop_dirty() {
+                work += pending + FLUSH_WORK;
                 keys[len] = key;
                 len += 1;
             }
@@ -64,7 +82,9 @@ impl Engine {
             self.write_batch(edge, keys);
         }
         for key in keys {
-            self.flush(edge, *key);
+            if !self.connections.find(*key).is_some_and(is_flushed) {
+                self.flush(edge, *key);
+            }
         }
     }
 
@@ -122,6 +142,7 @@ impl Engine {
     }
 
     /// Writes to the connections that wait for a PONG.
+    #[inline]
     pub(super) fn flush_urgent(&mut self, edge: &mut impl Edge) {
         if self.writes.urgent.is_empty() {
             return;
@@ -180,7 +201,7 @@ impl Engine {
             let Some(connection) = self.connections.find_mut(key) else {
                 return;
             };
-            if !has_open_socket(connection) {
+            if is_flushed(connection) || !has_open_socket(connection) {
                 return;
             }
             if connection.is_blocked || connection.outbox.pending_bytes() == 0 {
@@ -217,6 +238,7 @@ impl Engine {
     }
 
     /// Updates a connection after its socket was offered some data and has accepted a part of it.
+    #[inline]
     fn record_write(
         &mut self,
         edge: &mut impl Edge,
@@ -315,4 +337,12 @@ fn has_open_socket(connection: &Connection) -> bool {
         connection.state,
         ConnectionState::Gone | ConnectionState::Lingering { .. }
     )
+}
+
+/// Returns whether a connection has nothing to write, and nothing waits for the end of its writes.
+#[inline]
+fn is_flushed(connection: &Connection) -> bool {
+    connection.outbox.pending_bytes() == 0
+        && connection.is_open()
+        && connection.waiting_publishers.is_empty()
 }

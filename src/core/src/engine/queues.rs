@@ -160,6 +160,12 @@ impl WriteQueue {
         self.dirty.pop_front()
     }
 
+    /// Returns whether a connection must be written or closed as a slow consumer.
+    #[inline]
+    pub(super) fn has_work(&self) -> bool {
+        !(self.dirty.is_empty() && self.urgent.is_empty() && self.overfull.is_empty())
+    }
+
     /// Returns whether no connection is queued for a write at the end of the turn.
     #[inline]
     pub(super) fn is_empty(&self) -> bool {

@@ -165,7 +165,7 @@ impl Engine {
     ///
     /// The shard must not sleep in that case.
     pub(super) fn request_room(&mut self, edge: &mut impl Edge) -> bool {
-        if self.is_mutant(Mutant::NoRoomWake) {
+        if self.crossing.others.is_empty() || self.is_mutant(Mutant::NoRoomWake) {
             return false;
         }
         let mut wanted = self.crossing.tickets.contended;

@@ -49,16 +49,16 @@ impl Engine {
     pub(super) fn next_deadline(&self) -> Option<Time> {
         let routes = self.routes.as_ref();
         let dial = routes.and_then(|routes| routes.next_deadline());
-        [
+        const NEVER: Time = Time(u64::MAX);
+        let earlier = |first: Time, other: Option<Time>| first.min(other.unwrap_or(NEVER));
+        let others = [
             self.ping_timers.next(),
             self.timers.next(),
             self.trim_at,
             self.memory.next,
             dial,
-        ]
-        .into_iter()
-        .flatten()
-        .min()
+        ];
+        Some(others.into_iter().fold(NEVER, earlier)).filter(|&first| first != NEVER)
     }
 
     pub(super) fn run_due_timers(&mut self, edge: &mut impl Edge) {

@@ -53,11 +53,15 @@ impl Engine {
         let in_bytes = self.serve_tickets(edge);
         self.serve_ready(edge, in_bytes);
         self.part_ends.input = self.budget.spent();
-        self.continue_long_fanouts(edge);
-        self.continue_pending_matches(edge);
+        if !(self.long_fanouts.is_empty() && self.pending_matches.is_empty()) {
+            self.continue_long_fanouts(edge);
+            self.continue_pending_matches(edge);
+        }
         self.part_ends.long_operations = self.budget.spent();
-        self.receive_batches(edge);
-        self.send_delayed(edge);
+        if !self.crossing.others.is_empty() {
+            self.receive_batches(edge);
+            self.send_delayed(edge);
+        }
         self.part_ends.other_shards = self.budget.spent();
         if self.is_cluster_shard() {
             self.serve_routes(edge);
@@ -70,7 +74,9 @@ impl Engine {
         if self.is_reconfiguring() {
             self.update_some_connections(edge);
         }
-        self.remove_some_subscriptions(edge);
+        if !self.removals.is_empty() {
+            self.remove_some_subscriptions(edge);
+        }
         self.limit_memory(edge);
         // Timers may have queued PINGs, and closed connections may have resumed publishers.
         self.flush_dirty(edge);

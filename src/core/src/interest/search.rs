@@ -211,8 +211,10 @@ impl Interest {
             meter.work()
         };
         trie.walk(hashes, subject, walk, meter, work_max, &mut push);
-        let work = push(literals.find(fold(hash), subject, lists, subs));
-        meter.charge(work);
+        let literal = literals.find(fold(hash), subject, lists, subs);
+        if !literal.is_none() {
+            meter.charge(push(literal));
+        }
         let mut rest = Vec::new();
         for list in long_lists {
             let mut steps = lists.members(&list).chunks(SUBS_PER_STEP);

@@ -216,8 +216,11 @@ impl Trie {
         work_max: usize,
         found: impl FnMut(SubList) -> usize,
     ) {
-        split(subject, &mut walk.spans);
         walk.pending.clear();
+        if self.nodes[ROOT].is_empty() {
+            return;
+        }
+        split(subject, &mut walk.spans);
         walk.work_max = work_max;
         self.walk_from((ROOT, 0), hashes, subject, walk, meter, found);
     }
