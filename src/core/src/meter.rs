@@ -21,6 +21,8 @@ pub const MATCH_WORK: usize = 512;
 /// Work charged for visiting, adding or removing a node in the index of wildcard subscriptions. A
 /// node is rarely in the CPU cache if there are many.
 pub const NODE_WORK: usize = 128;
+/// Work charged for each byte of a long pattern that is divided into its tokens.
+pub const PATTERN_BYTE_WORK: usize = 4;
 /// Work charged for adding a subscription to a match result that is being built.
 pub const RECEIVER_WORK: usize = 32;
 /// Work charged for removing a subscription, in addition to the nodes removed with it.

@@ -107,7 +107,10 @@ fn subjects() -> impl Strategy<Value = String> {
         6 => Just("a"), 4 => Just("b"), 3 => Just("*"), 2 => Just(">"), 1 => Just("a*"), 1 => Just(""),
         1 => Just("a-token-that-does-not-fit-inside-its-node"),
     ];
-    vec(token, 1..4).prop_map(|tokens| tokens.join("."))
+    // Behind 8 tokens, a node of the trie holds several.
+    let deep =
+        vec(token.clone(), 1..6).prop_map(|tokens| "a.*.a.a.a.a.a.".to_owned() + &tokens.join("."));
+    prop_oneof![vec(token, 1..4).prop_map(|tokens| tokens.join(".")), deep]
 }
 
 fn denials() -> impl Strategy<Value = Option<String>> {

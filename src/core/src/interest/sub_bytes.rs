@@ -2,7 +2,8 @@
 
 use super::Interest;
 use super::subs::{ConnSubs, NOT_IN_TRIE, Sub, SubId};
-use crate::subject::TOKEN_SEPARATOR;
+use super::trie::SINGLE_TOKENS;
+use crate::subject;
 
 /// Approximate memory of a subscription in the tables of its shard, and of the allocator for its
 /// texts, in bytes.
@@ -31,8 +32,11 @@ impl Sub {
         if subject.len() < COUNTED_SUBJECT_BYTES {
             return bytes + subject.len() * SHORT_SUBJECT_FACTOR;
         }
-        let separators = subject.iter().filter(|&&byte| byte == TOKEN_SEPARATOR);
-        bytes + separators.count() * TOKEN_BYTES + subject.len()
+        // A series of tokens needs one node, and another one where it branches off.
+        let nodes = subject::tokens(subject)
+            .take(SINGLE_TOKENS as usize + 2)
+            .count();
+        bytes + nodes * TOKEN_BYTES + subject.len()
     }
 }
 

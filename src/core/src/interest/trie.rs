@@ -5,6 +5,11 @@
 //! million children can search them quickly. The child for `*` is a field of its parent. `>` is
 //! always the last token and needs no node. A node is removed when neither it nor its children have
 //! subscriptions.
+//!
+//! Behind the first [`SINGLE_TOKENS`] tokens, a node holds all tokens up to the next branch, see
+//! [`series`].
+
+mod series;
 
 use super::arena::Arena;
 use super::hash::{Hashes, spread};
@@ -17,25 +22,31 @@ use crate::subject::{self, TOKEN_SEPARATOR};
 
 const ROOT: u32 = 0;
 const NIL: u32 = u32::MAX;
+/// Number of tokens at the start of a pattern that have a node each. Few patterns are longer.
+pub(super) const SINGLE_TOKENS: u32 = 8;
+
 #[derive(Debug)]
 struct Node {
-    /// Subject token of the trie node. Empty in the root and in nodes for `*`, because a subscribed
-    /// token is never empty.
+    /// Subject token of the trie node. Empty in the root.
     token: Token,
-    /// Hash of the parent node and the token. 0 in a node for `*`.
+    /// Hash of the parent node and the token. Unused in a node for `*`.
     hash: u32,
     parent: u32,
     /// Child of this trie node for the wildcard `*`.
     star_child: u32,
     /// Number of child nodes with a literal token.
     children: u32,
+    /// Exclusive or of the ids of these children, which is the id of the child if there is only one.
+    child_ids: u32,
     /// Subscriptions whose subject ends at this trie node.
     exact: SubList,
     /// Subscriptions whose subject ends with `>` after this trie node.
     full_wildcard: SubList,
+    /// Whether the node is behind the first [`SINGLE_TOKENS`] tokens, so that it can hold several.
+    is_series: bool,
 }
 
-const _: () = assert!(size_of::<Node>() == 48);
+const _: () = assert!(size_of::<Node>() == 56);
 
 impl Node {
     fn new(parent: u32, hash: u32, token: Token) -> Self {
@@ -45,8 +56,10 @@ impl Node {
             parent,
             star_child: NIL,
             children: 0,
+            child_ids: 0,
             exact: SubList::NONE,
             full_wildcard: SubList::NONE,
+            is_series: false,
         }
     }
 
@@ -156,11 +169,17 @@ impl Trie {
         self.free_some_retired();
         let mut at = ROOT;
         let mut entry = None;
-        for token in subject::tokens(pattern) {
+        for (depth, token) in (0..).zip(subject::tokens(pattern)) {
             meter.charge(NODE_WORK);
             at = match token {
                 b">" => {
                     entry = Some(&mut self.nodes[at].full_wildcard);
+                    break;
+                }
+                _ if depth == SINGLE_TOKENS => {
+                    at = self.find_or_add_series(hashes, at, pattern, meter);
+                    let node = &mut self.nodes[at];
+                    entry = ends_with_full_wildcard(pattern).then_some(&mut node.full_wildcard);
                     break;
                 }
                 b"*" => self.find_or_add_star(at),
@@ -198,6 +217,9 @@ impl Trie {
             count_steps(1);
             removed += 1;
             at = self.remove_node(at);
+        }
+        if self.nodes[at].is_series {
+            self.merge_with_child(at);
         }
         removed
     }
@@ -271,7 +293,10 @@ impl Trie {
                 meter.charge(found(node.full_wildcard));
             }
             let mut next = node.star_child;
-            if node.children != 0 {
+            if depth >= SINGLE_TOKENS {
+                self.push_matching_series((at, depth), hashes, subject, walk, meter);
+                next = NIL;
+            } else if node.children != 0 {
                 let token = &subject[span.start as usize..span.end as usize];
                 let token_hash = *span.hash.get_or_insert_with(|| hashes.text(token));
                 if let Some(child) = self.child(hashes.child(at, token_hash), at, token) {
@@ -297,7 +322,7 @@ impl Trie {
             .iter()
             .map(|(_, node)| match &node.token {
                 Token::Inline { .. } => 0,
-                Token::Heap(text) => text.len(),
+                Token::Heap { text, .. } => text.len(),
             })
             .sum();
         self.nodes.bytes() + self.children.bytes() + long
@@ -323,29 +348,47 @@ impl Trie {
         let node = self
             .nodes
             .insert(Node::new(parent, hash, Token::new(token)));
-        self.nodes[parent].children += 1;
-        self.children.insert(Child { hash, node });
+        self.link_literal(parent, hash, node);
         node
     }
 
     fn find_or_add_star(&mut self, parent: u32) -> u32 {
         if self.nodes[parent].star_child == NIL {
-            let star_child = self.nodes.insert(Node::new(parent, 0, Token::new(b"")));
+            let star_child = self.nodes.insert(Node::new(parent, 0, Token::new(b"*")));
             self.nodes[parent].star_child = star_child;
         }
         self.nodes[parent].star_child
     }
 
-    /// Removes an empty node from the trie and returns its parent.
-    fn remove_node(&mut self, at: u32) -> u32 {
+    /// Makes a node with a literal token a child of `parent`.
+    #[inline]
+    fn link_literal(&mut self, parent: u32, hash: u32, node: u32) {
+        let parent = &mut self.nodes[parent];
+        parent.children += 1;
+        parent.child_ids ^= node;
+        self.children.insert(Child { hash, node });
+    }
+
+    /// Removes a node from the children of its parent, and returns the parent.
+    #[inline]
+    fn unlink(&mut self, at: u32) -> u32 {
         let Node { hash, parent, .. } = self.nodes[at];
         if self.nodes[parent].star_child == at {
             self.nodes[parent].star_child = NIL;
         } else {
             let child = self.children.remove(spread(hash), |child| child.node == at);
             debug_assert!(child.is_some(), "node {at} is not its parent's child");
-            self.nodes[parent].children -= 1;
+            let parent = &mut self.nodes[parent];
+            parent.children -= 1;
+            parent.child_ids ^= at;
         }
+        parent
+    }
+
+    /// Removes an empty node from the trie and returns its parent.
+    #[inline]
+    fn remove_node(&mut self, at: u32) -> u32 {
+        let parent = self.unlink(at);
         if self.searches > 0 {
             self.nodes[at] = Node::new(NIL, 0, Token::new(b""));
             self.retired.push(at);
@@ -411,7 +454,10 @@ impl Trie {
             }
             if node.star_child != NIL {
                 assert_eq!(self.nodes[node.star_child].parent, at, "parent of `*`");
-                pending.push((node.star_child, extend(b"*")));
+                pending.push((
+                    node.star_child,
+                    extend(self.nodes[node.star_child].token.all()),
+                ));
                 live += 1;
             }
             // This takes quadratic time, which is acceptable for the small tables of tests.
@@ -420,7 +466,7 @@ impl Trie {
                 .iter()
                 .filter(|child| self.nodes[child.node].parent == at)
             {
-                pending.push((child.node, extend(self.nodes[child.node].token.text())));
+                pending.push((child.node, extend(self.nodes[child.node].token.all())));
                 live += 1;
             }
         }

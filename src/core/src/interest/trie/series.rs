@@ -1,0 +1,191 @@
+//! Nodes of the trie that hold a series of tokens.
+//!
+//! A pattern can have 2000 tokens. With a node for each, it would take 30 times its size on every
+//! shard, and each shard would need 0.3 ms to add or remove it. Behind the first
+//! [`SINGLE_TOKENS`] tokens, a path without branches is therefore one node. Its parent finds it by
+//! the first token.
+//!
+//! The id of a node stands for the end of its series. When nodes are split or merged, the deeper
+//! one keeps its id. Its children, its subscriptions and suspended searches are then not affected.
+
+use super::{NIL, Node, SINGLE_TOKENS, Span, Trie, WalkBuffers};
+use crate::interest::hash::Hashes;
+use crate::interest::token::Token;
+use crate::meter::{Meter, NODE_WORK, PATTERN_BYTE_WORK};
+use crate::subject::{self, TOKEN_SEPARATOR};
+
+impl Trie {
+    /// Returns the node for the last token of `pattern` that is not `>`, and adds it if necessary.
+    /// `at` is the node for its first [`SINGLE_TOKENS`] tokens.
+    #[cold]
+    pub(super) fn find_or_add_series(
+        &mut self,
+        hashes: &Hashes,
+        mut at: u32,
+        pattern: &[u8],
+        meter: &mut Meter,
+    ) -> u32 {
+        meter.charge(pattern.len() * PATTERN_BYTE_WORK);
+        let pattern = pattern.strip_suffix(b".>").unwrap_or(pattern);
+        let single = subject::tokens(pattern).take(SINGLE_TOKENS as usize);
+        let mut start: usize = single.map(|token| token.len() + 1).sum();
+        while let Some(rest) = pattern.get(start..) {
+            meter.charge(NODE_WORK);
+            let child = match subject::tokens(rest).next().unwrap_or_default() {
+                b"*" => self.nodes[at].star_child,
+                first => self.literal_child(hashes, at, first),
+            };
+            if child == NIL {
+                return self.add_series(hashes, at, rest);
+            }
+            let series = self.nodes[child].token.all();
+            let common = common_len(series, rest);
+            at = if common < series.len() {
+                self.split(hashes, child, common)
+            } else {
+                child
+            };
+            start += common + 1;
+        }
+        at
+    }
+
+    /// Returns the child whose series starts with a literal token, or [`NIL`].
+    fn literal_child(&self, hashes: &Hashes, parent: u32, token: &[u8]) -> u32 {
+        let hash = hashes.child(parent, hashes.text(token));
+        self.child(hash, parent, token).unwrap_or(NIL)
+    }
+
+    fn add_series(&mut self, hashes: &Hashes, parent: u32, series: &[u8]) -> u32 {
+        let token = Token::series(series);
+        let hash = hashes.child(parent, hashes.text(token.text()));
+        let node = self.nodes.insert(Node {
+            is_series: true,
+            ..Node::new(NIL, 0, Token::new(b""))
+        });
+        self.link(node, parent, hash, token);
+        node
+    }
+
+    /// Gives a node without a parent its series and its place. `hash` is that of the parent and
+    /// the first token.
+    fn link(&mut self, at: u32, parent: u32, hash: u32, token: Token) {
+        if token.text() == b"*" {
+            self.nodes[parent].star_child = at;
+        } else {
+            self.link_literal(parent, hash, at);
+        }
+        let node = &mut self.nodes[at];
+        (node.parent, node.hash, node.token) = (parent, hash, token);
+    }
+
+    /// Moves the first `len` bytes of a series to a new node, and returns this node.
+    fn split(&mut self, hashes: &Hashes, at: u32, len: usize) -> u32 {
+        let parent = self.unlink(at);
+        let series = self.nodes[at].token.all().to_vec();
+        let upper = self.add_series(hashes, parent, &series[..len]);
+        let token = Token::series(&series[len + 1..]);
+        self.link(
+            at,
+            upper,
+            hashes.child(upper, hashes.text(token.text())),
+            token,
+        );
+        upper
+    }
+
+    /// Merges a node with its child if it has only one, and no subscriptions.
+    ///
+    /// This is left out while a search is suspended, because the search may continue at the node.
+    #[cold]
+    pub(super) fn merge_with_child(&mut self, at: u32) {
+        let node = &self.nodes[at];
+        let child = match (node.children, node.star_child) {
+            (0, star) => star,
+            (1, NIL) => node.child_ids,
+            _ => return,
+        };
+        if self.searches > 0 || !node.exact.is_none() || !node.full_wildcard.is_none() {
+            return;
+        }
+        let series = [node.token.all(), self.nodes[child].token.all()].join(&TOKEN_SEPARATOR);
+        let hash = node.hash;
+        self.unlink(child);
+        let parent = self.remove_node(at);
+        self.link(child, parent, hash, Token::series(&series));
+    }
+
+    /// Adds the children of a node to the search if their whole series matches the subject. The
+    /// node is given with its depth, at which the subject must have a token.
+    #[cold]
+    pub(super) fn push_matching_series(
+        &self,
+        (at, depth): (u32, u32),
+        hashes: &Hashes,
+        subject: &[u8],
+        walk: &mut WalkBuffers,
+        meter: &mut Meter,
+    ) {
+        let text = |span: &Span| &subject[span.start as usize..span.end as usize];
+        let spans = &walk.spans[depth as usize..];
+        meter.charge(text(&spans[0]).len());
+        let literal = self.literal_child(hashes, at, text(&spans[0]));
+        for child in [self.nodes[at].star_child, literal] {
+            if child == NIL {
+                continue;
+            }
+            let mut given = spans.iter().map(text);
+            let is_match = subject::tokens(self.nodes[child].token.all()).all(|wanted| {
+                meter.charge((wanted.len() + 1) * PATTERN_BYTE_WORK);
+                given
+                    .next()
+                    .is_some_and(|token| wanted == b"*" || wanted == token)
+            });
+            if is_match {
+                walk.pending
+                    .push((child, (walk.spans.len() - given.len()) as u32));
+            }
+        }
+    }
+}
+
+/// Returns the length in bytes of the tokens with which both series start. At least the first token
+/// must be equal.
+fn common_len(one: &[u8], other: &[u8]) -> usize {
+    let pairs = subject::tokens(one).zip(subject::tokens(other));
+    let equal = pairs.take_while(|(one, other)| one == other);
+    equal.map(|(token, _)| token.len() + 1).sum::<usize>() - 1
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::interest::{ConnKey, ConnSubs, Inserted, Interest};
+
+    #[test]
+    fn branches_that_have_gone_leave_no_nodes() {
+        let mut interest = Interest::new(1);
+        let mut subs = ConnSubs::default();
+        let deep = "a.*.".repeat(1000) + ">";
+        let added = interest.subscribe(ConnKey(0), &mut subs, deep.as_bytes(), None, b"1");
+        assert!(added.is_ok());
+        assert_eq!(
+            interest.trie.nodes.len(),
+            10,
+            "the root, 8 tokens and one series"
+        );
+        for tokens in 1..100 {
+            for end in ["b.*", "*.b", ">"] {
+                let branch = format!("{}{end}", &deep[..2 * tokens]);
+                let added =
+                    interest.subscribe(ConnKey(0), &mut subs, branch.as_bytes(), None, b"2");
+                let Ok(Inserted::New(id)) = added else {
+                    panic!("{branch} is refused");
+                };
+                interest.check_invariants();
+                interest.remove(&mut subs, id);
+                assert_eq!(interest.trie.nodes.len(), 10, "after {branch}");
+            }
+        }
+        interest.check_invariants();
+    }
+}
