@@ -3,6 +3,7 @@
 //! No other thread reads the memory of a shard. The shard answers a query between two turns of its
 //! loop and returns long lists in pages.
 
+use std::collections::HashMap;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
@@ -63,6 +64,33 @@ pub(super) trait ShardQueries: Send + Sync {
         &self,
         take: &mut dyn FnMut(SubSnapshot) -> ControlFlow<()>,
     ) -> Result<(), ShardUnavailable>;
+
+    /// Completes the subjects of open connections that have too many for one response of a shard.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if a shard does not respond.
+    fn complete_subjects(
+        &self,
+        connections: Vec<&mut ConnSnapshot>,
+    ) -> Result<(), ShardUnavailable> {
+        let mut incomplete = HashMap::new();
+        for conn in connections {
+            if conn.stop.is_none() && (conn.subjects.len() as u64) < conn.subscriptions {
+                conn.subjects.clear();
+                incomplete.insert(conn.cid, &mut conn.subjects);
+            }
+        }
+        if incomplete.is_empty() {
+            return Ok(());
+        }
+        self.subscriptions(&mut |sub| {
+            if let Some(subjects) = incomplete.get_mut(&sub.cid) {
+                subjects.push(sub.subject);
+            }
+            ControlFlow::Continue(())
+        })
+    }
 }
 
 impl ShardQueries for Vec<Handle<Control>> {

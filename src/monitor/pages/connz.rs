@@ -282,6 +282,10 @@ impl<'a> Connz<'a> {
             Some(_) => count_connections(&shards.stats()?, parameters.state),
             None => seen.len() as u64,
         };
+        if parameters.subs {
+            let shown = candidates.iter_mut().skip(parameters.window.start());
+            shards.complete_subjects(shown.collect())?;
+        }
         let shown = candidates.into_iter().skip(parameters.window.start());
         let connections: Vec<ConnInfo> = shown
             .map(|conn| ConnInfo::new(request, conn, parameters.auth, now))

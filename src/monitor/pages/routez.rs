@@ -100,6 +100,13 @@ pub(super) fn page(request: &Request<'_>) -> Result<HttpResponse, PageError> {
     let has_subjects = request.query.boolean("subs")?;
     let mut routes = request.pages.shards.routes()?;
     routes.sort_by_key(|route| route.connection.cid);
+    if has_subjects {
+        let connections = routes.iter_mut().map(|route| &mut route.connection);
+        request
+            .pages
+            .shards
+            .complete_subjects(connections.collect())?;
+    }
     let now = request.pages.clock.now();
     let routes = routes.into_iter();
     let routes: Vec<_> = routes

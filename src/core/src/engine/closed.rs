@@ -10,6 +10,7 @@ use super::snapshot::ConnSnapshot;
 use crate::allocation::allocated_bytes;
 use crate::client::CloseReason;
 use crate::interest::ConnKey;
+use crate::meter::RECEIVER_WORK;
 
 /// Maximum memory of the list in bytes. It is enough for 10 000 connections with short names.
 const CLOSED_BYTES_MAX: usize = 3584 * 1024;
@@ -122,28 +123,25 @@ impl ClosedConnections {
         self.entries.len()
     }
 
-    /// Returns copies of up to `limit` entries, starting at index `from`. `is_wanted` selects them
-    /// by their connection id.
-    pub(super) fn page(
+    /// Returns a copy of the entry with index `at`, if `is_wanted` selects its connection id.
+    pub(super) fn snapshot(
         &self,
-        from: usize,
-        limit: usize,
+        at: usize,
         with_subjects: bool,
         is_wanted: impl Fn(u64) -> bool,
-    ) -> Vec<ConnSnapshot> {
-        let entries = self.entries.iter().skip(from).take(limit);
-        let wanted = entries.filter(|entry| is_wanted(entry.snapshot.cid));
-        let copies = wanted.map(|entry| {
-            let subjects: &[u8] = if with_subjects { &entry.subjects } else { &[] };
-            ConnSnapshot {
-                subjects: subjects
-                    .split_inclusive(|&byte| byte == SEPARATOR)
-                    .map(|subject| subject[..subject.len() - 1].into())
-                    .collect(),
-                ..entry.snapshot.clone()
-            }
-        });
-        copies.collect()
+    ) -> Option<ConnSnapshot> {
+        let entry = self
+            .entries
+            .get(at)
+            .filter(|entry| is_wanted(entry.snapshot.cid))?;
+        let subjects: &[u8] = if with_subjects { &entry.subjects } else { &[] };
+        Some(ConnSnapshot {
+            subjects: subjects
+                .split_inclusive(|&byte| byte == SEPARATOR)
+                .map(|subject| subject[..subject.len() - 1].into())
+                .collect(),
+            ..entry.snapshot.clone()
+        })
     }
 }
 
@@ -163,6 +161,7 @@ impl Engine {
             }
             subjects.extend_from_slice(subject);
             subjects.push(SEPARATOR);
+            self.budget.charge(RECEIVER_WORK + subject.len());
         }
         let snapshot = ConnSnapshot {
             stop: Some((self.now, reason)),
@@ -179,6 +178,12 @@ mod tests {
     use super::*;
     use crate::time::Time;
 
+    fn all(closed: &ClosedConnections) -> Vec<ConnSnapshot> {
+        (0..)
+            .map_while(|at| closed.snapshot(at, true, |_| true))
+            .collect()
+    }
+
     fn snapshot(cid: u64, name: &str) -> ConnSnapshot {
         ConnSnapshot {
             name: name.into(),
@@ -187,7 +192,7 @@ mod tests {
     }
 
     fn cids(closed: &ClosedConnections) -> Vec<u64> {
-        let page = closed.page(0, usize::MAX, true, |_| true);
+        let page = all(&closed);
         page.iter().map(|entry| entry.cid).collect()
     }
 
@@ -213,7 +218,7 @@ mod tests {
             closed.push_with_subjects(snapshot(cid, "n"), subjects.into());
             assert!(closed.bytes() <= CLOSED_BYTES_MAX);
         }
-        let page = closed.page(0, usize::MAX, true, |_| true);
+        let page = all(&closed);
         assert_eq!(page.len(), 1000);
         let counts: Vec<usize> = page.iter().map(|entry| entry.subjects.len()).collect();
         let with_subjects = counts.iter().position(|&count| count > 0).unwrap();

@@ -14,6 +14,19 @@ use crate::time::Time;
 /// Source: nats-server 2.15.
 const FIRST_PING_WAIT: Duration = Duration::from_secs(2);
 
+/// Maximum memory of the subjects in the snapshot of a connection, and the approximate maximum for a
+/// page of connections, in bytes. Copying them takes up to 0.3 ms.
+pub(super) const SUBJECT_BYTES_MAX: usize = 64 * 1024;
+
+/// Returns the memory of the subjects in the snapshot of a connection, in bytes.
+fn subject_bytes(snapshot: &ConnSnapshot) -> usize {
+    snapshot
+        .subjects
+        .iter()
+        .map(|subject| subject.len() + size_of_val(subject))
+        .sum()
+}
+
 impl Engine {
     /// Returns the counters of this shard.
     pub fn stats(&self) -> ShardStats {
@@ -54,10 +67,15 @@ impl Engine {
         }
         let mut keys = self.connections.keys_from(query.from);
         let page: Vec<ConnKey> = keys.by_ref().take(limit).collect();
-        let next = keys.next().map(|key| key.0);
+        let mut next = keys.next().map(|key| key.0);
         drop(keys);
         let mut items = Vec::with_capacity(page.len());
+        let mut bytes = 0;
         for key in page {
+            if bytes >= SUBJECT_BYTES_MAX {
+                next = Some(key.0);
+                break;
+            }
             let Some(connection) = self.connections.find(key) else {
                 continue;
             };
@@ -68,8 +86,9 @@ impl Engine {
                 && !connection.ping.is_measuring()
                 && !connection.client.lang().is_empty()
                 && self.accepts_rtt_ping(connection);
-            let subject_bytes_max = if query.subjects { usize::MAX } else { 0 };
+            let subject_bytes_max = if query.subjects { SUBJECT_BYTES_MAX } else { 0 };
             items.extend(self.connection_snapshot(key, subject_bytes_max));
+            bytes += items.last().map_or(0, subject_bytes);
             if query.measure_rtt && is_unmeasured {
                 self.send_rtt_ping(key);
             }
@@ -80,12 +99,17 @@ impl Engine {
     fn closed_page(&self, query: &ConnQuery, limit: usize) -> Page<ConnSnapshot> {
         let is_wanted = |cid| query.cid.is_none_or(|wanted| wanted == cid);
         let from = query.from as usize;
-        let items = self.closed.page(from, limit, query.subjects, is_wanted);
-        let end = query.from.saturating_add(query.limit);
-        Page {
-            items,
-            next: ((end as usize) < self.closed.len()).then_some(end),
+        let end = self.closed.len().min(from.saturating_add(limit));
+        let (mut items, mut bytes, mut at) = (Vec::new(), 0, from);
+        while at < end && bytes < SUBJECT_BYTES_MAX {
+            if let Some(snapshot) = self.closed.snapshot(at, query.subjects, is_wanted) {
+                bytes += subject_bytes(&snapshot);
+                items.push(snapshot);
+            }
+            at += 1;
         }
+        let next = (at < self.closed.len()).then_some(at as u32);
+        Page { items, next }
     }
 
     /// Returns a page of subscriptions. `from` is the cursor of the previous page, or 0.

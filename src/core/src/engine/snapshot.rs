@@ -106,6 +106,7 @@ pub struct ConnSnapshot {
     /// Name of the user that logged in. Without a login, the user name from CONNECT.
     pub user: Box<str>,
     /// Subjects of the subscriptions, if requested. They may contain any bytes, not only UTF-8.
+    /// If there are thousands, only the oldest are included.
     pub subjects: Vec<Box<[u8]>>,
 }
 

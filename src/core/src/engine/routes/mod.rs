@@ -190,7 +190,7 @@ impl Engine {
                 let key = ConnKey(key);
                 let info = routes.mesh.info(key)?;
                 Some(RouteSnapshot {
-                    connection: self.connection_snapshot(key, usize::MAX)?,
+                    connection: self.connection_snapshot(key, super::report::SUBJECT_BYTES_MAX)?,
                     remote_id: info.server_id.clone(),
                     remote_name: info.server_name.clone(),
                     import: info.import.clone(),

@@ -247,3 +247,34 @@ fn subscriptions_are_listed_in_pages() {
         );
     }
 }
+
+#[test]
+fn pages_of_connections_have_a_limited_number_of_subjects() {
+    let mut w = TestShard::new();
+    let lines: String = (0..10_000).map(|n| format!("SUB s {n}\r\n")).collect();
+    let keys = [(); 4].map(|()| w.connect());
+    for key in keys {
+        w.send(key, &lines);
+    }
+    for closed in [false, true] {
+        let mut query = ConnQuery {
+            closed,
+            subjects: true,
+            limit: 512,
+            ..ConnQuery::default()
+        };
+        let mut cids = Vec::new();
+        loop {
+            let page = w.engine.connections_page(&query, w.now);
+            let subjects: usize = page.items.iter().map(|c| c.subjects.len()).sum();
+            assert!((1..10_000).contains(&subjects), "{subjects} subjects");
+            cids.extend(page.items.iter().map(|c| c.cid));
+            let Some(next) = page.next else { break };
+            query.from = next;
+        }
+        assert_eq!(cids, [1, 2, 3, 4]);
+        if !closed {
+            keys.into_iter().for_each(|key| w.finish(key));
+        }
+    }
+}
