@@ -20,7 +20,7 @@ use crate::{Io, LONG_TURN, LoopStats, Next, Ready, Service, SocketWrite, TURN_LI
 /// Maximum number of control messages that a shard handles before each turn.
 ///
 /// The limit keeps a flood of messages from delaying the sockets.
-const CONTROL_PER_TURN: usize = 256;
+const CONTROL_PER_TURN: usize = 64;
 
 /// Maximum duration of a shard's sleep.
 ///

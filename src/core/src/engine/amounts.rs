@@ -33,8 +33,14 @@ pub(super) const REVIEW_WORK: usize = 512;
 pub(super) const REFUSAL_WORK: usize = 2 * 1024;
 /// Work charged for a write to a socket, in addition to its bytes.
 pub(super) const FLUSH_WORK: usize = 8 * 1024;
-/// Work charged for the end of a connection.
-pub(super) const END_WORK: usize = 8 * 1024;
+/// Work charged for the end of a connection, which includes its last write.
+pub(super) const END_WORK: usize = 16 * 1024;
+/// Work charged for closing a socket.
+pub(super) const CLOSE_WORK: usize = 16 * 1024;
+/// Work charged for a read from a socket, in addition to the handling of the input.
+pub(super) const READ_WORK: usize = 4 * 1024;
+/// Work charged for a timer that is due.
+pub(super) const TIMER_WORK: usize = 512;
 
 /// Returns the number of pending bytes at which data is written immediately instead of at the end
 /// of the turn.

@@ -7,7 +7,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::amounts::END_WORK;
+use super::amounts::{CLOSE_WORK, END_WORK};
 use super::connection::ConnectionState;
 use super::log::Level;
 use super::snapshot::ConnSnapshot;
@@ -211,6 +211,7 @@ impl Engine {
         connection.state = ConnectionState::Gone;
         connection.outbox.clear(&mut self.pool);
         edge.cut(key);
+        self.budget.charge(CLOSE_WORK);
         self.release_if_done(edge, key);
     }
 

@@ -6,7 +6,9 @@
 
 use std::time::Duration;
 
+use super::amounts::{FLUSH_WORK, TIMER_WORK};
 use super::connection::{ConnectionState, FinalRead, Pause};
+use super::deadlines::Deadlines;
 use super::log::Level;
 use super::{Edge, Engine};
 use crate::client::{CloseReason, PingAction};
@@ -22,6 +24,8 @@ pub(super) const STUCK_AFTER: Duration = Duration::from_millis(50);
 /// Number of bytes that a throttled publisher may send between two pauses. A subscriber that reads
 /// 2 MB/s can then keep up.
 const THROTTLE_CREDIT_BYTES: u32 = 16 * 1024;
+/// Part of the work budget of a turn that is used for timers.
+const TIMER_BUDGET_DIVISOR: usize = 4;
 /// Number of timers that are kept without checking whether they are outdated.
 const TIMERS_MIN: usize = 1024;
 /// Minimum number of bytes that a full socket must accept in the second half of the write deadline
@@ -61,19 +65,40 @@ impl Engine {
         Some(others.into_iter().fold(NEVER, earlier)).filter(|&first| first != NEVER)
     }
 
-    pub(super) fn run_due_timers(&mut self, edge: &mut impl Edge) {
+    /// Runs the timers that are due, within a part of the work budget. Returns whether some are left.
+    #[inline]
+    pub(super) fn run_due_timers(&mut self, edge: &mut impl Edge) -> bool {
         self.drop_stale_timers();
-        while let Some((at, key)) = self.timers.pop_due(self.now) {
-            if self
-                .connections
-                .find(key)
-                .is_some_and(|c| c.timer_at == Some(at))
+        self.has_due_timers() && self.run_some_timers(edge)
+    }
+
+    #[inline]
+    fn has_due_timers(&self) -> bool {
+        let is_due = |timers: &Deadlines| timers.next().is_some_and(|at| at <= self.now);
+        is_due(&self.timers) || is_due(&self.ping_timers)
+    }
+
+    /// Runs timers of both kinds in turn, at least one. Returns whether more are due.
+    #[inline(never)]
+    fn run_some_timers(&mut self, edge: &mut impl Edge) -> bool {
+        let work_max = self.budget.end_of_share(TIMER_BUDGET_DIVISOR);
+        loop {
+            self.budget.charge(TIMER_WORK);
+            if let Some((at, key)) = self.timers.pop_due(self.now)
+                && self
+                    .connections
+                    .find(key)
+                    .is_some_and(|c| c.timer_at == Some(at))
             {
                 self.run_timer(edge, key);
             }
-        }
-        while let Some((at, key)) = self.ping_timers.pop_due(self.now) {
-            self.run_ping_timer(edge, key, at);
+            if let Some((at, key)) = self.ping_timers.pop_due(self.now) {
+                self.run_ping_timer(edge, key, at);
+            }
+            let has_more = self.has_due_timers();
+            if !has_more || self.budget.spent() >= work_max {
+                return has_more;
+            }
         }
     }
 
@@ -184,6 +209,7 @@ impl Engine {
         };
         connection.is_blocked = false;
         let before = connection.outbox.pending_bytes();
+        self.budget.charge(FLUSH_WORK);
         let sent_before = edge.buffered_bytes_sent(key);
         self.flush(edge, key);
         let Some(connection) = self.connections.find(key) else {

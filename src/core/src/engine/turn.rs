@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use super::amounts::{READ_BYTES, READ_BYTES_ALONE, TURN_IN_BYTES};
+use super::amounts::{READ_BYTES, READ_BYTES_ALONE, READ_WORK, TURN_IN_BYTES};
 use super::catch_up::CatchUp;
 use super::connection::ConnectionState;
 use super::{Edge, Engine, Level, Mutant, Ready, Received};
@@ -16,8 +16,6 @@ use crate::client::CloseReason;
 use crate::interest::ConnKey;
 use crate::time::Time;
 
-/// Work charged for a read from a socket, in addition to the handling of the input.
-const READ_WORK: usize = 4 * 1024;
 /// Time between two checks for unused spare memory.
 const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 /// Part of the work budget of a turn that a connection may use at once if it had no input before
@@ -70,7 +68,7 @@ impl Engine {
             self.publish(edge);
         }
         self.flush_dirty(edge);
-        self.run_due_timers(edge);
+        let has_due_timers = self.run_due_timers(edge);
         if self.is_reconfiguring() {
             self.update_some_connections(edge);
         }
@@ -86,6 +84,7 @@ impl Engine {
         let is_idle = self.ready.is_empty()
             && self.long_fanouts.is_empty()
             && self.pending_matches.is_empty()
+            && !has_due_timers
             && self.removals.is_empty()
             && self.writes.is_empty()
             && !self.is_reconfiguring()
@@ -282,11 +281,13 @@ impl Engine {
         /// Maximum number of input bytes to discard before the connection is reset.
         const DISCARDED_BYTES_MAX: u32 = 4 * 1024 * 1024;
         let received = edge.receive(key, self.input.shared(READ_BYTES));
+        self.budget.charge(READ_WORK + edge.take_read_overhead());
         let Some(connection) = self.connections.find_mut(key) else {
             return false;
         };
         match received {
             Received::Bytes(n) => {
+                self.budget.charge(n);
                 // A read returns far less than 4 GiB.
                 connection.discarded_bytes += n as u32;
                 if connection.discarded_bytes > DISCARDED_BYTES_MAX {

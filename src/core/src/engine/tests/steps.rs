@@ -239,3 +239,27 @@ fn end_of_the_publisher_ends_its_search() {
     assert_eq!(w.received(reader), "");
     assert!(w.engine.pending_matches.is_empty());
 }
+
+#[test]
+fn timers_of_many_connections_take_several_turns() {
+    let mut w = TestShard::with(limits());
+    let keys: Vec<_> = (0..200).map(|_| w.connect()).collect();
+    for key in keys {
+        w.send(key, "WRONG\r\n");
+    }
+    let sockets = |w: &TestShard| w.engine.connections.keys_from(0).count();
+    assert_eq!(
+        sockets(&w),
+        200,
+        "the input of the clients is still discarded"
+    );
+    w.now = w.now + crate::engine::close::LINGER_MAX;
+    short_turn(&mut w);
+    assert!(
+        (190..200).contains(&sockets(&w)),
+        "{} are left",
+        sockets(&w)
+    );
+    while short_turn(&mut w) == Next::Again {}
+    assert_eq!(sockets(&w), 0);
+}
