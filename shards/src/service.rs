@@ -1,7 +1,7 @@
 //! Interface between a shard and the service that runs on it.
 
 use std::fmt;
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, Write};
 use std::net::TcpStream;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -87,6 +87,25 @@ impl<'a> SocketWrite<'a> {
             slices,
             result: Ok(0),
         }
+    }
+
+    /// Writes to the socket with a system call of its own, and stores the result.
+    ///
+    /// A single slice is passed to `send(2)`, which skips the checks of the kernel for files.
+    #[inline]
+    pub fn execute(&mut self) {
+        self.result = loop {
+            let result = match self.slices {
+                [slice] => self.stream.write(slice),
+                slices => self.stream.write_vectored(slices),
+            };
+            if !result
+                .as_ref()
+                .is_err_and(|error| error.kind() == io::ErrorKind::Interrupted)
+            {
+                break result;
+            }
+        };
     }
 }
 

@@ -1,6 +1,6 @@
 //! Client sockets of a shard, with and without TLS, and the engine's access to them.
 
-use std::io::{self, IoSlice, Read, Write};
+use std::io::{self, IoSlice, Read};
 use std::mem;
 use std::net::{Shutdown, TcpStream};
 use std::rc::Rc;
@@ -373,12 +373,9 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
         if !matches!(socket.stage, Stage::Clear) {
             return self.send_under_tls(key, slices);
         }
-        loop {
-            match (&*socket.stream).write_vectored(slices) {
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                result => return sent(&result),
-            }
-        }
+        let mut write = SocketWrite::new(&socket.stream, slices);
+        write.execute();
+        sent(&write.result)
     }
 
     fn send_each(&mut self, transmits: &mut [Transmit<'_>]) {

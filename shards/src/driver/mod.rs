@@ -10,7 +10,7 @@ mod request_id;
 mod slab;
 mod uring;
 
-use std::io::{self, ErrorKind, Write};
+use std::io;
 use std::net::TcpStream;
 use std::rc::Rc;
 use std::time::Instant;
@@ -63,13 +63,7 @@ fn name_call(call: &str, error: &io::Error) -> io::Error {
 /// Writes to each socket with a system call of its own.
 fn write_one_by_one(writes: &mut [SocketWrite<'_>]) {
     for write in writes {
-        let mut stream = write.stream;
-        write.result = loop {
-            match stream.write_vectored(write.slices) {
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                result => break result,
-            }
-        };
+        write.execute();
     }
 }
 
