@@ -28,6 +28,13 @@ LEFT_OUT = {
     "servers without headers": "^TestNoHeaderSupport$",
 }
 
+# Regular expression for the names of the tests that need a cluster, except those of JetStream.
+CLUSTER = (
+    "^Test(ConnectedClusterName|DiscoveredServersFromTLSInfo|GetClientID|IgnoreDiscoveredServers|"
+    "MaxConnectionsReconnect|NewServers|RemoteAccountKeptAcrossAsyncInfo|RequestMsgRaceAsyncInfo|"
+    "ServerPoolUpdatedWhenRouteGoesAway|UserCredentialsChainedFileNotFoundError|WSGossipAndReconnect)$"
+)
+
 # Tests that fail, with the reason.
 KNOWN_FAILURES = {"TestOptions": "the server must start again within 0.1 s, which a busy machine exceeds"}
 

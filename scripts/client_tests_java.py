@@ -1,7 +1,7 @@
 """Official tests of nats.java, for scripts/client-tests.
 
-The tests start their servers themselves. tests/clients/java/pom.xml names the libraries, one of which contains the tests as
-source code.
+The tests start their servers themselves. tests/clients/java/pom.xml names the libraries, one of
+which contains the tests as source code.
 """
 
 import argparse
@@ -30,15 +30,18 @@ RESOURCES = FOLDER / "src/test/resources"
 LEFT_OUT = {
     "JetStream": "JetStream|JsCluster|KeyValue|ObjectStore|Simplification|PublishTests#testUtf8Subjects",
     "accounts and JWT": "JWT|Jwt|AuthTests#test(CloseOnReconnectWithSameError|ReconnectAfter|ReconnectWithAuth|"
-                        "ThatAuthErrorIsCleared)",
+                        "ThatAuthErrorIsCleared)|testForceReconnectWithAccount",
     "websockets": "Websocket",
 }
 
+# Regular expression for the names of the tests that need a cluster.
+CLUSTER = "#test(ReconnectNoIPTLSConnection|ForceReconnect(WithAccount|QueueBehaviorCheck)?|RunInJsCluster)$"
+
 # Tests that fail, with the reason.
 KNOWN_FAILURES = {
-    "client.ConnectTests#testConnectWithHappyEyeballsShortCircuitCoverage": "the test connects to a server on the internet",
+    "client.ConnectTests#testConnectWithHappyEyeballsShortCircuitCoverage": "the test needs the internet",
     "client.PublishTests#testThrowsIfTooBig": "the test expects a reset, but the server closes the connection in order",
-    "impl.ReconnectTests#testSocketDataPortTimeout": "the test needs a server that sends fewer PINGs than with DEFAULTS",
+    "impl.ReconnectTests#testSocketDataPortTimeout": "the test needs fewer PINGs than a server sends with DEFAULTS",
 }
 
 # Time limit for one test, and for all tests of a class in seconds.
@@ -65,8 +68,8 @@ def class_path() -> str:
     return f"{CLASSES}:{RESOURCES}:{LIBRARIES}/*"
 
 
-# Options for all servers. The tests wait for a PING after each start. nats-server 2.x sends it after 2 seconds, and gnatsd
-# only after the interval.
+# Options for all servers. The tests wait for a PING after each start. nats-server 2.x sends it
+# after 2 seconds, and gnatsd only after the interval.
 DEFAULTS = """
 ping_interval: "500ms"
 ping_max: 1000

@@ -1,0 +1,99 @@
+"""Servers for the official tests of nats.py, which import this module as `tests.utils`.
+
+The source package of nats-py contains the tests without that module. The tests determine the names,
+ports and credentials here. scripts/client_tests_python.py sets the environment variables.
+"""
+
+import asyncio
+import os
+import pathlib
+import shlex
+import ssl
+import tempfile
+import unittest
+from collections.abc import Awaitable, Callable
+from typing import ClassVar
+
+from server_process import Server, cluster_flags
+
+# Server binary with its arguments.
+COMMAND = shlex.split(os.environ["TEST_SERVER"])
+# Folder with the certificates of scripts/certs.
+CERTS = os.environ["TEST_CERTS"]
+# Time limit in seconds for one test.
+TIMEOUT = 30
+
+FIRST_USER = 'authorization { user: "foo", password: "bar" }\n'
+SECOND_USER = 'authorization { user: "hoge", password: "fuga" }\n'
+DEFAULT_USER = """
+no_auth_user: guest
+authorization {
+    users: [
+        { user: guest, password: guest }
+        { user: bar, password: bar, permissions: { subscribe: { deny: [foo] } } }
+    ]
+}
+"""
+
+
+def tls(option: str = "") -> str:
+    """Returns the configuration of a server that requires client certificates."""
+    files = f'cert_file: "{CERTS}/server-cert.pem", key_file: "{CERTS}/server-key.pem", ca_file: "{CERTS}/ca.pem"'
+    return f"tls {{ {files}, verify: true\n{option}\n}}\n"
+
+
+def token(value: str) -> str:
+    """Returns the configuration of a server that requires a token."""
+    return f'authorization {{ token: "{value}" }}\n'
+
+
+def async_test(test: Callable[[unittest.TestCase], Awaitable[None]]) -> Callable[[unittest.TestCase], None]:
+    """Converts a coroutine function into a test method with a time limit."""
+    return lambda case: asyncio.run(asyncio.wait_for(test(case), TIMEOUT))
+
+
+class Fixture(unittest.TestCase):
+    """Test case that has new servers for each test."""
+
+    # Configuration of each server, by its client port.
+    configs: ClassVar[dict[int, str]]
+    # Whether all servers have a route to the first one.
+    is_cluster = False
+    # Number of servers that run when a test begins. None means all.
+    running: int | None = None
+
+    def setUp(self) -> None:
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        self.server_pool: list[Server] = []
+        for port, text in self.configs.items():
+            config = pathlib.Path(folder, f"{port}.conf")
+            config.write_text(f"port: {port}\n{text}")
+            flags = cluster_flags(port, min(self.configs)) if self.is_cluster else []
+            server = Server([*COMMAND, "-c", str(config), *flags], port)
+            self.addCleanup(server.stop)
+            self.server_pool.append(server)
+        for server in self.server_pool[: self.running]:
+            server.start()
+
+    @property
+    def ssl_ctx(self) -> ssl.SSLContext:
+        """TLS settings of a client with a certificate."""
+        context = ssl.create_default_context(cafile=f"{CERTS}/ca.pem")
+        context.load_cert_chain(f"{CERTS}/client-cert.pem", f"{CERTS}/client-key.pem")
+        return context
+
+
+def fixture(configs: dict[int, str], is_cluster: bool = False, running: int | None = None) -> type[Fixture]:
+    """Returns a subclass of `Fixture` with these attributes."""
+    return type("Servers", (Fixture,), {"configs": configs, "is_cluster": is_cluster, "running": running})
+
+
+SingleServerTestCase = fixture({4222: ""})
+NoAuthUserServerTestCase = fixture({4555: DEFAULT_USER})
+MultiServerAuthTestCase = fixture({4223: FIRST_USER, 4224: SECOND_USER})
+MultiServerAuthTokenTestCase = fixture({4223: token("token"), 4224: token("token"), 4225: token("secret")})
+TLSServerTestCase = fixture({4224: tls()})
+TLSServerHandshakeFirstTestCase = fixture({4224: tls("handshake_first: true")})
+MultiTLSServerAuthTestCase = fixture({4223: FIRST_USER + tls(), 4224: SECOND_USER + tls()})
+ClusteringTestCase = fixture(dict.fromkeys([4223, 4224, 4225], ""), is_cluster=True, running=1)
+ClusteringDiscoveryAuthTestCase = fixture(dict.fromkeys([4223, 4224, 4225], FIRST_USER), is_cluster=True)
