@@ -38,7 +38,7 @@ pub(super) struct Opt<T: 'static> {
     pub(super) example: &'static str,
     /// Whether the value is a secret, which must not stay visible in the list of processes.
     pub(super) is_secret: bool,
-    /// Whether the value is a duration. A number with a suffix, such as `2m`, is then an error.
+    /// Whether the value is a duration. A number with a suffix, such as `2m`, gets a warning.
     pub(super) is_duration: bool,
     /// For a block, the function that finds the options inside. Several blocks of this option are
     /// then merged.
@@ -162,10 +162,16 @@ fn is_only_variable<T>(option: &Opt<T>, entry: &Entry, positions: &Positions) ->
 }
 
 fn apply_option<T>(option: &'static Opt<T>, entry: &Entry, into: &mut T, findings: &mut Findings) {
-    if let Err(reason) = check_written(option, &entry.value) {
-        findings.refuse(&entry.value.position, reason);
+    let is_empty = matches!(&entry.value.value, Value::String(text) if text.is_empty());
+    if option.is_secret && entry.value.is_variable && is_empty {
+        findings.refuse(&entry.value.position, Reason::EmptySecret);
         return;
     }
+    let minutes = option
+        .is_duration
+        .then(|| unquoted_minutes(entry, findings))
+        .flatten();
+    let entry = minutes.as_ref().unwrap_or(entry);
     match &option.effect {
         Effect::Set(set) => {
             let result = set_value(*set, into, &entry.value);
@@ -190,21 +196,29 @@ fn apply_option<T>(option: &'static Opt<T>, entry: &Entry, into: &mut T, finding
     }
 }
 
-/// Checks a value whose text matters. See [`Located::written`].
-fn check_written<T>(option: &Opt<T>, found: &Located) -> Result<(), Reason> {
-    let is_empty = matches!(&found.value, Value::String(text) if text.is_empty());
-    if option.is_secret && found.is_variable && is_empty {
-        return Err(Reason::EmptySecret);
-    }
-    let Some(text) = &found.written else {
-        return Ok(());
+/// Warns about a duration that is a number with a suffix. If the suffix is `m`, returns the entry
+/// as if the value had quotes.
+///
+/// `2m` is two million in the configuration language, and nobody means 23 days by it. Servers have
+/// run with such files, so they must still start.
+fn unquoted_minutes(entry: &Entry, findings: &mut Findings) -> Option<Entry> {
+    let Value::Integer(seconds) = entry.value.value else {
+        return None;
     };
-    let number = text.split(['#', '/']).next().unwrap_or_default();
-    let has_suffix = number.ends_with(|c: char| c.is_ascii_alphabetic());
-    if option.is_duration && has_suffix && matches!(found.value, Value::Integer(_)) {
-        return Err(Reason::BareDuration(number.to_owned()));
+    let text = entry.value.written.as_ref()?.split(['#', '/']).next()?;
+    let (key, position) = (&entry.key, &entry.value.position);
+    if text.ends_with('m') {
+        let warning = format!("{key}: {text} is read as minutes, not as millions; write {text:?}");
+        findings.warn(position, &warning);
+        let mut quoted = entry.clone();
+        quoted.value.value = Value::String(text.to_owned());
+        return Some(quoted);
     }
-    Ok(())
+    if text.ends_with(|c: char| c.is_ascii_alphabetic()) {
+        let warning = format!("{key}: {text} is {seconds} seconds; write a duration as in \"2m\"");
+        findings.warn(position, &warning);
+    }
+    None
 }
 
 /// Sets an option. If it needs a text, a variable such as `12345` is one, and so is a word such as

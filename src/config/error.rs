@@ -85,8 +85,6 @@ pub enum Reason {
         /// Cause of the error.
         error: DurationError,
     },
-    /// A duration is given as a number with this text, such as `2m`, which means two million.
-    BareDuration(String),
     /// An environment variable for a password or token is empty.
     EmptySecret,
     /// `max_payload` is larger than `max_pending`, so the largest messages could not be delivered.
@@ -176,14 +174,6 @@ impl fmt::Display for Reason {
             Reason::Negative(number) => write!(f, "{number} is negative"),
             Reason::TooLarge(number) => write!(f, "{number} is too large"),
             Reason::Duration { option, error } => write!(f, "error parsing {option}: {error}"),
-            Reason::BareDuration(text) => {
-                // The only suffix of a number that is also a unit of time.
-                let example = if text.ends_with('m') { text } else { "2m" };
-                write!(
-                    f,
-                    "{text} without quotes is a number, write a duration as in {example:?}"
-                )
-            }
             Reason::EmptySecret => f.write_str("the variable for this secret is empty"),
             Reason::PayloadOverPending { payload, pending } => {
                 write!(

@@ -402,3 +402,12 @@ fn the_check_finds_what_a_start_would_find() {
         }
     }
 }
+
+#[test]
+fn minutes_without_quotes_are_minutes() {
+    let text = "ping_interval: 3m\nwrite_deadline: 1m#comment\nlame_duck_duration: 4m";
+    let options = crate::config::test_support::read_options(text);
+    assert_eq!(options.limits.ping_interval.as_secs(), 180);
+    assert_eq!(options.limits.write_deadline.as_secs(), 60);
+    assert_eq!(options.lame_duck_duration.as_secs(), 240);
+}

@@ -314,9 +314,13 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             }),
             reads("ping_interval: 0", |o| o.limits == Limits::default()),
             fails("ping_interval: -1", "1:16: -1 is negative"),
-            fails(
-                "ping_interval: 2m",
-                "1:16: 2m without quotes is a number, write a duration as in \"2m\"",
+            warns(
+                "ping_interval: 3m",
+                "1:16: ping_interval: 3m is read as minutes, not as millions; write \"3m\"",
+            ),
+            warns(
+                "ping_interval: 30k",
+                "1:16: ping_interval: 30k is 30000 seconds; write a duration as in \"2m\"",
             ),
         ],
         ..Opt::NEW
