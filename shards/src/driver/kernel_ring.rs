@@ -73,6 +73,8 @@ pub(super) struct KernelRing {
     write_error: Option<String>,
     /// Time since which the kernel has accepted no request, for lack of memory or room.
     refused_since: Option<Instant>,
+    /// Number of dropped completions that [`take_dropped`](Self::take_dropped) has reported.
+    dropped: u32,
 }
 
 impl KernelRing {
@@ -95,6 +97,7 @@ impl KernelRing {
             headers: Vec::new(),
             write_error: None,
             refused_since: None,
+            dropped: 0,
         })
     }
 
@@ -147,6 +150,14 @@ impl KernelRing {
     /// them there when it has.
     pub(super) fn has_overflow(&mut self) -> bool {
         self.ring.submission().cq_overflow()
+    }
+
+    /// Returns whether the kernel has dropped completions since the last call. It does so if the
+    /// queue is full and there is no memory for its list. This method needs no system call.
+    #[inline]
+    pub(super) fn take_dropped(&mut self) -> bool {
+        let dropped = self.ring.completion().overflow();
+        std::mem::replace(&mut self.dropped, dropped) != dropped
     }
 
     /// Submits all queued requests and fetches new completions, without waiting.
@@ -288,11 +299,9 @@ impl Outcome {
         match error.raw_os_error() {
             Some(libc::EINTR | libc::ETIME) => Self::Entered,
             Some(libc::EAGAIN | libc::EBUSY | libc::ENOMEM) => Self::Refused(named),
-            // The kernel has dropped completions. If the result of a write is among them, a part of
-            // a message would be lost, so the shard must not continue.
-            Some(libc::EBADR) => Self::Failed(io::Error::other(
-                "io_uring_enter: the kernel had no memory for completions and has dropped some",
-            )),
+            // EBADR reports dropped completions once, see `KernelRing::take_dropped`. The ring exists, so
+            // ENOSYS comes from a debugger that has skipped the call.
+            Some(libc::EBADR | libc::ENOSYS) => Self::Refused(named),
             _ => Self::Failed(named),
         }
     }
@@ -327,14 +336,15 @@ mod tests {
 
     /// The manual page of `io_uring_enter` lists these errors.
     #[test]
-    fn only_a_lack_of_memory_or_room_is_tried_again() {
+    fn only_temporary_errors_are_tried_again() {
         for (errno, expected) in [
             (libc::EINTR, "Entered"),
             (libc::ETIME, "Entered"),
             (libc::EAGAIN, "Refused"),
             (libc::EBUSY, "Refused"),
             (libc::ENOMEM, "Refused"),
-            (libc::EBADR, "Failed"),
+            (libc::EBADR, "Refused"),
+            (libc::ENOSYS, "Refused"),
             (libc::EBADF, "Failed"),
             (libc::EBADFD, "Failed"),
             (libc::EFAULT, "Failed"),

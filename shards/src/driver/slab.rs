@@ -27,6 +27,13 @@ impl<T> Slab<T> {
         }
     }
 
+    /// Returns all values, each with its token and the generation of its slot.
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (Token, u32, &mut T)> {
+        (0..)
+            .zip(&mut self.slots)
+            .filter_map(|(index, slot)| Some((Token(index), slot.generation, slot.value.as_mut()?)))
+    }
+
     /// Inserts the value that `make` creates for a new token. `make` also receives the generation
     /// of the slot.
     ///

@@ -18,7 +18,8 @@
 //!   sockets on.
 
 use std::io;
-use std::net::TcpStream;
+use std::mem;
+use std::net::{Shutdown, TcpStream};
 use std::os::fd::AsFd;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -183,6 +184,9 @@ impl UringDriver {
                 break;
             }
         }
+        if self.ring.take_dropped() {
+            self.replace_dropped_completions(&mut []);
+        }
         if !self.detached.is_empty() && self.ring.is_submitted() {
             self.detached.clear();
         }
@@ -222,7 +226,31 @@ impl UringDriver {
             self.ring.submit()?;
             self.take_completions(writes);
         }
+        if self.ring.take_dropped() {
+            self.replace_dropped_completions(writes);
+        }
         Ok(())
+    }
+
+    /// Continues after the kernel has dropped completions, without knowing which ones.
+    ///
+    /// All armed sockets count as ready, and the shard as woken. The sockets in `writes` are shut down,
+    /// because their peers could otherwise receive a stream with a gap.
+    #[cold]
+    fn replace_dropped_completions(&mut self, writes: &mut [SocketWrite<'_>]) {
+        for (token, generation, slot) in self.slots.iter_mut() {
+            for direction in [Direction::Read, Direction::Write] {
+                if mem::take(slot.is_armed(direction)) {
+                    self.ready
+                        .push((Ready::for_direction(token, direction), generation));
+                }
+            }
+        }
+        (self.is_wake_up_armed, self.is_woken) = (false, true);
+        for write in writes {
+            let _ = write.stream.shutdown(Shutdown::Both);
+            write.result = Err(io::ErrorKind::OutOfMemory.into());
+        }
     }
 }
 
@@ -348,4 +376,38 @@ fn is_shut_down(stream: &TcpStream) -> bool {
     let mut watched = [PollFd::new(stream, PollFlags::empty())];
     let result = poll(&mut watched, Some(&Timespec::default()));
     result.is_ok() && watched[0].revents().contains(PollFlags::HUP)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn dropped_completions_lose_no_notification_and_leave_no_gap() {
+        let Ok(ring) = KernelRing::new() else {
+            println!("skipped: no io_uring here");
+            return;
+        };
+        let mut driver = UringDriver::new(Arc::new(Wake::new().unwrap()), ring);
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let connect = || Rc::new(TcpStream::connect(listener.local_addr().unwrap()).unwrap());
+        let written = connect();
+        let (mut peer, _) = listener.accept().unwrap();
+        driver.attach(Rc::clone(&written)).unwrap();
+        let armed = driver.attach(connect()).unwrap();
+        driver.arm_read(armed);
+        driver.turn().unwrap();
+        assert!(!driver.has_ready());
+
+        let mut writes = [SocketWrite::new(&written, &[])];
+        driver.replace_dropped_completions(&mut writes);
+        let mut ready = Vec::new();
+        driver.take_ready(&mut ready);
+        assert_eq!(ready, [Ready::for_direction(armed, Direction::Read)]);
+        assert!(writes[0].result.is_err());
+        assert_eq!(peer.read(&mut [0]).unwrap(), 0, "the end of the stream");
+    }
 }
