@@ -53,6 +53,25 @@ both_drivers! {
         }
     }
 
+    /// A shard does not copy so many subjects at once.
+    fn connz_lists_all_subjects_of_a_large_client(driver) {
+        let server = Server::with(driver).monitor().start();
+        let counts = [20_000, 3];
+        let _clients = counts.map(|count| {
+            let mut client = server.raw_client();
+            client.send((0..count).map(|n| format!("SUB s.{n:05} {n}\r\n")).collect::<String>());
+            client.ping();
+            client
+        });
+        let page = server.http("/connz?subs=1").json();
+        for (at, count) in counts.into_iter().enumerate() {
+            let list = page["connections"][at]["subscriptions_list"].clone();
+            let mut subjects: Vec<String> = serde_json::from_value(list).unwrap();
+            subjects.sort();
+            assert!(subjects.into_iter().eq((0..count).map(|n| format!("s.{n:05}"))));
+        }
+    }
+
     fn varz_shows_the_configured_options(driver) {
         let conf = "max_connections: 5\nmax_payload: 2000\nmax_subscriptions: 7\nping_max: 3\n\
             client_advertise: \"example.org:4333\"\nauthorization { timeout: 4 }\n";

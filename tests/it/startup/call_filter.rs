@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use rustix::process::Signal;
 
 use super::{EXIT_TIMEOUT, LOG_TIMEOUT};
+use crate::support::soak::long;
 use crate::support::{
     Authority, RawClient, Server, TlsClient, both_drivers, builder, http, wait_until,
 };
@@ -154,7 +155,7 @@ both_drivers! {
             client.connect_with(&format!(r#"{{"verbose":false,"user":"{user}","pass":"{password}"}}"#));
             client
         };
-        let mut clients: Vec<_> = (0..200).map(|_| log_in("b", "b")).collect();
+        let mut clients: Vec<_> = (0..long(200, 1000)).map(|_| log_in("b", "b")).collect();
         clients.extend((0..3).map(|_| log_in("a", "s3cret")));
         let mut over_tls = RawClient::connect_tls(address, &TlsClient::new(&authority).config());
         over_tls.connect_with(r#"{"verbose":false,"user":"a","pass":"s3cret"}"#);
