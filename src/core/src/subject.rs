@@ -7,6 +7,8 @@
 //! tokens. gnatsd 1.2.0 does the same, except for results from its cache. In nats-server 2.x no
 //! pattern matches such a subject.
 
+use crate::bytes::for_each_position;
+
 /// Separator between the tokens of a subject.
 pub const TOKEN_SEPARATOR: u8 = b'.';
 
@@ -21,13 +23,12 @@ pub fn tokens(subject: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// `*` and `>` are wildcards only if they are complete tokens. `foo*`, `foo.**` and `foo.>x` are
 /// therefore valid, but have no wildcards.
 pub fn is_valid_subscription(subject: &[u8]) -> bool {
-    let mut tokens = tokens(subject).peekable();
-    while let Some(token) = tokens.next() {
-        if token.is_empty() || (token == b">" && tokens.peek().is_some()) {
-            return false;
-        }
-    }
-    true
+    let (mut start, mut is_valid) = (0, true);
+    for_each_position(TOKEN_SEPARATOR, subject, |end| {
+        is_valid &= !matches!(&subject[start..end], b"" | b">");
+        start = end + 1;
+    });
+    is_valid && start < subject.len()
 }
 
 /// Returns whether `subject` has neither empty tokens nor wildcards.
@@ -41,8 +42,9 @@ pub fn is_valid_literal(subject: &[u8]) -> bool {
 /// Returns whether `subject` contains a wildcard, which is a token `*` or `>`.
 pub fn has_wildcard(subject: &[u8]) -> bool {
     // Most subjects contain neither character, so they need not be split into tokens.
-    memchr::memchr2(b'*', b'>', subject).is_some()
-        && tokens(subject).any(|token| token == b"*" || token == b">")
+    let is_boundary = |at: usize| subject.get(at).is_none_or(|&byte| byte == TOKEN_SEPARATOR);
+    memchr::memchr2_iter(b'*', b'>', subject)
+        .any(|at| is_boundary(at.wrapping_sub(1)) && is_boundary(at + 1))
 }
 
 /// Returns whether a subscription to `pattern` receives messages that are published to `subject`.

@@ -13,11 +13,12 @@ use super::flow::Flow;
 use super::log::Level;
 use super::runs::LastPublish;
 use super::{Edge, Engine};
+use crate::bytes::bytes_equal;
 use crate::client::CloseReason;
 use crate::interest::{ConnKey, MatchHint, MatchRef};
 use crate::meter::{DELIVERY_WORK, Meter};
 use crate::permissions::ReplySubject;
-use crate::proto::{ParseLimits, Publish, bytes_equal, encode, parse_repeat};
+use crate::proto::{ParseLimits, Publish, encode, parse_repeat};
 use crate::quote::Printable;
 
 /// Result of delivering one or more messages with the same subject.
@@ -118,6 +119,19 @@ impl Engine {
         let Some(tail) = publish.tail.filter(|_| publish.headers.is_none()) else {
             return false;
         };
+        self.copy_to_only_receiver(Some(key), found, tail, publish.body.len())
+    }
+
+    /// Does the work of [`Engine::deliver_to_one`] for a message without headers. `publisher` is `None`
+    /// if the message comes from another shard.
+    #[inline(always)]
+    pub(super) fn copy_to_only_receiver(
+        &mut self,
+        publisher: Option<ConnKey>,
+        found: MatchRef,
+        tail: &[u8],
+        payload_len: usize,
+    ) -> bool {
         let (set, subs) = self.interest.matched(found);
         let Some(target) = set.only_local_target() else {
             return false;
@@ -131,7 +145,7 @@ impl Engine {
         let is_special = !connection.is_open()
             | connection.is_watched
             | (sub.max != 0)
-            | (target.conn == key)
+            | (Some(target.conn) == publisher)
             | (connection.outbox.pending_bytes() + len >= early_flush_bytes(&self.config.limits));
         if is_special {
             return false;
@@ -139,11 +153,11 @@ impl Engine {
         sub.delivered += 1;
         connection.outbox.push(&mut self.pool, prefix, tail);
         connection.traffic.out_msgs += 1;
-        connection.traffic.out_bytes += publish.body.len() as u64;
+        connection.traffic.out_bytes += payload_len as u64;
         connection.last_activity = self.now;
         self.writes.push(target.conn, &mut connection.queued);
         self.stats.out_msgs += 1;
-        self.stats.out_bytes += publish.body.len() as u64;
+        self.stats.out_bytes += payload_len as u64;
         self.budget.charge(len + DELIVERY_WORK);
         true
     }

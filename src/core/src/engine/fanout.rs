@@ -209,7 +209,7 @@ impl Fanout<'_> {
     }
 
     /// Delivers a message to the local subscriptions outside queue groups.
-    #[inline]
+    #[inline(always)]
     pub(super) fn send_to_plain(&mut self, outgoing: &mut Outgoing<'_>) {
         let set = self.set;
         for target in set.plain.walk(&mut self.tally.meter) {
@@ -398,27 +398,32 @@ impl Fanout<'_> {
 
     /// Copies a message to the outbox of one receiver. Returns `false` if the subscription cannot
     /// receive it.
-    #[inline]
+    #[inline(always)]
     pub(super) fn enqueue(&mut self, target: &Target, outgoing: &mut Outgoing<'_>) -> bool {
         // The prefix starts with `HMSG`. Without the first letter it is the prefix of a MSG line.
-        self.enqueue_up_to(target, 1, |connection, pool, prefix, _| match outgoing {
-            Outgoing::Verbatim { tail, payload_len } => {
-                connection.outbox.push(pool, &prefix[1..], tail);
-                *payload_len
-            }
-            Outgoing::Reencoded(reencoded)
-                if connection.client.headers && !reencoded.hmsg_tail.is_empty() =>
-            {
-                connection.outbox.push(pool, prefix, reencoded.hmsg_tail);
-                reencoded.publish.body.len()
-            }
-            Outgoing::Reencoded(reencoded) => {
-                connection
-                    .outbox
-                    .push(pool, &prefix[1..], reencoded.msg_tail());
-                reencoded.publish.body.len() - reencoded.publish.headers.map_or(0, |h| h.len)
-            }
-        })
+        self.enqueue_up_to(
+            target,
+            1,
+            #[inline(always)]
+            |connection, pool, prefix, _| match outgoing {
+                Outgoing::Verbatim { tail, payload_len } => {
+                    connection.outbox.push(pool, &prefix[1..], tail);
+                    *payload_len
+                }
+                Outgoing::Reencoded(reencoded)
+                    if connection.client.headers && !reencoded.hmsg_tail.is_empty() =>
+                {
+                    connection.outbox.push(pool, prefix, reencoded.hmsg_tail);
+                    reencoded.publish.body.len()
+                }
+                Outgoing::Reencoded(reencoded) => {
+                    connection
+                        .outbox
+                        .push(pool, &prefix[1..], reencoded.msg_tail());
+                    reencoded.publish.body.len() - reencoded.publish.headers.map_or(0, |h| h.len)
+                }
+            },
+        )
     }
 
     /// Delivers up to `count` messages to one subscription. Returns `false` if it cannot receive

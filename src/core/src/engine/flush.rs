@@ -36,6 +36,7 @@ impl Engine {
         }
     }
 
+    #[inline(never)]
     fn flush_each_dirty(&mut self, edge: &mut impl Edge) {
         self.close_slow_consumers(edge);
         self.flush_log(edge);

@@ -120,6 +120,7 @@ impl Engine {
     /// Continues the delivery of a message that takes several turns. Returns it again if there are
     /// receivers left.
     #[cold]
+    #[inline(never)]
     pub(super) fn continue_inbound_fanout(
         &mut self,
         edge: &mut impl Edge,

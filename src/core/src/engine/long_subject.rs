@@ -23,7 +23,7 @@ impl Fanout<'_> {
 
     /// Copies a message to the outbox of a queue group member. Returns `false` if the member cannot
     /// receive it.
-    #[inline]
+    #[inline(always)]
     pub(super) fn enqueue_to_member(
         &mut self,
         target: &Target,

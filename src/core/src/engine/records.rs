@@ -510,6 +510,12 @@ fn take_len(batch: &mut &[u8]) -> Option<usize> {
     Some(u32::from_le_bytes(bytes.try_into().ok()?) as usize)
 }
 
+/// Returns whether the first record has further messages with the previous publisher and subject.
+#[inline]
+pub(super) fn starts_with_repeat(records: &[u8]) -> bool {
+    matches!(records.first(), Some(&(REPEAT | RUN)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -55,9 +55,11 @@ impl FreeSlots {
         word * 64 + bit
     }
 
-    /// Returns the index after the last slot in use in the page.
-    fn used_end(&self) -> usize {
-        let last = self.words.iter().rposition(|&word| word != u64::MAX);
+    /// Returns the index after the last slot in use in the page. All slots from `end` on must be free.
+    fn used_end(&self, end: usize) -> usize {
+        let last = self.words[..end.div_ceil(64)]
+            .iter()
+            .rposition(|&word| word != u64::MAX);
         last.map_or(0, |word| {
             word * 64 + 64 - (!self.words[word]).leading_zeros() as usize
         })
@@ -293,7 +295,7 @@ impl<T> Arena<T> {
         let ([page], [free]) = (&mut self.pages[..], &self.free[..]) else {
             return;
         };
-        let used = free.used_end();
+        let used = free.used_end(page.len());
         page.truncate(used);
         if page.capacity() > CAPACITY_KEPT && page.capacity() > 4 * used {
             page.shrink_to((2 * used).max(CAPACITY_KEPT));

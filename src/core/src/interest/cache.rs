@@ -100,13 +100,13 @@ impl Cache {
     }
 
     /// Returns whether a cache slot has the current match result for `subject`.
-    #[inline]
+    #[inline(always)]
     pub(super) fn is_current(&mut self, slot: u32, subject: &[u8], change_log: &ChangeLog) -> bool {
         let Some(slot) = self.slots.get_mut(slot as usize) else {
             return false;
         };
         let is_current =
-            slot.applied_changes == change_log.count() && slot.set.subject() == subject;
+            slot.applied_changes == change_log.count() && slot.set.has_subject(subject);
         if is_current {
             // Otherwise results that are only found through hints would look unused and be evicted.
             slot.mark_used();
@@ -119,7 +119,7 @@ impl Cache {
     pub(super) fn find(&self, hash: u32, subject: &[u8]) -> Option<u32> {
         self.table
             .find(spread(hash), |key| {
-                key.hash == hash && self.slots[key.slot as usize].set.subject() == subject
+                key.hash == hash && self.slots[key.slot as usize].set.has_subject(subject)
             })
             .map(|key| key.slot)
     }
@@ -158,7 +158,7 @@ impl Cache {
     ) -> &mut MatchSet {
         let last = &mut self.slots[SLOT_LAST as usize];
         last.applied_changes = STALE;
-        let is_shared = Arc::get_mut(&mut last.set).is_none();
+        let is_shared = Arc::strong_count(&last.set) > 1;
         if is_shared || last.set.bytes() > self.limits.bytes_max / 2 {
             last.set = Arc::default();
         }
@@ -199,10 +199,17 @@ impl Cache {
 
     /// Caches the match result that was built last, if its subject was published to recently.
     /// Returns the slot of the result.
+    #[inline]
     pub(super) fn admit(&mut self, hash: u64, hashes: &Hashes, meter: &mut Meter) -> u32 {
         if !self.recent_subjects.check_and_insert(hash) {
             return SLOT_LAST;
         }
+        self.keep_last(hashes, meter)
+    }
+
+    /// Caches the match result that was built last, unless it is too large. Returns its slot.
+    #[inline(never)]
+    fn keep_last(&mut self, hashes: &Hashes, meter: &mut Meter) -> u32 {
         if self.limits.sets_max == 0 || !self.may_keep_last() {
             return SLOT_LAST;
         }

@@ -50,7 +50,12 @@ impl Fingerprints {
     /// two tokens, up to the first wildcard.
     fn of_pattern(hashes: &Hashes, pattern: &[u8]) -> u32 {
         let mut literal = 0;
-        for token in subject::tokens(pattern).take(2) {
+        for _ in 0..2 {
+            let Some(rest) = pattern.get(literal..) else {
+                break;
+            };
+            let token =
+                &rest[..memchr::memchr(subject::TOKEN_SEPARATOR, rest).unwrap_or(rest.len())];
             if token == b"*" || token == b">" {
                 break;
             }

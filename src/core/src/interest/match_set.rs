@@ -11,6 +11,7 @@ use hashbrown::HashTable;
 use super::filters::Filters;
 use super::hash::{Hashes, fold, spread};
 use super::subs::{ConnKey, Holder, Sub, SubId};
+use crate::bytes::bytes_equal;
 use crate::meter::{FILTER_WORK, Meter, MeteredVec, RECEIVER_WORK, VISIT_WORK};
 use crate::permissions::DeliveryFilter;
 use crate::shard_set::ShardSet;
@@ -150,6 +151,7 @@ pub(super) struct Receiver<'a> {
 }
 
 impl<'a> Receiver<'a> {
+    #[inline(always)]
     pub(super) fn new(id: SubId, sub: &'a Sub, filters: &'a Filters) -> Self {
         Self {
             sub: id,
@@ -293,6 +295,12 @@ impl MatchSet {
         self.text
             .get(VERB.len()..VERB.len() + self.subject_len as usize)
             .unwrap_or_default()
+    }
+
+    /// Returns whether this is the match result for `subject`.
+    #[inline(always)]
+    pub(super) fn has_subject(&self, subject: &[u8]) -> bool {
+        self.subject_len as usize == subject.len() && bytes_equal(subject, self.subject())
     }
 
     /// Returns the number of receivers on this shard: the subscriptions outside of queue groups,

@@ -163,6 +163,19 @@ impl Interest {
             self.counts.cache_hits += 1;
             return Ok(slot);
         }
+        self.match_uncached(hash, subject, found, work_max)
+    }
+
+    /// Builds the match result for `subject` and returns its cache slot. `found` is the slot of an
+    /// outdated result. If the work exceeds `work_max`, returns the id of a suspended search.
+    #[inline(never)]
+    fn match_uncached(
+        &mut self,
+        hash: u64,
+        subject: &[u8],
+        found: Option<u32>,
+        work_max: usize,
+    ) -> Result<u32, SearchId> {
         if let Some(search) = self.build(hash, subject, work_max) {
             self.trie.hold_nodes();
             return Err(self.searches.add(search));
@@ -176,6 +189,7 @@ impl Interest {
     /// Searches the subscriptions for the receivers of `subject` and stores the match result in
     /// [`SLOT_LAST`](super::cache::SLOT_LAST). If the work exceeds `work_max`, returns the
     /// unfinished search.
+    #[inline(always)]
     fn build(&mut self, hash: u64, subject: &[u8], work_max: usize) -> Option<Box<Search>> {
         let Self {
             hashes,
@@ -216,7 +230,7 @@ impl Interest {
             meter.charge(push(literal));
         }
         let mut rest = Vec::new();
-        for list in long_lists {
+        while let Some(list) = long_lists.pop() {
             let mut steps = lists.members(&list).chunks(SUBS_PER_STEP);
             while meter.work() < work_max
                 && let Some(some) = steps.next()

@@ -242,7 +242,7 @@ impl Trie {
         if self.nodes[ROOT].is_empty() {
             return;
         }
-        split(subject, &mut walk.spans);
+        walk.spans.clear();
         walk.work_max = work_max;
         self.walk_from((ROOT, 0), hashes, subject, walk, meter, found);
     }
@@ -279,6 +279,9 @@ impl Trie {
             count_steps(1);
             meter.charge(NODE_WORK);
             let node = &self.nodes[at];
+            if depth as usize == walk.spans.len() {
+                push_next_span(subject, &mut walk.spans);
+            }
             let Some(span) = walk.spans.get_mut(depth as usize) else {
                 if !node.exact.is_none() {
                     meter.charge(found(node.exact));
@@ -370,7 +373,7 @@ impl Trie {
     }
 
     /// Removes a node from the children of its parent, and returns the parent.
-    #[inline]
+    #[inline(always)]
     fn unlink(&mut self, at: u32) -> u32 {
         let Node { hash, parent, .. } = self.nodes[at];
         if self.nodes[parent].star_child == at {
@@ -481,23 +484,20 @@ fn ends_with_full_wildcard(pattern: &[u8]) -> bool {
     matches!(pattern, b">" | [.., TOKEN_SEPARATOR, b'>'])
 }
 
-/// Finds the positions of all tokens in `subject`.
-fn split(subject: &[u8], spans: &mut Vec<Span>) {
-    spans.clear();
-    let mut start = 0;
-    for (at, &byte) in subject.iter().enumerate() {
-        if byte == TOKEN_SEPARATOR {
-            spans.push(Span {
-                start: start as u32,
-                end: at as u32,
-                hash: None,
-            });
-            start = at + 1;
-        }
-    }
+/// Appends the position of the next token of `subject` to `spans`. Returns `false` if there is none.
+///
+/// Tokens are only found when a search reaches them, because most searches end early.
+#[inline(always)]
+fn push_next_span(subject: &[u8], spans: &mut Vec<Span>) -> bool {
+    let start = spans.last().map_or(0, |last| last.end + 1);
+    let Some(rest) = subject.get(start as usize..) else {
+        return false;
+    };
+    let len = rest.iter().position(|&byte| byte == TOKEN_SEPARATOR);
     spans.push(Span {
-        start: start as u32,
-        end: subject.len() as u32,
+        start,
+        end: start + len.unwrap_or(rest.len()) as u32,
         hash: None,
     });
+    true
 }

@@ -75,7 +75,7 @@ impl ServerInfo {
             let _ = write!(json, ",\"nonce\":\"{}\"", String::from_utf8_lossy(nonce));
         }
         json.push('}');
-        format!("INFO {json} \r\n").into_bytes()
+        ["INFO ", &json, " \r\n"].concat().into_bytes()
     }
 }
 

@@ -17,7 +17,6 @@ mod run;
 pub use error::{ParseError, ProtocolError};
 pub use op::{Headers, Op, Publish};
 pub use parser::{ParseLimits, Parsed, Repeat, parse, parse_publish, parse_repeat};
-pub(crate) use run::bytes_equal;
 pub use run::{Run, count_repeats};
 
 #[cfg(test)]

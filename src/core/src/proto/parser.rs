@@ -17,7 +17,7 @@ use memchr::memchr;
 use super::error::ParseError;
 use super::line;
 use super::op::{Headers, Op, Publish};
-use super::run::bytes_equal;
+use crate::bytes::bytes_equal;
 
 /// Limits that the protocol parser enforces for a connection.
 #[derive(Clone, Copy, Debug)]
@@ -107,7 +107,7 @@ pub struct Repeat<'a> {
 /// subject again, and then only the rest of the line must be parsed.
 ///
 /// Returns `None` if the input needs [`parse`], which gives the same result.
-#[inline]
+#[inline(always)]
 pub fn parse_repeat<'a>(buf: &'a [u8], subject: &[u8], limits: &ParseLimits) -> Option<Repeat<'a>> {
     let (named, rest) = buf.strip_prefix(b"PUB ")?.split_at_checked(subject.len())?;
     let rest = rest

@@ -4,6 +4,8 @@
 //! then equal byte for byte. A comparison is enough to recognize such a message, and all of them
 //! can be delivered together.
 
+use crate::bytes::bytes_equal;
+
 /// Consecutive messages of one connection with equal protocol lines.
 ///
 /// A run consists of the [tails](crate::proto::Publish::tail) of at least one message. The tails
@@ -175,27 +177,6 @@ pub fn count_repeats(op: &[u8], line_len: usize, buf: &[u8], max: usize) -> usiz
         .take(max)
         .take_while(is_repeat)
         .count()
-}
-
-/// Compares two slices of equal length. Slices of up to 32 bytes are compared without a call of
-/// `memcmp`, because most protocol lines and subjects are short.
-#[inline(always)]
-pub(crate) fn bytes_equal(a: &[u8], b: &[u8]) -> bool {
-    if a.len() > 32 {
-        return a == b;
-    }
-    ends_equal::<16>(a, b)
-        .or_else(|| ends_equal::<8>(a, b))
-        .or_else(|| ends_equal::<4>(a, b))
-        .unwrap_or_else(|| a == b)
-}
-
-/// Compares the first and the last `N` bytes of two slices. Returns `None` if a slice is shorter
-/// than `N` bytes.
-#[inline(always)]
-fn ends_equal<const N: usize>(a: &[u8], b: &[u8]) -> Option<bool> {
-    let heads = a.first_chunk::<N>()? == b.first_chunk::<N>()?;
-    Some(heads & (a.last_chunk::<N>()? == b.last_chunk::<N>()?))
 }
 
 #[cfg(test)]

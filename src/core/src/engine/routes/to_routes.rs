@@ -43,6 +43,7 @@ impl Engine {
     /// message, and the others follow.
     ///
     /// Returns a route that lags if the publisher should slow down for it.
+    #[inline(never)]
     pub(in crate::engine) fn deliver_to_routes(
         &mut self,
         edge: &mut impl Edge,

@@ -8,7 +8,7 @@
 //! The id of a node stands for the end of its series. When nodes are split or merged, the deeper
 //! one keeps its id. Its children, its subscriptions and suspended searches are then not affected.
 
-use super::{NIL, Node, SINGLE_TOKENS, Span, Trie, WalkBuffers};
+use super::{NIL, Node, SINGLE_TOKENS, Span, Trie, WalkBuffers, push_next_span};
 use crate::interest::hash::Hashes;
 use crate::interest::token::Token;
 use crate::meter::{Meter, NODE_WORK, PATTERN_BYTE_WORK};
@@ -126,6 +126,9 @@ impl Trie {
         walk: &mut WalkBuffers,
         meter: &mut Meter,
     ) {
+        while push_next_span(subject, &mut walk.spans) {
+            meter.charge(PATTERN_BYTE_WORK);
+        }
         let text = |span: &Span| &subject[span.start as usize..span.end as usize];
         let spans = &walk.spans[depth as usize..];
         meter.charge(text(&spans[0]).len());
