@@ -350,7 +350,8 @@ impl TestTable {
             for target in group.members.walk(&mut Meter::default()) {
                 let queue = subs[target.sub].queue().map(<[u8]>::to_vec);
                 assert_eq!(queue.as_deref(), Some(set.group_name(group)));
-                got.push((queue, target.sub, target.conn, set.prefix(target).to_vec()));
+                let prefix = [set.start_before_members(), set.prefix(target)].concat();
+                got.push((queue, target.sub, target.conn, prefix));
             }
         }
         names.sort_unstable();

@@ -271,7 +271,11 @@ fn large_match_results_are_charged() {
 
 #[test]
 fn removed_patterns_are_charged() {
-    let mut w = TestShard::new();
+    // Without a charge for their length, 80 patterns would fit into this budget.
+    let mut w = TestShard::with(Limits {
+        turn_work: 200_000,
+        ..Limits::default()
+    });
     let a = w.connect();
     let pattern = ".*".repeat(1000);
     let lines = (0..100).map(|sid| format!("SUB {sid}{pattern} {sid}\r\n"));
