@@ -22,7 +22,10 @@ use crate::proto::{Repeat, Run, count_repeats};
 use crate::time::Time;
 
 /// Maximum number of bytes that are written directly to a socket at once.
-const DIRECT_BYTES_MAX: usize = 64 * 1024;
+///
+/// The kernel sends up to 64 KiB in one piece, and a short last piece costs almost as much as a full
+/// one. With writes of about 64 KiB, a fan-out took almost twice the time.
+const DIRECT_BYTES_MAX: usize = 256 * 1024;
 /// Minimum number of bytes per receiver that justify a direct write to its socket.
 const DIRECT_BYTES_MIN: usize = 8 * 1024;
 /// Work charged for a direct write to a socket, in addition to its bytes. One unit is about 1 ns.
@@ -116,7 +119,7 @@ impl Fanout<'_> {
     pub(super) fn count_long_run(&mut self, last: &LastPublish<'_>, behind: &[u8]) -> usize {
         let receivers = self.set.plain.len();
         let each = self.set.prefix_len() + last.tail_len;
-        let bytes_max = DIRECT_BYTES_MAX.min(self.run_bytes_max * 4);
+        let bytes_max = DIRECT_BYTES_MAX.min(self.limits.pending_bytes_max / 4);
         if !self.is_local || receivers * direct_work(bytes_max) <= self.limits.turn_work {
             return 0;
         }
@@ -186,7 +189,9 @@ impl Fanout<'_> {
     fn direct_bytes_max(&self, work_max: usize) -> usize {
         let each = work_max.saturating_sub(self.work()) / self.set.plain.len().max(1);
         let bytes = each.saturating_sub(DIRECT_WORK) * DIRECT_BYTES_PER_WORK;
-        bytes.min(DIRECT_BYTES_MAX).min(self.run_bytes_max * 4)
+        bytes
+            .min(DIRECT_BYTES_MAX)
+            .min(self.limits.pending_bytes_max / 4)
     }
 
     /// Delivers a run of messages to the subscriptions outside queue groups on all shards.
