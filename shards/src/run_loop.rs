@@ -152,47 +152,53 @@ pub(crate) fn run_loop<S: Service, D: Driver>(
         }
         let next = service.turn(&mut io);
         let now = io.count_turn(&mut service);
-        match next {
-            Next::Again => io.driver.turn()?,
+        io.now = match next {
+            Next::Again => poll(&mut io.driver)?,
             Next::Park(until) => park(&service, &mut io, &inbox, now, until)?,
             Next::Stop => break,
-        }
-        io.now = Instant::now();
+        };
     }
     // The service must shut its sockets down before the driver drops its references to them.
     drop(service);
     io.driver.close()
 }
 
+/// Collects ready sockets without waiting. Returns the current time.
+fn poll(driver: &mut impl Driver) -> io::Result<Instant> {
+    driver.turn()?;
+    Ok(Instant::now())
+}
+
 /// Waits until there is work or `until` has passed. Returns immediately if there is work already.
 ///
-/// The shard may check repeatedly for a short time (spin) before it sleeps.
+/// The shard may check repeatedly for a short time (spin) before it sleeps. The result is the time
+/// at the end of the wait.
 fn park<S: Service, D: Driver>(
     service: &S,
     io: &mut ShardIo<D>,
     inbox: &Inbox<S::Control>,
     now: Instant,
     until: Option<Instant>,
-) -> io::Result<()> {
+) -> io::Result<Instant> {
     let has_work = || !inbox.control.is_empty() || service.has_inbound();
     let heartbeat = now + HEARTBEAT;
     let until = until.unwrap_or(heartbeat);
     if until <= now {
-        return io.driver.turn();
+        return poll(&mut io.driver);
     }
     let mut asleep_since = now;
     if io.estimate.should_spin(until - now) {
         let waited = spin_for_work(&mut io.driver, has_work, now)?;
         if waited.found_work {
             io.estimate.record_spin(waited.until - now);
-            return Ok(());
+            return Ok(waited.until);
         }
         asleep_since = waited.until;
     }
     inbox.wake.announce_sleep();
     if has_work() {
         inbox.wake.end_sleep();
-        return io.driver.turn();
+        return poll(&mut io.driver);
     }
     let woken = io.driver.park(until.min(heartbeat))?;
     if woken == WakeReason::Deadline && has_work() && inbox.wake.is_asleep() {
@@ -210,7 +216,7 @@ fn park<S: Service, D: Driver>(
         WakeReason::Ready | WakeReason::Signal => io.estimate.record_sleep(up - now),
         WakeReason::Deadline => io.estimate.record_timeout(up - now),
     }
-    Ok(())
+    Ok(up)
 }
 
 /// Result of waiting for work without sleeping, see [`spin_for_work`].
