@@ -210,6 +210,8 @@ pub struct Engine {
     log: Log,
 
     ready: ReadyQueue,
+    /// Time until which busy clients are read in small pieces, see [`Engine::record_input`].
+    small_reads_until: Time,
     writes: WriteQueue,
     deferred: Deferred,
     long_fanouts: LongFanouts,
@@ -322,6 +324,7 @@ impl Engine {
             budget: Budget::new(setup.config.limits.turn_work),
             config: setup.config,
             ready: ReadyQueue::default(),
+            small_reads_until: Time::ZERO,
             writes: WriteQueue::default(),
             deferred: Deferred::default(),
             long_fanouts: LongFanouts::default(),

@@ -8,7 +8,9 @@
 
 use std::time::Duration;
 
-use super::amounts::{READ_BYTES, READ_BYTES_ALONE, READ_WORK, TURN_IN_BYTES};
+use super::amounts::{
+    READ_BYTES, READ_BYTES_ALONE, READ_BYTES_BESIDE_QUIET, READ_WORK, TURN_IN_BYTES,
+};
 use super::catch_up::CatchUp;
 use super::connection::ConnectionState;
 use super::{Edge, Engine, Level, Mutant, Ready, Received};
@@ -16,6 +18,10 @@ use crate::client::CloseReason;
 use crate::interest::ConnKey;
 use crate::time::Time;
 
+/// Maximum new input of a turn that is answered before busy clients are served, in bytes.
+const QUIET_BYTES_MAX: usize = 2 * 1024;
+/// Time for which busy clients are read in small pieces after input of a quiet one.
+const SMALL_READS_TIME: Duration = Duration::from_millis(2);
 /// Time between two checks for unused spare memory.
 const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 /// Part of the work budget of a turn that a connection may use at once if it had no input before
@@ -136,11 +142,12 @@ impl Engine {
     /// is the number of bytes received before.
     ///
     /// Connections that had no input before the turn come first, and their PONGs are sent at once.
-    /// A client that sends a PING therefore does not wait until busy clients have been served. The
-    /// others keep half of the budget.
+    /// So are their messages if there are few. A PING or a request therefore does not wait until
+    /// busy clients have been served. The others keep half of the budget.
     fn serve_ready(&mut self, edge: &mut impl Edge, mut in_bytes: usize) {
         let turn_work = self.budget.total();
         let backlogged = self.ready.backlogged();
+        let may_flush = backlogged > 0 && self.writes.is_empty();
         let share = if backlogged == 0 { 1 } else { 2 };
         while in_bytes < TURN_IN_BYTES / share
             && self.budget.spent() < turn_work / share
@@ -152,7 +159,11 @@ impl Engine {
             in_bytes += self.serve_next(edge, key);
             self.budget.end_input_limit();
         }
-        self.flush_urgent(edge);
+        if may_flush && self.record_input(in_bytes) {
+            self.flush_dirty(edge);
+        } else {
+            self.flush_urgent(edge);
+        }
         for _ in 0..backlogged {
             if in_bytes >= TURN_IN_BYTES || self.budget.is_used_up() {
                 return;
@@ -163,10 +174,25 @@ impl Engine {
         }
     }
 
+    /// Records that clients without a backlog have sent `bytes`, here or on another shard. Returns
+    /// whether this is so little that they probably wait for a response.
+    ///
+    /// Busy clients are then read in small pieces for a while, so that the response need not wait long.
+    #[inline]
+    pub(super) fn record_input(&mut self, bytes: usize) -> bool {
+        let is_quiet = (1..=QUIET_BYTES_MAX).contains(&bytes);
+        if is_quiet {
+            self.small_reads_until = self.now + SMALL_READS_TIME;
+        }
+        is_quiet
+    }
+
     /// Serves a connection that was taken from a queue of ready connections. Returns the number of
     /// bytes received.
     fn serve_next(&mut self, edge: &mut impl Edge, key: ConnKey) -> usize {
-        let budget = if self.ready.is_empty() {
+        let budget = if self.now < self.small_reads_until {
+            READ_BYTES_BESIDE_QUIET
+        } else if self.ready.is_empty() {
             READ_BYTES_ALONE
         } else {
             READ_BYTES

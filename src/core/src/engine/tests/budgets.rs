@@ -1,8 +1,8 @@
 //! Tests of the limits for the work in one turn. A busy connection must not delay the others for
 //! long, and the limits must not lose or reorder messages.
 
-use super::test_shard::TestShard;
-use crate::engine::Next;
+use super::test_shard::{TestShard, millis};
+use crate::engine::{Limits, Next};
 use crate::interest::ConnKey;
 
 #[test]
@@ -382,4 +382,25 @@ fn new_input_is_handled_before_backlogs() {
         w.turn();
         assert_eq!(w.received(other), "PONG\r\n");
     }
+}
+
+#[test]
+fn flood_is_read_in_small_pieces_beside_requests() {
+    use crate::engine::amounts::{READ_BYTES_ALONE, READ_BYTES_BESIDE_QUIET};
+    let mut w = TestShard::new();
+    let (flooder, requester) = (w.connect(), w.connect());
+    w.send(requester, "SUB help 1\r\n");
+    w.add_input(flooder, "PUB foo 1\r\nx\r\n".repeat(200_000));
+    let read_in_a_turn = |w: &mut TestShard| {
+        let before = w.socket(flooder).read_bytes;
+        w.turn();
+        w.socket(flooder).read_bytes - before
+    };
+    assert_eq!(read_in_a_turn(&mut w), READ_BYTES_ALONE);
+    w.add_input(requester, "PUB help 0\r\n\r\n");
+    assert_eq!(read_in_a_turn(&mut w), READ_BYTES_BESIDE_QUIET);
+    assert_eq!(w.received(requester), "MSG help 1 0\r\n\r\n");
+    assert_eq!(read_in_a_turn(&mut w), READ_BYTES_BESIDE_QUIET);
+    w.now = w.now + millis(2);
+    assert_eq!(read_in_a_turn(&mut w), READ_BYTES_ALONE);
 }
