@@ -299,8 +299,8 @@ impl Outcome {
         match error.raw_os_error() {
             Some(libc::EINTR | libc::ETIME) => Self::Entered,
             Some(libc::EAGAIN | libc::EBUSY | libc::ENOMEM) => Self::Refused(named),
-            // EBADR reports dropped completions once, see `KernelRing::take_dropped`. The ring exists, so
-            // ENOSYS comes from a debugger that has skipped the call.
+            // EBADR reports dropped completions once, see `KernelRing::take_dropped`. The ring
+            // exists, so ENOSYS comes from a debugger that has skipped the call.
             Some(libc::EBADR | libc::ENOSYS) => Self::Refused(named),
             _ => Self::Failed(named),
         }

@@ -234,8 +234,8 @@ impl UringDriver {
 
     /// Continues after the kernel has dropped completions, without knowing which ones.
     ///
-    /// All armed sockets count as ready, and the shard as woken. The sockets in `writes` are shut down,
-    /// because their peers could otherwise receive a stream with a gap.
+    /// All armed sockets count as ready, and the shard as woken. The sockets in `writes` are shut
+    /// down, because their peers could otherwise receive a stream with a gap.
     #[cold]
     fn replace_dropped_completions(&mut self, writes: &mut [SocketWrite<'_>]) {
         for (token, generation, slot) in self.slots.iter_mut() {

@@ -25,6 +25,8 @@ pub const NODE_WORK: usize = 128;
 pub const PATTERN_BYTE_WORK: usize = 4;
 /// Work charged for adding a subscription to a match result that is being built.
 pub const RECEIVER_WORK: usize = 32;
+/// Work charged for adding a queue group to a match result, in addition to its name.
+pub const GROUP_WORK: usize = 256;
 /// Work charged for removing a subscription, in addition to the nodes removed with it.
 pub const REMOVAL_WORK: usize = 256;
 /// Work charged for applying the permission filter of a subscription.

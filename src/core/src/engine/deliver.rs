@@ -122,8 +122,8 @@ impl Engine {
         self.copy_to_only_receiver(Some(key), found, tail, publish.body.len())
     }
 
-    /// Does the work of [`Engine::deliver_to_one`] for a message without headers. `publisher` is `None`
-    /// if the message comes from another shard.
+    /// Does the work of [`Engine::deliver_to_one`] for a message without headers. `publisher` is
+    /// `None` if the message comes from another shard.
     #[inline(always)]
     pub(super) fn copy_to_only_receiver(
         &mut self,

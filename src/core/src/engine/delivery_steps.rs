@@ -78,7 +78,7 @@ impl Engine {
     ) -> bool {
         let each = match run {
             Some(run) => runs::direct_work(run.count() * run.tail_len()),
-            None => publish.body.len() + DELIVERY_WORK,
+            None => publish.subject.len() + publish.body.len() + DELIVERY_WORK,
         };
         let mut targets = Vec::new();
         loop {

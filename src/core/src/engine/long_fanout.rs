@@ -71,7 +71,7 @@ impl Engine {
     pub(super) fn is_long_fanout(&mut self, found: MatchRef, publish: &Publish<'_>) -> bool {
         let (set, _) = self.interest.matched(found);
         let receivers = set.receivers();
-        let work = receivers * (publish.body.len() + DELIVERY_WORK);
+        let work = receivers * (publish.subject.len() + publish.body.len() + DELIVERY_WORK);
         let turn_work = self.budget.total();
         // Small deliveries are not worth a pause of the publisher.
         self.budget.spent() + work > turn_work + turn_work / 8 && receivers > 1

@@ -14,8 +14,8 @@ use crate::time::Time;
 /// Source: nats-server 2.15.
 const FIRST_PING_WAIT: Duration = Duration::from_secs(2);
 
-/// Maximum memory of the subjects in the snapshot of a connection, and the approximate maximum for a
-/// page of connections, in bytes. Copying them takes up to 0.3 ms.
+/// Maximum memory of the subjects in the snapshot of a connection, and the approximate maximum for
+/// a page of connections, in bytes. Copying them takes up to 0.3 ms.
 pub(super) const SUBJECT_BYTES_MAX: usize = 64 * 1024;
 
 /// Returns the memory of the subjects in the snapshot of a connection, in bytes.

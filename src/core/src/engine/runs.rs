@@ -23,8 +23,8 @@ use crate::time::Time;
 
 /// Maximum number of bytes that are written directly to a socket at once.
 ///
-/// The kernel sends up to 64 KiB in one piece, and a short last piece costs almost as much as a full
-/// one. With writes of about 64 KiB, a fan-out took almost twice the time.
+/// The kernel sends up to 64 KiB in one piece, and a short last piece costs almost as much as a
+/// full one. With writes of about 64 KiB, a fan-out took almost twice the time.
 const DIRECT_BYTES_MAX: usize = 256 * 1024;
 /// Minimum number of bytes per receiver that justify a direct write to its socket.
 const DIRECT_BYTES_MIN: usize = 8 * 1024;

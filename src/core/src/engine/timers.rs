@@ -65,7 +65,8 @@ impl Engine {
         Some(others.into_iter().fold(NEVER, earlier)).filter(|&first| first != NEVER)
     }
 
-    /// Runs the timers that are due, within a part of the work budget. Returns whether some are left.
+    /// Runs the timers that are due, within a part of the work budget. Returns whether some are
+    /// left.
     #[inline]
     pub(super) fn run_due_timers(&mut self, edge: &mut impl Edge) -> bool {
         self.drop_stale_timers();

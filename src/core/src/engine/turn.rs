@@ -177,7 +177,8 @@ impl Engine {
     /// Records that clients without a backlog have sent `bytes`, here or on another shard. Returns
     /// whether this is so little that they probably wait for a response.
     ///
-    /// Busy clients are then read in small pieces for a while, so that the response need not wait long.
+    /// Busy clients are then read in small pieces for a while, so that the response need not wait
+    /// long.
     #[inline]
     pub(super) fn record_input(&mut self, bytes: usize) -> bool {
         let is_quiet = (1..=QUIET_BYTES_MAX).contains(&bytes);

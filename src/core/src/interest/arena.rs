@@ -55,7 +55,8 @@ impl FreeSlots {
         word * 64 + bit
     }
 
-    /// Returns the index after the last slot in use in the page. All slots from `end` on must be free.
+    /// Returns the index after the last slot in use in the page. All slots from `end` on must be
+    /// free.
     fn used_end(&self, end: usize) -> usize {
         let last = self.words[..end.div_ceil(64)]
             .iter()

@@ -12,7 +12,7 @@ use super::filters::Filters;
 use super::hash::{Hashes, fold, spread};
 use super::subs::{ConnKey, Holder, Sub, SubId};
 use crate::bytes::bytes_equal;
-use crate::meter::{FILTER_WORK, Meter, MeteredVec, RECEIVER_WORK, VISIT_WORK};
+use crate::meter::{FILTER_WORK, GROUP_WORK, Meter, MeteredVec, RECEIVER_WORK, VISIT_WORK};
 use crate::permissions::DeliveryFilter;
 use crate::shard_set::ShardSet;
 
@@ -389,7 +389,7 @@ impl MatchSet {
                 return self.add_pattern(receiver, shard);
             }
             Holder::Shard { shard, weight } => {
-                let at = self.find_or_add_group(receiver, buffers);
+                let at = self.find_or_add_group(receiver, buffers, meter);
                 let sub = receiver.sub;
                 return self.add_members(at, RemoteMembers { shard, weight, sub });
             }
@@ -403,20 +403,27 @@ impl MatchSet {
         let Some(target) = self.add_prefix(receiver, conn) else {
             return;
         };
+        meter.charge(target.prefix_len as usize);
         if receiver.queue_hash == 0 {
             self.plain.push(target);
             return;
         }
         self.members += 1;
-        let at = self.find_or_add_group(receiver, buffers);
+        let at = self.find_or_add_group(receiver, buffers, meter);
         self.groups[at].members.push(target);
     }
 
     /// Returns the index of the receiver's queue group. Adds the group if it is missing.
-    fn find_or_add_group(&mut self, receiver: &Receiver<'_>, buffers: &mut BuildBuffers) -> usize {
+    fn find_or_add_group(
+        &mut self,
+        receiver: &Receiver<'_>,
+        buffers: &mut BuildBuffers,
+        meter: &mut Meter,
+    ) -> usize {
         if let Some(at) = self.find_group_of(receiver) {
             return at;
         }
+        meter.charge(GROUP_WORK + receiver.queue.len());
         let members = buffers.lists.pop().unwrap_or_default();
         self.add_group(receiver, members);
         let added = self.groups.len() - 1;

@@ -33,17 +33,35 @@ const SUBS_PER_STEP: usize = 256;
 #[derive(Debug)]
 pub struct SearchId(u32);
 
-/// Subscription that was added or removed while a search was suspended.
+/// Subscription that was added while a search was suspended, and still exists.
 #[derive(Debug)]
 struct Change {
     sub: SubId,
-    /// Data of the subscription, or `None` if it does not exist any more.
-    added: Option<WildcardChange>,
+    added: WildcardChange,
 }
 
 impl Hashed for Change {
     fn hash(&self) -> u64 {
         spread(self.sub.0)
+    }
+}
+
+/// Set of subscriptions, with one bit for each id.
+#[derive(Debug, Default)]
+struct SubSet {
+    words: Vec<u64>,
+}
+
+impl SubSet {
+    fn insert(&mut self, id: SubId) {
+        let at = id.0 as usize / 64;
+        self.words.resize(self.words.len().max(at + 1), 0);
+        self.words[at] |= 1 << (id.0 % 64);
+    }
+
+    fn contains(&self, id: SubId) -> bool {
+        let word = self.words.get(id.0 as usize / 64);
+        word.is_some_and(|word| word >> (id.0 % 64) & 1 != 0)
     }
 }
 
@@ -58,14 +76,9 @@ struct Search {
     /// Matching subscriptions that have not been added to `set` yet.
     lists: Vec<Vec<SubId>>,
     /// Matching subscriptions that have changed since the search was suspended.
+    changed: SubSet,
+    /// Data of the changed subscriptions that still exist.
     changes: SplitTable<Change>,
-}
-
-impl Search {
-    fn has_changed(&self, id: SubId) -> bool {
-        let is_it = |change: &Change| change.sub == id;
-        self.changes.len() > 0 && self.changes.find(spread(id.0), is_it).is_some()
-    }
 }
 
 /// Suspended searches of a shard.
@@ -95,10 +108,14 @@ impl Searches {
         for search in self.slots.iter_mut().flatten() {
             meter.charge(CANDIDATE_WORK);
             if subject::matches(pattern, &search.subject) {
-                let is_it = |change: &Change| change.sub == sub;
-                let fresh = || Change { sub, added: None };
-                let change = search.changes.find_or_insert(spread(sub.0), is_it, fresh);
-                change.added = is_added.then(|| WildcardChange::new(true, pattern, receiver));
+                search.changed.insert(sub);
+                search
+                    .changes
+                    .remove(spread(sub.0), |change| change.sub == sub);
+                if is_added {
+                    let added = WildcardChange::new(true, pattern, receiver);
+                    search.changes.insert(Change { sub, added });
+                }
             }
         }
     }
@@ -244,14 +261,7 @@ impl Interest {
             rest.extend(steps.map(<[SubId]>::to_vec));
         }
         if walk.is_unfinished() || !rest.is_empty() {
-            return Some(Box::new(Search {
-                subject: subject.into(),
-                hash,
-                set: cache.take_last(),
-                walk: std::mem::take(walk),
-                lists: rest,
-                changes: SplitTable::default(),
-            }));
+            return Some(self.suspend(hash, subject, rest));
         }
         set.hash = hash;
         let shards = remotes.literal(hash);
@@ -260,6 +270,21 @@ impl Interest {
         }
         cache.built(fold(hash), change_log);
         None
+    }
+
+    /// Takes the state of an unfinished search out of the shared buffers. `lists` are the matching
+    /// subscriptions that have not been added to the result.
+    #[cold]
+    fn suspend(&mut self, hash: u64, subject: &[u8], lists: Vec<Vec<SubId>>) -> Box<Search> {
+        Box::new(Search {
+            subject: subject.into(),
+            hash,
+            set: self.cache.take_last(),
+            walk: std::mem::take(&mut self.walk),
+            lists,
+            changed: SubSet::default(),
+            changes: SplitTable::default(),
+        })
     }
 
     /// Continues a suspended search. When it is finished, the result is a hint with which the next
@@ -302,7 +327,7 @@ impl Interest {
             }
             count_steps(some.len());
             for id in some {
-                if !search.has_changed(id) {
+                if !search.changed.contains(id) {
                     let receiver = Receiver::new(id, &self.subs[id], &self.filters);
                     let set = Arc::make_mut(&mut search.set);
                     set.add_with(&receiver, &mut self.buffers, &mut self.meter);
@@ -342,15 +367,10 @@ impl Interest {
         self.trie.release_nodes();
         let meter = &mut self.meter;
         let set = Arc::make_mut(&mut search.set);
-        if search.changes.len() > 0 {
-            let changes = &search.changes;
-            let has_changed = |id: SubId| {
-                let change = changes.find(spread(id.0), |change| change.sub == id);
-                change.is_some()
-            };
-            set.retain(|id| !has_changed(id), meter);
-            for added in changes.iter().filter_map(|change| change.added.as_ref()) {
-                set.add_with(&added.receiver(), &mut self.buffers, meter);
+        if !search.changed.words.is_empty() {
+            set.retain(|id| !search.changed.contains(id), meter);
+            for change in search.changes.iter() {
+                set.add_with(&change.added.receiver(), &mut self.buffers, meter);
             }
         }
         let hash = search.hash;

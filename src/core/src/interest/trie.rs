@@ -36,7 +36,8 @@ struct Node {
     star_child: u32,
     /// Number of child nodes with a literal token.
     children: u32,
-    /// Exclusive or of the ids of these children, which is the id of the child if there is only one.
+    /// Exclusive or of the ids of these children, which is the id of the child if there is only
+    /// one.
     child_ids: u32,
     /// Subscriptions whose subject ends at this trie node.
     exact: SubList,
@@ -484,7 +485,8 @@ fn ends_with_full_wildcard(pattern: &[u8]) -> bool {
     matches!(pattern, b">" | [.., TOKEN_SEPARATOR, b'>'])
 }
 
-/// Appends the position of the next token of `subject` to `spans`. Returns `false` if there is none.
+/// Appends the position of the next token of `subject` to `spans`. Returns `false` if there is
+/// none.
 ///
 /// Tokens are only found when a search reaches them, because most searches end early.
 #[inline(always)]
