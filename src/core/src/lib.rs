@@ -7,7 +7,7 @@
 //!
 //! ```text
 //!   engine > route > client, interest > proto > auth > permissions >
-//!   allocation, bytes, close_reason, conf, meter, quote, rng, shard_set, subject, time
+//!   allocation, close_reason, conf, meter, quote, rng, shard_set, subject, time > bytes
 //! ```
 #![forbid(unsafe_code)]
 

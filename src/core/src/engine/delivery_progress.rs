@@ -27,6 +27,8 @@ pub(super) struct DeliverySteps {
     pub(super) copies: u64,
     /// Subscriber that lags but still accepts data.
     pub(super) lagging_subscriber: Option<ConnKey>,
+    /// Lines of a run as the last receiver got them. The next ones often get the same.
+    pub(super) block: Vec<u8>,
     /// End of the HMSG operation, if the client did not send it in this form.
     pub(super) hmsg_tail: Vec<u8>,
     /// End of the MSG operation for clients without support for headers. Written on first use.

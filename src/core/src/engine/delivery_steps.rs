@@ -54,6 +54,7 @@ impl Engine {
             copies: 0,
             lagging_subscriber: None,
             hmsg_tail,
+            block: Vec::new(),
             plain_tail: Vec::new(),
             is_plain_written: false,
         }
@@ -229,7 +230,13 @@ impl Engine {
         );
         fanout.set = steps.receivers.set();
         let mut send = |key, slices: &[IoSlice<'_>]| edge.send(key, slices);
-        fanout.send_run_to_targets(targets, run, with_headers, Some(&mut send));
+        fanout.send_run_to_targets(
+            targets,
+            run,
+            with_headers,
+            &mut steps.block,
+            Some(&mut send),
+        );
         let tally = fanout.tally;
         self.count(&tally);
         steps.copies += tally.copies;

@@ -51,6 +51,8 @@ struct LongFanout {
 #[derive(Debug, Default)]
 pub(super) struct LongFanouts {
     jobs: VecDeque<LongFanout>,
+    /// [`DeliverySteps::block`] of the first delivery. All deliveries share its memory.
+    block: Vec<u8>,
 }
 
 impl LongFanouts {
@@ -241,7 +243,13 @@ impl Engine {
         let work_max = turn_work.max(self.budget.spent() + turn_work / FANOUT_BUDGET_DIVISOR);
         while let Some(mut job) = self.long_fanouts.jobs.pop_front() {
             let each_max = work_max.min(self.budget.spent() + turn_work / FANOUT_BUDGET_DIVISOR);
-            if self.continue_long_fanout(edge, &mut job, each_max) {
+            job.steps.block = mem::take(&mut self.long_fanouts.block);
+            let is_done = self.continue_long_fanout(edge, &mut job, each_max);
+            self.long_fanouts.block = mem::take(&mut job.steps.block);
+            if is_done || !self.long_fanouts.is_empty() {
+                self.long_fanouts.block.clear();
+            }
+            if is_done {
                 self.finish_long_fanout(edge, job);
             } else {
                 self.long_fanouts.jobs.push_back(job);

@@ -230,25 +230,30 @@ impl Fanout<'_> {
             self.enqueue_run(target, run, usize::from(!with_headers));
             return;
         }
-        self.send_run_to_targets(targets, run, with_headers, send);
+        let mut block = std::mem::take(self.scratch);
+        block.clear();
+        self.send_run_to_targets(targets, run, with_headers, &mut block, send);
+        *self.scratch = block;
     }
 
     /// Delivers a run of messages to some local subscriptions outside queue groups. If `send` is
     /// given, it is used to write directly to their sockets.
+    ///
+    /// `block` is the memory for the lines that several receivers get. It must be empty, or come
+    /// from an earlier call for the same run.
     pub(super) fn send_run_to_targets(
         &mut self,
         targets: &[Target],
         run: &Run<'_>,
         with_headers: bool,
+        block: &mut Vec<u8>,
         mut send: Option<Send<'_>>,
     ) {
         let set = self.set;
         let from = usize::from(!with_headers);
-        let mut block = std::mem::take(self.scratch);
-        let mut block_prefix: &[u8] = &[];
         for (at, target) in targets.iter().enumerate() {
             let prefix = &set.prefix(target)[from..];
-            if block_prefix != prefix {
+            if !block.starts_with(prefix) {
                 let next = targets.get(at + 1);
                 let is_shared = next.is_some_and(|next| set.prefix(next)[from..] == *prefix);
                 if send.is_none() && !is_shared {
@@ -256,8 +261,8 @@ impl Fanout<'_> {
                     continue;
                 }
                 block.clear();
-                run.append_to(&mut block, prefix);
-                block_prefix = prefix;
+                run.append_to(block, prefix);
+                self.tally.meter.charge(block.len() / DIRECT_BYTES_PER_WORK);
             }
             let each = prefix.len() + run.tail_len();
             let now = self.now;
@@ -276,7 +281,6 @@ impl Fanout<'_> {
             });
             self.tally.meter.charge(work);
         }
-        *self.scratch = block;
     }
 
     #[inline]

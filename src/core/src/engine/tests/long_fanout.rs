@@ -192,3 +192,31 @@ fn each_copy_is_checked_against_max_pending() {
     assert!(before <= 9 << 20, "{before} bytes");
     assert_eq!(w.ended(reader), Some(CloseReason::SlowConsumerPending));
 }
+
+/// The deliveries share the memory for their lines, and one sid is the start of another.
+#[test]
+fn long_runs_of_several_publishers_are_not_mixed() {
+    let mut w = TestShard::new();
+    let readers: Vec<_> = (0..100).map(|n| (w.connect(), [1, 1, 12][n % 3])).collect();
+    for &(key, sid) in &readers {
+        w.send(key, format!("SUB n {sid}\r\n"));
+    }
+    let letters = ["a", "b", "c"];
+    let publishers = letters.map(|_| w.connect());
+    for (key, letter) in publishers.into_iter().zip(letters) {
+        w.add_input(key, format!("PUB n 1\r\n{letter}\r\n").repeat(10_000));
+    }
+    w.turn();
+    assert!(!w.engine.long_fanouts.is_empty());
+    w.run_until_idle();
+    for (key, sid) in readers {
+        let got = w.received(key);
+        for letter in letters {
+            assert_eq!(
+                got.matches(&format!("MSG n {sid} 1\r\n{letter}\r\n"))
+                    .count(),
+                10_000
+            );
+        }
+    }
+}
