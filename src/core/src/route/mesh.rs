@@ -164,6 +164,7 @@ impl Mesh {
                     reporters: Vec::new(),
                     state: State::Waiting(now),
                     failures: 0,
+                    dialled_at: None,
                 });
             }
         }
@@ -196,6 +197,7 @@ impl Mesh {
         self.last_dial += 1;
         let id = DialId(self.last_dial);
         target.state = State::Dialling(id);
+        target.dialled_at = Some(now);
         Some(Dial {
             id,
             address: target.url.address.clone(),
@@ -396,6 +398,7 @@ impl Mesh {
             reporters: vec![from],
             state,
             failures: 0,
+            dialled_at: None,
         });
     }
 

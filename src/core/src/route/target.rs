@@ -13,8 +13,8 @@ use crate::time::Time;
 const DELAY_MIN: Duration = Duration::from_millis(25);
 /// Longest delay between two attempts to reach a configured server.
 const DELAY_MAX: Duration = Duration::from_secs(1);
-/// Longest delay between two attempts to reach a server that others have reported, and a configured
-/// one with `connect_backoff`.
+/// Longest delay between two attempts to reach a server that others have reported. With
+/// `connect_backoff`, it also applies to configured servers.
 const DELAY_MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// Number of failed attempts after which a server that others have reported is forgotten. With the
 /// delays above, this takes about three minutes.
@@ -107,20 +107,29 @@ pub(super) struct Target {
     pub(super) state: State,
     /// Number of failed attempts since the last route.
     pub(super) failures: u32,
+    /// Start of the last attempt, if its result has not been handled yet.
+    pub(super) dialled_at: Option<Time>,
 }
 
 impl Target {
     /// Sets the time of the next attempt. The delay doubles with each further failure. It is
     /// shortened by a random part, so that servers do not always connect to each other at the same
     /// time.
+    ///
+    /// Short delays are for a server that is starting and refuses connections at once. If attempts
+    /// keep timing out, the delay is at least twice the duration of the last one, up to
+    /// [`DELAY_MAX`].
     pub(super) fn wait(&mut self, now: Time, has_backoff: bool, rng: &mut Rng) {
         let max = if has_backoff || !self.is_configured {
             DELAY_MAX_BACKOFF
         } else {
             DELAY_MAX
         };
+        let started = self.dialled_at.take().filter(|_| self.failures > 1);
+        let took = started.map_or(Duration::ZERO, |at| now.since(at));
         let delay = DELAY_MIN
             .saturating_mul(1 << self.failures.saturating_sub(1).min(16))
+            .max((2 * took).min(DELAY_MAX))
             .min(max);
         let random = delay.mul_f64(rng.below(1000) as f64 / 4000.0);
         self.state = State::Waiting(now + (delay - random));

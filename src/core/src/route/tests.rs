@@ -332,3 +332,21 @@ fn addresses_in_reports() {
         assert_eq!(parsed(wrong), None, "{wrong}");
     }
 }
+
+#[test]
+fn attempts_that_time_out_are_repeated_slowly() {
+    for seed in 0..100 {
+        let mesh = &mut World::new(2, &[0], seed).servers[1].mesh;
+        let (mut now, mut dials) = (Time::ZERO, 0);
+        while now < Time::ZERO + Duration::from_secs(10) {
+            let dial = mesh.next_dial(now).expect("an attempt is due");
+            dials += 1;
+            mesh.dial_failed(dial.id, now + Duration::from_millis(600));
+            now = mesh.next_deadline().expect("another attempt");
+        }
+        assert!(
+            (7..=8).contains(&dials),
+            "{dials} attempts with seed {seed}"
+        );
+    }
+}
