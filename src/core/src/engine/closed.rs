@@ -192,7 +192,7 @@ mod tests {
     }
 
     fn cids(closed: &ClosedConnections) -> Vec<u64> {
-        let page = all(&closed);
+        let page = all(closed);
         page.iter().map(|entry| entry.cid).collect()
     }
 

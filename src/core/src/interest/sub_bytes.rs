@@ -5,8 +5,8 @@ use super::subs::{ConnSubs, NOT_IN_TRIE, Sub, SubId};
 use super::trie::SINGLE_TOKENS;
 use crate::subject;
 
-/// Approximate memory of a subscription in the tables of its shard, and of the allocator for its
-/// texts, in bytes.
+/// Approximate memory of a subscription in the tables of its shard, in bytes. It includes the
+/// allocator's overhead for the texts of the subscription.
 const TABLE_BYTES: usize = 144;
 /// Approximate memory of a token in the trie of the subjects with wildcards, in bytes.
 const TOKEN_BYTES: usize = 72;
