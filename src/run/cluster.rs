@@ -100,7 +100,7 @@ impl RoutePort {
             ids: Arc::clone(ids),
         };
         acceptor
-            .spawn(listener)
+            .spawn(Arc::new(listener))
             .map_err(|e| format!("cannot start the acceptor: {e}"))?;
         let (client_urls, changes) = unbounded();
         let services = RouteServices {
@@ -221,6 +221,7 @@ pub(super) fn cluster_config(
         mesh: MeshConfig {
             routes: cluster.routes.iter().map(route_url).collect(),
             has_backoff: cluster.connect_backoff,
+            retries: cluster.connect_retries,
         },
         import: permissions.map(|rules| subscriptions(&rules.publish)),
         export: permissions.map(|rules| subscriptions(&rules.subscribe)),

@@ -148,7 +148,7 @@ impl ShardIo {
             .begin(&config, tls, &socket, peer, nonce, now);
         let is_dialled = dial.is_some();
         if let (Some(dial), Some(routes)) = (dial, &tls.routes) {
-            handshake = handshake.dialled(dial.id, routes.connect(&dial.address.host));
+            handshake = handshake.dialled(dial.id, routes.connect(&dial.certificate_host));
         }
         socket.stage = Stage::Handshake(Box::new(handshake));
         self.sockets.insert(socket);

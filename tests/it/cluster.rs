@@ -10,6 +10,7 @@ mod examples;
 mod monitoring;
 mod permissions;
 mod proxy;
+mod refused;
 mod tls;
 
 use std::thread;

@@ -87,6 +87,33 @@ both_drivers! {
         check_delivery(&b, &c);
     }
 
+    /// The first server reports the others by their IP addresses.
+    fn reported_servers_are_verified_by_a_configured_name_or_their_address(driver) {
+        let authority = Authority::new();
+        let start = |host, urls: &[String]| {
+            let builder = member_with_routes(driver, urls, TLS);
+            with_files(builder, &authority, &authority.member(&[host])).start()
+        };
+        for host in ["localhost", "127.0.0.1"] {
+            let a = start("localhost", &[]);
+            let seed = [format!("nats-route://localhost:{}", a.route_address().port())];
+            for server in &[start(host, &seed), start(host, &seed)] {
+                server.wait_routes(2);
+            }
+        }
+    }
+
+    fn recheck_closes_routes_that_are_no_longer_trusted(driver) {
+        let authority = Authority::new();
+        let builder = member(driver, &[], &TLS.replace("timeout", "recheck: true, timeout"));
+        let a = with_files(builder, &authority, &authority.member(&["127.0.0.1"])).start();
+        let _b = start(driver, &authority, &[&a]);
+        a.wait_routes(1);
+        std::fs::write(a.directory().join("ca.pem"), Authority::new().pem()).expect("write a file");
+        a.signal(rustix::process::Signal::HUP);
+        a.wait_routes(0);
+    }
+
     fn strangers_get_no_route(driver) {
         let authority = Authority::new();
         let server = start(driver, &authority, &[]);

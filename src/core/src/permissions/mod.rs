@@ -127,11 +127,15 @@ impl Permissions {
     /// Returns whether the user could receive a message with this subject, with a subscription of
     /// any kind. Wildcards in `subject` are taken literally.
     pub fn may_receive(&self, subject: &[u8]) -> bool {
-        let CompiledLists { allow, deny } = &self.subscribe;
-        allow
-            .as_ref()
-            .is_none_or(|list| list.matching(subject, |_| true))
-            && !deny.matching(subject, |scope| scope.is_plain)
+        let allow = self.subscribe.allow.as_ref();
+        allow.is_none_or(|list| list.matching(subject, |_| true)) && !self.denies_receiving(subject)
+    }
+
+    /// Returns whether a deny entry withholds the messages that are published to `subject`.
+    pub fn denies_receiving(&self, subject: &[u8]) -> bool {
+        self.subscribe
+            .deny
+            .matching(subject, |scope| scope.is_plain)
     }
 
     /// Returns the filter that withholds denied messages from an allowed subscription. Returns

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::target::{Address, Dial, DialId, RouteUrl, State, Target};
+use super::target::{Address, Dial, DialId, REPORTED_ATTEMPTS_MAX, RouteUrl, State, Target};
 use crate::auth::Secret;
 use crate::interest::ConnKey;
 use crate::proto::route::RouteInfo;
@@ -23,6 +23,10 @@ const COURTESY_DELAY: Duration = Duration::from_millis(20);
 const STABLE_AGE: Duration = Duration::from_secs(1);
 /// Maximum number of servers that are known from the reports of others.
 const REPORTED_MAX: usize = 1000;
+/// Maximum number of addresses of one server that clients are told.
+const CLIENT_URLS_MAX: usize = 64;
+/// Maximum length of an address that clients are told, in bytes: a host name and a port.
+const CLIENT_URL_BYTES_MAX: usize = 253 + 6;
 
 /// Options of the cluster that concern the connections between its servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,6 +35,9 @@ pub struct MeshConfig {
     pub routes: Vec<RouteUrl>,
     /// Whether the delay between two attempts may grow to 30 s. Otherwise it grows to 1 s.
     pub has_backoff: bool,
+    /// Number of further attempts to reach a reported server after the first has failed. With 0, a
+    /// server that has had a route is tried for as long as another one reports it.
+    pub retries: u32,
 }
 
 /// Route to a server that has introduced itself.
@@ -164,6 +171,7 @@ impl Mesh {
                     reporters: Vec::new(),
                     state: State::Waiting(now),
                     failures: 0,
+                    had_route: false,
                     dialled_at: None,
                 });
             }
@@ -188,12 +196,25 @@ impl Mesh {
 
     /// Returns the next connection to open, or `None` if there is nothing to open now.
     pub fn next_dial(&mut self, now: Time) -> Option<Dial> {
-        let is_dialling = |target: &&Target| matches!(target.state, State::Dialling(_));
-        if self.targets.iter().filter(is_dialling).count() >= DIALS_MAX {
-            return None;
-        }
-        let due = |target: &&mut Target| matches!(target.state, State::Waiting(at) if at <= now);
-        let target = self.targets.iter_mut().find(due)?;
+        // The target that has waited longest comes first, so that silent ones cannot keep it out.
+        let first = self.next_deadline().filter(|&at| at <= now)?;
+        let seed_name = self
+            .config
+            .routes
+            .iter()
+            .map(|url| &url.address)
+            .find(|address| address.is_name());
+        let target = self
+            .targets
+            .iter_mut()
+            .find(|target| target.state == State::Waiting(first))?;
+        let borrows_name = !target.is_configured
+            && !target.url.address.is_name()
+            && target.failures.is_multiple_of(2);
+        let certified = seed_name
+            .filter(|_| borrows_name)
+            .unwrap_or(&target.url.address);
+        let certificate_host = certified.host.clone();
         self.last_dial += 1;
         let id = DialId(self.last_dial);
         target.state = State::Dialling(id);
@@ -202,12 +223,17 @@ impl Mesh {
             id,
             address: target.url.address.clone(),
             is_configured: target.is_configured,
+            certificate_host,
         })
     }
 
     /// Returns when [`next_dial`](Self::next_dial) must be called again, or `None` if nothing is
-    /// planned.
+    /// planned before an attempt ends.
     pub fn next_deadline(&self) -> Option<Time> {
+        let is_dialling = |target: &&Target| matches!(target.state, State::Dialling(_));
+        if self.targets.iter().filter(is_dialling).count() >= DIALS_MAX {
+            return None;
+        }
         let times = self.targets.iter().map(|target| match target.state {
             State::Waiting(at) => Some(at),
             _ => None,
@@ -349,6 +375,7 @@ impl Mesh {
             if let Some(other) = other {
                 target.state = State::Connected(other);
             } else {
+                target.had_route = true;
                 target.failures = if is_stable { 0 } else { target.failures + 1 };
                 target.wait(now, self.config.has_backoff, &mut self.rng);
             }
@@ -386,7 +413,12 @@ impl Mesh {
         }
         let reported = self.targets.iter().filter(|target| !target.is_configured);
         if reported.count() >= REPORTED_MAX {
-            return;
+            // A server that has been gone for minutes makes room.
+            let is_gone = |target: &Target| target.is_hopeless(REPORTED_ATTEMPTS_MAX);
+            let Some(gone) = self.targets.iter().position(is_gone) else {
+                return;
+            };
+            self.targets.remove(gone);
         }
         self.targets.push(Target {
             url: RouteUrl {
@@ -398,6 +430,7 @@ impl Mesh {
             reporters: vec![from],
             state,
             failures: 0,
+            had_route: false,
             dialled_at: None,
         });
     }
@@ -468,7 +501,9 @@ impl Mesh {
     pub fn client_urls(&self) -> Vec<String> {
         let routes = self.routes.iter().filter(|route| !route.info.ldm);
         let mut urls: Vec<String> = routes
-            .flat_map(|route| route.info.connect_urls.iter().cloned())
+            .flat_map(|route| route.info.connect_urls.iter().take(CLIENT_URLS_MAX))
+            .filter(|url| url.len() <= CLIENT_URL_BYTES_MAX)
+            .cloned()
             .collect();
         urls.sort();
         urls.dedup();
@@ -492,6 +527,7 @@ impl Mesh {
 
     /// Forgets the servers that are not configured and that nobody reports any more.
     fn forget(&mut self) {
-        self.targets.retain(|target| !target.is_hopeless());
+        self.targets
+            .retain(|target| !target.is_hopeless(self.config.retries));
     }
 }

@@ -16,9 +16,9 @@ const DELAY_MAX: Duration = Duration::from_secs(1);
 /// Longest delay between two attempts to reach a server that others have reported. With
 /// `connect_backoff`, it also applies to configured servers.
 const DELAY_MAX_BACKOFF: Duration = Duration::from_secs(30);
-/// Number of failed attempts after which a server that others have reported is forgotten. With the
-/// delays above, this takes about three minutes.
-const REPORTED_ATTEMPTS_MAX: u32 = 16;
+/// Number of failed attempts after which a reported server that never answered is forgotten. With
+/// the delays above, this takes about three minutes.
+pub(super) const REPORTED_ATTEMPTS_MAX: u32 = 16;
 
 /// Host and port of another server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -30,6 +30,11 @@ pub struct Address {
 }
 
 impl Address {
+    /// Returns whether the host is a name and not an IP address.
+    pub(super) fn is_name(&self) -> bool {
+        self.host.parse::<std::net::IpAddr>().is_err()
+    }
+
     /// Reads the address in a URL such as `nats-route://10.0.0.1:6222/`. The scheme and a path are
     /// optional.
     pub fn parse(url: &str) -> Option<Self> {
@@ -79,6 +84,11 @@ pub struct Dial {
     pub address: Address,
     /// Whether the route is in the configuration.
     pub is_configured: bool,
+    /// Host that the TLS certificate of the server must be valid for.
+    ///
+    /// Servers report each other by IP address, and many certificates contain only names. Attempts
+    /// to reach such an address alternate between the name in a configured route and the address.
+    pub certificate_host: String,
 }
 
 /// State of the connection to a [`Target`].
@@ -107,6 +117,8 @@ pub(super) struct Target {
     pub(super) state: State,
     /// Number of failed attempts since the last route.
     pub(super) failures: u32,
+    /// Whether there has been a route to the server.
+    pub(super) had_route: bool,
     /// Start of the last attempt, if its result has not been handled yet.
     pub(super) dialled_at: Option<Time>,
 }
@@ -135,10 +147,14 @@ impl Target {
         self.state = State::Waiting(now + (delay - random));
     }
 
-    /// Returns whether the server should be forgotten.
-    pub(super) fn is_hopeless(&self) -> bool {
+    /// Returns whether the server should be forgotten. `retries` is the option `connect_retries`.
+    pub(super) fn is_hopeless(&self, retries: u32) -> bool {
+        let is_exhausted = match retries {
+            0 => !self.had_route && self.failures >= REPORTED_ATTEMPTS_MAX,
+            _ => self.failures > retries,
+        };
         !self.is_configured
             && matches!(self.state, State::Waiting(_))
-            && (self.reporters.is_empty() || self.failures >= REPORTED_ATTEMPTS_MAX)
+            && (self.reporters.is_empty() || is_exhausted)
     }
 }

@@ -61,6 +61,7 @@ impl World {
         let config = MeshConfig {
             routes: routes.map(|&seed| url(seed)).collect(),
             has_backoff: false,
+            retries: 0,
         };
         Server {
             mesh: Mesh::new(&id, config, self.rng.below(1 << 30) as u64, self.now),
@@ -264,6 +265,7 @@ fn a_server_does_not_connect_to_itself_twice() {
     let config = MeshConfig {
         routes: vec![url(0)],
         has_backoff: false,
+        retries: 0,
     };
     let mut mesh = Mesh::new("A", config, 1, Time::ZERO);
     let dial = mesh.next_dial(Time::ZERO).expect("the configured route");
@@ -282,6 +284,7 @@ fn failed_attempts_are_repeated_with_growing_delays() {
     let config = MeshConfig {
         routes: vec![url(0)],
         has_backoff: true,
+        retries: 0,
     };
     let mut mesh = Mesh::new("A", config, 1, Time::ZERO);
     let mut now = Time::ZERO;
@@ -349,4 +352,76 @@ fn attempts_that_time_out_are_repeated_slowly() {
             "{dials} attempts with seed {seed}"
         );
     }
+}
+
+#[test]
+fn silent_servers_keep_no_other_from_being_dialled() {
+    let config = MeshConfig {
+        routes: (0..17).map(url).collect(),
+        ..MeshConfig::default()
+    };
+    let mut mesh = Mesh::new("own", config, 1, Time::ZERO);
+    let (mut now, mut dialled) = (Time::ZERO, Vec::new());
+    for _ in 0..3 {
+        let dials: Vec<Dial> = std::iter::from_fn(|| mesh.next_dial(now)).collect();
+        assert_eq!(dials.len(), 8);
+        assert_eq!(
+            mesh.next_deadline(),
+            None,
+            "the shard must sleep until an attempt ends"
+        );
+        now = now + Duration::from_secs(2);
+        for dial in dials {
+            mesh.dial_failed(dial.id, now);
+            dialled.push(dial.address);
+        }
+    }
+    assert!(dialled.contains(&url(16).address));
+}
+
+#[test]
+fn reported_servers_are_tried_as_often_as_configured() {
+    for (retries, had_route, attempts) in [
+        (1, false, 2),
+        (30, true, 31),
+        (0, false, 16),
+        (0, true, 100),
+    ] {
+        let mut mesh = Mesh::new(
+            "own",
+            MeshConfig {
+                retries,
+                ..MeshConfig::default()
+            },
+            1,
+            Time::ZERO,
+        );
+        let info = World::new(1, &[], 1).servers.remove(0).info;
+        mesh.handle_report(ConnKey(0), &info, Time::ZERO);
+        if had_route {
+            mesh.register(ConnKey(1), None, &info, Time::ZERO);
+            mesh.closed(ConnKey(1), Time::ZERO + Duration::from_secs(5));
+        }
+        let fail = || {
+            let now = mesh.next_deadline()?;
+            let dial = mesh.next_dial(now)?;
+            mesh.dial_failed(dial.id, now);
+            Some(())
+        };
+        assert_eq!(
+            std::iter::from_fn(fail).take(100).count(),
+            attempts,
+            "{retries} retries"
+        );
+    }
+}
+
+#[test]
+fn clients_are_told_a_limited_number_of_addresses() {
+    let mut mesh = Mesh::new("own", MeshConfig::default(), 1, Time::ZERO);
+    let mut info = World::new(1, &[], 1).servers.remove(0).info;
+    info.connect_urls = (0..3000).map(|port| format!("h:{port}")).collect();
+    info.connect_urls[0] = "h".repeat(1000);
+    mesh.register(ConnKey(1), None, &info, Time::ZERO);
+    assert_eq!(mesh.client_urls().len(), 63);
 }

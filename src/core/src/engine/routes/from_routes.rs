@@ -35,6 +35,9 @@ impl Engine {
         }
         self.count_received(key, 1, message.body.len() as u64);
         self.charge_interest();
+        if !self.may_import(message) {
+            return Flow::Continue;
+        }
         let queues = match message.recipients {
             Recipients::Interest { account, .. } if account != GLOBAL_ACCOUNT => {
                 return Flow::Continue;
@@ -57,6 +60,22 @@ impl Engine {
             self.publish(edge);
         }
         Flow::Continue
+    }
+
+    /// Returns whether the permissions for routes let a message of another server in.
+    ///
+    /// gnatsd 1.x applies the allowed subjects only to subscriptions, so in its dialect only the
+    /// denied ones count.
+    fn may_import(&self, message: &RoutedMessage<'_>) -> bool {
+        let import = self
+            .config
+            .cluster
+            .as_ref()
+            .and_then(|cluster| cluster.import.as_deref());
+        import.is_none_or(|import| match message.recipients {
+            Recipients::Interest { .. } => import.may_receive(message.subject),
+            Recipients::Sid(_) => !import.denies_receiving(message.subject),
+        })
     }
 
     /// Returns the queue group of the subscription `<cid>:<sid>`.

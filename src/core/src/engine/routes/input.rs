@@ -1,5 +1,7 @@
 //! Operations of other servers.
 
+use std::sync::Arc;
+
 use super::session::Stage;
 use super::{Engine, interest_sid};
 use crate::auth::Refusal;
@@ -10,6 +12,7 @@ use crate::engine::flow::{Flow, Wait};
 use crate::engine::input::{Rest, may_be_complete};
 use crate::engine::{Edge, Level};
 use crate::interest::ConnKey;
+use crate::permissions::DeliveryFilter;
 use crate::proto::route::{GLOBAL_ACCOUNT, ParsedRoute, RouteLimits, RouteOp, parse_route};
 use crate::proto::{ProtocolError, encode};
 use crate::quote::Printable;
@@ -28,6 +31,9 @@ const LIMITS_BEFORE_LOGIN: RouteLimits = RouteLimits {
 };
 /// Maximum number of members of a queue group that are distinguished on a route.
 const GROUP_MEMBERS_MAX: u32 = 4096;
+/// Maximum total length of the subjects and names of these members in bytes. A group with very long
+/// texts has fewer members, so that one line of another server cannot take hundreds of megabytes.
+const GROUP_TEXT_BYTES_MAX: u32 = 1024 * 1024;
 
 impl Engine {
     /// Handles all complete operations of another server at the start of `input`. The rest is
@@ -210,6 +216,17 @@ impl Engine {
         })
     }
 
+    /// Returns the filter that keeps denied subjects from a wildcard subscription of another
+    /// server.
+    pub(super) fn export_filter(
+        &self,
+        subject: &[u8],
+        queue: Option<&[u8]>,
+    ) -> Option<Arc<DeliveryFilter>> {
+        let export = self.config.cluster.as_ref()?.export.as_deref()?;
+        is_valid_subscription(subject).then(|| export.filter_for(subject, queue))?
+    }
+
     fn is_route_registered(&self, key: ConnKey) -> bool {
         let session = self.routes.as_ref().and_then(|r| r.sessions.get(&key.0));
         session.is_some_and(|session| session.stage == Stage::Registered)
@@ -231,13 +248,19 @@ impl Engine {
             return wait;
         }
         self.budget.charge(SUBSCRIPTION_WORK);
+        let filter = self.export_filter(subject, queue);
         let Some(connection) = self.connections.find_mut(key) else {
             return Flow::Closed;
         };
         connection.last_activity = self.now;
-        let added = self
-            .interest
-            .subscribe(key, &mut connection.subs, subject, queue, sid);
+        let added = self.interest.subscribe_filtered(
+            key,
+            &mut connection.subs,
+            subject,
+            queue,
+            sid,
+            filter,
+        );
         if added.is_err() {
             self.enqueue_error(key, ProtocolError::InvalidSubject.wire_text());
         }
@@ -273,7 +296,8 @@ impl Engine {
         // Without a queue group there is one subscription. A server may announce it repeatedly.
         let members_max = match queue {
             b"" => 1,
-            _ => GROUP_MEMBERS_MAX,
+            _ => (GROUP_TEXT_BYTES_MAX / (subject.len() + queue.len()) as u32)
+                .clamp(1, GROUP_MEMBERS_MAX),
         };
         let weight = weight.min(members_max);
         let has = |engine: &Engine, number| {

@@ -61,7 +61,7 @@ pub struct ClusterConfig {
     /// Subscriptions of other servers that this one accepts, as permissions to subscribe. `None`
     /// means all.
     ///
-    /// Only subscriptions are checked. A message that another server sends is always delivered.
+    /// Messages with denied subjects are also withheld from subscriptions with wildcards.
     pub export: Option<Arc<Permissions>>,
 }
 

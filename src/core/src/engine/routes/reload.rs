@@ -87,7 +87,10 @@ impl Engine {
     pub(in crate::engine) fn review_route_subscription(&mut self, key: ConnKey, id: SubId) -> bool {
         let sub = self.interest.sub(id);
         let is_allowed = self.may_export(sub.subject(), sub.queue());
-        if !is_allowed && let Some(connection) = self.connections.find_mut(key) {
+        if is_allowed {
+            let filter = self.export_filter(sub.subject(), sub.queue());
+            self.interest.set_filter(id, filter);
+        } else if let Some(connection) = self.connections.find_mut(key) {
             self.interest.remove(&mut connection.subs, id);
         }
         is_allowed

@@ -191,16 +191,13 @@ impl Engine {
             return true;
         };
         let own = self.routes.as_ref().map(|routes| &routes.info);
-        let own = own.filter(|info| !info.cluster_dynamic);
-        let own = own.map_or("", |info| &info.cluster);
-        let has_other_name =
-            !own.is_empty() && !connect.cluster.is_empty() && connect.cluster != own;
+        let conflict =
+            own.and_then(|own| name_conflict(own, &connect.cluster, connect.cluster_dynamic));
         let refusal = if !connect.gateway.is_empty() {
             let name = Printable(connect.gateway.as_bytes());
             format!("Rejecting connection from gateway \"{name}\" on the Route port")
-        } else if has_other_name && !connect.cluster_dynamic {
-            let name = Printable(connect.cluster.as_bytes());
-            format!("Rejecting connection, cluster name \"{name}\" does not match \"{own}\"")
+        } else if let Some(text) = conflict {
+            text
         } else {
             return true;
         };
@@ -260,6 +257,10 @@ impl Engine {
                 ip => ip.to_string(),
             };
             info.ip = format!("nats-route://{host}:{}/", info.port);
+        }
+        // This server may have taken the name of another cluster since it sent its CONNECT.
+        if let Some(text) = name_conflict(&routes.info, &info.cluster, info.cluster_dynamic) {
+            return self.refuse_route(edge, key, &text);
         }
         self.register_route(edge, key, &info)
     }
@@ -439,4 +440,18 @@ fn log_plan(log: &mut Log, address: &Address, plan: &Plan) {
         }
     };
     log.add_plain(Level::Debug, format_args!("{text}"));
+}
+
+/// Returns the error text if this server and another one belong to different clusters. `name` is
+/// that of the other server's cluster. It does not count if that server has invented it.
+fn name_conflict(own: &RouteInfo, name: &str, is_invented: bool) -> Option<String> {
+    let are_fixed =
+        !(own.cluster_dynamic || is_invented || own.cluster.is_empty() || name.is_empty());
+    (are_fixed && own.cluster != name).then(|| {
+        let (name, own) = (
+            Printable(name.as_bytes()),
+            Printable(own.cluster.as_bytes()),
+        );
+        format!("Rejecting connection, cluster name \"{name}\" does not match \"{own}\"")
+    })
 }

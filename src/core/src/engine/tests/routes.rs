@@ -161,6 +161,7 @@ fn server_with(at: usize, seeds: &[usize], config: EngineConfig) -> Shards {
         mesh: MeshConfig {
             routes: routes.collect(),
             has_backoff: false,
+            retries: 0,
         },
         ..config.cluster.unwrap_or_default()
     };

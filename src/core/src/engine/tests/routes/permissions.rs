@@ -71,7 +71,7 @@ fn only_allowed_subscriptions_are_announced() {
             _ => "RS- $G foo.a\r\n",
         };
         assert_eq!(cluster.cluster_shard(0).received(route), wanted);
-        // Messages are not filtered.
+        // An allowed message also reaches a subscription that was not announced.
         let message = match proto {
             0 => "MSG x RSID:1:1 0\r\n\r\nMSG foo.b RSID:1:1 0\r\n\r\n",
             _ => "RMSG $G x 0\r\n\r\nRMSG $G foo.b 0\r\n\r\n",
@@ -146,5 +146,51 @@ fn permissions_apply_to_dialled_and_to_accepted_routes() {
         assert_eq!(cluster.received(outside), "MSG out 2 1\r\nb\r\n");
         cluster.send(outside, "PUB in 1\r\na\r\nPUB out 1\r\nb\r\n");
         assert_eq!(cluster.received(inside), "MSG in 1 1\r\na\r\n");
+    }
+}
+
+#[test]
+fn wildcards_let_no_denied_message_in_or_out() {
+    for (proto, subscribe, message) in [
+        (
+            0,
+            "SUB out.*  RSID:9:1\r\nSUB out.* q QRSID:9:2\r\n",
+            "MSG @ RSID:1:1 0\r\n\r\n",
+        ),
+        (
+            2,
+            "RS+ $G out.*\r\nRS+ $G out.* q 5\r\n",
+            "RMSG $G @ 0\r\n\r\n",
+        ),
+    ] {
+        let lists = subscriptions(&[">"], &["*.secret"]);
+        let config = with_permissions(lists.clone(), lists);
+        let mut cluster = Cluster {
+            servers: vec![server_with(0, &[], config)],
+            links: Vec::new(),
+        };
+        let client = cluster.connect(0, 0);
+        cluster.send(client, "SUB in.* 1\r\nSUB out.secret q 2\r\n");
+        let route = join(&mut cluster, "OTHER", proto);
+        let input = [
+            subscribe,
+            &message.replace('@', "in.secret"),
+            &message.replace('@', "in.a"),
+        ]
+        .concat();
+        cluster.cluster_shard(0).send(route, input);
+        cluster.run();
+        assert_eq!(cluster.received(client), "MSG in.a 1 0\r\n\r\n");
+        cluster.send(
+            client,
+            &("PUB out.secret 0\r\n\r\n".repeat(20) + "PUB out.a 0\r\n\r\n"),
+        );
+        let got = cluster.cluster_shard(0).received(route);
+        assert!(got.contains("out.a") && !got.contains("secret"), "{got}");
+        assert_eq!(
+            cluster.received(client).matches("MSG").count(),
+            20,
+            "the local member gets all"
+        );
     }
 }
