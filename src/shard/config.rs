@@ -119,7 +119,7 @@ impl ShardConfig {
                 timeout: options.timeout,
                 handshake_first: HandshakeFirst::Yes,
                 is_optional: false,
-                rechecks: false,
+                rechecks: options.recheck,
                 routes: Some(routes),
             }),
             routes: None,

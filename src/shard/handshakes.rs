@@ -42,6 +42,9 @@ const STEPS_PER_TURN: usize = 4;
 /// steps alone does not limit the time, because one signature with a large RSA key takes longer
 /// than [`STEPS_PER_TURN`] steps with ECDSA keys.
 const STEPS_TIME: Duration = Duration::from_micros(500);
+/// Maximum number of steps of a shard that wait for another thread. The data of further handshakes
+/// stays in their sockets.
+const STEPS_AWAY_MAX: usize = 16;
 /// Delay after which the shard was too late to notice a deadline, and the handshake gets [`GRACE`].
 const LATE_MIN: Duration = Duration::from_millis(100);
 /// Extra time for a handshake if the shard was too late to notice its deadline, counted from then.
@@ -119,6 +122,8 @@ pub(super) struct Handshakes {
     /// handshake by then. Sorted by time.
     info_deadlines: VecDeque<(Instant, Token, u64)>,
     places: Places,
+    /// Number of steps that other threads have not returned yet.
+    steps_away: usize,
     /// Number of connections whose handshake has not finished.
     count: usize,
     /// Memory freed by failed handshakes since it was last returned to the system, in bytes.
@@ -137,6 +142,7 @@ impl Handshakes {
         if rests && !self.deadlines.is_empty() {
             *self = Handshakes {
                 freed: self.freed,
+                steps_away: self.steps_away,
                 ..Handshakes::default()
             };
         }
@@ -192,7 +198,7 @@ impl Handshakes {
 
     /// Returns whether a handshake can continue without waiting for its socket.
     pub(super) fn has_ready(&self) -> bool {
-        !self.ready.is_empty()
+        !self.ready.is_empty() && self.steps_away < STEPS_AWAY_MAX
     }
 
     /// Returns whether failed handshakes have freed at least [`FREED_BYTES_MIN`] since this last
@@ -215,7 +221,10 @@ impl Handshakes {
         self.end_overdue(sockets, io.now(), done);
         let begin = Instant::now();
         for _ in 0..STEPS_PER_TURN {
-            let Some(token) = self.ready.pop_front() else {
+            let Some(token) = self
+                .ready
+                .pop_front_if(|_| self.steps_away < STEPS_AWAY_MAX)
+            else {
                 return;
             };
             if let Some(result) = self.step(io, sockets, token) {
@@ -343,6 +352,7 @@ impl Handshakes {
             Prepared::Blocked { wants_write: false } => io.arm_read(token),
             Prepared::Slow(step) => {
                 (handshake.is_away, handshake.is_late) = (true, false);
+                self.steps_away += 1;
                 if let Err(mut step) = helpers.run_handshake_step(shard, step) {
                     step.run(scratch);
                     self.finish_slow_step(sockets, step);
@@ -354,6 +364,7 @@ impl Handshakes {
 
     /// Continues a handshake after a step that ran on another thread.
     pub(super) fn finish_slow_step(&mut self, sockets: &mut Sockets, step: SlowStep) {
+        self.steps_away -= 1;
         let socket = sockets.find(step.token.index());
         let stream = socket.map(|socket| Rc::clone(&socket.stream));
         // The handshake may have timed out meanwhile.

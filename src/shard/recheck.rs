@@ -74,13 +74,18 @@ impl CertificateRecheck {
         while next < end {
             let socket = sockets.find(next);
             next += 1;
-            let Some((socket, Stage::Tls(session))) = socket.map(|s| (s, &s.stage)) else {
-                continue;
+            let Some(socket) = socket else { continue };
+            let result = match &socket.stage {
+                Stage::Tls(session) => tls.server.check_again(session),
+                Stage::Clear if tls.rechecks && !tls.is_optional => {
+                    Err("the connection does not use TLS".to_owned())
+                }
+                Stage::Clear | Stage::Handshake(_) => continue,
             };
-            if let Err(reason) = tls.server.check_again(session) {
+            if let Err(reason) = result {
                 if tls.rechecks {
                     if let Ok(peer) = socket.stream.peer_addr() {
-                        let name = PeerName::new(peer, socket.cid, false);
+                        let name = PeerName::new(peer, socket.cid, tls.routes.is_some());
                         log::error!("{name} - Certificate is no longer trusted: {reason}");
                     }
                     untrusted.push(socket.token);

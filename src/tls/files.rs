@@ -20,17 +20,28 @@ const FILE_BYTES_MAX: usize = 16 << 20;
 pub(super) fn certified_key(
     options: &TlsOptions,
     provider: &CryptoProvider,
+    warnings: &mut Vec<String>,
 ) -> Result<CertifiedKey, String> {
-    let key = load_key(options, provider);
+    let key = load_key(options, provider, warnings);
     key.map_err(|error| format!("error parsing X509 certificate/key pair: {error}"))
 }
 
 /// Loads the certificate chain and its private key. The error texts are those of Go's
 /// `tls.LoadX509KeyPair`.
-fn load_key(options: &TlsOptions, provider: &CryptoProvider) -> Result<CertifiedKey, String> {
+fn load_key(
+    options: &TlsOptions,
+    provider: &CryptoProvider,
+    warnings: &mut Vec<String>,
+) -> Result<CertifiedKey, String> {
     let chain_pem = read(&options.cert_file)?;
     let key_pem = read(&options.key_file)?;
     let chain = chain_in(&chain_pem)?;
+    if pem::is_cut_off(&chain_pem) {
+        warnings.push(format!(
+            "{} ends within a PEM block, which is ignored",
+            options.cert_file
+        ));
+    }
     let certificate = trust::summary(&chain[0]).ok_or("x509: malformed certificate")?;
     if let Some(bits) = certificate.short_rsa_bits {
         return Err(format!(

@@ -71,6 +71,12 @@ pub(super) fn sections(file: &[u8]) -> Vec<Section> {
     sections
 }
 
+/// Returns whether a PEM file ends within a section, as it does while it is being written.
+pub(super) fn is_cut_off(file: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(file);
+    text.rfind("-----BEGIN ") > text.rfind("-----END ")
+}
+
 impl Unfinished {
     /// Decodes the contents. Returns `None` if this fails.
     fn finish(self) -> Option<Section> {

@@ -71,8 +71,8 @@ impl RouteTls {
 impl Client {
     pub(super) fn new(options: &TlsOptions) -> Result<Client, String> {
         let (provider, versions) = server::provider(options)?;
-        let key = files::certified_key(options, &provider)?;
         // The server has the same warnings.
+        let key = files::certified_key(options, &provider, &mut Vec::new())?;
         let trusted = files::trust_store(options.ca_file.as_deref(), &mut Vec::new())?;
         let algorithms = provider.signature_verification_algorithms;
         let verifier = Verifier::new(Arc::new(trusted), algorithms);

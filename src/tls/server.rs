@@ -23,6 +23,10 @@ const TICKETS_PER_HANDSHAKE: usize = 1;
 /// Maximum length of an RSA key that signs within 1 ms, in bits.
 const FAST_RSA_BITS_MAX: usize = 2048;
 
+/// Warning about certificates in a `ca_file` that may be meant as authorities, and are none.
+const VERSION_1_WARNING: &str = "With verify_and_map, certificates of version 1 in ca_file cannot sign others: \
+    an authority needs CA:TRUE";
+
 /// Supported TLS versions. All cipher suites of the first one are always enabled.
 static VERSIONS: [&SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
 
@@ -104,7 +108,7 @@ impl TlsServer {
     }
 
     /// Returns whether a step of a handshake can take more than 1 ms, because of the key of the
-    /// server or those of the authorities.
+    /// server or the certificates of the client.
     pub fn is_slow(&self) -> bool {
         self.loaded.read().is_slow
     }
@@ -170,21 +174,26 @@ impl Loaded {
         // The first random number in a process takes about 0.1 s. A shard must not wait for it.
         let random = provider.secure_random.fill(&mut [0]);
         random.map_err(|_| "the system has no random numbers")?;
-        let key = files::certified_key(options, &provider)?;
+        let key = files::certified_key(options, &provider, warnings)?;
         let certificate = trust::summary(&key.cert[0]).ok_or("x509: malformed certificate")?;
         let not_after = certificate.not_after;
-        let mut is_slow = certificate
-            .rsa_bits
-            .is_some_and(|bits| bits > FAST_RSA_BITS_MAX);
         let wants_certificate = options.verify || options.verify_and_map;
+        // The client chooses the keys in its chain, so its verification can always be slow.
+        let is_slow = wants_certificate
+            || certificate.has_long_curve
+            || certificate
+                .rsa_bits
+                .is_some_and(|bits| bits > FAST_RSA_BITS_MAX);
         // The file is also loaded if no client certificates are required, so that an invalid file
         // is reported now.
         let trusted = match &options.ca_file {
             None if !wants_certificate => None,
             ca_file => Some(files::trust_store(ca_file.as_deref(), warnings)?),
         };
-        let verifier = trusted.filter(|_| wants_certificate).map(|trusted| {
-            is_slow |= trusted.has_slow_keys();
+        let verifier = trusted.filter(|_| wants_certificate).map(|mut trusted| {
+            if options.verify_and_map && trusted.require_ca_flag() {
+                warnings.push(VERSION_1_WARNING.to_owned());
+            }
             let algorithms = provider.signature_verification_algorithms;
             Arc::new(Verifier::new(Arc::new(trusted), algorithms))
         });

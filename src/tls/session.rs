@@ -213,11 +213,12 @@ impl Session {
         }
     }
 
-    /// Returns how many received bytes the session may keep during the handshake.
+    /// Returns how many received bytes the session may keep during the handshake. One step reads
+    /// up to this number.
     ///
     /// The limit is slightly more than one record. It is higher for certificates, which arrive only
     /// after a valid hello.
-    fn held_max(&self) -> usize {
+    pub fn held_max(&self) -> usize {
         if self.trust.wants_certificate && self.tls.protocol_version().is_some() {
             CHAIN_BYTES_MAX + MESSAGE_EXTRA
         } else {
@@ -239,8 +240,16 @@ impl Session {
         let key = self.certificate().and_then(|der| identity::key_digest(der));
         match key {
             Some(key) if policy.pinned.contains(&key) => Ok(()),
-            // The text is that of nats-server 2.x.
-            _ => Err("certificate not pinned".to_owned()),
+            // The start of the text is that of nats-server 2.x.
+            _ => Err(
+                match self
+                    .certificate()
+                    .and_then(|der| super::trust::subject_of(der))
+                {
+                    Some(subject) => format!("certificate not pinned (subject \"{subject}\")"),
+                    None => "certificate not pinned".to_owned(),
+                },
+            ),
         }
     }
 

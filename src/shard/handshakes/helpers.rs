@@ -18,9 +18,6 @@ use super::hello::HandshakeStream;
 use crate::shard::control::Control;
 use crate::tls::{Scratch, Session, Step};
 
-/// Maximum number of bytes that are processed in one step.
-const INPUT_BYTES_MAX: usize = 16 * 1024;
-
 /// Threads for slow handshake steps. They start with the first step.
 #[derive(Debug)]
 pub(in crate::shard) struct HandshakeHelpers {
@@ -126,7 +123,7 @@ impl SlowStep {
             // A step on the shard finishes the handshake, or reports the error.
             Ok(true) | Err(_) => return Prepared::Fast,
         }
-        let mut input = vec![0; INPUT_BYTES_MAX];
+        let mut input = vec![0; session.held_max()];
         match wire.read(&mut input) {
             Ok(0) => return Prepared::Fast,
             Ok(len) => input.truncate(len),

@@ -193,7 +193,11 @@ fn only_pinned_keys_are_accepted() {
         )
     };
     assert_eq!(result("client"), Ok(()));
-    assert_eq!(result("other"), Err("certificate not pinned".to_owned()));
+    let refusal = result("other").unwrap_err();
+    assert!(
+        refusal.starts_with("certificate not pinned (") && refusal.contains("CN="),
+        "{refusal}"
+    );
 }
 
 #[test]

@@ -56,6 +56,11 @@ const DIFFERENCES: &[(&str, &str, &str)] = &[
         "Go accepts the certificate. But the owner of a client certificate must not create others.",
     ),
     (
+        "version 1",
+        "root",
+        "Go also accepts it with verify_and_map. But it may be the self-signed certificate of a client.",
+    ),
+    (
         "RSA, 1024 bits",
         "root middle client listed",
         "Go accepts the key, but aws-lc does not verify signatures of such short keys.",
@@ -72,7 +77,8 @@ const DIFFERENCES: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// Line of the table: what differs in a certificate, and the results for all [`PLACES`].
+/// Line of the table: what differs in a certificate, and the results for all [`PLACES`]. A result
+/// behind a slash is that with `verify_and_map`.
 type Line = (&'static str, fn(&mut Draft), &'static str);
 
 const PLACES: [&str; 5] = ["root", "middle", "client", "listed", "below"];
@@ -245,7 +251,7 @@ const LINES: &[Line] = &[
     (
         "version 1",
         |d| d.rewrite = Some(version_1),
-        "in no-ca in in unknown",
+        "in/unknown no-ca in in unknown",
     ),
     // Algorithm and key length.
     (
@@ -425,6 +431,8 @@ fn each_certificate_in_each_place() {
             let case = Case::new(place, change);
             for (maps, version) in [(false, &TLS13), (true, &TLS13), (true, &TLS12)] {
                 count += 1;
+                let (verified, mapped) = expected.split_once('/').unwrap_or((expected, expected));
+                let expected = if maps { mapped } else { verified };
                 let result = case.connect(&certs, maps, version);
                 let is_expected = match &result {
                     Ok(subject) => {

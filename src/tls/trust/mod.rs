@@ -37,7 +37,7 @@ const SIGNATURES_MAX: usize = 12;
 
 /// Maximum number of signatures by trusted authorities that may be invalid. There is more than one
 /// candidate if several authorities have the same name, for example after their renewal.
-const INVALID_SIGNATURES_MAX: usize = 3;
+const INVALID_SIGNATURES_MAX: usize = 8;
 
 /// Maximum number of certificates that are tried as the issuer of another one.
 const CANDIDATES_MAX: usize = 64;
@@ -78,8 +78,8 @@ pub(super) struct TrustStore {
 
 impl PartialEq for TrustStore {
     fn eq(&self, other: &Self) -> bool {
-        // The other fields depend on this one.
-        self.listed == other.listed
+        // The other fields depend on these two values.
+        self.listed == other.listed && self.authority_count() == other.authority_count()
     }
 }
 
@@ -118,10 +118,21 @@ impl TrustStore {
         self.listed.is_empty()
     }
 
-    /// Returns whether the signatures of an authority take long to verify: 0.3 ms or more each.
-    pub(super) fn has_slow_keys(&self) -> bool {
-        let mut authorities = self.authorities.values().flatten();
-        authorities.any(|der| Certificate::parse(der).is_ok_and(|ca| ca.has_long_curve()))
+    /// Lets certificates of version 1 vouch only for themselves. Returns whether any of them
+    /// counted as an authority before.
+    ///
+    /// An old authority looks the same as the self-signed certificate of a client. If certificates
+    /// identify users, such a client could sign one with the name of any other user.
+    pub(super) fn require_ca_flag(&mut self) -> bool {
+        let before = self.authority_count();
+        for same_name in self.authorities.values_mut() {
+            same_name.retain(|der| Certificate::parse(der).is_ok_and(|ca| ca.x509.is_ca()));
+        }
+        self.authority_count() < before
+    }
+
+    fn authority_count(&self) -> usize {
+        self.authorities.values().map(Vec::len).sum()
     }
 
     /// Returns the names that tell clients which certificate to present. An empty list means any
@@ -193,6 +204,8 @@ pub(super) struct Summary<'a> {
     pub(super) key: &'a [u8],
     /// Length of the RSA key in bits. `None` if it is not an RSA key.
     pub(super) rsa_bits: Option<usize>,
+    /// Whether the key uses the curve P-384 or P-521.
+    pub(super) has_long_curve: bool,
     /// Length of the RSA key in bits if it is too short to be used.
     pub(super) short_rsa_bits: Option<usize>,
     /// End of the validity period, in seconds since 1970.
@@ -205,6 +218,7 @@ pub(super) fn summary(certificate: &[u8]) -> Option<Summary<'_>> {
     Some(Summary {
         key: certificate.key(),
         rsa_bits: certificate.rsa_bits(),
+        has_long_curve: certificate.has_long_curve(),
         short_rsa_bits: certificate.short_rsa_bits(),
         not_after: certificate.x509.validity.not_after.timestamp(),
     })
@@ -215,6 +229,13 @@ pub(super) fn summary(certificate: &[u8]) -> Option<Summary<'_>> {
 pub(super) fn key_of(certificate: &[u8]) -> Option<&[u8]> {
     let certificate = Certificate::parse(certificate).ok()?;
     Some(certificate.key())
+}
+
+/// Returns the subject of a certificate for the log, or `None` if the certificate is invalid.
+pub(super) fn subject_of(certificate: &[u8]) -> Option<String> {
+    Some(subject_text(
+        &Certificate::parse(certificate).ok()?.x509.subject,
+    ))
 }
 
 /// Search for a chain from a certificate to a trusted authority.

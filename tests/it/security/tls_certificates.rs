@@ -99,6 +99,14 @@ both_drivers! {
         }
     }
 
+    fn recheck_closes_clients_without_tls_when_it_is_required(driver) {
+        let server = tls_builder(driver, &Authority::new(), "recheck: true", "allow_non_tls: true").start();
+        let mut client = server.raw_client();
+        client.ping();
+        reload(&server, "allow_non_tls: true", "");
+        client.expect_last(AUTH_VIOLATION_ERROR);
+    }
+
     fn changed_authorities_apply_to_connected_clients(driver) {
         let (authority, other) = (Authority::new(), Authority::new());
         for (rechecks, line) in [
