@@ -7,9 +7,10 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use gnatsd::config::{self, Outcome};
-use gnatsd::run::signal_command;
+use gnatsd::run::{EarlySignals, signal_command};
 
 fn main() -> ExitCode {
+    let early_signals = EarlySignals::catch();
     match config::load(std::env::args_os(), |name| std::env::var(name).ok()) {
         Outcome::Run {
             prepared,
@@ -20,7 +21,7 @@ fn main() -> ExitCode {
                 // Standard output may be closed or full, which does not concern the server.
                 let _ = writeln!(io::stdout(), "{note}");
             }
-            ExitCode::from(gnatsd::run::run(&prepared, source))
+            ExitCode::from(gnatsd::run::run(&prepared, source, &early_signals))
         }
         Outcome::Signal(request) => {
             let program = config::program_name(std::env::args_os().next());

@@ -71,8 +71,8 @@ impl Changes {
             allow_non_tls,
             cluster,
         } = new;
-        self.refuse("Host", &old.host, host);
-        self.refuse("Port", &old.port, port);
+        self.value("host", &old.host, host);
+        self.value("port", &old.port, port);
         self.refuse("server_name", &old.server_name, server_name);
         self.refuse("cores", &old.cores, cores);
         self.refuse("driver", &old.driver, driver);

@@ -65,7 +65,7 @@ impl Acceptor {
     ///
     /// # Errors
     /// Returns an error if the thread cannot be started.
-    pub fn spawn(self, listener: TcpListener) -> io::Result<JoinHandle<()>> {
+    pub fn spawn(self, listener: Arc<TcpListener>) -> io::Result<JoinHandle<()>> {
         thread::Builder::new()
             .name("acceptor".to_owned())
             .spawn(move || self.run(&listener))

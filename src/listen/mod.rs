@@ -11,4 +11,4 @@ mod socket;
 pub use acceptor::{Accepted, Acceptor, ConnectionIds};
 pub use dialler::connect;
 pub use open_counts::OpenCounts;
-pub use socket::{BoundSocket, is_shut_down};
+pub use socket::{BoundSocket, is_shut_down, listen_in_place_of};

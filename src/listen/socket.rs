@@ -8,9 +8,9 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 
 use rustix::io::Errno;
 use rustix::net::sockopt::socket_acceptconn;
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
-use crate::text::{bracketed, error_text};
+use crate::text::{bracketed, error_text, host_port};
 
 /// Maximum number of connections that wait to be accepted. The kernel limits it to
 /// `net.core.somaxconn`.
@@ -31,6 +31,11 @@ impl BoundSocket {
     /// Returns the error text of Go, because scripts search for it: `listen tcp H:P: bind: address
     /// already in use`.
     pub fn bind(host: &str, port: i64) -> Result<BoundSocket, String> {
+        Self::bind_with(host, port, false)
+    }
+
+    /// Binds a socket. `shares_port` sets SO_REUSEPORT.
+    fn bind_with(host: &str, port: i64, shares_port: bool) -> Result<BoundSocket, String> {
         let shown = format!("{}:{port}", bracketed(host));
         let number = match port {
             -1 => 0,
@@ -38,8 +43,8 @@ impl BoundSocket {
                 .map_err(|_| format!("listen tcp: address {port}: invalid port"))?,
         };
         let bound = match resolve(host, number) {
-            Some(address) if address.ip().is_unspecified() => bind_to_all(number),
-            Some(address) => bind_socket(address, false),
+            Some(address) if address.ip().is_unspecified() => bind_to_all(number, shares_port),
+            Some(address) => bind_socket(address, false, shares_port),
             None => return Err(format!("listen tcp: lookup {host}: no such host")),
         };
         let socket = bound.map_err(|e| format!("listen tcp {shown}: bind: {}", error_text(&e)))?;
@@ -66,6 +71,40 @@ impl BoundSocket {
         self.socket.listen(BACKLOG)?;
         Ok(self.socket.into())
     }
+}
+
+/// Opens a listener that is to replace `old`, which stays open. Their addresses may overlap, as
+/// `127.0.0.1:4222` and `0.0.0.0:4222` do. SO_REUSEPORT is then set for the duration of this call.
+///
+/// # Errors
+/// Returns the error text of Go, like [`BoundSocket::bind`].
+pub fn listen_in_place_of(
+    old: Option<&TcpListener>,
+    host: &str,
+    port: i64,
+) -> Result<TcpListener, String> {
+    let old = old.filter(|old| {
+        old.local_addr()
+            .is_ok_and(|at| i64::from(at.port()) == port)
+    });
+    // If the option cannot be set, binding reports that the port is in use.
+    let share =
+        |listener: &TcpListener, shares| drop(SockRef::from(listener).set_reuse_port(shares));
+    if let Some(old) = old {
+        share(old, true);
+    }
+    let new = BoundSocket::bind_with(host, port, old.is_some()).and_then(|bound| {
+        let address = host_port(host, bound.port());
+        bound
+            .listen()
+            .map_err(|e| format!("listen tcp {address}: {}", error_text(&e)))
+    });
+    if let Some(old) = old {
+        for listener in new.iter().chain([old]) {
+            share(listener, false);
+        }
+    }
+    new
 }
 
 /// Returns whether `accept` has failed because the listener was shut down. The same error number
@@ -100,24 +139,27 @@ fn select_address(addresses: &[SocketAddr]) -> Option<SocketAddr> {
 /// Binds a socket to all IPv6 and IPv4 addresses, or only to those of IPv4 if the machine has no
 /// IPv6. Any other error, for example because another program uses the port in one of the families,
 /// concerns both.
-fn bind_to_all(port: u16) -> io::Result<Socket> {
-    bind_socket((Ipv6Addr::UNSPECIFIED, port).into(), true).or_else(|error| {
+fn bind_to_all(port: u16, shares_port: bool) -> io::Result<Socket> {
+    bind_socket((Ipv6Addr::UNSPECIFIED, port).into(), true, shares_port).or_else(|error| {
         let error_number = Errno::from_io_error(&error);
         if matches!(error_number, Some(Errno::AFNOSUPPORT | Errno::ADDRNOTAVAIL)) {
-            bind_socket((Ipv4Addr::UNSPECIFIED, port).into(), false)
+            bind_socket((Ipv4Addr::UNSPECIFIED, port).into(), false, shares_port)
         } else {
             Err(error)
         }
     })
 }
 
-fn bind_socket(address: SocketAddr, dual_stack: bool) -> io::Result<Socket> {
+fn bind_socket(address: SocketAddr, dual_stack: bool, shares_port: bool) -> io::Result<Socket> {
     let socket = Socket::new(
         Domain::for_address(address),
         Type::STREAM,
         Some(Protocol::TCP),
     )?;
     socket.set_reuse_address(true)?;
+    if shares_port {
+        socket.set_reuse_port(true)?;
+    }
     if address.is_ipv6() {
         socket.set_only_v6(!dual_stack)?;
     }

@@ -47,12 +47,13 @@ use pid_file::{remove_pid_file, write_pid_file};
 use ports_file::{OpenPorts, PortsFile};
 use reload::Reloads;
 use shards::{ShardCounts, random_id, start_shards};
+pub use signals::EarlySignals;
 use signals::Signal;
 
 /// Runs the server until a signal or an error ends it. Returns the exit code of the process.
 ///
 /// `source` is where `prepared` comes from. A reload reads it again.
-pub fn run(prepared: &Prepared, source: Arc<ConfigSource>) -> u8 {
+pub fn run(prepared: &Prepared, source: Arc<ConfigSource>, early_signals: &EarlySignals) -> u8 {
     // Memory of a large backlog must return to the system once the backlog is sent or dropped.
     gnatsd_shards::set_mmap_threshold(BACKLOG_CHUNK_BYTES);
     gnatsd_shards::prepare_process();
@@ -71,7 +72,7 @@ pub fn run(prepared: &Prepared, source: Arc<ConfigSource>) -> u8 {
     }
     let reloads = Reloads::new(source, log.clone());
     // Signals that arrive during the start are handled after it.
-    let server = signals::listen()
+    let server = signals::listen(early_signals)
         .map_err(|e| format!("cannot listen for signals: {e}"))
         .and_then(|signals| Server::start(prepared, signals, reloads));
     let code = match server {
@@ -127,7 +128,8 @@ struct Server {
     other_servers: OtherServers,
     /// Addresses for clients of this server.
     own_client_urls: Vec<String>,
-    listener: TcpListener,
+    listener: Arc<TcpListener>,
+    ids: Arc<ConnectionIds>,
     ports_file: Option<PortsFile>,
     /// Thread that watches the certificates of the current configuration.
     certificates: Option<WatchThread>,
@@ -149,7 +151,7 @@ impl Server {
         let clock = Clock::start();
         log_start(&prepared.warnings);
         log_open_files_limit(options);
-        let monitoring_port = open_monitoring_port(options)?;
+        let monitoring_port = open_monitoring_port(options, None)?;
         log_monitoring_port(options, monitoring_port.as_ref());
         let address = host_port(&options.host, options.port);
         let bound = BoundSocket::bind(&options.host, options.port.into())
@@ -176,15 +178,13 @@ impl Server {
         let listener = bound
             .listen()
             .map_err(|e| format!("Error listening on port: {address}, \"{}\"", error_text(&e)))?;
-        // Open all descriptors before the next log line, so that a script that waits for the line
-        // can count them.
-        let listener_to_shut = listener.try_clone().map_err(|e| error_text(&e))?;
+        let listener = Arc::new(listener);
         write_process_id(options, route_port.as_ref())?;
         log_client_port(&host_port(&options.host, port), &config);
         let ids = Arc::new(ConnectionIds::default());
-        accept_clients(listener, &counts, runtime.handles(), &ids)?;
+        accept_clients(&listener, &counts, runtime.handles(), &ids)?;
         let routes = route_port.as_ref().and_then(RoutePort::address);
-        let open_ports = OpenPorts::new(&listener_to_shut, monitor.address(), routes);
+        let open_ports = OpenPorts::new(&listener, monitor.address(), routes);
         let ports_file = PortsFile::write(options, info, &open_ports);
         info!("Server is ready");
         let other_servers = match (route_port, runtime.handles().last()) {
@@ -204,7 +204,8 @@ impl Server {
             certificates: watch_certificates(prepared, runtime.handles()),
             runtime,
             signals,
-            listener: listener_to_shut,
+            listener,
+            ids,
             ports_file,
             lame_duck: LameDuck::new(),
             service_manager: ServiceManager::from_env(),
@@ -233,7 +234,7 @@ impl Server {
                         }
                         Signal::Hangup => {
                             self.service_manager.notify_reloading();
-                            self.reloads.request(&self.options);
+                            self.reloads.request(self.in_use());
                             self.notify_reload_end();
                         }
                         Signal::User2 => self.enter_lame_duck(),
@@ -365,7 +366,7 @@ fn own_client_urls(prepared: &Prepared, port: u16) -> Vec<String> {
 
 /// Starts the thread that accepts client connections and distributes them to the shards.
 fn accept_clients(
-    listener: TcpListener,
+    listener: &Arc<TcpListener>,
     counts: &Arc<OpenCounts>,
     shards: &[Handle<Control>],
     ids: &Arc<ConnectionIds>,
@@ -382,7 +383,7 @@ fn accept_clients(
         ids: Arc::clone(ids),
     };
     acceptor
-        .spawn(listener)
+        .spawn(Arc::clone(listener))
         .map_err(|e| format!("cannot start the acceptor: {e}"))?;
     Ok(())
 }

@@ -11,7 +11,7 @@ use log::info;
 use socket2::SockRef;
 
 use crate::config::{Options, Prepared};
-use crate::listen::BoundSocket;
+use crate::listen::listen_in_place_of;
 use crate::monitor::{self, ActiveConfig};
 use crate::published::Published;
 use crate::shard::clock::Clock;
@@ -25,7 +25,7 @@ pub(super) struct Monitor {
     clock: Clock,
     shards: Vec<Handle<Control>>,
     /// Port in use. `None` if there is none.
-    port: Option<TcpListener>,
+    pub(super) port: Option<Arc<TcpListener>>,
     /// Sends further ports to the threads of the monitor. `None` while they have not been needed.
     to_threads: Option<Sender<TcpListener>>,
 }
@@ -57,7 +57,7 @@ impl Monitor {
         }
         let Some(port) = port else { return Ok(()) };
         let fail = |e| format!("Can't start monitoring: {}", error_text(&e));
-        self.port = Some(port.try_clone().map_err(fail)?);
+        self.port = Some(Arc::new(port.try_clone().map_err(fail)?));
         let to_threads = match self.to_threads.take() {
             Some(to_threads) => to_threads,
             None => {
@@ -84,20 +84,19 @@ pub(super) fn has_same_port(old: &Options, new: &Options) -> bool {
     port(old) == port(new) && (port(new) == 0 || old.http_host == new.http_host)
 }
 
-/// Opens the monitoring port if one is configured.
+/// Opens the monitoring port if one is configured. `old` is the port that it replaces.
 ///
 /// It already listens, so that a client port with the same number is refused.
-pub(super) fn open_monitoring_port(options: &Options) -> Result<Option<TcpListener>, String> {
+pub(super) fn open_monitoring_port(
+    options: &Options,
+    old: Option<&TcpListener>,
+) -> Result<Option<TcpListener>, String> {
     let port = match (options.http_port, options.https_port) {
         (0, 0) => return Ok(None),
         (0, port) | (port, _) => port,
     };
     let refuse = |text| format!("Can't start monitoring: can't listen to the monitor port: {text}");
-    let bound = BoundSocket::bind(&options.http_host, port.into()).map_err(refuse)?;
-    let address = host_port(&options.http_host, bound.port());
-    let listener = bound
-        .listen()
-        .map_err(|e| refuse(format!("listen tcp {address}: {}", error_text(&e))))?;
+    let listener = listen_in_place_of(old, &options.http_host, port.into()).map_err(refuse)?;
     Ok(Some(listener))
 }
 

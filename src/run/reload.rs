@@ -5,23 +5,29 @@
 //! which cannot fail.
 
 use std::convert::Infallible;
-use std::net::TcpListener;
+use std::net::{Shutdown, TcpListener};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{env, mem, thread};
 
 use crossbeam_channel::{Receiver, after, bounded, never};
 use log::{error, info, warn};
+use socket2::SockRef;
 
 use super::cluster::cluster_config;
 use super::monitoring::{active_config, has_same_port, log_monitoring_port, open_monitoring_port};
 use super::pid_file::{remove_pid_file, write_pid_file};
 use super::ports_file::{OpenPorts, PortsFile};
-use super::{Server, log_options, own_client_urls, surplus, watch_certificates};
+use super::{
+    Server, accept_clients, log_client_port, log_options, own_client_urls, surplus,
+    watch_certificates,
+};
 use crate::config::{self, ConfigSource, Options, Prepared};
+use crate::listen::listen_in_place_of;
 use crate::logging::{Log, PreparedLog};
 use crate::monitor::ActiveConfig;
 use crate::shard::{ShardConfig, roll_out};
+use crate::text::host_port;
 
 /// Maximum time for reading all files of a new configuration. A file on a network disk that hangs,
 /// or a pipe without a writer, would otherwise prevent all further reloads.
@@ -34,6 +40,8 @@ pub(super) struct Reloads {
     log: Log,
     /// A reload is in progress.
     pub(super) is_running: bool,
+    /// The port for clients has been replaced, and nobody accepts its connections yet.
+    has_new_client_port: bool,
     /// Another reload was requested since the current one started to read the file.
     is_requested_again: bool,
     /// Receives the new configuration, or the errors, when it has been read.
@@ -44,11 +52,20 @@ pub(super) struct Reloads {
     pub(super) applied: Receiver<Infallible>,
 }
 
+/// Options and ports that a reload replaces.
+pub(super) struct InUse {
+    options: Arc<Options>,
+    client_port: Arc<TcpListener>,
+    monitoring_port: Option<Arc<TcpListener>>,
+}
+
 /// New configuration, ready to be applied.
 #[derive(Debug)]
 pub(super) struct Reload {
     prepared: Prepared,
     log: PreparedLog,
+    /// New port for clients. `None` if it stays.
+    client_port: Option<TcpListener>,
     /// New monitoring port, or `None` for no port. The outer `Option` is `None` if it stays.
     monitoring_port: Option<Option<TcpListener>>,
     /// Log line for each changed option.
@@ -61,6 +78,7 @@ impl Reloads {
             source,
             log,
             is_running: false,
+            has_new_client_port: false,
             is_requested_again: false,
             prepared: never(),
             timeout: never(),
@@ -68,18 +86,17 @@ impl Reloads {
         }
     }
 
-    /// Starts to read the configuration, on a new thread. `current` are the options in use.
+    /// Starts to read the configuration, on a new thread.
     ///
     /// If a reload is already in progress, the next one starts after it. All requests in the
     /// meantime share that one.
-    pub(super) fn request(&mut self, current: &Arc<Options>) {
+    pub(super) fn request(&mut self, current: InUse) {
         if self.is_running {
             self.is_requested_again = true;
             return;
         }
         let (to_main, prepared) = bounded(1);
         let (source, log) = (Arc::clone(&self.source), self.log.clone());
-        let current = Arc::clone(current);
         let read = move || {
             // Sending fails if the server is stopping, or if this took too long.
             let _ = to_main.send(Reload::read(&source, &log, &current));
@@ -95,7 +112,7 @@ impl Reloads {
     }
 
     /// Records the end of a reload, and starts the next one if it has been requested.
-    fn finish(&mut self, current: &Arc<Options>) {
+    fn finish(&mut self, current: InUse) {
         self.applied = never();
         self.is_running = false;
         if mem::take(&mut self.is_requested_again) {
@@ -106,14 +123,25 @@ impl Reloads {
 
 impl Reload {
     /// Takes all steps of a reload that can fail. None of them has an effect on the running server.
-    fn read(source: &ConfigSource, log: &Log, current: &Options) -> Result<Self, Vec<String>> {
+    fn read(source: &ConfigSource, log: &Log, in_use: &InUse) -> Result<Self, Vec<String>> {
+        let current = &*in_use.options;
         let prepared = source.read(&|name| env::var(name).ok())?;
         let options = &prepared.options;
         let changes = config::changes(current, options)?;
         let log = log.prepare(&log_options(&prepared));
         let log = log.map_err(|error| vec![error])?;
         let monitoring_port = (!has_same_port(current, options))
-            .then(|| open_monitoring_port(options))
+            .then(|| open_monitoring_port(options, in_use.monitoring_port.as_deref()))
+            .transpose()
+            .map_err(|error| vec![error])?;
+        let client_port = (current.host != options.host || current.port != options.port)
+            .then(|| {
+                listen_in_place_of(
+                    Some(&in_use.client_port),
+                    &options.host,
+                    options.port.into(),
+                )
+            })
             .transpose()
             .map_err(|error| vec![error])?;
         if let Some(path) = &options.pid_file
@@ -124,6 +152,7 @@ impl Reload {
         Ok(Reload {
             prepared,
             log,
+            client_port,
             monitoring_port,
             changes,
         })
@@ -131,6 +160,24 @@ impl Reload {
 }
 
 impl Server {
+    /// Returns what a reload replaces.
+    pub(super) fn in_use(&self) -> InUse {
+        InUse {
+            options: Arc::clone(&self.options),
+            client_port: Arc::clone(&self.listener),
+            monitoring_port: self.monitor.port.clone(),
+        }
+    }
+
+    /// Closes the port for clients, and keeps a new one. Open connections stay.
+    fn replace_client_port(&mut self, listener: TcpListener) {
+        self.port = listener.local_addr().map_or(self.port, |at| at.port());
+        let old = mem::replace(&mut self.listener, Arc::new(listener));
+        // This fails only if the socket is already shut down.
+        let _ = SockRef::from(&old).shutdown(Shutdown::Both);
+        self.reloads.has_new_client_port = true;
+    }
+
     /// Applies a new configuration to all parts of the server, or logs why there is none.
     pub(super) fn apply_reload(&mut self, result: Result<Reload, Vec<String>>) {
         self.reloads.prepared = never();
@@ -139,7 +186,7 @@ impl Server {
             Ok(reload) => reload,
             Err(errors) => {
                 log_failure(&errors);
-                self.reloads.finish(&self.options);
+                self.reloads.finish(self.in_use());
                 return;
             }
         };
@@ -156,6 +203,9 @@ impl Server {
             && old.pid_file != self.options.pid_file
         {
             remove_pid_file(path);
+        }
+        if let Some(listener) = reload.client_port {
+            self.replace_client_port(listener);
         }
         self.counts.set_max(self.options.max_connections);
         self.config = Arc::new(self.replaced_config(prepared));
@@ -198,8 +248,21 @@ impl Server {
 
     /// Ends a reload after all shards have applied it.
     pub(super) fn finish_reload(&mut self) {
+        // A more public address may come with stricter logins, so its clients must never be served
+        // with the old options.
+        if mem::take(&mut self.reloads.has_new_client_port) {
+            match accept_clients(
+                &self.listener,
+                &self.counts,
+                self.runtime.handles(),
+                &self.ids,
+            ) {
+                Ok(()) => log_client_port(&host_port(&self.options.host, self.port), &self.config),
+                Err(error) => error!("{error}"),
+            }
+        }
         info!("Reloaded server configuration");
-        self.reloads.finish(&self.options);
+        self.reloads.finish(self.in_use());
     }
 
     /// Returns new options for the shards. The identity of the server stays.

@@ -2,6 +2,8 @@
 
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -52,15 +54,42 @@ impl Signal {
     }
 }
 
-/// Starts a thread that forwards signals to the returned channel.
+/// Signals that have arrived while the configuration was read. By default, they end a process.
+#[derive(Debug)]
+pub struct EarlySignals([(i32, Arc<AtomicBool>); 2]);
+
+impl EarlySignals {
+    /// Starts to record SIGHUP and SIGUSR1. This starts no thread.
+    pub fn catch() -> Self {
+        EarlySignals([SIGHUP, SIGUSR1].map(|number| {
+            let has_arrived = Arc::default();
+            // If the system refuses a handler, `listen` reports it later.
+            let _ = signal_hook::flag::register(number, Arc::clone(&has_arrived));
+            (number, has_arrived)
+        }))
+    }
+
+    fn arrived(&self) -> impl Iterator<Item = Signal> {
+        let arrived = self
+            .0
+            .iter()
+            .filter(|(_, has_arrived)| has_arrived.load(Ordering::SeqCst));
+        arrived.filter_map(|(number, _)| Signal::from_number(*number))
+    }
+}
+
+/// Starts a thread that forwards signals to the returned channel, beginning with the early ones.
 ///
 /// # Errors
 /// Returns an error if the signal handlers or the thread cannot be set up.
-pub(super) fn listen() -> io::Result<Receiver<Signal>> {
+pub(super) fn listen(early: &EarlySignals) -> io::Result<Receiver<Signal>> {
     let numbers = [SIGINT, SIGTERM, SIGHUP, SIGUSR1, SIGUSR2];
     let (read, write) = UnixStream::pair()?;
     let mut signals = SignalDelivery::with_pipe(read, write, SignalOnly, numbers)?;
     let (to_main, from_thread) = unbounded();
+    for signal in early.arrived() {
+        let _ = to_main.send(signal);
+    }
     thread::Builder::new()
         .name("signals".to_owned())
         .spawn(move || {

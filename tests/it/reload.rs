@@ -1,5 +1,6 @@
 //! Reload of the configuration while the server runs.
 
+mod addresses;
 mod applied;
 mod cases;
 mod cluster;

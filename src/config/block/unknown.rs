@@ -20,6 +20,9 @@ pub(in crate::config) enum Unknown {
     /// Log a warning as for [`Unknown::Warn`], unless the value contains permissions. The block is
     /// an entry of `users`.
     WarnInUser,
+    /// Log a warning as for [`Unknown::Warn`], unless the value contains a login or TLS settings.
+    /// The block is `cluster`.
+    WarnInCluster,
     /// Log a warning, unless the key or its value seems to be about security. The block is the file
     /// as a whole.
     WarnAtTop,
@@ -164,7 +167,9 @@ impl Unknown {
     /// Returns an error if the value contains options that must not be ignored.
     fn contained(self, entry: &Entry) -> Option<Reason> {
         let (inner, home) = match self {
-            Unknown::WarnAtTop => find_inside(&entry.value.value, &SECURITY),
+            Unknown::WarnAtTop | Unknown::WarnInCluster => {
+                find_inside(&entry.value.value, &SECURITY)
+            }
             Unknown::WarnInUser => find_inside(&entry.value.value, &SUBJECTS),
             Unknown::Warn | Unknown::Refuse(_) => None,
         }?;

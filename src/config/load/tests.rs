@@ -42,12 +42,12 @@ fn the_effect_of_a_reload_is_shown() {
     assert_eq!(stdout, "Reloaded: max_payload = 11\n");
     let (stdout, _) = printed(test("port: 1; max_payload: 10"));
     assert_eq!(stdout, "gnatsd: a reload changes nothing\n");
-    let Outcome::Fail { stderr } = test("max_payload: 11; port: 2") else {
-        panic!("a new port needs a restart");
+    let Outcome::Fail { stderr } = test("max_payload: 11; port: 1; cores: 2") else {
+        panic!("another number of shards needs a restart");
     };
-    assert_eq!(
-        stderr,
-        "Config reload not supported for Port: old=1, new=2\n"
+    assert!(
+        stderr.starts_with("Config reload not supported for cores: "),
+        "{stderr}"
     );
 }
 
@@ -410,4 +410,22 @@ fn minutes_without_quotes_are_minutes() {
     assert_eq!(options.limits.ping_interval.as_secs(), 180);
     assert_eq!(options.limits.write_deadline.as_secs(), 60);
     assert_eq!(options.lame_duck_duration.as_secs(), 240);
+}
+
+#[test]
+fn hidden_logins_are_not_dropped() {
+    use crate::config::test_support::{read_options, resolve};
+    let login = read_options("authorization { token: a }").authorization;
+    for end in ['\u{85}', '\u{2028}', '\u{2029}'] {
+        for start in ["", "debug: false "] {
+            let text = format!("{start}# comment{end}authorization {{ token: a }}");
+            assert!(
+                resolve(&text)
+                    .ok()
+                    .is_none_or(|read| read.options.authorization == login),
+                "{text:?}"
+            );
+        }
+    }
+    assert!(resolve("cluster { port: 1, access { user: a, password: b } }").is_err());
 }

@@ -40,7 +40,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             };
             block::apply(
                 &[BLOCK],
-                Unknown::Warn,
+                Unknown::WarnInCluster,
                 map,
                 &mut draft.cluster.options,
                 findings,
@@ -191,7 +191,7 @@ pub struct ClusterOptions {
     pub advertise: Option<Advertise>,
     /// Whether clients are not told the addresses of other servers.
     pub no_advertise: bool,
-    /// Number of attempts to connect to a server that another one has named.
+    /// Number of further attempts to connect to a server that another one has named.
     pub connect_retries: u32,
     /// Whether the time between failed attempts to connect may grow to 30 s, instead of 1 s.
     pub connect_backoff: bool,
@@ -538,7 +538,8 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
             "    --connect_retries <number>",
             "For implicit routes, number of connect retries",
         )),
-        about: "Number of attempts to connect to a server that another one has named.",
+        about: "Number of further attempts to connect to a server that another one has named. By default, a former \
+                member is tried for as long as others name it, and any other server for three minutes.",
         change: Change::Live,
         effect: Effect::Set(|cluster, value| {
             cluster.connect_retries = positive_or(int(value)?, 0)?;

@@ -23,6 +23,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         )),
         about: "Address or host name that the server listens on for clients.",
         default: "\"0.0.0.0\"",
+        change: Change::NewConnections,
         effect: Effect::Set(|draft, value| {
             draft.options.host = host(text(value)?);
             Ok(())
@@ -50,6 +51,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         )),
         about: "Port for clients. -1 selects a free port.",
         default: "4222",
+        change: Change::NewConnections,
         effect: Effect::Set(|draft, value| {
             draft.options.port = client_port(int(value)?)?;
             Ok(())
@@ -71,6 +73,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         keys: &["listen"],
         about: "Address and port in one value. A port alone leaves the address as it is.",
         example: "\"0.0.0.0:4222\"",
+        change: Change::NewConnections,
         effect: Effect::Set(|draft, value| {
             let (host, port) = listen(value)?;
             draft.options.port = client_port(port)?;

@@ -149,7 +149,7 @@ fn the_monitoring_port_is_replaced() {
         address
     };
     let first = open("http: \"127.0.0.1:-1\"\n");
-    let conf = format!("http: \"{first}\"\nmax_payload: 9\n");
+    let conf = format!("http: \"{}\"\nmax_payload: 9\n", server.address());
     reload_fails(&server, &conf, "Can't start monitoring");
     reload(&server, "");
     assert!(TcpStream::connect(first).is_err(), "the port is still open");

@@ -1,10 +1,11 @@
 //! Configurations that a reload refuses. The server keeps its options then.
 
 use std::fs;
+use std::io::Write;
 use std::process::Command;
 
 use super::{reload, reload_fails, reload_until};
-use crate::support::{Driver, Server};
+use crate::support::{Authority, Driver, Server, wait_until};
 
 #[test]
 fn a_refused_file_changes_nothing() {
@@ -85,4 +86,59 @@ fn a_server_without_a_file_reports_it() {
     let server = Server::start(Driver::Epoll);
     let log = reload_until(&server, "", "Failed to reload server configuration: ");
     assert!(log.contains("Can only reload config when a file is provided using -c or --config"));
+}
+
+#[test]
+fn damaged_files_change_nothing() {
+    let authority = Authority::new();
+    let builder = authority
+        .server()
+        .files(Server::with(Driver::Epoll), "server");
+    let whole = fs::read_to_string(builder.path("server-cert.pem")).expect("the certificate");
+    let server = builder
+        .file("half.pem", &whole[..200])
+        .file("chain.pem", whole.clone() + &whole[..200])
+        .conf("max_payload: 100")
+        .start();
+    let tls =
+        |name| format!("tls {{ cert_file: \"@DIR@/{name}\", key_file: \"@DIR@/server-key.pem\" }}");
+    for (text, error) in [
+        ("\x7fELF\x02\x01\0\0", "control character"),
+        ("a\0:\x001\0", "UTF-16"),
+        ("include \"/dev/zero\"", "/dev/zero"),
+        (&tls("half.pem"), "failed to find any PEM data"),
+    ] {
+        reload_fails(&server, text, error);
+        assert_eq!(server.raw_client().info()["max_payload"], 100, "{text:?}");
+    }
+    // The first certificate of this file is complete.
+    let log = reload(&server, &tls("chain.pem"));
+    assert!(log.contains("ends within a PEM block"), "{log}");
+}
+
+/// The signal arrives while the server reads its configuration from a pipe.
+#[test]
+fn a_signal_during_the_start_is_handled_after_it() {
+    let builder = Server::with(Driver::Epoll);
+    let pipe = builder.path("pipe");
+    assert!(
+        Command::new("mkfifo")
+            .arg(&pipe)
+            .status()
+            .expect("run mkfifo")
+            .success()
+    );
+    let writer = fs::File::options().read(true).write(true).open(&pipe);
+    let mut writer = writer.expect("open the pipe");
+    writer
+        .write_all(b"debug: true\n")
+        .expect("write to the pipe");
+    let server = builder.conf("include \"pipe\"\n").start_without_waiting();
+    wait_until(super::RELOAD_TIMEOUT, "an empty pipe", || {
+        rustix::io::ioctl_fionread(&writer) == Ok(0)
+    });
+    server.rewrite_conf("max_payload: 50\n");
+    server.signal(rustix::process::Signal::HUP);
+    drop(writer);
+    server.wait_log("Reloaded: max_payload = 50", super::RELOAD_TIMEOUT);
 }

@@ -222,9 +222,18 @@ impl<'a> Lexer<'a> {
     pub(super) fn skip_comment(&mut self) -> bool {
         let is_comment = self.at_comment();
         if is_comment {
-            while self.eat(|byte| !is_line_end(byte)).is_some() {}
+            while !self.at_unicode_line_end() && self.eat(|byte| !is_line_end(byte)).is_some() {}
         }
         is_comment
+    }
+
+    /// Returns whether U+0085, U+2028 or U+2029 is at the current position. Editors show a new line
+    /// there, so the text behind it must not be taken for a part of a comment.
+    fn at_unicode_line_end(&self) -> bool {
+        matches!(
+            self.text[self.mark.at..],
+            [0xc2, 0x85, ..] | [0xe2, 0x80, 0xa8 | 0xa9, ..]
+        )
     }
 
     /// Returns whether a number can end at the current position.

@@ -50,6 +50,9 @@ fn kind(path: &str, name: &str, default: &str) -> Option<Kind> {
         // The daemon of this machine must not get the log of a test.
         ("", "syslog") => Word(&["true; remote_syslog: \"unix://@DIR@/syslog\""]),
         _ if ["true", "false"].contains(&default) => BOOL,
+        // The flags of the test server override the address. `addresses.rs` changes it.
+        ("", "host") => Word(&["localhost", "\"127.0.0.1\""]),
+        ("", "port" | "listen") => Word(&["-1", "1"]),
         ("", "client_advertise") => Word(&["\"h:7\"", "nats.example.com", "\"[::1]:5\""]),
         ("", "http_port" | "https_port") => Word(&["-1"]),
         ("", "http" | "https") => Word(&["\"127.0.0.1:-1\"", "\"localhost:-1\"", "-1"]),
@@ -105,11 +108,19 @@ fn kind(path: &str, name: &str, default: &str) -> Option<Kind> {
         ("tls", "curve_preferences") => Word(&["[X25519]", "[CurveP384, CurveP256]"]),
         ("tls", "min_version") => Word(&["\"1.2\"", "\"1.3\""]),
 
-        ("cluster", "authorization") => Word(&["{ user: r, password: s }", "{ timeout: 3 }"]),
-        ("cluster", "routes") => Word(&["[\"nats://@PEER@\"]", "[]"]),
-        ("cluster", "cluster_advertise") => Word(&["\"h:8\"", "\"i\""]),
-        ("cluster", "no_advertise") => BOOL,
-        ("cluster", "connect_retries") => Word(&["0", "3"]),
+        ("cluster", _) => return cluster_kind(name),
+        _ => return None,
+    })
+}
+
+/// Returns the kind of the values of an option in the `cluster` block.
+fn cluster_kind(name: &str) -> Option<Kind> {
+    Some(match name {
+        "authorization" => Word(&["{ user: r, password: s }", "{ timeout: 3 }"]),
+        "routes" => Word(&["[\"nats://@PEER@\"]", "[]"]),
+        "cluster_advertise" => Word(&["\"h:8\"", "\"i\""]),
+        "no_advertise" => BOOL,
+        "connect_retries" => Word(&["0", "3"]),
         _ => return None,
     })
 }
