@@ -213,12 +213,18 @@ impl Session {
         }
     }
 
-    /// Returns how many received bytes the session may keep during the handshake. One step reads
-    /// up to this number.
+    /// Returns how many bytes the next call of [`handshake`](Self::handshake) reads at most. A
+    /// caller that reads the socket in advance must not take more, because the rest would be lost.
+    pub fn step_bytes_max(&self) -> usize {
+        let room = self.held_max().saturating_sub(self.held.len());
+        room.max(HEADER_BYTES)
+    }
+
+    /// Returns how many received bytes the session may keep during the handshake.
     ///
     /// The limit is slightly more than one record. It is higher for certificates, which arrive only
     /// after a valid hello.
-    pub fn held_max(&self) -> usize {
+    fn held_max(&self) -> usize {
         if self.trust.wants_certificate && self.tls.protocol_version().is_some() {
             CHAIN_BYTES_MAX + MESSAGE_EXTRA
         } else {

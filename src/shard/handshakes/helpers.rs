@@ -123,7 +123,7 @@ impl SlowStep {
             // A step on the shard finishes the handshake, or reports the error.
             Ok(true) | Err(_) => return Prepared::Fast,
         }
-        let mut input = vec![0; session.held_max()];
+        let mut input = vec![0; session.step_bytes_max()];
         match wire.read(&mut input) {
             Ok(0) => return Prepared::Fast,
             Ok(len) => input.truncate(len),

@@ -296,9 +296,9 @@ fn add_log(subject: &mut Subject, files: &Files, login: &str, answers: &mut Answ
         for (place, text) in subject.wait_log(&[mark]) {
             let is_about_client = |line: &&str| line.contains(&own) || line.contains(mark);
             // The connection may end before or after the signal.
-            let lines = text
-                .lines()
-                .filter(|line| !line.contains("connection closed"));
+            let lines = text.lines().filter(|line| {
+                !line.contains("connection closed") && !line.contains("TLS handshake error")
+            });
             let lines = lines.filter(is_about_client);
             let lines: BTreeSet<String> = lines.map(without_numbers).collect();
             // The log of a stopped target ends with lines about earlier clients.
