@@ -72,8 +72,7 @@ impl Server {
         // This fails only if the socket is already shut down.
         let _ = SockRef::from(&self.listener).shutdown(Shutdown::Both);
         // A configuration that is being read must not replace the options below.
-        self.reloads.prepared = never();
-        self.reloads.timeout = never();
+        self.reloads.cancel();
         let own_urls = std::mem::take(&mut self.own_client_urls).len();
         self.config = Arc::new(self.config.for_lame_duck(own_urls));
         drop(roll_out(self.runtime.handles(), &self.config));

@@ -111,6 +111,12 @@ impl Reloads {
         }
     }
 
+    /// Drops the reload that is being read, and a further one that has been requested.
+    pub(super) fn cancel(&mut self) {
+        (self.prepared, self.timeout) = (never(), never());
+        (self.is_requested_again, self.has_new_client_port) = (false, false);
+    }
+
     /// Records the end of a reload, and starts the next one if it has been requested.
     fn finish(&mut self, current: InUse) {
         self.applied = never();

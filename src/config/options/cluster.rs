@@ -539,7 +539,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
             "For implicit routes, number of connect retries",
         )),
         about: "Number of further attempts to connect to a server that another one has named. By default, a former \
-                member is tried for as long as others name it, and any other server for three minutes.",
+                member is tried for an hour, and any other server for three minutes.",
         change: Change::Live,
         effect: Effect::Set(|cluster, value| {
             cluster.connect_retries = positive_or(int(value)?, 0)?;

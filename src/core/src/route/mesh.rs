@@ -255,7 +255,12 @@ impl Mesh {
             Some(route) => target.state = State::Connected(route.conn),
             None => {
                 target.failures += 1;
-                target.wait(now, self.config.has_backoff, &mut self.rng);
+                target.wait(
+                    now,
+                    self.config.has_backoff,
+                    self.config.retries,
+                    &mut self.rng,
+                );
             }
         }
         self.forget();
@@ -377,7 +382,12 @@ impl Mesh {
             } else {
                 target.had_route = true;
                 target.failures = if is_stable { 0 } else { target.failures + 1 };
-                target.wait(now, self.config.has_backoff, &mut self.rng);
+                target.wait(
+                    now,
+                    self.config.has_backoff,
+                    self.config.retries,
+                    &mut self.rng,
+                );
             }
         }
         self.forget();

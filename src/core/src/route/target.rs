@@ -19,6 +19,9 @@ const DELAY_MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// Number of failed attempts after which a reported server that never answered is forgotten. With
 /// the delays above, this takes about three minutes.
 pub(super) const REPORTED_ATTEMPTS_MAX: u32 = 16;
+/// Number of failed attempts after which a former member of the cluster is forgotten. This takes
+/// about an hour. Servers never withdraw their reports, so there must be a limit.
+const MEMBER_ATTEMPTS_MAX: u32 = 150;
 
 /// Host and port of another server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -131,7 +134,7 @@ impl Target {
     /// Short delays are for a server that is starting and refuses connections at once. If attempts
     /// keep timing out, the delay is at least twice the duration of the last one, up to
     /// [`DELAY_MAX`].
-    pub(super) fn wait(&mut self, now: Time, has_backoff: bool, rng: &mut Rng) {
+    pub(super) fn wait(&mut self, now: Time, has_backoff: bool, retries: u32, rng: &mut Rng) {
         let max = if has_backoff || !self.is_configured {
             DELAY_MAX_BACKOFF
         } else {
@@ -139,9 +142,16 @@ impl Target {
         };
         let started = self.dialled_at.take().filter(|_| self.failures > 1);
         let took = started.map_or(Duration::ZERO, |at| now.since(at));
+        // gnatsd 1.2.0 waits a second between the attempts that `connect_retries` counts.
+        let is_counted = retries > 0 && !self.is_configured && self.failures > 0;
+        let min = if is_counted {
+            DELAY_MAX
+        } else {
+            (2 * took).min(DELAY_MAX)
+        };
         let delay = DELAY_MIN
             .saturating_mul(1 << self.failures.saturating_sub(1).min(16))
-            .max((2 * took).min(DELAY_MAX))
+            .max(min)
             .min(max);
         let random = delay.mul_f64(rng.below(1000) as f64 / 4000.0);
         self.state = State::Waiting(now + (delay - random));
@@ -150,7 +160,8 @@ impl Target {
     /// Returns whether the server should be forgotten. `retries` is the option `connect_retries`.
     pub(super) fn is_hopeless(&self, retries: u32) -> bool {
         let is_exhausted = match retries {
-            0 => !self.had_route && self.failures >= REPORTED_ATTEMPTS_MAX,
+            0 if self.had_route => self.failures >= MEMBER_ATTEMPTS_MAX,
+            0 => self.failures >= REPORTED_ATTEMPTS_MAX,
             _ => self.failures > retries,
         };
         !self.is_configured

@@ -385,7 +385,7 @@ fn reported_servers_are_tried_as_often_as_configured() {
         (1, false, 2),
         (30, true, 31),
         (0, false, 16),
-        (0, true, 100),
+        (0, true, 150),
     ] {
         let mut mesh = Mesh::new(
             "own",
@@ -406,10 +406,12 @@ fn reported_servers_are_tried_as_often_as_configured() {
             let now = mesh.next_deadline()?;
             let dial = mesh.next_dial(now)?;
             mesh.dial_failed(dial.id, now);
+            let is_soon = |next: Time| next.since(now) < Duration::from_millis(750);
+            assert!(retries == 0 || !mesh.next_deadline().is_some_and(is_soon));
             Some(())
         };
         assert_eq!(
-            std::iter::from_fn(fail).take(100).count(),
+            std::iter::from_fn(fail).take(200).count(),
             attempts,
             "{retries} retries"
         );
