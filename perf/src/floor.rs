@@ -33,8 +33,8 @@ struct Connection {
     stream: TcpStream,
     /// Subject of the subscription, if there is one.
     subscription: Option<String>,
-    /// Keys of the connections that receive the messages of this one. `None` before the first
-    /// message, which determines them. Later subscriptions have no effect.
+    /// Keys of the connections that receive this connection's messages. `None` until the first
+    /// message determines the receivers. Later subscriptions have no effect.
     receivers: Option<Vec<u64>>,
     /// Last received bytes. They are needed to detect a PING that arrives in two reads.
     tail: Vec<u8>,
@@ -140,7 +140,7 @@ fn subscribers(connections: &BTreeMap<u64, Connection>, subject: &str) -> Vec<u6
     matching.map(|(key, _)| *key).collect()
 }
 
-/// Returns the word after `first`, which the input must start with.
+/// Returns the second word of `bytes`. The input must start with `first`.
 fn second_word(bytes: &[u8], first: &[u8]) -> Option<String> {
     let rest = bytes.strip_prefix(first)?;
     let word = rest.split(u8::is_ascii_whitespace).next()?;

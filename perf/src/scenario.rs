@@ -43,7 +43,8 @@ pub(crate) enum Shape {
     Queue(usize),
     /// Requests and replies with one request in flight.
     RequestReply,
-    /// This number of requesters, each with its own responder and one request in flight.
+    /// Request-reply load with the given number of requesters. Each requester has its own responder
+    /// and one request in flight.
     RequestPairs(usize),
     /// Messages at a fixed rate over many connections.
     Paced(Paced),

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 /// All other connections of the shard have to wait during a turn.
 pub const LONG_TURN: Duration = Duration::from_millis(50);
 
-/// Durations above which the turns of a shard are counted, see [`LoopStats::turns_over`].
+/// Duration thresholds for counting the long turns of a shard, see [`LoopStats::turns_over`].
 pub const TURN_LIMITS: [Duration; 6] = [
     Duration::from_millis(1),
     Duration::from_millis(2),
@@ -148,8 +148,8 @@ pub trait Io {
     /// A socket that is both readable and writable may appear once or twice.
     fn take_ready(&mut self, out: &mut Vec<Ready>);
 
-    /// Writes to several sockets without waiting, and stores the result of each write in it. On
-    /// io_uring this takes one system call.
+    /// Writes to several sockets without waiting, and stores each result in its entry of `writes`.
+    /// On io_uring this takes one system call.
     ///
     /// The sockets need not be attached. A socket must not occur twice.
     fn write_each(&mut self, writes: &mut [SocketWrite<'_>]);

@@ -149,8 +149,8 @@ fn a_burst_of_4000_loses_none(driver: DriverChoice) {
     stop(runtime);
 }
 
-/// Maximum number of measurements of a short time. Other programs may use all CPUs during some of
-/// them.
+/// Maximum number of attempts to measure a short duration. Other programs can disturb an attempt by
+/// using all CPUs.
 const MEASUREMENTS: usize = 10;
 
 fn parks_end_on_time(driver: DriverChoice) {
@@ -477,7 +477,8 @@ fn readiness_is_seen_without_parking(driver: DriverChoice) {
     stop(runtime);
 }
 
-/// Tests `write_each` with sockets that accept everything, a part, nothing, and that are closed.
+/// Tests `write_each` with closed sockets and with sockets that accept all, some or none of the
+/// data.
 fn several_sockets_are_written_at_once(driver: DriverChoice) {
     // The kernel accepts fewer writes than this at a time.
     const COUNT: usize = 1_200;

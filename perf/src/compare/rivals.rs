@@ -1,4 +1,4 @@
-//! Comparison with the best of the reference servers, which can be another one in each scenario.
+//! Comparison with the best reference server, which is chosen separately for each scenario.
 
 use crate::compare::cells::Cell;
 use crate::compare::record::Record;

@@ -1,4 +1,4 @@
-//! Notification of the connections that have input.
+//! Reports which connections have input.
 //!
 //! Loads with hundreds of connections use it instead of `poll`, whose cost grows with the number of
 //! idle connections.

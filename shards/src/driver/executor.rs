@@ -23,10 +23,11 @@ use crate::wake::Wake;
 /// This is the minimum that glommio accepts. The memory is for file I/O, which is not used here.
 const IO_MEMORY_BYTES: usize = 64 * 1024;
 
-/// Number of requests that fit in the queues of the glommio executor, which are hardly used here.
+/// Queue capacity of the glommio executor, in requests. Shards barely use these queues.
 const RING_DEPTH: usize = 16;
 
-/// Time after which glommio asks a running task to yield. It is so long that it never passes.
+/// Time after which glommio asks a running task to yield. The value is so large that the timer
+/// never fires.
 const PREEMPT_TIMER: Duration = Duration::from_secs(24 * 3600);
 
 /// Prepares the process for a fast start of shards. Call this before other threads exist.

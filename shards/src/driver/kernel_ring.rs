@@ -32,10 +32,11 @@ const REQUESTS: u32 = 256;
 /// 256 KiB.
 const COMPLETIONS: u32 = 1024;
 
-/// Pause after the kernel had no memory or room for a request. The shard tries again after it.
+/// Delay before a shard retries a request that the kernel refused for lack of memory or queue
+/// space.
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
 
-/// Time after which a lack of memory or room counts as permanent.
+/// Time after which the kernel's lack of memory or queue space is treated as permanent.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Events of `poll(2)` after which a full socket can be written again.
@@ -68,8 +69,8 @@ pub(super) struct KernelRing {
     /// Descriptions of writes with several slices. They are used only in
     /// [`write_each`](Self::write_each) and kept to avoid allocations.
     headers: Vec<libc::msghdr>,
-    /// Error after which the queue contains requests with outdated addresses, so that it must not
-    /// be submitted.
+    /// Error that left requests with stale addresses in the queue. Once this is set, the queue must
+    /// not be submitted.
     write_error: Option<String>,
     /// Time since which the kernel has accepted no request, for lack of memory or room.
     refused_since: Option<Instant>,
@@ -123,7 +124,8 @@ impl KernelRing {
         unsafe { self.push(&entry.user_data(request.encode())) }
     }
 
-    /// Queues the cancellation of a poll. It completes as usual if it is too late.
+    /// Queues the cancellation of a poll. If the cancellation comes too late, the poll completes as
+    /// usual.
     ///
     /// # Errors
     /// Like [`poll`](Self::poll).
@@ -146,8 +148,8 @@ impl KernelRing {
         queue.taskrun() || queue.cq_overflow()
     }
 
-    /// Returns whether the queue had no room for some completions. [`submit`](Self::submit) moves
-    /// them there when it has.
+    /// Returns whether the completion queue has overflowed. [`submit`](Self::submit) moves the
+    /// excess completions into the queue once there is room.
     pub(super) fn has_overflow(&mut self) -> bool {
         self.ring.submission().cq_overflow()
     }
@@ -242,9 +244,8 @@ impl KernelRing {
         }
     }
 
-    /// Converts the result of entering the kernel. Errors that can go away by themselves are
-    /// ignored, and the caller tries again. A pause keeps it from using all CPU time in the
-    /// meantime.
+    /// Converts the result of `io_uring_enter`, ignoring temporary errors so that the caller
+    /// retries. A short pause keeps the retries from using all CPU time.
     fn ignore_temporary(&mut self, result: io::Result<usize>) -> io::Result<()> {
         let outcome = result.map_or_else(|error| Outcome::of(&error), |_| Outcome::Entered);
         match outcome {
@@ -281,7 +282,7 @@ impl KernelRing {
     }
 }
 
-/// Result of entering the kernel.
+/// Result of an `io_uring_enter` system call.
 #[derive(Debug)]
 enum Outcome {
     /// The kernel has accepted requests, or a signal or the timeout has ended the wait.
@@ -334,7 +335,7 @@ fn write_request(write: &SocketWrite<'_>, headers: &mut Vec<libc::msghdr>) -> sq
 mod tests {
     use super::*;
 
-    /// The manual page of `io_uring_enter` lists these errors.
+    /// Tests which errors are retried. The errors come from the manual page of `io_uring_enter`.
     #[test]
     fn only_temporary_errors_are_tried_again() {
         for (errno, expected) in [

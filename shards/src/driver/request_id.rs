@@ -10,7 +10,8 @@
 use super::Direction;
 use crate::Token;
 
-/// Slot index of the requests that do not belong to an attached socket. No socket has it.
+/// Slot index of the requests that do not belong to an attached socket. This index is never
+/// assigned to a socket.
 const NO_SLOT: u32 = u32::MAX >> 1;
 
 /// Purpose of a request to io_uring.
@@ -31,7 +32,7 @@ pub(super) enum RequestId {
 }
 
 impl RequestId {
-    /// Returns the number for the request.
+    /// Encodes the request as the number that io_uring returns with its completion.
     pub(super) fn encode(self) -> u64 {
         let (high, index, is_write) = match self {
             Self::Poll {

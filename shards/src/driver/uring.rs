@@ -71,7 +71,7 @@ pub(crate) struct UringDriver {
     /// Whether another thread has woken up the shard since the start of its last sleep.
     is_woken: bool,
     /// Detached sockets with requests that have not been submitted yet. The requests contain their
-    /// descriptors, which must not be reused before.
+    /// descriptors, which must not be reused until the requests are submitted.
     detached: Vec<Rc<TcpStream>>,
     /// Full sockets whose peers have stopped sending, with the generations of their slots.
     half_closed: Vec<(Token, u32)>,
@@ -193,8 +193,8 @@ impl UringDriver {
         Ok(())
     }
 
-    /// Notifies the service of the sockets in `half_closed`, if it is time to try them again.
-    /// Otherwise returns this time.
+    /// Reports the sockets in `half_closed` as writable if their retry is due. Otherwise returns
+    /// the time of the retry.
     fn retry_half_closed(&mut self, now: Instant) -> Option<Instant> {
         if self.half_closed.is_empty() {
             return None;
@@ -232,7 +232,7 @@ impl UringDriver {
         Ok(())
     }
 
-    /// Continues after the kernel has dropped completions, without knowing which ones.
+    /// Recovers after the kernel has dropped an unknown set of completions.
     ///
     /// All armed sockets count as ready, and the shard as woken. The sockets in `writes` are shut
     /// down, because their peers could otherwise receive a stream with a gap.

@@ -21,7 +21,8 @@ pub enum CloseReason {
     SlowConsumerPending,
     /// The client did not accept its pending data within `write_deadline`.
     SlowConsumerDeadline,
-    /// All clients together used more memory than `max_client_memory`, and this one used the most.
+    /// All clients together used more memory than `max_client_memory`, and this client used the
+    /// most.
     MemoryExceeded,
     /// The client reported a parse error by sending `-ERR`.
     ParseError,

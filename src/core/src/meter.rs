@@ -155,7 +155,7 @@ impl<T> MeteredVec<T> {
         &self.items
     }
 
-    /// Charges for visiting all items, and returns them for changes.
+    /// Charges for visiting all items, and returns them as a mutable slice.
     #[inline]
     pub fn walk_mut(&mut self, meter: &mut Meter) -> &mut [T] {
         count_steps(self.items.len());
@@ -173,8 +173,8 @@ impl<T> MeteredVec<T> {
         some
     }
 
-    /// Returns the index of the first item that satisfies a condition. Charges for the items up to
-    /// this one.
+    /// Returns the index of the first item that satisfies a condition. Charges for the items
+    /// visited.
     #[inline]
     pub fn position(&self, meter: &mut Meter, is_wanted: impl FnMut(&T) -> bool) -> Option<usize> {
         let found = self.items.iter().position(is_wanted);

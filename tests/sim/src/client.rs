@@ -22,7 +22,7 @@ pub(crate) struct Client {
     pub(crate) reader: Reader,
     /// Numbers of the PINGs on this connection, see [`Action::Ping`].
     pub(crate) tags: Vec<u32>,
-    /// Number of changes of the options that clients had seen when this one connected.
+    /// Number of option changes that clients had observed when this client connected.
     pub(crate) seen_changes: usize,
     /// Whether the client has stopped reading for a while.
     pub(crate) is_reading_paused: bool,

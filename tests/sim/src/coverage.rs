@@ -63,7 +63,8 @@ impl Coverage {
         self.batches += other.batches;
     }
 
-    /// Returns the kinds of steps before which not all of the first `shards` shards were suspended.
+    /// Returns the kinds of steps that lack coverage. A kind is covered once each of the first
+    /// `shards` shards has been suspended before such a step.
     pub fn missing_steps(&self, shards: u32) -> Vec<&'static str> {
         let all = (1 << shards) - 1;
         let steps = STEPS.into_iter().zip(self.shards);

@@ -176,7 +176,7 @@ pub enum Fault {
     Unexpected,
     /// A subscription received a message after it had ended.
     AfterUnsub,
-    /// A client saw the effect of old options after another one had seen that of the new ones.
+    /// A client observed the old options after another client had already observed the new options.
     OldOptions,
     /// A publisher was told that there are no responders although there was one.
     FalseNoResponders,

@@ -117,8 +117,8 @@ pub enum Event {
     Reload,
 }
 
-/// Simulates a seed once for each of its steps, on several threads. The `event` happens at this
-/// step.
+/// Simulates a seed once for each of its steps, on several threads. Each repetition triggers
+/// `event` at a different step.
 pub fn run_each_step(seed: u64, threads: usize, event: Event, options: &Options) -> Summary {
     let at = |step| {
         let moment = Some(Moment::Step(step));
@@ -146,8 +146,8 @@ pub fn run_each_step(seed: u64, threads: usize, event: Event, options: &Options)
     run_all(1..steps + 1, threads, 1, |step| (seed, at(step)))
 }
 
-/// Runs a simulation for each number in `numbers`, on several threads. `simulation` returns its
-/// seed and options.
+/// Runs a simulation for each number in `numbers`, on several threads. `simulation` maps each
+/// number to a seed and options.
 fn run_all(
     numbers: Range<u64>,
     threads: usize,

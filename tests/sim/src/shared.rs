@@ -167,7 +167,8 @@ impl Shared {
         next.is_some_and(|&at| is_early || self.rollouts[at].missing == 0)
     }
 
-    /// Records that a shard (thread) has received new options. The last one wakes up all shards.
+    /// Records that a shard (thread) has received new options. The last shard to receive them wakes
+    /// up all shards.
     pub(crate) fn receive_config(&mut self, shard: usize, rollout: usize) {
         self.received_rollouts[shard].push_back(rollout);
         self.rollouts[rollout].missing -= 1;

@@ -415,7 +415,8 @@ fn new_stack() -> DefaultStack {
     DefaultStack::new(STACK_BYTES).expect("memory for a stack")
 }
 
-/// Returns the steps at which an event happens. There are up to `count_max` random ones.
+/// Returns the steps at which an event happens. For a random `moment`, up to `count_max` steps are
+/// chosen.
 fn steps_of(moment: Option<Moment>, count_max: usize, rng: &mut Rng) -> Vec<u64> {
     match moment {
         None => Vec::new(),

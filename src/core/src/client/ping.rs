@@ -74,8 +74,8 @@ impl PingTimer {
         PingAction::Ping
     }
 
-    /// Moves the next timeout forward if it is more than `interval` away. Returns whether it has
-    /// changed.
+    /// Brings the next ping timeout forward if it is more than `interval` away. Returns whether the
+    /// timeout changed.
     ///
     /// The timeouts of many connections stay spread over the interval.
     pub fn shorten(&mut self, now: Time, interval: Duration) -> bool {

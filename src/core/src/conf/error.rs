@@ -65,7 +65,7 @@ pub enum Problem {
     TopSeparator(char),
     /// A separator (`=` or `:`) in a map has no key before it.
     MapSeparator(char),
-    /// A key outside of all maps has no value.
+    /// A top-level key has no value.
     KeyWithoutValue,
     /// The included file with this path has no keys.
     EmptyInclude(String),
@@ -148,7 +148,7 @@ pub enum Problem {
 }
 
 impl Problem {
-    /// Returns whether only the value of a variable is missing or invalid.
+    /// Returns whether the problem is only a missing or invalid variable value.
     pub(super) fn is_variable(&self) -> bool {
         match self {
             Problem::VariableNotFound { .. }

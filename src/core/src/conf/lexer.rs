@@ -85,7 +85,7 @@ impl<'a> Lexer<'a> {
     }
 
     /// Refuses a text in UTF-16 or UTF-32, and any other text that contains a NUL byte. Such a file
-    /// is damaged or no configuration, and a part of its settings could be lost.
+    /// is damaged or is not a configuration file, and some of its settings could be lost.
     pub(super) fn check_encoding(&mut self) -> Result<(), ConfError> {
         let encoding = match self.text {
             [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Some("UTF-32"),
@@ -124,8 +124,8 @@ impl<'a> Lexer<'a> {
         self.mark = mark;
     }
 
-    /// Returns the next byte of the configuration text, or a space if white space of several bytes
-    /// follows.
+    /// Returns the next byte of the configuration text. A multi-byte white space character is
+    /// returned as an ASCII space.
     pub(super) fn peek(&self) -> Option<u8> {
         match self.wide_space() {
             0 => self.peek_past(0),
@@ -317,8 +317,8 @@ impl<'a> Lexer<'a> {
     /// Reads a configuration value that is neither a map nor an array. A missing value is the empty
     /// string.
     ///
-    /// With `is_text`, a word is a number only if nothing else is in it, so that `3#4` and `5.x`
-    /// are texts.
+    /// If `is_text` is set, a word that only starts like a number, such as `3#4` or `5.x`, is read
+    /// as a string.
     pub(super) fn scalar(&mut self, is_text: bool) -> Result<Scalar, ConfError> {
         let position = self.position();
         let text = match self.peek() {
@@ -551,8 +551,8 @@ impl<'a> Lexer<'a> {
 
 /// Returns the first control character or invisible character of a word.
 ///
-/// U+200C and U+200D are accepted between other characters than those of ASCII, because they belong
-/// to the spelling of some languages and to emoji.
+/// U+200C and U+200D are accepted between non-ASCII characters, because they belong to the spelling
+/// of some languages and to emoji.
 fn invisible(word: &str) -> Option<char> {
     let is_invisible = |c: char| {
         c.is_control()

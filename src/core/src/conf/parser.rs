@@ -30,8 +30,8 @@ const ERRORS_MAX: usize = 100;
 /// This also limits the number of empty files.
 const FILE_BYTES_MIN: usize = 4096;
 
-/// Surroundings of a configuration: the files and environment variables that it refers to, and what
-/// its user knows about its keys.
+/// Provides the configuration parser with files, environment variables and information about the
+/// keys.
 pub trait Sources {
     /// Reads a configuration file.
     ///
@@ -58,8 +58,8 @@ pub trait Sources {
 pub struct ConfErrors {
     /// Errors that the parser has found. There is at least one.
     pub errors: Vec<ConfError>,
-    /// The configuration, if all errors are about variables. Their names stand for their values.
-    /// The caller can search it for further errors, and must not use it otherwise.
+    /// Parsed configuration, present if all errors concern variables. Each unresolved variable is
+    /// replaced by its name. Use this map only to look for further errors.
     pub map: Option<Map>,
 }
 
@@ -485,7 +485,7 @@ impl Parser<'_> {
     }
 }
 
-/// Returns the error for an `include` in whose file there is an error.
+/// Wraps an error from an included file in an error for the `include` directive.
 fn in_include(path: String, inner: ConfError, position: Position) -> ConfError {
     let inner = Box::new(inner);
     Problem::Include { path, inner }.at(position)

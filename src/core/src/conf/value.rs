@@ -122,7 +122,7 @@ pub struct Entry {
     pub key: String,
     /// Position of the key, or of its opening quote.
     pub key_position: Position,
-    /// Whether the key is followed by `=` or `:`. A blank is enough.
+    /// Whether the key is followed by `=` or `:`. White space alone is also a valid separator.
     pub has_separator: bool,
     /// Value of the configuration key.
     pub value: Located,

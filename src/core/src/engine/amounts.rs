@@ -10,7 +10,8 @@ pub(super) const READ_BYTES: usize = 64 * 1024;
 /// Maximum number of bytes to read at a time if only one connection is ready.
 pub(super) const READ_BYTES_ALONE: usize = 256 * 1024;
 /// Maximum number of bytes to read at a time while quiet clients wait for responses. The messages
-/// stay below [`EARLY_FLUSH_BYTES`] although their lines grow, so that they need only one write.
+/// of one read stay below [`EARLY_FLUSH_BYTES`] even with their longer MSG lines, so they need only
+/// one write.
 pub(super) const READ_BYTES_BESIDE_QUIET: usize = 56 * 1024;
 /// Approximate maximum number of bytes to receive in a turn.
 pub(super) const TURN_IN_BYTES: usize = 1024 * 1024;

@@ -6,7 +6,7 @@
 /// data would accumulate.
 const WRITES_PER_WORK: usize = 2;
 
-/// Work that the present turn may do, and work that it has done.
+/// Work budget of the current turn, and the amount spent so far.
 #[derive(Debug)]
 pub(super) struct Budget {
     total: usize,
@@ -56,8 +56,8 @@ impl Budget {
         self.spent += work;
     }
 
-    /// Returns the value of [`spent`](Self::spent) at which a part of the turn must end that starts
-    /// now and may use `1 / divisor` of the budget.
+    /// Returns the value that [`spent`](Self::spent) will have after another `1 / divisor` of the
+    /// budget is used. This is the limit for a part of the turn that starts now.
     #[inline]
     pub(super) fn end_of_share(&self, divisor: usize) -> usize {
         self.spent + self.total / divisor

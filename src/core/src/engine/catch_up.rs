@@ -15,8 +15,8 @@ use crate::interest::ConnKey;
 use crate::proto::Op;
 use crate::shard_set::ShardSet;
 
-/// Maximum number of checkpoints at the same time. If there are more, the last one is moved, and
-/// the connections that already wait for it wait a little longer.
+/// Maximum number of pending checkpoints. At this limit, the newest checkpoint is moved instead of
+/// adding another, so its connections wait slightly longer.
 const CHECKPOINTS_MAX: usize = 8;
 
 /// Whether a connection has to wait for earlier messages of the other shards.
@@ -44,12 +44,14 @@ struct Waiting {
     then: CatchUp,
 }
 
-/// Moment after which the messages that were visible at an earlier time have been delivered.
+/// Position in the message lanes from other shards. A checkpoint is passed once all messages that
+/// were visible when it was set have been delivered.
 #[derive(Debug)]
 struct Checkpoint {
     /// Shards whose messages have not all been delivered.
     missing: ShardSet,
-    /// Value of [`Checkpoints::delivered`] at which they have been, indexed by sending shard.
+    /// Values that [`Checkpoints::delivered`] must reach to pass this checkpoint, indexed by
+    /// sending shard.
     targets: Vec<u64>,
     waiting: Vec<Waiting>,
 }

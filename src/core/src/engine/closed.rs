@@ -32,7 +32,7 @@ struct ClosedConnection {
 }
 
 impl ClosedConnection {
-    /// Returns the memory of the texts in bytes.
+    /// Returns the memory used by the strings of this closed connection, in bytes.
     fn text_bytes(&self) -> usize {
         let ConnSnapshot {
             name,
@@ -100,7 +100,8 @@ impl ClosedConnections {
         self.entries.len() * size_of::<ClosedConnection>() + self.text_bytes
     }
 
-    /// Drops the subjects of one connection, or removes the oldest one if none has subjects.
+    /// Frees memory by dropping the subjects of one closed connection. If all subjects have already
+    /// been dropped, removes the oldest connection.
     fn free_some(&mut self) {
         match self.entries.get_mut(self.trimmed) {
             Some(entry) => {

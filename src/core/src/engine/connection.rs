@@ -171,8 +171,8 @@ pub(crate) struct Connection {
     /// Whether the subject of the incomplete publish at the start of `input` has been checked.
     pub(crate) is_subject_checked: bool,
     pub(crate) pause: Option<Pause>,
-    /// Whether a message of this publisher is being delivered over several turns, or its receivers
-    /// are being searched. The input is paused until the end, in addition to `pause`.
+    /// Whether a delivery or a search for receivers is in progress over several turns for this
+    /// publisher. Input stays paused until that work ends, regardless of `pause`.
     pub(crate) is_delivering: bool,
     /// Whether the next operation has to wait for earlier messages of the other shards. The input
     /// is paused meanwhile, in addition to `pause`.

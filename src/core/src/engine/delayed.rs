@@ -31,7 +31,7 @@ pub(super) struct DelayedRecords {
     shards: ShardSet,
     /// Memory of all waiting records in bytes.
     bytes: usize,
-    /// Shards that know that this one is congested.
+    /// Shards that have been notified of this shard's congestion.
     notified: ShardSet,
 }
 

@@ -270,9 +270,10 @@ impl Engine {
     /// This only affects receivers with trace logging and receivers that need a permission for each
     /// response. A log line looks like `<<- [MSG foo 1 5]`.
     ///
-    /// `publisher` is the connection that has sent the message, if it belongs to this shard. Its
-    /// own messages permit it nothing. Otherwise it could publish to any subject. `permits_reply`
-    /// is the result of [`Connection::may_permit_reply`] for the publisher.
+    /// `publisher` is the connection that has sent the message, if it belongs to this shard. A
+    /// publisher gains no reply permission from its own messages, because it could then publish to
+    /// any subject. `permits_reply` is the result of [`Connection::may_permit_reply`] for the
+    /// publisher.
     pub(super) fn handle_watched_deliveries(
         &mut self,
         publish: &Publish<'_>,

@@ -27,7 +27,8 @@ pub(super) struct DeliverySteps {
     pub(super) copies: u64,
     /// Subscriber that lags but still accepts data.
     pub(super) lagging_subscriber: Option<ConnKey>,
-    /// Lines of a run as the last receiver got them. The next ones often get the same.
+    /// Run of messages as encoded for the previous receiver. The following receivers can often
+    /// reuse these bytes.
     pub(super) block: Vec<u8>,
     /// End of the HMSG operation, if the client did not send it in this form.
     pub(super) hmsg_tail: Vec<u8>,
@@ -42,7 +43,8 @@ pub(super) struct Source {
     pub(super) origin: Origin,
     /// Publisher that must not receive its own message.
     pub(super) no_echo_to: Option<ConnKey>,
-    /// Publisher if it belongs to this shard. Its own messages permit it nothing.
+    /// Connection of the publisher, if it is on this shard. A publisher gains no reply permission
+    /// from its own messages.
     pub(super) own_publisher: Option<ConnKey>,
     /// Whether receivers with `allow_responses` may publish to the reply subject.
     pub(super) permits_reply: bool,

@@ -4,9 +4,9 @@
 //! from a client of this shard (see [`long_fanout`](super::long_fanout)) or from another shard (see
 //! [`inbound`](super::inbound)).
 //!
-//! The receivers are fixed when the delivery starts. One that is removed in the meantime gets
-//! nothing, and a new subscription gets nothing either. Only if all members of a queue group have
-//! left, the members that it has at the end are tried, too.
+//! The receivers are fixed when the delivery starts. A receiver that is removed in the meantime
+//! gets nothing, and a new subscription gets nothing either. The exception is a queue group whose
+//! original members have all left: its current members are tried at the end.
 
 use std::io::IoSlice;
 use std::mem;
@@ -116,7 +116,8 @@ impl Engine {
         false
     }
 
-    /// Replaces `targets` with the next receivers that are still there, at most `count`.
+    /// Replaces the contents of `targets` with up to `count` further receivers, skipping any that
+    /// can no longer receive the message.
     fn find_next_receivers(
         &mut self,
         edge: &mut impl Edge,
@@ -209,7 +210,8 @@ impl Engine {
         tally.copies > 0
     }
 
-    /// Delivers a run of messages to some receivers. They are written to their sockets at once.
+    /// Delivers a run of messages to some receivers. The messages are written to the sockets
+    /// immediately.
     fn send_run_step(
         &mut self,
         edge: &mut impl Edge,
@@ -297,7 +299,8 @@ impl Engine {
     }
 
     /// Looks up the current members of the queue groups that have lost all members since the start
-    /// of the delivery. Returns `false` if there are none, or if this has been done.
+    /// of the delivery. Returns `false` if there are no such groups, or if they have already been
+    /// looked up.
     fn try_current_members(&mut self, steps: &mut DeliverySteps, subject: &[u8]) -> bool {
         if steps.unserved.is_empty() || mem::replace(&mut steps.is_last_try, true) {
             return false;

@@ -126,7 +126,7 @@ pub trait Edge: Lanes {
     /// Returns the number of bytes that were sent and that the client's system has not
     /// acknowledged. Data that the edge still buffers is included.
     ///
-    /// Returns 0 if nothing is known about it.
+    /// Returns 0 if the number is unknown.
     fn unacknowledged_bytes(&self, key: ConnKey) -> usize {
         let _ = key;
         0

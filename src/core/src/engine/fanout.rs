@@ -364,8 +364,8 @@ impl Fanout<'_> {
         self.crossing.list = list;
     }
 
-    /// Passes a message to `send` that some receivers cannot get as the publisher has written it.
-    /// The message is encoded again when the first of these receivers needs it.
+    /// Calls `send` with a message that must be re-encoded for some receivers. The message is
+    /// re-encoded when the first such receiver needs it.
     #[inline(never)]
     pub(super) fn with_reencoded(
         &mut self,

@@ -64,7 +64,8 @@ impl Engine {
         connection.queued.leave_dirty().then_some((key, pending))
     }
 
-    /// Writes the pending data of up to [`BATCH_MAX`] connections and subtracts them from `count`.
+    /// Writes the pending data of up to [`BATCH_MAX`] connections and decrements `count` for each
+    /// connection taken from the queue.
     #[inline(never)]
     fn flush_some_dirty(&mut self, edge: &mut impl Edge, count: &mut usize) {
         let mut keys = [ConnKey(0); BATCH_MAX];

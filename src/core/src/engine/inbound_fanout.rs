@@ -64,7 +64,7 @@ impl Engine {
         inbound.search.is_none()
     }
 
-    /// Returns whether the delivery of a message exceeds `work_max` by far.
+    /// Returns whether delivering a message from another shard would far exceed `work_max`.
     #[inline]
     pub(super) fn is_long_inbound(
         &mut self,
@@ -117,8 +117,8 @@ impl Engine {
             .map(|origin| origin.key)
     }
 
-    /// Continues the delivery of a message that takes several turns. Returns it again if there are
-    /// receivers left.
+    /// Continues the delivery of a message that takes several turns. Returns the unfinished
+    /// delivery if receivers remain.
     #[cold]
     #[inline(never)]
     pub(super) fn continue_inbound_fanout(

@@ -64,7 +64,7 @@ impl Engine {
         self.keep_rest(key, input, &rest);
     }
 
-    /// Stores the part of the input that has not been handled in the connection.
+    /// Saves the unhandled part of `input` in the connection's buffer.
     #[inline]
     pub(super) fn keep_rest(&mut self, key: ConnKey, input: &[u8], rest: &Rest) {
         let Some(connection) = self.connections.find_mut(key).filter(|c| c.is_open()) else {
@@ -77,8 +77,8 @@ impl Engine {
         }
     }
 
-    /// Handles operations until `input` has no complete one, or the connection is paused. Returns
-    /// `None` if the connection has ended.
+    /// Handles operations until `input` contains no complete operation or the connection is paused.
+    /// Returns `None` if the connection has ended.
     #[inline(always)]
     fn handle_operations(
         &mut self,

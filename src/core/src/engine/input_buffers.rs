@@ -16,8 +16,9 @@ pub(super) const PARTIAL_INPUT_COPIED_BYTES_MAX: usize = 64 * 1024;
 const RECEIVE_BUFFER_BYTES: usize = PARTIAL_INPUT_COPIED_BYTES_MAX + READ_BYTES_ALONE;
 /// Maximum size of the buffer that is kept for the next large operation, in bytes.
 const SPARE_LARGE_INPUT_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Part of a large operation that must have been received before it gets the spare buffer.
-/// Otherwise clients could collect these buffers by announcing large messages.
+/// Divisor of the spare buffer's size. A large operation gets the buffer only when its received
+/// bytes fill this fraction of it. Otherwise clients could collect spare buffers just by announcing
+/// large messages.
 const SPARE_LARGE_INPUT_SHARE: usize = 16;
 /// Maximum size of the buffer that is kept for the next incomplete operation, in bytes. It is
 /// small, because the buffer may end up in an idle connection.
@@ -195,7 +196,8 @@ impl InputBuffers {
         self.spare_large.capacity() > 0
     }
 
-    /// Frees the spare buffer for large operations if there was none since the last call.
+    /// Frees the spare buffer for large operations if no large operation has arrived since the last
+    /// call.
     pub(super) fn trim(&mut self) {
         if !mem::take(&mut self.was_large_used) {
             self.spare_large = Vec::new();

@@ -23,8 +23,8 @@ pub struct Limits {
     /// A client that has reached it cannot add further subscriptions. See
     /// [`Sub::memory_bytes`](crate::interest::Sub::memory_bytes).
     pub subscription_bytes_max: usize,
-    /// Maximum memory that all connections of the server use together, in bytes. If they exceed it,
-    /// those that use the most are closed. `usize::MAX` means no limit.
+    /// Maximum memory that all connections of the server use together, in bytes. Above this limit,
+    /// the connections that use the most memory are closed. `usize::MAX` means no limit.
     pub client_memory_max: usize,
     /// Time after which a connection is closed if the client accepts none of its pending data.
     pub write_deadline: Duration,

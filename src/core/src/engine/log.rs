@@ -37,8 +37,8 @@ pub struct LogLine {
 #[derive(Debug)]
 pub(crate) struct Log {
     pub(crate) lines: Vec<LogLine>,
-    /// Whether responses to clients do not wait for the log. This is the case while changed options
-    /// are being applied, because there can be thousands of lines about it.
+    /// Whether responses are sent to clients without waiting for the log. Set while changed options
+    /// are being applied, which can produce thousands of log lines.
     pub(crate) is_busy: bool,
     /// Options of the engine, which enable the levels [`Level::Debug`] and [`Level::Trace`].
     pub(crate) config: Arc<EngineConfig>,

@@ -27,15 +27,16 @@ use crate::interest::{ConnKey, MatchRef, Target};
 use crate::meter::{DELIVERY_WORK, Meter};
 use crate::proto::{Op, ParseLimits, Parsed, Publish, Run, encode, parse};
 
-/// Part of the work budget of a turn that long deliveries may use in any case. They also use what
-/// other connections have left.
+/// Divisor of a turn's work budget that gives the share guaranteed to multi-turn deliveries. These
+/// deliveries also use any budget that other connections leave.
 const FANOUT_BUDGET_DIVISOR: usize = 4;
 
 /// Delivery of a message that continues over several turns.
 #[derive(Debug)]
 struct LongFanout {
     publisher: ConnKey,
-    /// Connection id of the publisher, because its key can be reused after its end.
+    /// Connection id of the publisher. The key is not enough, because it can be reused after the
+    /// connection closes.
     cid: u64,
     /// The complete publish operation, or several that differ only in their payloads.
     ops: HeldInput,
@@ -143,8 +144,8 @@ impl Engine {
         }
     }
 
-    /// Sends a message to the other shards. Returns whether there were any, and the queue groups in
-    /// which a member of this shard must get the message.
+    /// Sends a message to the other shards. Returns whether it was sent to any shard, and the queue
+    /// groups in which a member of this shard must get the message.
     fn send_to_shards(
         &mut self,
         found: MatchRef,
@@ -315,7 +316,7 @@ impl Engine {
     }
 
     /// Forwards a message to other shards for the queue groups whose members have all left this
-    /// one. If nobody is left and `is_unanswered` is set, the publisher is notified.
+    /// shard. If nobody is left and `is_unanswered` is set, the publisher is notified.
     fn forward_unserved(
         &mut self,
         edge: &mut impl Edge,

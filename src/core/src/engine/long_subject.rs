@@ -1,5 +1,5 @@
-//! Delivers messages to members of queue groups, whose match result contains a long subject only
-//! once.
+//! Delivers messages to queue group members. A match result stores a long subject only once for all
+//! members.
 
 use super::fanout::{Fanout, Outgoing};
 use crate::interest::Target;

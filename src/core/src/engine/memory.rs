@@ -5,8 +5,9 @@
 //! holds for its clients, and reports it to the others. If the sum exceeds the limit, the clients
 //! with the most memory are closed.
 //!
-//! Only shards that use more than an equal share of the limit close clients. There is always one if
-//! the sum exceeds the limit. A shard may use more than its share as long as the others need less.
+//! Only shards that use more than an equal share of the limit close clients. There is always such a
+//! shard if the sum exceeds the limit. A shard may use more than its share as long as the others
+//! need less.
 
 use std::time::Duration;
 
@@ -20,8 +21,8 @@ use crate::time::Time;
 
 /// Change of a shard's memory after which it is reported to the other shards, in bytes.
 const REPORT_STEP_BYTES: usize = 1024 * 1024;
-/// Time after which a shard that uses more than its share checks the sum again, even if it has
-/// nothing else to do.
+/// Interval at which a shard that exceeds its share of client memory rechecks the server-wide
+/// total, even when idle.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Counters and timer for the limit of the memory of all clients.
@@ -29,7 +30,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct MemoryCheck {
     /// Memory that was last reported to the other shards, in bytes.
     reported: usize,
-    /// Time at which the sum must be checked again. `None` if the shard uses less than its share.
+    /// Time at which the client memory of all shards must be checked again. `None` if the shard
+    /// uses less than its share.
     pub(super) next: Option<Time>,
     /// Memory of the reply permits of all connections.
     pub(super) permits: PermitMemory,
@@ -79,7 +81,8 @@ impl Engine {
         }
     }
 
-    /// Closes the connections that use the most memory, until they have used `excess` bytes.
+    /// Closes the connections that use the most memory, until `excess` bytes are freed or the work
+    /// limit is reached.
     fn close_largest(&mut self, edge: &mut impl Edge, excess: usize) {
         let keys = self.connections.keys_from(0);
         let connections = keys.filter_map(|key| Some((self.connections.find(key)?, key)));

@@ -120,7 +120,7 @@ pub struct Setup {
     pub shards: u16,
     /// Shard that owns the routes to other servers. `None` if the server is not in a cluster.
     pub cluster_shard: Option<u16>,
-    /// Options of the server. All shards use the same ones.
+    /// Options of the server. All shards use the same options.
     pub config: Arc<EngineConfig>,
     /// Seed of the random number generator. Use a different random value for each shard, or a fixed
     /// one for a reproducible simulation.
@@ -186,7 +186,7 @@ struct Deferred {
     /// Whether the members of queue groups on this shard get the current message later, see
     /// [`long_fanout`].
     defers_groups: bool,
-    /// Hashes of the names of these queue groups.
+    /// Name hashes of the queue groups whose local delivery is deferred.
     groups: Vec<u64>,
 }
 

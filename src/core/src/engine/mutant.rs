@@ -1,6 +1,7 @@
 //! Faults that the simulator injects into the engine, to prove that its checks find them.
 
-/// Fault that a simulation can inject to test its own checks. A server never has one.
+/// Fault that a simulation can inject to test its own checks. A real server never enables these
+/// faults.
 ///
 /// The rules K1 to K5 are defined in `engine/crossing.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,19 +16,22 @@ use super::flow::{Flow, Wait};
 use super::{Edge, Engine};
 use crate::interest::{ConnKey, MatchHint, MatchRef, SearchId};
 
-/// Part of the work budget of a turn that a search may use at once.
+/// Divisor of a turn's work budget that gives the work a search for receivers may do before it is
+/// suspended.
 const SEARCH_BUDGET_DIVISOR: usize = 4;
-/// Maximum number of publishers with a suspended search. The others start theirs later, because
-/// each change of a subscription is compared with the subjects of all suspended searches.
+/// Maximum number of publishers with a suspended search. Further publishers start their searches
+/// later, because each change of a subscription is compared with the subjects of all suspended
+/// searches.
 const SEARCHES_MAX: usize = 4;
 
 /// Publisher that waits for the receivers of its next message.
 #[derive(Debug)]
 struct PendingMatch {
     publisher: ConnKey,
-    /// Connection id of the publisher, because its key can be reused after its end.
+    /// Connection id of the publisher. The key is not enough, because it can be reused after the
+    /// connection closes.
     cid: u64,
-    /// `None` if the search has not started.
+    /// Suspended search for the receivers, or `None` if the search has not started.
     search: Option<SearchId>,
 }
 
@@ -61,8 +64,8 @@ impl PendingMatches {
         }
     }
 
-    /// Removes and returns the publisher to continue with. If no further search may start, this is
-    /// the first one with a suspended search.
+    /// Removes and returns the next publisher to serve. If no new search may start, returns the
+    /// first publisher with a suspended search.
     fn pop(&mut self) -> Option<PendingMatch> {
         let waiting = self.may_suspend().then(|| self.waiting.pop_front());
         waiting.flatten().or_else(|| self.searching.pop_front())

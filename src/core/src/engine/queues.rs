@@ -9,7 +9,7 @@ use std::mem;
 
 use crate::interest::ConnKey;
 
-/// Record in a connection of the queues that contain it.
+/// Per-connection flags that record which queues contain the connection.
 #[derive(Debug, Default)]
 pub(crate) struct QueueMarks {
     is_ready: bool,
@@ -47,7 +47,7 @@ pub(super) struct ReadyQueue {
 }
 
 impl ReadyQueue {
-    /// Adds a connection that had no input before, unless it is queued.
+    /// Queues a connection that had no input before. Does nothing if it is already queued.
     #[inline]
     pub(super) fn push_new(&mut self, key: ConnKey, marks: &mut QueueMarks) {
         if !mem::replace(&mut marks.is_ready, true) {
@@ -55,7 +55,7 @@ impl ReadyQueue {
         }
     }
 
-    /// Adds a connection that has more input, unless it is queued.
+    /// Queues a connection that has input left. Does nothing if it is already queued.
     #[inline]
     pub(super) fn push_backlogged(&mut self, key: ConnKey, marks: &mut QueueMarks) {
         if !mem::replace(&mut marks.is_ready, true) {
@@ -137,7 +137,7 @@ pub(super) struct WriteQueue {
 }
 
 impl WriteQueue {
-    /// Queues a connection for a write at the end of the turn, unless it is queued.
+    /// Queues a connection for a write at the end of the turn, unless it is already queued.
     #[inline]
     pub(super) fn push(&mut self, key: ConnKey, marks: &mut QueueMarks) {
         if !marks.is_dirty {

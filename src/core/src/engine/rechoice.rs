@@ -25,10 +25,10 @@ use crate::interest::{ConnKey, MatchHint, SubId};
 use crate::meter::Meter;
 use crate::shard_set::ShardSet;
 
-/// Maximum number of times that a message is forwarded. It is only reached if a new member has
-/// joined and left before each of its visits.
+/// Maximum number of times that a queue group message is forwarded between shards. The limit is
+/// reached only if a new member joins and leaves before the message arrives at each shard.
 const FORWARDS_MAX: u16 = 100;
-/// Maximum number of queue group members that are searched for those that have gone.
+/// Maximum number of queue group members to examine when looking for ended subscriptions.
 const SEARCHED_MEMBERS_MAX: usize = 256;
 
 impl Engine {
@@ -77,7 +77,7 @@ impl Engine {
         self.forward_or_delay(edge, &message)
     }
 
-    /// Tells the other shards that this one has no members of the queue groups in `unserved` for
+    /// Tells the other shards that this shard has no members of the queue groups in `unserved` for
     /// `subject`. Returns `false` if it still has some, or if the other shards cannot be told now.
     fn announce_absence(
         &mut self,

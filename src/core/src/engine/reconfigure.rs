@@ -30,10 +30,11 @@ use crate::time::Time;
 
 /// Work charged for updating a connection, in addition to the check of its subscriptions.
 const UPDATE_WORK: usize = 2 * 1024;
-/// Part of the work budget of a turn that is used for updating connections without input.
+/// Divisor of a turn's work budget that gives the share for applying new options to connections
+/// without input.
 const UPDATE_BUDGET_DIVISOR: usize = 4;
-/// Maximum number of removed subscriptions with their own log lines, for each change of the options
-/// and each shard. The log could not keep up with more.
+/// Maximum number of subscription removals that each shard logs individually per change of the
+/// options. The log could not keep up with more.
 const LOGGED_REMOVALS_MAX: u64 = 1000;
 
 /// Progress of applying changed options to the open connections.
@@ -139,7 +140,7 @@ impl Engine {
         }
     }
 
-    /// Logs the number of removed subscriptions without their own log lines.
+    /// Logs how many subscriptions were removed without being logged individually.
     fn log_other_removals(&mut self) {
         let removals = mem::take(&mut self.updates.removals);
         let others = removals.saturating_sub(LOGGED_REMOVALS_MAX);
@@ -214,8 +215,8 @@ impl Engine {
         }
     }
 
-    /// Sends the changed INFO to a client. If the client does not accept it yet, it will get it
-    /// after its first PONG.
+    /// Sends the changed INFO to a client. If the client does not accept INFO updates yet, the
+    /// update is sent after its first PONG.
     fn announce_info(&mut self, key: ConnKey) {
         let Some(connection) = self.connections.find_mut(key) else {
             return;

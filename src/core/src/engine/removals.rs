@@ -8,11 +8,11 @@ use super::{Edge, Engine};
 use crate::interest::{ConnKey, SubId};
 use crate::quote::Printable;
 
-/// Part of the work budget of a turn that is used for removing the subscriptions of closed
+/// Divisor of a turn's work budget that gives the share for removing the subscriptions of closed
 /// connections.
 const REMOVAL_BUDGET_DIVISOR: usize = 4;
-/// Maximum number of subscriptions of a closed connection that are removed before it is the turn of
-/// the next one.
+/// Maximum number of subscriptions to remove from one closed connection before moving on to the
+/// next connection.
 const REMOVALS_AT_ONCE: usize = 64;
 
 /// Subscriptions that have ended and are still in the interest table.

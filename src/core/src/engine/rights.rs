@@ -110,7 +110,7 @@ impl Engine {
         }
     }
 
-    /// Continues a check of many subscriptions.
+    /// Continues checking subscriptions against changed permissions.
     pub(super) fn continue_reviews(&mut self) {
         let Some(&key) = self.reviews.keys.front() else {
             return;
@@ -153,8 +153,8 @@ impl Engine {
         }
     }
 
-    /// Checks a subscription before it receives a message, if a check of many subscriptions has not
-    /// reached it yet.
+    /// Checks a subscription against changed permissions before it receives a message, unless the
+    /// ongoing check of its connection has already reached it.
     pub(super) fn review_early(&mut self, key: ConnKey, id: SubId) {
         let pause = self.connections.find(key).and_then(|c| c.pause);
         if matches!(pause, Some(Pause::Review { .. })) {

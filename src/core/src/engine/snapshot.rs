@@ -39,7 +39,8 @@ pub struct ShardStats {
     /// Memory that the connections of the shard use now, in bytes: data to write, unhandled input,
     /// subscriptions and reply permits.
     pub client_memory: u64,
-    /// Number of connections closed because all together used more than `max_client_memory`.
+    /// Number of connections closed because all clients together used more than
+    /// `max_client_memory`.
     pub closed_for_memory: u64,
     /// Number of subscriptions refused because the client had reached `max_subscriptions` or
     /// `max_subscription_bytes`.
@@ -120,7 +121,8 @@ pub struct RouteSnapshot {
     pub remote_id: String,
     /// Name of the other server. Empty if it has none.
     pub remote_name: String,
-    /// Subscriptions of its clients that the other server tells this one about. `None` means all.
+    /// Permissions that select which client subscriptions the remote server announces to this
+    /// server. `None` allows all.
     pub import: Option<SubjectLists>,
     /// Subscriptions that the other server accepts. `None` means all.
     pub export: Option<SubjectLists>,

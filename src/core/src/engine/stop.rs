@@ -44,7 +44,7 @@ pub(super) struct Stopping {
     unreported: ShardSet,
     /// Value of `ShardStats::rechosen` at the last report.
     forwarded: u64,
-    /// Set when the deliveries have ended.
+    /// Progress of sending pending data to the clients. `None` until the deliveries have ended.
     sending: Option<Sending>,
 }
 
@@ -54,7 +54,7 @@ struct Round {
     reported: ShardSet,
     /// Whether a shard has sent messages since its previous report.
     has_messages: bool,
-    /// Whether this shard has done so.
+    /// Whether this shard has sent messages since its previous report.
     has_own_messages: bool,
 }
 
@@ -143,8 +143,8 @@ impl Engine {
         since.is_some_and(|since| self.now >= since + STOP_MAX)
     }
 
-    /// Sends the report of this round to the other shards, and starts the next round if it is
-    /// complete. Returns whether the deliveries have ended on all shards.
+    /// Sends the report of this round to the other shards, and starts the next round if the current
+    /// round is complete. Returns whether the deliveries have ended on all shards.
     fn exchange_stop_reports(&mut self, edge: &mut impl Edge) -> bool {
         let others = self.crossing.others;
         if others.is_empty() || self.is_mutant(Mutant::HastyStop) {

@@ -24,7 +24,7 @@ pub(super) const STUCK_AFTER: Duration = Duration::from_millis(50);
 /// Number of bytes that a throttled publisher may send between two pauses. A subscriber that reads
 /// 2 MB/s can then keep up.
 const THROTTLE_CREDIT_BYTES: u32 = 16 * 1024;
-/// Part of the work budget of a turn that is used for timers.
+/// Divisor of a turn's work budget that gives the share for timers.
 const TIMER_BUDGET_DIVISOR: usize = 4;
 /// Number of timers that are kept without checking whether they are outdated.
 const TIMERS_MIN: usize = 1024;
@@ -79,7 +79,8 @@ impl Engine {
         is_due(&self.timers) || is_due(&self.ping_timers)
     }
 
-    /// Runs timers of both kinds in turn, at least one. Returns whether more are due.
+    /// Runs due connection timers and ping timers alternately, at least one timer per call. Returns
+    /// whether more timers are due.
     #[inline(never)]
     fn run_some_timers(&mut self, edge: &mut impl Edge) -> bool {
         let work_max = self.budget.end_of_share(TIMER_BUDGET_DIVISOR);

@@ -20,12 +20,12 @@ use crate::time::Time;
 
 /// Maximum new input of a turn that is answered before busy clients are served, in bytes.
 const QUIET_BYTES_MAX: usize = 2 * 1024;
-/// Time for which busy clients are read in small pieces after input of a quiet one.
+/// Time for which busy clients are read in small pieces after a quiet client has sent input.
 const SMALL_READS_TIME: Duration = Duration::from_millis(2);
 /// Time between two checks for unused spare memory.
 const TRIM_INTERVAL: Duration = Duration::from_secs(1);
-/// Part of the work budget of a turn that a connection may use at once if it had no input before
-/// the turn. The rest of its input is handled with that of the other busy connections.
+/// Divisor of a turn's work budget that gives the initial share of a connection that had no input
+/// before the turn. Any remaining input is handled together with the other busy connections.
 const NEW_INPUT_DIVISOR: usize = 8;
 
 /// What the caller must do after a turn.
@@ -142,8 +142,9 @@ impl Engine {
     /// is the number of bytes received before.
     ///
     /// Connections that had no input before the turn come first, and their PONGs are sent at once.
-    /// So are their messages if there are few. A PING or a request therefore does not wait until
-    /// busy clients have been served. The others keep half of the budget.
+    /// If they publish only a few messages, these are sent at once too. A PING or a request
+    /// therefore does not wait until busy clients have been served. Busy clients keep half of the
+    /// budget.
     fn serve_ready(&mut self, edge: &mut impl Edge, mut in_bytes: usize) {
         let turn_work = self.budget.total();
         let backlogged = self.ready.backlogged();

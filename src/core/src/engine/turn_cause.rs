@@ -30,7 +30,7 @@ impl TurnPart {
     }
 }
 
-/// Work of a turn at the end of its parts, in the unit of `Limits::turn_work`.
+/// Cumulative work at the end of each part of a turn, in the unit of `Limits::turn_work`.
 #[derive(Debug, Default)]
 pub(super) struct PartEnds {
     pub(super) input: usize,

@@ -202,8 +202,8 @@ impl Announced {
         }
     }
 
-    /// Returns whether the other shards know of this subscription and of no equal one. Its removal
-    /// then ends their interest.
+    /// Returns whether this is the last subscription for a subject and queue group that were
+    /// announced to the other shards. Removing it ends the announced interest.
     pub(super) fn is_last(&self, hashes: &Hashes, subject: &[u8], queue: &[u8]) -> bool {
         match InterestKey::new(hashes, subject, queue) {
             InterestKey::Literal(hash) => self
@@ -331,8 +331,8 @@ impl Announced {
         self.pending.len()
     }
 
-    /// Encodes up to `limit` pending subscription changes with their latest values. Stops earlier
-    /// if all encoded changes together have `bytes_max`.
+    /// Encodes up to `limit` pending subscription changes with their latest values. Stops early
+    /// once the encoded changes reach `bytes_max` bytes.
     pub(super) fn encode_pending(&mut self, limit: usize, bytes_max: usize) {
         for _ in 0..limit {
             if self.outgoing.len() >= bytes_max {

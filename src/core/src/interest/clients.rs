@@ -34,8 +34,7 @@ struct Subject {
     announced: u32,
     /// Whether the entry is in the list of changed subjects.
     is_changed: bool,
-    /// Whether other servers are not told about the subscriptions, because the permissions do not
-    /// allow it.
+    /// Whether the permissions forbid announcing these subscriptions to other servers.
     is_private: bool,
 }
 
@@ -106,7 +105,7 @@ impl Lines {
         self.ends.shrink_to(LINES_BYTES_KEPT / 16);
     }
 
-    /// Appends the lines to `out` that are about entries below `known`.
+    /// Appends to `out` the lines for all entries whose index is below `known`.
     fn copy_to(&self, known: u32, out: &mut Vec<u8>) {
         if known == u32::MAX {
             out.extend_from_slice(&self.text);
@@ -129,12 +128,13 @@ const LINES_BYTES_KEPT: usize = 64 * 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
     dialect: Dialect,
-    /// All entries with a lower index are known. `u32::MAX` means all.
+    /// Index below which all entries have been announced to the route. `u32::MAX` means all
+    /// entries.
     known: u32,
 }
 
 impl Progress {
-    /// Describes a new route, which knows nothing.
+    /// Creates the state for a new route, to which nothing has been announced yet.
     pub fn new(dialect: Dialect) -> Self {
         Progress { dialect, known: 0 }
     }
@@ -194,7 +194,7 @@ impl ClientSubscriptions {
         self.review = Some(Review::Subject(0));
     }
 
-    /// Returns whether the permissions do not apply to all existing subscriptions yet.
+    /// Returns whether changed permissions still have to be applied to some subscriptions.
     pub fn is_reviewing(&self) -> bool {
         self.review.is_some()
     }
@@ -253,7 +253,7 @@ impl ClientSubscriptions {
         });
     }
 
-    /// Returns whether the permissions forbid to tell other servers about subscriptions to a
+    /// Returns whether the permissions forbid telling other servers about subscriptions to a
     /// subject.
     fn is_private(&self, subject: &[u8], queue: &[u8]) -> bool {
         let group = (!queue.is_empty()).then_some(queue);
@@ -261,7 +261,7 @@ impl ClientSubscriptions {
         import.is_some_and(|import| !import.may_subscribe(subject, group))
     }
 
-    /// Returns whether there are changes that routes have not been told.
+    /// Returns whether any subscription changes have not been announced to the routes yet.
     pub fn has_changes(&self) -> bool {
         !self.changed.is_empty()
     }
@@ -401,7 +401,8 @@ impl ClientSubscriptions {
         }
     }
 
-    /// Appends the lines about the latest changes to `out`, as far as the route must know them.
+    /// Appends the protocol lines for the latest changes to `out`. Only entries that the route
+    /// already knows are included.
     pub fn write_changes(&self, progress: Progress, out: &mut Vec<u8>) {
         let lines = match progress.dialect {
             Dialect::One => &self.subscription_lines,
@@ -416,8 +417,8 @@ impl ClientSubscriptions {
         self.subscription_lines.clear();
     }
 
-    /// Appends the lines about existing entries to `out` that the route does not know yet, up to
-    /// about `bytes_max` bytes.
+    /// Appends protocol lines to `out` for the existing entries that the route does not know yet.
+    /// Stops at about `bytes_max` bytes.
     ///
     /// All changes must have been encoded before.
     pub fn write_existing(&self, progress: &mut Progress, out: &mut Vec<u8>, bytes_max: usize) {

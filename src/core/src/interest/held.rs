@@ -50,7 +50,7 @@ pub(super) struct Removals {
     held: usize,
     /// Number of removals recorded so far.
     count: u64,
-    /// Empty if no match result is held.
+    /// Latest removal for each subscription id. Empty if no match result is held.
     removals: SplitTable<Removal>,
 }
 
@@ -86,7 +86,8 @@ impl Removals {
         self.count += 1;
     }
 
-    /// Returns whether a receiver of a held match result has been removed since then.
+    /// Returns whether the subscription `sub` has been removed since the match result `held` was
+    /// taken.
     #[inline]
     pub(super) fn has_left(&self, held: &HeldMatch, sub: SubId) -> bool {
         let is_it = |removal: &Removal| removal.sub == sub && removal.at >= held.since;

@@ -18,15 +18,16 @@ const PATCHES_SINCE_USE_MAX: u8 = 16;
 /// Number of wildcard subscription changes that may be compared with a subject before its match
 /// result is rebuilt instead. Each receiver in the result raises this limit by one.
 const CANDIDATES_BASE: usize = 32;
-/// Work for removing wildcard subscriptions from a match result after which it is rebuilt instead,
-/// for each receiver in it. Each removal searches the whole result, and a rebuild can be divided
-/// over several turns (see [`search`](super::search)).
+/// Work allowed per receiver for removing wildcard subscriptions from a match result. Beyond this
+/// limit, the result is rebuilt instead. Each removal searches the whole result, and a rebuild can
+/// be divided over several turns (see [`search`](super::search)).
 const REMOVAL_WORK_PER_RECEIVER: usize = 8;
 
 /// Cached match result, with the state that shows whether it is current.
 #[derive(Debug)]
 pub(super) struct Slot {
-    /// Shared with the deliveries that hold it. They keep the old result when this one changes.
+    /// Cached match result, shared with ongoing deliveries. These deliveries keep the old result
+    /// when the slot changes.
     pub(super) set: Arc<MatchSet>,
     /// Number of wildcard subscription changes that the match result includes, or [`STALE`].
     pub(super) applied_changes: u64,
@@ -129,7 +130,8 @@ impl Slot {
     }
 }
 
-/// Returns a match result for changes. If a delivery holds it, this copies it first.
+/// Returns a mutable reference to a match result. Copies the result first if a delivery still holds
+/// it.
 pub(super) fn writable<'a>(set: &'a mut Arc<MatchSet>, meter: &mut Meter) -> &'a mut MatchSet {
     if Arc::get_mut(set).is_none() {
         meter.charge(set.bytes());

@@ -1,4 +1,4 @@
-//! Memory of each subscription, for the limit of its client.
+//! Estimates the memory of each subscription, to enforce the per-client limit.
 
 use super::Interest;
 use super::subs::{ConnSubs, NOT_IN_TRIE, Sub, SubId};
@@ -10,7 +10,7 @@ use crate::subject;
 const TABLE_BYTES: usize = 144;
 /// Approximate memory of a token in the trie of the subjects with wildcards, in bytes.
 const TOKEN_BYTES: usize = 72;
-/// Approximate memory of a short subject with wildcards in the trie, for each of its bytes.
+/// Approximate trie memory per byte of a short wildcard subject, in bytes.
 const SHORT_SUBJECT_FACTOR: usize = 12;
 /// Length in bytes from which the tokens of a subject are counted.
 const COUNTED_SUBJECT_BYTES: usize = 64;

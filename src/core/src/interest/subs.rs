@@ -209,7 +209,7 @@ impl ConnSubs {
         self.memory_bytes
     }
 
-    /// Changes the charge of the connection.
+    /// Sets the subscription memory charged to the connection, in bytes.
     pub(super) fn set_memory_bytes(&mut self, bytes: usize) {
         self.memory_bytes = bytes;
     }

@@ -36,14 +36,15 @@ struct Node {
     star_child: u32,
     /// Number of child nodes with a literal token.
     children: u32,
-    /// Exclusive or of the ids of these children, which is the id of the child if there is only
-    /// one.
+    /// XOR of the ids of all child nodes with a literal token. With a single such child, this is
+    /// its id.
     child_ids: u32,
     /// Subscriptions whose subject ends at this trie node.
     exact: SubList,
     /// Subscriptions whose subject ends with `>` after this trie node.
     full_wildcard: SubList,
-    /// Whether the node is behind the first [`SINGLE_TOKENS`] tokens, so that it can hold several.
+    /// Whether the node comes after the first [`SINGLE_TOKENS`] tokens and can therefore hold
+    /// several tokens.
     is_series: bool,
 }
 
@@ -152,7 +153,7 @@ impl Trie {
         self.searches += 1;
     }
 
-    /// Ends a call of [`hold_nodes`](Self::hold_nodes).
+    /// Releases the hold on removed node ids that [`hold_nodes`](Self::hold_nodes) took.
     pub(super) fn release_nodes(&mut self) {
         self.searches -= 1;
     }
@@ -196,7 +197,7 @@ impl Trie {
     }
 
     /// Removes a subscription from the trie. Its record has already been freed. Nodes that become
-    /// empty are removed, too. Returns their number.
+    /// empty are removed, too. Returns the number of removed nodes.
     pub(super) fn remove(
         &mut self,
         trie_node: u32,
@@ -265,7 +266,7 @@ impl Trie {
         }
     }
 
-    /// Searches from a node on, which is given with its depth.
+    /// Searches the trie, starting at the given node and depth.
     #[inline]
     fn walk_from(
         &self,

@@ -262,7 +262,7 @@ fn text_of(value: &RawValue) -> Option<String> {
     text.ok().map(|LossyString(text)| text)
 }
 
-/// Folds the case of a key as Go does. The long s and the Kelvin sign are letters `s` and `k`, too.
+/// Folds the case of a key as Go does. The long s and the Kelvin sign fold to `s` and `k`.
 fn folded(key: &str) -> String {
     let fold = |letter: char| match letter {
         '\u{17f}' => 's',

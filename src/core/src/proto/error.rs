@@ -128,8 +128,8 @@ pub enum ProtocolError {
 impl ProtocolError {
     /// Returns the text that the client receives in `-ERR`, capitalized as in gnatsd 1.2.0.
     ///
-    /// `Authentication Timeout` is that of nats-server 2.x. Its clients treat the old text as an
-    /// unknown error.
+    /// `Authentication Timeout` is the wording of nats-server 2.x, whose clients treat the old text
+    /// as an unknown error.
     pub fn wire_text(self) -> &'static str {
         match self {
             ProtocolError::InvalidSubject => "Invalid Subject",

@@ -11,21 +11,21 @@ use crate::time::Time;
 
 /// Maximum number of connections that are being opened at the same time.
 const DIALS_MAX: usize = 8;
-/// Maximum number of connections to one server that this server accepts while the other one decides
-/// which of them stays.
+/// Maximum number of connections accepted with one peer while that peer decides which connection to
+/// keep.
 const SAME_SERVER_MAX: usize = 4;
-/// Time that a server with a higher ID leaves to the other one for connecting first.
+/// Delay before the server with the higher ID connects, so that its peer can connect first.
 const COURTESY_DELAY: Duration = Duration::from_millis(20);
-/// Age from which the end of a route does not count as a failed attempt.
+/// Minimum time that a route must stay open for its closing not to count as a failed attempt.
 ///
 /// A server may accept a route and close it at once, for example because of a wrong password.
 /// Without this limit, it would be dialled again without a growing delay.
 const STABLE_AGE: Duration = Duration::from_secs(1);
 /// Maximum number of servers that are known from the reports of others.
 const REPORTED_MAX: usize = 1000;
-/// Maximum number of addresses of one server that clients are told.
+/// Maximum number of addresses per server that are advertised to clients.
 const CLIENT_URLS_MAX: usize = 64;
-/// Maximum length of an address that clients are told, in bytes: a host name and a port.
+/// Maximum length of an address advertised to clients, in bytes: a host name and a port.
 const CLIENT_URL_BYTES_MAX: usize = 253 + 6;
 
 /// Options of the cluster that concern the connections between its servers.
@@ -36,7 +36,7 @@ pub struct MeshConfig {
     /// Whether the delay between two attempts may grow to 30 s. Otherwise it grows to 1 s.
     pub has_backoff: bool,
     /// Number of further attempts to reach a reported server after the first has failed. With 0, a
-    /// server that has had a route is tried for as long as another one reports it.
+    /// server that has had a route is tried for as long as any peer reports it.
     pub retries: u32,
 }
 
@@ -55,8 +55,8 @@ struct Route {
 pub enum Registration {
     /// The connection is a route to that server.
     Accepted {
-        /// Older route to the same server. The other server closes one of them, unless the older
-        /// one is dead. It should be checked with a PING.
+        /// Older route to the same server, which should be checked with a PING. The other server
+        /// closes one of the two routes, unless the older route is dead.
         beside: Option<ConnKey>,
     },
     /// The connection must be closed.
@@ -80,7 +80,7 @@ pub enum Rejection {
     Removed,
 }
 
-/// What a [`Mesh`] does after a connection that it has asked for has ended.
+/// Next action of a [`Mesh`] after one of its outgoing connections has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Plan {
     /// The mesh will ask for another connection.
@@ -99,7 +99,7 @@ pub enum Plan {
 pub enum InfoSubject {
     /// The server of the route.
     Peer {
-        /// Whether the server may accept subscriptions now that it has ignored before.
+        /// Whether the server may now accept subscriptions that it previously ignored.
         accepts_more: bool,
     },
     /// Another server.
@@ -135,8 +135,8 @@ impl Mesh {
     /// Replaces the options. Returns the routes that must be closed, because their servers are no
     /// longer configured.
     ///
-    /// A route stays open if the other server has opened it, or if a third one has reported the
-    /// other server. It would be opened again at once.
+    /// A route stays open if the other server has opened it, or if a third server has reported that
+    /// server. If such a route were closed, it would be reopened at once.
     pub fn configure(&mut self, config: MeshConfig, now: Time) -> Vec<(ConnKey, Address)> {
         let mut removed = Vec::new();
         let old_targets = std::mem::take(&mut self.targets);
@@ -266,7 +266,7 @@ impl Mesh {
         self.forget();
     }
 
-    /// Returns the address that the connection `conn`, which was opened for `dial`, leads to.
+    /// Returns the remote address of the connection `conn`, which was opened for `dial`.
     pub fn dialled_address(&self, conn: ConnKey, dial: DialId) -> Option<Address> {
         let states = [State::Dialling(dial), State::Connected(conn)];
         let mut targets = self.targets.iter();
@@ -337,14 +337,15 @@ impl Mesh {
         Registration::Accepted { beside }
     }
 
-    /// Returns whether this server decides which of several connections to another one stays.
+    /// Returns whether this server decides which of several connections to a peer is kept.
     ///
     /// Two servers often connect to each other at the same time. If both closed a connection, they
     /// could lose both, and messages on them. So the server with the lower ID keeps the first
     /// connection on which it receives INFO. It closes the others before it has sent any
     /// subscription on them. The other server therefore never sends a message there.
     ///
-    /// Only this server follows the rule. All other kinds keep the first connection that they know.
+    /// Only this implementation follows the rule. Other implementations keep the first connection
+    /// that they know.
     fn decides_about(&self, info: &RouteInfo) -> bool {
         !info.bilingual || self.own_id < info.server_id
     }
@@ -445,7 +446,7 @@ impl Mesh {
         });
     }
 
-    /// Returns how long to wait before connecting to a server that another one has reported.
+    /// Returns how long to wait before connecting to a server that a peer has reported.
     ///
     /// Two servers often hear of each other at the same time. The one with the lower ID connects
     /// first, so that they do not open two connections.

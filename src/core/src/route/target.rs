@@ -114,8 +114,8 @@ pub(super) struct Target {
     pub(super) is_configured: bool,
     /// ID of the server, as far as it is known.
     pub(super) server_id: Option<String>,
-    /// Routes whose servers have reported this one. A server that nobody reports any more is
-    /// forgotten.
+    /// Routes whose servers have reported this target server. A server that nobody reports any more
+    /// is forgotten.
     pub(super) reporters: Vec<ConnKey>,
     pub(super) state: State,
     /// Number of failed attempts since the last route.

@@ -190,7 +190,7 @@ impl World {
         self.now = end;
     }
 
-    /// Panics if a server that is up has no route to another one.
+    /// Panics unless every running server has a route to every other running server.
     fn check_complete(&self) {
         let up: Vec<_> = self.servers.iter().filter(|server| server.is_up).collect();
         for server in &up {

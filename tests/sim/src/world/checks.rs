@@ -57,8 +57,8 @@ impl World {
     /// Checks how often messages were sent to a shard (thread).
     ///
     /// A shard may receive a message once for all plain subscriptions, and once for each queue
-    /// group. It may return for each member that has joined a group there. If the simulation was
-    /// idle when the message was sent, it must only go to shards with subscribers.
+    /// group. The message may come back for each member that has joined a group there. If the
+    /// simulation was idle when the message was sent, it must only go to shards with subscribers.
     pub(super) fn check_visits(&mut self, findings: &mut Vec<Finding>) {
         let shared = self.shared.borrow();
         let history = &self.history;

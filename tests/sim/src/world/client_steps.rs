@@ -199,8 +199,8 @@ impl World {
         }
     }
 
-    /// Records an operation that a simulated client has received. Returns the event that can start
-    /// reactions, if it is one.
+    /// Records an operation that a simulated client has received. Returns a trigger if the
+    /// operation can start reactions.
     fn record(
         &mut self,
         at: ClientId,

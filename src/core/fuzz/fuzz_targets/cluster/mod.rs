@@ -1,7 +1,7 @@
 //! Server in a cluster, for fuzzing what another server sends to it.
 //!
-//! One shard has a client, and the other has two routes: the fuzzed one, and one that must not
-//! notice it.
+//! One shard has a client, and the other has two routes: the fuzzed one, and a healthy route that
+//! must stay unaffected.
 
 mod edge;
 

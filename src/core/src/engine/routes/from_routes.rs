@@ -9,7 +9,7 @@ use crate::proto::encode::push_decimal;
 use crate::proto::route::{GLOBAL_ACCOUNT, Recipients, RoutedMessage};
 use crate::shard_set::ShardSet;
 
-/// Start of the identifier of a subscription in a queue group, in dialect one.
+/// Prefix of a queue subscription's identifier in the route protocol of gnatsd 1.x.
 const QUEUE_SID_PREFIX: &[u8] = b"QRSID:";
 
 impl Engine {
@@ -62,7 +62,7 @@ impl Engine {
         Flow::Continue
     }
 
-    /// Returns whether the permissions for routes let a message of another server in.
+    /// Returns whether the route permissions allow importing a message from another server.
     ///
     /// gnatsd 1.x applies the allowed subjects only to subscriptions, so in its dialect only the
     /// denied ones count.

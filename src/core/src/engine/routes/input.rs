@@ -1,4 +1,4 @@
-//! Operations of other servers.
+//! Handles the protocol operations received from other servers.
 
 use std::sync::Arc;
 
@@ -29,10 +29,11 @@ const LIMITS_BEFORE_LOGIN: RouteLimits = RouteLimits {
     line_bytes_max: 4 * 1024,
     message_bytes_max: 0,
 };
-/// Maximum number of members of a queue group that are distinguished on a route.
+/// Maximum number of members that are tracked for one queue group on a route.
 const GROUP_MEMBERS_MAX: u32 = 4096;
-/// Maximum total length of the subjects and names of these members in bytes. A group with very long
-/// texts has fewer members, so that one line of another server cannot take hundreds of megabytes.
+/// Maximum total length of the subjects and names stored for the members of one queue group on a
+/// route, in bytes. A group with very long texts has fewer members, so that one line of another
+/// server cannot take hundreds of megabytes.
 const GROUP_TEXT_BYTES_MAX: u32 = 1024 * 1024;
 
 impl Engine {
@@ -65,8 +66,8 @@ impl Engine {
         self.keep_rest(key, input, &rest);
     }
 
-    /// Handles operations until `input` has no complete one, or the connection is paused. Returns
-    /// `false` if the connection has ended.
+    /// Handles operations until `input` contains no complete operation or the connection is paused.
+    /// Returns `false` if the connection has ended.
     fn handle_route_operations(
         &mut self,
         edge: &mut impl Edge,
@@ -216,7 +217,7 @@ impl Engine {
         })
     }
 
-    /// Returns the filter that keeps denied subjects from a wildcard subscription of another
+    /// Returns the filter that withholds denied subjects from a wildcard subscription of another
     /// server.
     pub(super) fn export_filter(
         &self,

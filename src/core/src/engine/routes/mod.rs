@@ -39,8 +39,8 @@ use session::Stage;
 use to_routes::{Receiver, SentLine};
 pub(super) use trace::trace_sent;
 
-/// Number of pending bytes up to which a new route is told about existing subscriptions. The rest
-/// follows when it has received them.
+/// Maximum number of pending bytes to queue on a new route when announcing existing subscriptions.
+/// The remaining subscriptions follow as the data is sent.
 const ANNOUNCED_AHEAD_BYTES: usize = 64 * 1024;
 /// Number of subjects or subscriptions of clients that are checked in a turn after the permissions
 /// for routes have changed.
@@ -55,11 +55,11 @@ pub struct ClusterConfig {
     pub credentials: Option<(String, Secret)>,
     /// Servers to connect to.
     pub mesh: MeshConfig,
-    /// Subscriptions of clients that other servers are told about, as permissions to subscribe.
-    /// `None` means all.
+    /// Subscribe permissions that select which client subscriptions are announced to other servers.
+    /// `None` allows all.
     pub import: Option<Arc<Permissions>>,
-    /// Subscriptions of other servers that this one accepts, as permissions to subscribe. `None`
-    /// means all.
+    /// Subscribe permissions that select which subscriptions are accepted from other servers.
+    /// `None` allows all.
     ///
     /// Messages with denied subjects are also withheld from subscriptions with wildcards.
     pub export: Option<Arc<Permissions>>,
@@ -69,8 +69,8 @@ pub struct ClusterConfig {
 #[derive(Debug)]
 pub(super) struct Routes {
     mesh: Mesh,
-    /// Information about this server for other servers. The cluster name may be that of another
-    /// server, if this one has invented its own.
+    /// Information that this server sends to other servers. A generated cluster name may have been
+    /// replaced by another server's cluster name.
     info: RouteInfo,
     /// Number of times that `info` has changed.
     info_revision: u32,
@@ -100,10 +100,10 @@ pub(super) struct Routes {
 /// Connection to another server.
 #[derive(Debug)]
 struct Session {
-    /// Set if this server has opened the connection.
+    /// Id of the outgoing connection attempt. `None` if the other server opened the connection.
     dial: Option<DialId>,
     stage: Stage,
-    /// Value of [`Routes::info_revision`] when the other server last received the INFO of this one.
+    /// Value of [`Routes::info_revision`] when the other server last received this server's INFO.
     /// `None` if it has not received any.
     greeted: Option<u32>,
     /// Whether the other server accepts another INFO.
@@ -151,9 +151,10 @@ impl Routes {
         self.mesh.dial_failed(dial, now);
     }
 
-    /// Replaces the cluster name of this server by that of another one, unless it is configured.
+    /// Adopts another server's cluster name if this server's cluster name was generated rather than
+    /// configured.
     ///
-    /// Of two invented names, all servers take the greater one. nats-server 2.x has the same rule.
+    /// If both names were generated, the greater name wins. nats-server 2.x has the same rule.
     fn adopt_cluster_name(&mut self, other: &RouteInfo) {
         let is_better = !other.cluster_dynamic || other.cluster > self.info.cluster;
         if self.info.cluster_dynamic && !other.cluster.is_empty() && is_better {
@@ -280,8 +281,8 @@ impl Engine {
     }
 }
 
-/// Returns the subscription identifier that stands for the interest of another server of dialect
-/// two. `number` distinguishes the members of a queue group.
+/// Returns the subscription identifier that represents interest received in the route protocol of
+/// nats-server 2.x. `number` distinguishes the members of a queue group.
 fn interest_sid(subject: &[u8], queue: &[u8], number: u32) -> Vec<u8> {
     let mut sid = Vec::with_capacity(subject.len() + queue.len() + 12);
     write::interest(&mut sid, subject, queue, number + 1);

@@ -1,8 +1,8 @@
 //! Applies changed options of the cluster to the routes that are already open.
 //!
 //! A route stays open if the change does not concern it. The other servers learn about the changes
-//! through another INFO. Those that do not accept one, gnatsd 1.2 and 1.3, are connected again if
-//! they have to know about it.
+//! through another INFO. gnatsd 1.2 and 1.3 do not accept a second INFO, so their routes are
+//! reopened if they need to learn of the change.
 
 use super::session::Stage;
 use super::{Engine, Routes};
@@ -13,7 +13,7 @@ use crate::proto::route::RouteInfo;
 
 impl Routes {
     /// Replaces the INFO for other servers. The cluster name stays, because the servers may have
-    /// agreed on another one than is configured.
+    /// agreed on a name that differs from the configured name.
     fn update_info(&mut self, info: &RouteInfo) {
         let info = RouteInfo {
             cluster: self.info.cluster.clone(),
@@ -53,8 +53,8 @@ impl Engine {
         }
     }
 
-    /// Applies the current options to a route. `old_revision` is that of the options which applied
-    /// before.
+    /// Applies the current options to a route. `old_revision` is the revision of the route's
+    /// previous options.
     pub(in crate::engine) fn update_route(
         &mut self,
         edge: &mut impl Edge,
@@ -108,7 +108,7 @@ impl Engine {
         }
     }
 
-    /// Sends the changed INFO to all servers that accept another one.
+    /// Sends the changed INFO to all servers that accept INFO updates.
     pub(super) fn send_changed_info(&mut self) {
         let Some(routes) = &mut self.routes else {
             return;

@@ -20,8 +20,8 @@ use crate::quote::Printable;
 use crate::route::{Address, InfoSubject, Plan, Registration, Rejection};
 use crate::time::Time;
 
-/// First `proto` value of a server that accepts more than one INFO about the same server. Others
-/// take the second one for that of a duplicate route, and close the connection.
+/// Lowest `proto` value of servers that accept repeated INFO messages about the same server. Older
+/// servers mistake the second INFO for a duplicate route and close the connection.
 const PROTO_WITH_UPDATES: i64 = 1;
 /// Time after which an accepted connection gets INFO although it has sent no CONNECT.
 ///
@@ -30,12 +30,11 @@ const PROTO_WITH_UPDATES: i64 = 1;
 const GREETING_DELAY: Duration = Duration::from_millis(100);
 /// Time without messages or interest after which a route may be dead.
 const PROBE_SILENCE: Duration = Duration::from_secs(1);
-/// Time in which the server of a route that may be dead must answer a PING.
+/// Timeout for the response to a PING that checks whether a route is dead.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time in which another server must introduce itself after it has opened a connection. Its login
-/// is a part of this time.
+/// Time allowed for another server to log in and send its INFO on an incoming connection.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time in which another server must introduce itself after this one has connected to it.
+/// Time allowed for another server to send its INFO on an outgoing connection.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Stage of a connection to another server.
@@ -214,7 +213,8 @@ impl Engine {
         Flow::Closed
     }
 
-    /// Handles an INFO of another server. It is about that server, or about a third one.
+    /// Handles an INFO received from another server, which describes either the sender or a third
+    /// server.
     pub(super) fn handle_route_info(
         &mut self,
         edge: &mut impl Edge,
@@ -442,8 +442,8 @@ fn log_plan(log: &mut Log, address: &Address, plan: &Plan) {
     log.add_plain(Level::Debug, format_args!("{text}"));
 }
 
-/// Returns the error text if this server and another one belong to different clusters. `name` is
-/// that of the other server's cluster. It does not count if that server has invented it.
+/// Returns an error text if another server belongs to a different cluster. `name` is that server's
+/// cluster name. A generated name never conflicts.
 fn name_conflict(own: &RouteInfo, name: &str, is_invented: bool) -> Option<String> {
     let are_fixed =
         !(own.cluster_dynamic || is_invented || own.cluster.is_empty() || name.is_empty());

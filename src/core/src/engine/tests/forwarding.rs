@@ -250,7 +250,8 @@ fn message_visits_denied_members_only_once() {
     assert_eq!(forwards_to_denied_members(|_| {}), 2);
 }
 
-/// Tests that the test above detects a server that does not record the visits.
+/// Tests that the check of the forwarding count detects a server that does not record which shards
+/// a message has visited.
 #[cfg(feature = "mutants")]
 #[test]
 fn visits_must_be_recorded() {

@@ -1,5 +1,5 @@
 //! Tests of messages that are delivered over several turns, because they have too many receivers
-//! for one.
+//! for a single turn.
 
 use super::test_shard::TestShard;
 use crate::client::CloseReason;

@@ -191,7 +191,7 @@ fn info_that_changed_during_a_tls_handshake_is_sent_again() {
     }
 }
 
-/// Runs turns until all connections are updated. Returns their number.
+/// Runs turns until all connections are updated. Returns the number of turns.
 fn turns_to_update(w: &mut TestShard) -> usize {
     let mut turns = 0;
     while w.engine.is_reconfiguring() {

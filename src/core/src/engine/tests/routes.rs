@@ -255,7 +255,7 @@ fn client_urls_follow_the_members() {
     assert_eq!(seen, [("S0", true, true), ("S2", true, false)]);
 }
 
-/// Opens a connection to a server as if from another one, and returns its key.
+/// Opens a connection to a server, posing as a peer server. Returns the connection key.
 fn join(cluster: &mut Cluster, id: &str, proto: u8) -> ConnKey {
     let shard = cluster.cluster_shard(0);
     let key = shard.open();

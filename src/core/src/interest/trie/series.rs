@@ -67,8 +67,8 @@ impl Trie {
         node
     }
 
-    /// Gives a node without a parent its series and its place. `hash` is that of the parent and
-    /// the first token.
+    /// Attaches a detached node to `parent` and sets its tokens. `hash` is the hash of the parent
+    /// and the first token.
     fn link(&mut self, at: u32, parent: u32, hash: u32, token: Token) {
         if token.text() == b"*" {
             self.nodes[parent].star_child = at;
@@ -94,7 +94,7 @@ impl Trie {
         upper
     }
 
-    /// Merges a node with its child if it has only one, and no subscriptions.
+    /// Merges a node with its child if the node has exactly one child and no subscriptions.
     ///
     /// This is left out while a search is suspended, because the search may continue at the node.
     #[cold]

@@ -58,7 +58,8 @@ pub struct RouteInfo {
     /// Name of the cluster. Servers of version 1.x have none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cluster: String,
-    /// Whether the server has invented the cluster name and accepts another one.
+    /// Whether the cluster name was generated rather than configured, so that the server may adopt
+    /// a different name.
     #[serde(skip_serializing_if = "is_false")]
     pub cluster_dynamic: bool,
     /// Addresses for clients of the server, in the form `host:port`.
@@ -71,10 +72,12 @@ pub struct RouteInfo {
     /// server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub route_account: Option<String>,
-    /// Whether the server uses both dialects. Only this server sends the field.
+    /// Whether the server supports the route protocols of both gnatsd 1.x and nats-server 2.x. Only
+    /// this implementation sends the field.
     #[serde(skip_serializing_if = "is_false")]
     pub bilingual: bool,
-    /// Subscriptions of its clients that the server tells others about. `None` means all.
+    /// Permissions that select which client subscriptions the server announces to its peers. `None`
+    /// allows all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub import: Option<SubjectLists>,
     /// Subscriptions of other servers that the server accepts. `None` means all.
@@ -143,7 +146,8 @@ pub struct RouteConnect {
     pub name: String,
     /// Name of the cluster. Servers of version 1.x have none.
     pub cluster: String,
-    /// Whether the server has invented the cluster name and accepts another one.
+    /// Whether the cluster name was generated rather than configured, so that the server may adopt
+    /// a different name.
     pub cluster_dynamic: bool,
     /// Whether the server requires TLS on its own port for routes.
     pub tls_required: bool,

@@ -63,7 +63,8 @@ impl<'a> Words<'a> {
     }
 }
 
-/// Returns whether a byte separates arguments. A CR within a line does, as in the Go server.
+/// Returns whether a byte separates arguments. A CR within a line is a separator, as in the Go
+/// server.
 pub(super) fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\r')
 }

@@ -13,7 +13,7 @@ use crate::proto::route::SubjectLists;
 use crate::route::RouteUrl;
 
 impl Cluster {
-    /// Starts a server that no other one knows.
+    /// Starts a single server without peers.
     fn alone() -> Self {
         Cluster {
             servers: vec![server(0, &[])],
