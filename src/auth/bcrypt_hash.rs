@@ -122,7 +122,7 @@ impl Hash {
         self.cost
     }
 
-    /// Returns whether a password matches this bcrypt hash, without a pause.
+    /// Returns whether a password matches this bcrypt hash. Does not yield to other threads.
     #[cfg(test)]
     pub(super) fn is_of(&self, password: &str) -> bool {
         let key = BcryptKey::new(password);

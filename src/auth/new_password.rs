@@ -10,7 +10,8 @@ const PASSWORD_LEN: usize = 22;
 const CHARACTERS: &[u8; 72] =
     b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789!@#$%^&*()";
 
-/// Cost for requests below the valid range. Source: Go's `x/crypto/bcrypt`.
+/// bcrypt cost that is used if the requested cost is below the valid range. Source: Go's
+/// `x/crypto/bcrypt`.
 const COST_DEFAULT: u32 = 10;
 
 /// Returns a random password of 22 characters.

@@ -4,8 +4,9 @@
 //! the next job (see [`waiting`]) and reports the results. The others compute the hashes. They have
 //! the lowest priority, so that they run only when the shards leave CPU time.
 //!
-//! If they make no progress, the first thread computes the hashes itself, with a limited share of a
-//! busy CPU (see [`pace`]). Clients can therefore log in even if other programs keep all CPUs busy.
+//! If the low-priority threads make no progress, the normal-priority thread computes the hashes
+//! itself, with a limited share of a busy CPU (see [`pace`]). Clients can therefore log in even if
+//! other programs keep all CPUs busy.
 //!
 //! The threads share no locks with the shards. A thread with low priority could be interrupted
 //! while it holds one, and would then block a shard.
@@ -108,7 +109,7 @@ impl HashPool {
         Ok(())
     }
 
-    /// Starts the thread that distributes the jobs. It starts the others.
+    /// Starts the thread that distributes the jobs. That thread starts the workers.
     fn start(&self) -> io::Result<Sender<Event>> {
         let (sender, events) = channel();
         let to_self = sender.clone();
@@ -143,7 +144,7 @@ impl Default for HashPool {
     }
 }
 
-/// Refuses all jobs, also those that are running.
+/// Refuses the logins of all jobs, including the running jobs.
 impl Drop for HashPool {
     fn drop(&mut self) {
         let events = self

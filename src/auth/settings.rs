@@ -10,7 +10,7 @@ use super::verifier::fingerprint;
 /// Default time that a client has to send CONNECT. Source: gnatsd 1.2.0.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 
-/// Number of bytes that earlier functions have used of the stack, with ample room.
+/// Number of stack bytes to overwrite. This is well above what earlier function calls have used.
 const STACK_BYTES: usize = 64 * 1024;
 
 /// Credentials that clients need to log in.

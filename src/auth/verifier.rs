@@ -93,8 +93,8 @@ impl Verifier {
     }
 }
 
-/// Returns a text that stands for a password or token in clear text. It is the same for equal
-/// texts, but only within this process.
+/// Returns a fingerprint of a clear-text password or token. Equal secrets have equal fingerprints,
+/// but only within this process.
 ///
 /// Hashes and empty texts are returned unchanged.
 pub(super) fn fingerprint(secret: &Secret) -> Secret {

@@ -111,8 +111,8 @@ fn find_option<T>(tables: &[&'static [Opt<T>]], key: &str) -> Option<&'static Op
     options.find(|option| option.keys.contains(&name.as_str()))
 }
 
-/// Positions of the values in a block, by the first name of their option. Those of variables are
-/// left out.
+/// Positions of the values in a block, by the first name of their option. The positions of
+/// variables are left out.
 pub(super) type Positions = HashMap<&'static str, Position>;
 
 /// Applies the entries of a block in the order of the file. If an option is set several times, the
@@ -147,7 +147,8 @@ pub(super) fn apply<T>(
     positions
 }
 
-/// Returns whether a key that is used as a variable does not set the option of the same name.
+/// Returns whether a key that is used as a variable is only a variable, and does not also set the
+/// option of the same name.
 ///
 /// gnatsd 1.2.0 always sets the option. The variable may have been meant for something else if
 /// another key sets the option, or if the option does not take such a value.
@@ -221,8 +222,8 @@ fn unquoted_minutes(entry: &Entry, findings: &mut Findings) -> Option<Entry> {
     None
 }
 
-/// Sets an option. If it needs a text, a variable such as `12345` is one, and so is a word such as
-/// `3#4` or `5k`.
+/// Sets an option from a value. If the option needs a string, a variable's value such as `12345` or
+/// an unquoted word such as `3#4` or `5k` is taken as written.
 fn set_value<T>(
     set: fn(&mut T, &Value) -> Result<(), Reason>,
     into: &mut T,

@@ -249,21 +249,22 @@ impl Changes {
         }
     }
 
-    /// Adds a line with the new value if it differs.
+    /// Adds a log line with the new value if the option has changed.
     fn value<T: PartialEq + Display + ?Sized>(&mut self, name: &str, old: &T, new: &T) {
         if old != new {
             self.lines.push(format!("Reloaded: {name} = {new}"));
         }
     }
 
-    /// Adds a line without the value if it differs.
+    /// Adds a log line if a secret option has changed. The line omits the value.
     fn secret<T: PartialEq>(&mut self, name: &str, old: &T, new: &T) {
         if old != new {
             self.lines.push(format!("Reloaded: {name}"));
         }
     }
 
-    /// Adds a line with the new path. Like gnatsd 1.2.0, this is silent if there is none now.
+    /// Adds a log line with the new path if the option has changed. As in gnatsd 1.2.0, removing
+    /// the path is not logged.
     fn path(&mut self, name: &str, old: Option<&PathBuf>, new: Option<&PathBuf>) {
         if let Some(new) = new.filter(|new| Some(*new) != old) {
             self.lines
@@ -271,7 +272,7 @@ impl Changes {
         }
     }
 
-    /// Adds an error if an option differs that only a restart can change.
+    /// Adds an error if the option has changed. Used for options that require a restart.
     fn refuse<T: PartialEq + Debug>(&mut self, name: &str, old: &T, new: &T) {
         if old != new {
             let text = format!("Config reload not supported for {name}: old={old:?}, new={new:?}");

@@ -43,7 +43,7 @@ pub enum Reason {
         /// means the block of the key.
         home: Option<&'static str>,
     },
-    /// The key is not an option, and its value contains one that must not be ignored.
+    /// The key is not an option, and its value contains an option that must not be ignored.
     Lost {
         /// Key in the file.
         key: String,

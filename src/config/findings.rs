@@ -28,7 +28,8 @@ impl Findings {
         });
     }
 
-    /// Adds an error that counts only if nobody has to log in. Otherwise it is the warning `text`.
+    /// Records a problem that is an error if the server requires no login. Otherwise the problem is
+    /// reported as the warning `text`.
     pub(super) fn refuse_if_open(&mut self, position: &Position, reason: Reason, text: &str) {
         let error = ConfigError {
             position: Some(position.clone()),
@@ -37,7 +38,8 @@ impl Findings {
         self.doubtful.push((error, format!("{position}: {text}")));
     }
 
-    /// Decides on the errors of [`Findings::refuse_if_open`].
+    /// Reports the problems from [`Findings::refuse_if_open`]: as errors if the server requires no
+    /// login (`is_open`), and otherwise as warnings.
     pub(super) fn decide(&mut self, is_open: bool) {
         for (error, warning) in std::mem::take(&mut self.doubtful) {
             if is_open {

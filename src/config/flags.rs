@@ -197,8 +197,8 @@ pub(super) fn find(name: &str) -> Option<&'static Flag> {
         .map(|(flag, _)| flag)
 }
 
-/// Returns the secrets in the arguments behind the program name. Each has the index of its
-/// argument, which ends with it, and its length in bytes.
+/// Finds the secrets in the arguments after the program name. For each secret, returns the index of
+/// its argument and the secret's length in bytes. A secret is always at the end of its argument.
 pub fn secret_values(arguments: Vec<String>) -> Vec<(usize, usize)> {
     let is_secret =
         |flag: &Flag| all().any(|(one, is_secret)| is_secret && one.names == flag.names);
@@ -236,7 +236,7 @@ pub(super) fn apply(
     result
 }
 
-/// Returns the usage text. It contains that of gnatsd 1.2.0.
+/// Returns the usage text, which includes the usage text of gnatsd 1.2.0.
 pub fn usage() -> String {
     let mut flags: Vec<&Flag> = all().map(|(flag, _)| flag).collect();
     let order = |flag: &&Flag| ORDER.iter().position(|name| *name == flag.names[0]);

@@ -77,7 +77,8 @@ pub const PORT_RANDOM: i32 = -1;
 /// Default limit of client connections. Source: gnatsd 1.2.0.
 pub const CONNECTIONS_MAX_DEFAULT: i64 = 64 * 1024;
 
-/// Defines a struct whose fields can have a default value. Without one, it is that of the type.
+/// Defines a struct whose fields can have a default value. Other fields use the default of their
+/// type.
 macro_rules! with_defaults {
     (
         $(#[$attribute:meta])*

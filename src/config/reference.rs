@@ -34,7 +34,7 @@ struct Row {
     tests: &'static [Test],
 }
 
-/// What happens to an option.
+/// Level of support that this server has for an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Support {
     /// The option has its effect.

@@ -20,7 +20,7 @@ pub(super) struct Resolved {
     pub(super) is_of_process: bool,
 }
 
-/// Resolves all links in a path. Missing files are no error.
+/// Resolves all links in a path. Missing files are not an error.
 ///
 /// In folders such as `/tmp`, another user can place a link to a file that only this process may
 /// write to. Links there are not followed.
@@ -79,8 +79,8 @@ fn parts(path: &Path) -> impl Iterator<Item = OsString> {
     parts.map(|part| part.as_os_str().to_owned())
 }
 
-/// Returns whether a user other than this one, root and the owner of the folder may have created
-/// the link. In a folder that everybody can write to, this is always assumed.
+/// Returns whether an untrusted user may have created the link. The user of this process, root and
+/// the folder's owner are trusted. Always returns `true` in a world-writable folder.
 fn may_be_foreign(link: &fs::Metadata, folder: &fs::Metadata) -> bool {
     let trusted = [0, geteuid().as_raw(), folder.uid()];
     let (is_open_to_all, is_open_to_group) =

@@ -165,8 +165,8 @@ fn descriptors_max() -> u64 {
     limit - RESERVED_MAX.min(limit / 8)
 }
 
-/// Returns the connection with a file descriptor below `max`, or unchanged as an error if there is
-/// none.
+/// Ensures that the connection uses a file descriptor below `max`. If no such descriptor is free,
+/// returns the unchanged connection as the error.
 ///
 /// The system always uses the lowest free number, so a higher one means that all others are in use.
 fn leave_reserve(stream: TcpStream, max: u64) -> Result<TcpStream, TcpStream> {
@@ -203,7 +203,7 @@ mod tests {
         assert!(descriptors_max() >= 32);
     }
 
-    /// nats-server disables them on purpose, and users compare the traffic.
+    /// nats-server disables TCP keepalive probes on purpose, and users compare the traffic.
     #[test]
     fn clients_get_no_keepalive_probes() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -136,9 +136,9 @@ fn select_address(addresses: &[SocketAddr]) -> Option<SocketAddr> {
     v4.or(addresses.first()).copied()
 }
 
-/// Binds a socket to all IPv6 and IPv4 addresses, or only to those of IPv4 if the machine has no
-/// IPv6. Any other error, for example because another program uses the port in one of the families,
-/// concerns both.
+/// Binds a socket to all IPv6 and IPv4 addresses. Falls back to IPv4 only if the machine has no
+/// IPv6. Any other error fails the whole call, even if the port is in use in just one address
+/// family.
 fn bind_to_all(port: u16, shares_port: bool) -> io::Result<Socket> {
     bind_socket((Ipv6Addr::UNSPECIFIED, port).into(), true, shares_port).or_else(|error| {
         let error_number = Errno::from_io_error(&error);

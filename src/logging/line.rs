@@ -42,8 +42,8 @@ pub(super) struct Line {
     pub(super) time: Timestamp,
     /// Text without line breaks.
     pub(super) text: String,
-    /// Number of lost lines to report if this line cannot be written. It is 1 for an ordinary line,
-    /// and for a report of lost lines the number that it contains.
+    /// Number of lost lines to report if this line cannot be written. An ordinary line counts as 1.
+    /// A report of lost lines counts as the number that it reports.
     pub(super) loss: u64,
 }
 

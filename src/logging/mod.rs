@@ -88,7 +88,7 @@ struct Shared {
 #[derive(Debug)]
 pub struct PreparedLog {
     options: LogOptions,
-    /// `None` if the destination does not change.
+    /// Newly opened log target. `None` if the destination does not change.
     target: Option<Target>,
 }
 
@@ -176,8 +176,8 @@ impl Log {
         });
     }
 
-    /// Opens the log file again, for example after it was moved by log rotation. Does not wait for
-    /// it.
+    /// Opens the log file again, for example after it was moved by log rotation. Does not wait
+    /// until the file is open.
     pub fn reopen(&self) {
         if matches!(self.options().destination, Destination::File { .. }) {
             self.shared.queue.push_command(Command::Reopen);

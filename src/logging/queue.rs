@@ -22,14 +22,15 @@ const RESUME_BYTES: usize = QUEUE_BYTES_MAX / 2;
 /// Additional room for lines that are neither debug nor protocol lines, in bytes. Tracing thus
 /// never displaces errors, or the result of a reload.
 const RESERVE_BYTES: usize = 1024 * 1024;
-/// Duration of a call to the target after which it counts as stalled.
+/// Time limit for a call to the log target. After a longer call, the target counts as stalled.
 const CALL_MAX: Duration = Duration::from_millis(20);
-/// The same if the log was late several times in a row.
+/// Shortest time limit for a call to the log target. The limit falls to this value if the target
+/// stalls several times in a row.
 const CALL_MIN: Duration = Duration::from_millis(1);
 /// Maximum time that [`Queue::wait_for_lines`] takes, as a multiple of the maximum duration of a
 /// call. On a busy machine, the log thread may get no CPU for a while although the target is fast.
 const CALLS_PER_WAIT: u32 = 10;
-/// Number of entries that the memory of an empty queue has room for.
+/// Capacity that an empty log queue keeps, in entries.
 const ENTRIES_KEPT: usize = 1024;
 
 /// Entry of the queue.
@@ -104,7 +105,7 @@ struct State {
 }
 
 impl State {
-    /// Returns whether the target accepts nothing, or has not caught up since.
+    /// Returns whether the log target is stalled, or has not yet caught up after a stall.
     fn is_behind(&self) -> bool {
         self.is_stalled || self.last_done < self.backlog_end
     }
@@ -220,7 +221,7 @@ impl Queue {
         into.append(&mut self.lock().entries);
     }
 
-    /// Removes lines that were written or given up from the size of the queue.
+    /// Subtracts written or discarded lines from the size of the queue.
     pub(super) fn finish<'a>(&self, lines: impl Iterator<Item = &'a Line>) {
         let (mut bytes, mut last) = (0, 0);
         for line in lines.filter(|line| line.number > 0) {

@@ -92,8 +92,8 @@ impl Writer {
         self.sent = 0;
     }
 
-    /// Inserts lines in front of all others. If lines could not be written, a report of their
-    /// number follows.
+    /// Inserts lines before all pending entries. If earlier lines could not be written, also
+    /// inserts a report of their number after the new lines.
     fn insert_lines(&mut self, mut lines: Vec<Line>) {
         let failed = self.failed.take();
         lines.extend(failed.map(|(count, reason)| Line::loss(count, &reason)));
@@ -133,7 +133,8 @@ impl Writer {
         }
     }
 
-    /// Removes the first lines. Returns the number of lines that are lost if they were not written.
+    /// Removes the first `count` lines. Returns the number to report as lost if these lines were
+    /// not written.
     fn remove_lines(&mut self, count: usize) -> u64 {
         let lines = || {
             self.entries
@@ -150,8 +151,8 @@ impl Writer {
         loss
     }
 
-    /// Waits for a target that accepts nothing. A command that brings another target does not wait
-    /// for the lines before it.
+    /// Waits for a stalled log target. A command that reopens or replaces the target runs ahead of
+    /// the lines queued before it.
     fn wait_for_target(&mut self) {
         self.queue.mark_stalled();
         self.target.wait(COMMAND_DELAY);

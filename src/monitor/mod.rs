@@ -62,8 +62,8 @@ pub struct ActiveConfig {
 
 /// Starts to serve the monitoring pages on new threads, which run until the process ends.
 ///
-/// A listener is used until it is shut down, and then the next one. `clock` converts the times of
-/// the shards to wall-clock time.
+/// A listener is used until it is shut down, and then the next listener takes over. `clock`
+/// converts the times of the shards to wall-clock time.
 ///
 /// # Errors
 ///

@@ -65,7 +65,8 @@ pub(super) trait ShardQueries: Send + Sync {
         take: &mut dyn FnMut(SubSnapshot) -> ControlFlow<()>,
     ) -> Result<(), ShardUnavailable>;
 
-    /// Completes the subjects of open connections that have too many for one response of a shard.
+    /// Fetches the remaining subjects of open connections whose subjects do not fit into one
+    /// response from a shard.
     ///
     /// # Errors
     ///

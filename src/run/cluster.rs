@@ -22,8 +22,7 @@ use crate::shard::roll_out;
 use crate::shard::routes::RouteServices;
 use crate::text::{error_text, host_port};
 
-/// Version of the protocol between servers that other servers are told. See
-/// [`RouteInfo::proto`].
+/// Route protocol version that this server announces to other servers. See [`RouteInfo::proto`].
 const ROUTE_PROTO: i64 = 2;
 
 /// Port for other servers. It does not accept connections before the server is ready.
@@ -49,14 +48,14 @@ impl RoutePort {
         }
     }
 
-    /// Returns the port that the server listens on for other servers. The result is 0 if this has
-    /// failed.
+    /// Returns the port that the server listens on for other servers. The result is 0 if binding
+    /// the port failed.
     pub(super) fn port(&self) -> u16 {
         self.bound.as_ref().map_or(0, BoundSocket::port)
     }
 
-    /// Returns the address that the server listens on for other servers. Returns `None` if this has
-    /// failed.
+    /// Returns the address that the server listens on for other servers. Returns `None` if binding
+    /// the port failed.
     pub(super) fn address(&self) -> Option<SocketAddr> {
         self.bound.as_ref().ok().map(BoundSocket::address)
     }
@@ -120,9 +119,9 @@ impl RoutePort {
 /// Other servers of the cluster, as far as clients are told about them.
 #[derive(Debug)]
 pub(super) struct OtherServers {
-    /// Address that this server listens on for the others.
+    /// Address on which this server listens for routes.
     pub(super) own_address: Option<SocketAddr>,
-    /// Receives the addresses for clients of all other servers when they change.
+    /// Receives the client URLs of all other servers whenever these URLs change.
     pub(super) changes: Receiver<Vec<String>>,
     /// Addresses that were received last. `None` if there has been no other server.
     client_urls: Option<Vec<String>>,
@@ -174,8 +173,8 @@ fn listen_host(cluster: &ClusterOptions) -> &str {
 
 /// Returns the options for the routes.
 ///
-/// `port` is the port that the server listens on for them. `client` is the INFO for clients, and
-/// `client_urls` are the addresses that other servers tell theirs.
+/// `port` is the listening port for routes. `client` is the INFO for clients. `client_urls` are the
+/// addresses of this server that other servers advertise to their clients.
 pub(super) fn cluster_config(
     cluster: &ClusterOptions,
     port: u16,
@@ -247,7 +246,7 @@ fn route_url(url: &crate::config::Url) -> RouteUrl {
     }
 }
 
-/// Returns the addresses of this server that clients of other servers are told, in the form
+/// Returns this server's addresses for other servers to advertise to their clients, in the form
 /// `host:port`.
 pub(super) fn own_client_urls(
     options: &Options,

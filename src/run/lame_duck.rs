@@ -98,8 +98,8 @@ impl Server {
         };
     }
 
-    /// Closes the clients whose time has come. Returns `false` if none is left, so that the server
-    /// must end.
+    /// Closes the clients that are due to be closed in lame duck mode. Returns `false` if none is
+    /// left, so that the server must end.
     pub(super) fn close_due_clients(&mut self) -> bool {
         let Some(closes) = &mut self.lame_duck.closes else {
             return true;
@@ -117,8 +117,8 @@ impl Server {
 }
 
 impl Closes {
-    /// Closes the clients whose time has come. Returns the time of the next step, or `None` after
-    /// the last client.
+    /// Closes the clients that are due to be closed in lame duck mode. Returns the time of the next
+    /// step, or `None` after the last client.
     fn close_due(&mut self, shards: &[Handle<Control>], now: Instant) -> Option<Instant> {
         let clients = self.clients.get_or_insert_with(|| list_clients(shards));
         let is_due = |at: usize| now >= close_time(self.start, self.duration, at, clients.len());

@@ -126,7 +126,7 @@ struct Server {
     port: u16,
     /// Other servers in the cluster.
     other_servers: OtherServers,
-    /// Addresses for clients of this server.
+    /// Addresses at which clients can reach this server.
     own_client_urls: Vec<String>,
     listener: Arc<TcpListener>,
     ids: Arc<ConnectionIds>,
@@ -355,7 +355,7 @@ fn prepare_routes(
     (config.with_routes(routes, prepared), Some(route_port))
 }
 
-/// Returns the addresses for clients of this server that the other servers in its cluster are told.
+/// Returns the client URLs that this server advertises to the other servers in its cluster.
 fn own_client_urls(prepared: &Prepared, port: u16) -> Vec<String> {
     let options = &prepared.options;
     let cluster = options.cluster.as_ref();

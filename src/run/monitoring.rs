@@ -26,7 +26,7 @@ pub(super) struct Monitor {
     shards: Vec<Handle<Control>>,
     /// Port in use. `None` if there is none.
     pub(super) port: Option<Arc<TcpListener>>,
-    /// Sends further ports to the threads of the monitor. `None` while they have not been needed.
+    /// Sends new listeners to the monitoring threads. `None` until these threads are first needed.
     to_threads: Option<Sender<TcpListener>>,
 }
 

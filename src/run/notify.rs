@@ -23,7 +23,7 @@ use crate::shard::control::Control;
 /// Connection to the service manager.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ServiceManager {
-    /// `None` if there is no service manager that wants notifications.
+    /// Socket for notifications. `None` if no service manager asks for them.
     socket: Option<Arc<UnixDatagram>>,
 }
 
@@ -45,7 +45,8 @@ impl ServiceManager {
         }
     }
 
-    /// Sends a notification, for example `READY=1`. Several ones are separated by newlines.
+    /// Sends a notification, for example `READY=1`. Multiple notifications are separated by
+    /// newlines.
     pub(super) fn notify(&self, state: &str) {
         if let Some(socket) = &self.socket {
             // The server works without its service manager.

@@ -5,8 +5,8 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::config::Options;
 
-/// Number of clients that need no warning, although `max_connections` allows more. Its default
-/// value is higher than the limit of open files on some machines.
+/// Open-file limit that is high enough to need no warning, even if `max_connections` is higher. The
+/// default of `max_connections` exceeds the open-file limit on some machines.
 const CLIENTS_ENOUGH: u64 = 4096;
 
 /// Raises the soft limit of open files to the hard limit, as the Go runtime does.

@@ -16,7 +16,7 @@ const FILE_BYTES_MAX: usize = 64;
 ///
 /// # Errors
 ///
-/// Returns the text to log. A file with another content is not replaced, because it could be the
+/// Returns the text to log. A file with other content is not replaced, because it could be the
 /// configuration.
 pub(super) fn write_pid_file(path: &Path) -> Result<(), String> {
     let write = || {
@@ -34,7 +34,7 @@ pub(super) fn write_pid_file(path: &Path) -> Result<(), String> {
     })
 }
 
-/// Returns whether a file contains anything else than a number. After a crash of the machine, the
+/// Returns whether a file contains anything other than a number. After a crash of the machine, the
 /// file can also contain NUL bytes.
 fn has_other_content(path: &Path) -> bool {
     let is_number = |byte: &u8| matches!(byte, b'0'..=b'9' | 0) || byte.is_ascii_whitespace();

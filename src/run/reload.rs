@@ -48,7 +48,7 @@ pub(super) struct Reloads {
     pub(super) prepared: Receiver<Result<Reload, Vec<String>>>,
     /// Receives a message if reading takes too long.
     pub(super) timeout: Receiver<Instant>,
-    /// Is disconnected when all shards use the new options.
+    /// Channel that disconnects once all shards use the new options.
     pub(super) applied: Receiver<Infallible>,
 }
 
@@ -64,9 +64,10 @@ pub(super) struct InUse {
 pub(super) struct Reload {
     prepared: Prepared,
     log: PreparedLog,
-    /// New port for clients. `None` if it stays.
+    /// New port for clients. `None` if the port does not change.
     client_port: Option<TcpListener>,
-    /// New monitoring port, or `None` for no port. The outer `Option` is `None` if it stays.
+    /// New monitoring port, or `None` for no port. The outer `Option` is `None` if the port does
+    /// not change.
     monitoring_port: Option<Option<TcpListener>>,
     /// Log line for each changed option.
     changes: Vec<String>,
@@ -166,7 +167,7 @@ impl Reload {
 }
 
 impl Server {
-    /// Returns what a reload replaces.
+    /// Returns the current options and ports, which a reload replaces.
     pub(super) fn in_use(&self) -> InUse {
         InUse {
             options: Arc::clone(&self.options),
@@ -175,7 +176,8 @@ impl Server {
         }
     }
 
-    /// Closes the port for clients, and keeps a new one. Open connections stay.
+    /// Shuts down the listener for clients and stores `listener` in its place. Existing connections
+    /// stay open.
     fn replace_client_port(&mut self, listener: TcpListener) {
         self.port = listener.local_addr().map_or(self.port, |at| at.port());
         let old = mem::replace(&mut self.listener, Arc::new(listener));

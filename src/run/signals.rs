@@ -12,7 +12,8 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::backend::SignalDelivery;
 use signal_hook::iterator::exfiltrator::SignalOnly;
 
-/// Pause after the system could not wait for a signal. Signals of this time are handled after it.
+/// Delay before retrying after a failed wait for signals. Signals that arrive during the delay are
+/// handled afterwards.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Signal that the server handles.

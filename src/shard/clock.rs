@@ -48,8 +48,8 @@ impl Clock {
         self.origin + Duration::from_nanos(time.0)
     }
 
-    /// Converts engine time to wall-clock time. If the system clock has been set, the result is by
-    /// its new setting, also for earlier times.
+    /// Converts engine time to wall-clock time. If the system clock has been set, the result
+    /// follows the new setting, even for earlier times.
     pub fn wall_at(&self, time: Time) -> Zoned {
         self.wall_by(Timestamp::now(), self.now(), time)
             .to_zoned(self.zone.clone())

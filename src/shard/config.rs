@@ -89,8 +89,8 @@ impl ShardConfig {
         }
     }
 
-    /// Adds the options for the routes to other servers. `cluster` is what they are told about this
-    /// one. Does nothing if `prepared` has no cluster.
+    /// Adds the options for the routes to other servers. `cluster` describes this server to the
+    /// other servers. Does nothing if `prepared` has no cluster.
     pub fn with_routes(self, cluster: ClusterConfig, prepared: &Prepared) -> Self {
         let Some(authenticator) = &prepared.route_authenticator else {
             return self;

@@ -42,13 +42,14 @@ const STEPS_PER_TURN: usize = 4;
 /// steps alone does not limit the time, because one signature with a large RSA key takes longer
 /// than [`STEPS_PER_TURN`] steps with ECDSA keys.
 const STEPS_TIME: Duration = Duration::from_micros(500);
-/// Maximum number of steps of a shard that wait for another thread. The data of further handshakes
-/// stays in their sockets.
+/// Maximum number of handshake steps that a shard may have pending on helper threads. The data of
+/// further handshakes stays in their sockets.
 const STEPS_AWAY_MAX: usize = 16;
-/// Delay after which the shard was too late to notice a deadline, and the handshake gets [`GRACE`].
+/// Minimum delay in noticing a handshake deadline at which the shard counts as late. The handshake
+/// then gets [`GRACE`].
 const LATE_MIN: Duration = Duration::from_millis(100);
-/// Extra time for a handshake if the shard was too late to notice its deadline, counted from then.
-/// This is enough to process data that has already arrived, and for one more round trip.
+/// Extra time for a handshake whose deadline the shard noticed late, counted from when the shard
+/// noticed. This is enough to process data that has already arrived, and for one more round trip.
 const GRACE: Duration = Duration::from_secs(1);
 /// Approximate memory of a failed handshake in bytes, without its buffered TLS records.
 const FAILED_BYTES: usize = 4096;
@@ -57,7 +58,7 @@ const FAILED_BYTES: usize = 4096;
 const FREED_BYTES_MIN: usize = 8 * 1024 * 1024;
 /// Error text of a handshake that has timed out.
 const TIMED_OUT: &str = "i/o timeout";
-/// Error text of a handshake in which the client has sent something else than TLS.
+/// Error text of a handshake in which the client has sent something other than TLS.
 const NOT_TLS: &str = "tls: first record does not look like a TLS handshake";
 /// Error text of a handshake that was ended because it was incomplete for too long while others
 /// waited for its place.
@@ -327,8 +328,9 @@ impl Handshakes {
         step_here(io, sockets, token, &stream)
     }
 
-    /// Lets another thread run the next step of a handshake if it can take long. Returns `Continue`
-    /// if the shard must run the step, and otherwise the result as [`step`](Self::step) does.
+    /// Hands the next handshake step to a helper thread if the step can be slow. Returns `Continue`
+    /// if the shard must run the step itself. Otherwise returns `Break` with a result like that of
+    /// [`step`](Self::step).
     fn step_elsewhere(
         &mut self,
         io: &mut impl Io,
@@ -469,10 +471,11 @@ impl Handshakes {
 }
 
 impl Handshake {
-    /// Makes this the handshake of a connection that this server has opened to another one. It
-    /// starts without waiting for data, and needs none of the limited places.
+    /// Marks the handshake as belonging to an outgoing connection to another server. Such a
+    /// handshake starts without waiting for data, and is exempt from the limit on handshakes in
+    /// progress.
     ///
-    /// If there is no session, its error text is the reason for the failure of the handshake.
+    /// If `session` is an error, the handshake fails with that error text.
     pub(super) fn dialled(self, dial: DialId, session: Result<Session, String>) -> Self {
         let (session, start_error) = match session {
             Ok(session) => (Some(Box::new(session)), None),

@@ -35,7 +35,7 @@ impl CertificateRecheck {
         self.next.is_some()
     }
 
-    /// Starts with the first client, also if a check is in progress.
+    /// Starts checking certificates from the first client. A check in progress starts over.
     pub(super) fn start(&mut self) {
         *self = CertificateRecheck {
             next: Some(0),
@@ -59,8 +59,8 @@ impl CertificateRecheck {
         }
     }
 
-    /// Checks a few certificates. Returns the clients to close, which is none unless `recheck` is
-    /// set.
+    /// Checks a few certificates. Returns the clients to close. The list is empty unless the
+    /// `recheck` option is set.
     pub(super) fn run(sockets: &mut Sockets) -> Vec<Token> {
         let mut untrusted = Vec::new();
         let config = Arc::clone(sockets.config.current());

@@ -68,8 +68,8 @@ impl Rollout {
 #[derive(Debug)]
 pub(super) struct LiveConfig {
     current: Arc<ShardConfig>,
-    /// Users before they were last replaced. `None` when the current options apply to all
-    /// connections.
+    /// Authenticator from before the last change of the users. `None` when the current options
+    /// apply to all connections.
     previous_users: Option<Arc<Authenticator>>,
     /// New options that some shards may not have received yet, oldest first.
     next: VecDeque<(Arc<ShardConfig>, Rollout)>,
@@ -96,8 +96,8 @@ impl LiveConfig {
         &self.current
     }
 
-    /// Returns the users before they were last replaced, if some clients may still be logged in as
-    /// one of them.
+    /// Returns the authenticator from before the last change of the users, if clients may still be
+    /// logged in through it.
     pub(super) fn previous_users(&self) -> Option<&Authenticator> {
         self.previous_users.as_deref()
     }

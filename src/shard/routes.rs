@@ -18,7 +18,7 @@ pub struct RouteServices {
     pub shard: Handle<Control>,
     /// Source of the ids of connections.
     pub ids: Arc<ConnectionIds>,
-    /// Receives the addresses for clients of all other servers when they change.
+    /// Channel for reporting the client URLs of all other servers whenever these URLs change.
     pub client_urls: Sender<Vec<String>>,
 }
 
@@ -45,7 +45,7 @@ impl RouteServices {
         }
     }
 
-    /// Reports the addresses for clients of all other servers.
+    /// Reports the client URLs of all other servers.
     pub(super) fn announce_client_urls(&self, urls: &[String]) {
         // Sending fails only while the process ends.
         let _ = self.client_urls.send(urls.to_vec());

@@ -25,8 +25,8 @@ pub(super) struct Extension<'a> {
 }
 
 impl<'a> ClientHello<'a> {
-    /// Reads a handshake message. Returns `None` if it is another one, or if it ends before the
-    /// extensions.
+    /// Parses a handshake message as a client hello. Returns `None` if the message has another type
+    /// or ends before the extensions.
     pub(super) fn read(message: &'a [u8]) -> Option<Self> {
         let mut rest = Cursor(message);
         (rest.byte()? == CLIENT_HELLO).then_some(())?;
@@ -48,8 +48,8 @@ impl<'a> ClientHello<'a> {
         })
     }
 
-    /// Reads the message at the start of a TLS record. Returns `None` if it is another one, or if
-    /// it ends before the extensions.
+    /// Parses the client hello at the start of a TLS record. Returns `None` if the message has
+    /// another type or ends before the extensions.
     pub(super) fn in_record(record: &'a [u8]) -> Option<Self> {
         (record.first() == Some(&HANDSHAKE)).then_some(())?;
         Self::read(record.get(RECORD_HEADER_BYTES..)?)

@@ -14,7 +14,8 @@ pub(super) fn due(not_after: i64, now: u64) -> usize {
     DAYS.iter().filter(|days| left <= **days * DAY_S).count()
 }
 
-/// Returns the warning for a certificate file, or `None` if it is valid for more than 30 days.
+/// Returns the warning for a certificate file, or `None` if the certificate is valid for more than
+/// 30 days.
 pub(super) fn warning(file: &str, not_after: i64, now: u64) -> Option<String> {
     let at = time_text(not_after);
     match DAYS.get(due(not_after, now).checked_sub(1)?)? {

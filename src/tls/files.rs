@@ -129,8 +129,8 @@ fn parse_key(der: &[u8], provider: &CryptoProvider) -> Option<Arc<dyn SigningKey
     formats.into_iter().find_map(load)
 }
 
-/// Loads the certificates that those of the other side are verified against. Without a file, these
-/// are the authorities of the system.
+/// Loads the trusted certificates for verifying peers. Without a file, loads the system's
+/// certificate authorities.
 ///
 /// Adds a warning if the file has entries that cannot be used.
 pub(super) fn trust_store(

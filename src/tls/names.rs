@@ -170,7 +170,7 @@ fn find_suite(name: &str) -> Result<Option<SupportedCipherSuite>, String> {
     }
 }
 
-/// Returns the error text for an unknown name, with all that can be used.
+/// Returns the error text for an unknown name. The text lists all known names.
 fn unrecognized(kind: &str, name: &str, known: impl Iterator<Item = &'static str>) -> String {
     let known: Vec<_> = known.collect();
     format!("Unrecognized {kind} {name}, known are {}", known.join(", "))

@@ -1,4 +1,5 @@
-//! Accepts clients that ask for a server with an odd name, such as `[a.test]` or `localhost:4222`.
+//! Accepts clients that send an odd server name (SNI): a name that is not a valid host name, such
+//! as `[a.test]` or `localhost:4222`.
 //!
 //! The server has one certificate and ignores the name, as nats-server does. But rustls 0.23
 //! refuses a name that is no host name. (Version 0.24 has an option for it.) rustls ignores unknown
@@ -47,7 +48,8 @@ pub(super) fn provider(provider: &CryptoProvider) -> CryptoProvider {
     }
 }
 
-/// Hides the name of the server in the client hello at the start of `received`, if it is odd.
+/// Hides the server name (SNI) from rustls if the name is odd, that is, not a valid host name. The
+/// client hello must be at the start of `received`.
 ///
 /// Returns whether there was an odd name. Returns `None` if `received` does not start with a record
 /// that contains a whole client hello.

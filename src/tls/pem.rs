@@ -34,7 +34,7 @@ impl Section {
     }
 }
 
-/// Section of which the end has not been read yet.
+/// PEM section whose end has not been read yet.
 #[derive(Default)]
 struct Unfinished {
     label: String,
@@ -105,7 +105,7 @@ impl Unfinished {
     }
 }
 
-/// Returns the name of another format that a file without any PEM section has, or `None` if it is
+/// Returns the name of the format of a file that has no PEM section, or `None` if the format is
 /// unknown.
 pub(super) fn other_format(file: &[u8]) -> Option<&'static str> {
     match file {

@@ -15,14 +15,14 @@ use super::session::{End, Session};
 /// describes the unit.
 const RECORD_WORK: usize = 256;
 
-/// Number of received data bytes that allow the other side to send one key update, or another
-/// record without data. Both take about the same time.
+/// Number of data bytes that the peer must send to earn one key update or other record without
+/// data. Processing these bytes takes about as long as processing such a record.
 const DATA_PER_CONTROL_RECORD: usize = 2048;
 
 /// Initial value of [`Session::control_credit`]. It allows 150 key updates without any data.
 pub(super) const CONTROL_CREDIT_MIN: usize = 150 * DATA_PER_CONTROL_RECORD;
 
-/// Numbers of the records that rustls has processed in a call.
+/// Counts of the TLS records that rustls has processed in one call.
 #[derive(Default)]
 struct RecordCount {
     /// Index of the first record that is not counted yet.

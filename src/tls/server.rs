@@ -23,7 +23,8 @@ const TICKETS_PER_HANDSHAKE: usize = 1;
 /// Maximum length of an RSA key that signs within 1 ms, in bits.
 const FAST_RSA_BITS_MAX: usize = 2048;
 
-/// Warning about certificates in a `ca_file` that may be meant as authorities, and are none.
+/// Warning that version 1 certificates in a `ca_file` do not count as authorities with
+/// `verify_and_map`.
 const VERSION_1_WARNING: &str = "With verify_and_map, certificates of version 1 in ca_file cannot sign others: \
     an authority needs CA:TRUE";
 
@@ -43,7 +44,7 @@ pub struct TlsServer {
 /// Contents of the certificate and key files, ready for new sessions.
 pub(super) struct Loaded {
     config: Arc<ServerConfig>,
-    /// Configuration for clients that ask for a server with an odd name.
+    /// TLS configuration for clients whose requested server name (SNI) is not a valid host name.
     for_odd_names: Arc<ServerConfig>,
     policy: Arc<CertificatePolicy>,
     /// Verifies the certificates of clients. `None` if they need none.
@@ -118,7 +119,7 @@ impl TlsServer {
         Arc::ptr_eq(&self.loaded, &other.loaded)
     }
 
-    /// Returns whether this accepts all certificates of clients that `other` accepts.
+    /// Returns whether `self` accepts every client certificate that `other` accepts.
     pub fn has_same_trust(&self, other: &TlsServer) -> bool {
         self.loaded.read().has_same_trust(&other.loaded.read())
     }
@@ -157,7 +158,7 @@ impl TlsServer {
 }
 
 impl Loaded {
-    /// Returns whether this accepts all certificates of clients that `other` accepts.
+    /// Returns whether `self` accepts every client certificate that `other` accepts.
     pub(super) fn has_same_trust(&self, other: &Loaded) -> bool {
         let has_same_verifier = match (&self.verifier, &other.verifier) {
             (Some(own), Some(other)) => own.has_same_trust(other),

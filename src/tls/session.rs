@@ -34,14 +34,14 @@ use crate::text::error_text;
 /// of maximum length.
 const MESSAGE_EXTRA: usize = 1024;
 
-/// One side of a TLS connection: that of the server for clients, or either side for other servers.
+/// One side of a TLS connection: the server side of a client connection, or either side of a route.
 ///
 /// The type is large, so callers with many connections should box it.
 pub struct Session {
     pub(super) tls: Endpoint,
     pub(super) trust: Arc<CertificatePolicy>,
-    /// Configuration for a client that asks for a server with an odd name. `None` after the first
-    /// message.
+    /// Configuration for a client whose requested server name (SNI) is not a valid host name.
+    /// `None` after the first message.
     for_odd_names: Option<Arc<ServerConfig>>,
     /// Received ciphertext that has not been consumed. It is usually an incomplete record, or
     /// records that wait for room.
@@ -61,8 +61,9 @@ pub struct Session {
     pub(super) unsent_at: usize,
     pub(super) sent_bytes: u64,
     pub(super) work: usize,
-    /// Number of received data bytes that have not been used up by key updates and other records
-    /// without data. Each of them uses up some, because it takes as long.
+    /// Remaining budget for key updates and other records without data, in bytes. Received data
+    /// adds to the budget. Each record without data is charged the number of bytes that take
+    /// equally long to process.
     pub(super) control_credit: usize,
     /// Whether the first bytes from the other side were checked and may be TLS.
     pub(super) may_be_tls: bool,
@@ -119,8 +120,8 @@ impl Session {
         }
     }
 
-    /// Creates the session for a connection that this process has accepted. If the client asks for
-    /// a server with an odd name, the session uses `for_odd_names`.
+    /// Creates the session for a connection that this process has accepted. If the requested server
+    /// name (SNI) is not a valid host name, the session uses `for_odd_names`.
     pub(super) fn accepted(
         tls: UnbufferedServerConnection,
         trust: Arc<CertificatePolicy>,
@@ -200,8 +201,8 @@ impl Session {
         Ok(Step::Done)
     }
 
-    /// Hides an odd name of the server in a client hello. If it is the first message, this also
-    /// prepares the session.
+    /// Hides the server name (SNI) in a client hello if it is not a valid host name. If the hello
+    /// is the first message, also prepares the session for the hidden name.
     fn accept_odd_name(&mut self, received: &mut [u8]) {
         if let Endpoint::Server(_) = self.tls
             && let Some(is_hidden) = odd_names::hide(received)
@@ -259,7 +260,7 @@ impl Session {
         }
     }
 
-    /// Returns whether the handshake needs more data of the other side.
+    /// Returns whether the handshake needs more data from the peer.
     pub fn is_handshaking(&self) -> bool {
         self.tls.is_handshaking()
     }

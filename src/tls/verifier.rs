@@ -45,13 +45,13 @@ impl Verifier {
         }
     }
 
-    /// Returns whether both trust the same authorities and certificates.
+    /// Returns whether both verifiers trust the same authorities and certificates.
     pub(super) fn has_same_trust(&self, other: &Verifier) -> bool {
         *self.trusted == *other.trusted
     }
 
-    /// Checks whether the certificate of the other side is trusted. `sent` are the others that it
-    /// has sent.
+    /// Checks whether the peer's certificate is trusted. `sent` holds the additional certificates
+    /// that the peer sent.
     pub(super) fn check(
         &self,
         certificate: &CertificateDer<'_>,
@@ -98,7 +98,8 @@ impl Verifier {
         }
     }
 
-    /// Does the same as [`check_tls12`](Self::check_tls12) in TLS 1.3.
+    /// Verifies the peer's handshake signature in TLS 1.3, as [`check_tls12`](Self::check_tls12)
+    /// does in TLS 1.2.
     fn check_tls13(
         &self,
         message: &[u8],

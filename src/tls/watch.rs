@@ -45,8 +45,8 @@ struct Port {
     client: Option<Weak<Published<Client>>>,
     /// Digest of the files in use, or of those that were refused.
     known: Option<Digest>,
-    /// Digest of the files at the last check. Changed files are only loaded when they are the same
-    /// twice, because they are usually written one after the other.
+    /// Digest of the files at the last check. Changed files are only loaded after two consecutive
+    /// checks find the same contents, because they are usually written one after the other.
     last: Option<Digest>,
     /// Number of warnings about the expiry that were logged.
     warnings: usize,

@@ -103,7 +103,7 @@ impl Group {
         });
     }
 
-    /// Starts a server again that has been killed.
+    /// Restarts a server that was killed.
     fn restart(&mut self, at: usize) {
         self.servers[at] = self.start_one(at);
     }

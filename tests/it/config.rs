@@ -2,8 +2,8 @@
 
 use crate::support::{Server, TIMEOUT, both_drivers};
 
-/// File of the official container image of the Go server. Only the ports for monitoring and for
-/// other servers are free ones.
+/// Configuration file of the Go server's official container image. Only the monitoring and route
+/// ports are changed, to free ports.
 const CONTAINER: &str = r#"
 # Client port of 4222 on all interfaces
 port: 4222

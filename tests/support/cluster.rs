@@ -1,4 +1,4 @@
-//! Members of a cluster on free ports, and waits for what they know of each other.
+//! Helpers that start cluster members on free ports and wait for their routes and interest.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! Repeats tests whose result depends on time if the machine was too busy for them.
+//! Repeats timing-dependent tests that failed while the machine was too busy.
 //!
 //! For example, a client must log in before a short timeout. On a busy machine, its thread may get
 //! no CPU for longer than that.
@@ -13,11 +13,11 @@ use super::load::StopOnDrop;
 /// Maximum number of attempts.
 const ATTEMPTS: usize = 8;
 
-/// Time for which the thread sleeps that measures delays.
+/// Sleep interval of the thread that measures scheduling delays.
 const SLEEP: Duration = Duration::from_millis(5);
 
-/// Runs `attempt`. If it panics, and threads of this process had to wait for a CPU for longer than
-/// `delay_max` meanwhile, this repeats it.
+/// Runs `attempt`, and retries after a panic if the machine was busy. Busy means that a thread of
+/// this process waited longer than `delay_max` for a CPU during the attempt.
 ///
 /// # Panics
 /// Panics if an attempt fails without such a delay, or if all attempts fail.

@@ -174,8 +174,8 @@ impl Server {
 
 /// Returns the index of the shard (thread) that has one more connection than before.
 ///
-/// The server may still remove connections that were closed earlier. Returns `None` if it has
-/// removed one of the same shard.
+/// The server may still remove connections that were closed earlier. Returns `None` if such a
+/// removal hides the new connection in its shard's count.
 ///
 /// # Panics
 /// Panics if more than one connection was opened.

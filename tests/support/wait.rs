@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 /// Timeout for everything that must happen, such as a reply or a log line.
 ///
-/// It only passes if the server hangs. It is long, because other programs can use all CPUs.
+/// The timeout only expires if the server hangs. It is long, because other programs can use all
+/// CPUs.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// First pause between two checks of a condition that a test waits for.

@@ -11,8 +11,8 @@ use super::pace::Pace;
 use super::waiting::{Done, Job, WaitingJobs, call_done, late_login};
 use super::worker::{self, Task};
 
-/// Time without progress after which this thread computes a hash itself. The CPU time of the
-/// longest job is added to it.
+/// Time without progress by the workers after which the dispatcher computes a hash itself. The CPU
+/// time of the longest running job is added to this time.
 const STARVED_AFTER: Duration = Duration::from_millis(100);
 
 /// Event for the thread that distributes the jobs.
@@ -30,12 +30,12 @@ pub(super) struct Dispatcher {
     events: Receiver<Event>,
     waiting: WaitingJobs,
     workers: Vec<Worker>,
-    /// Time at which a worker has last finished a task, or at which the first job came.
+    /// Time at which a worker last finished a task, or at which a job arrived in an idle pool.
     last_progress: Instant,
     is_closed: bool,
 }
 
-/// Thread with the lowest priority.
+/// Thread that computes password hashes at the lowest priority.
 struct Worker {
     tasks: Sender<Arc<Task>>,
     current: Option<Current>,
@@ -46,7 +46,7 @@ struct Current {
     task: Arc<Task>,
     /// Approximate CPU time of the password hash.
     cpu_time: Duration,
-    /// Receives the result. `None` if another thread has been faster.
+    /// Callback for the login result. `None` if another thread has already reported the result.
     done: Option<Done>,
 }
 
@@ -121,7 +121,7 @@ impl Dispatcher {
         self.assign(now);
     }
 
-    /// Gives waiting jobs to the free workers, and refuses those that are late.
+    /// Assigns waiting jobs to free workers, and refuses jobs whose deadline has passed.
     fn assign(&mut self, now: Instant) {
         // Late jobs take no time, so they are refused first.
         while let Some(job) = self.waiting.take_expired(now) {
@@ -152,7 +152,8 @@ impl Dispatcher {
         self.has_unanswered().then(|| self.last_progress + patience)
     }
 
-    /// Computes one hash on this thread: one that a worker has started, or else the next one.
+    /// Computes one password hash on the dispatcher thread. Prefers an unanswered job that a worker
+    /// has started, and otherwise takes the next waiting job.
     fn help(&mut self, now: Instant) {
         let mut running = self.workers.iter().filter_map(|w| w.current.as_ref());
         if let Some(current) = running.find(|current| current.done.is_some()) {
@@ -211,8 +212,8 @@ impl Current {
         }
     }
 
-    /// Reports the result, unless that has happened already, and cancels all other computations.
-    /// The login is refused if there is no result.
+    /// Cancels all computations of the task, and reports the login result unless it was already
+    /// reported. If `login` is `None`, the login is refused.
     fn finish(&mut self, login: Option<Login>) {
         self.task.cancel();
         if let Some(done) = self.done.take() {

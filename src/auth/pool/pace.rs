@@ -5,20 +5,21 @@ use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// Time after which the thread lets others run. It bounds how long a shard waits for the CPU.
+/// Time after which a hashing thread yields the CPU. This bounds how long a shard waits for the
+/// CPU.
 ///
 /// The system itself interrupts a thread only after several milliseconds, even one with low
 /// priority.
 const BURST: Duration = Duration::from_micros(250);
 
-/// Part of the time that the thread may use on a busy CPU, as a divisor. With 4, a hash of cost 11
-/// takes about half a second there.
+/// Divisor that limits a hashing thread's share of a busy CPU. With 4 (a quarter of the time), a
+/// hash of cost 11 takes about half a second.
 const SHARE: u32 = 4;
 
-/// Smallest difference between passed time and CPU time that means that another thread has run.
+/// Minimum gap between elapsed time and CPU time that shows that another thread has run.
 const OTHERS_MIN: Duration = Duration::from_micros(30);
 
-/// Pace of one thread.
+/// Limiter for the CPU share of a thread that computes password hashes.
 ///
 /// On an idle CPU, the thread runs at full speed. If another thread has run in the meantime, a
 /// thread with normal priority sleeps until it has used only a quarter of the time. This needs no
@@ -60,7 +61,8 @@ impl Pace {
     }
 }
 
-/// Returns how long a thread must sleep that has used the CPU for `used` of the `passed` time.
+/// Returns how long a thread must sleep after using `used` of CPU time in the elapsed time
+/// `passed`.
 fn pause(passed: Duration, used: Duration) -> Option<Duration> {
     let is_alone = passed < used + OTHERS_MIN;
     (!is_alone).then(|| (used * SHARE).saturating_sub(passed))

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Another bcrypt hash than [`HASH`], with cost 6. Its password is empty.
+/// bcrypt hash that differs from [`HASH`], with cost 6. Its password is empty.
 const OTHER_HASH: &str = "$2a$06$DCq7YPn5Rq63x1Lad4cll.TV4S6ytwfsfvkgY8jIucDrjc8deX1s.";
 
 /// Logs a client in with the old settings, and checks it again with the new ones.

@@ -1,5 +1,5 @@
-//! Keys that are not options, or not in this block. Most of them cause a warning, as gnatsd 1.2.0
-//! ignores them.
+//! Handling of unknown keys, and of options in the wrong block. Most of them cause a warning, as
+//! gnatsd 1.2.0 ignores them.
 //!
 //! A key that seems to be a misspelled or misplaced login, permission or TLS option is an error.
 //! Without the option, the server could accept clients that it should refuse.
@@ -30,8 +30,8 @@ pub(in crate::config) enum Unknown {
     Refuse(fn(&str) -> Reason),
 }
 
-/// Options about security, with the block that they belong to. It is empty for those at the top
-/// level of the file.
+/// Security options, each with the name of its block. The block name is empty for top-level
+/// options.
 const SECURITY: [(&str, &str); 22] = [
     ("authorization", ""),
     ("no_auth_user", ""),
@@ -69,7 +69,7 @@ const SUBJECTS: [(&str, &str); 7] = [
     ("allow_responses", "permissions"),
 ];
 
-/// Other usual names of options, without characters such as `_`.
+/// Common alternative names of options, without separators such as `_`.
 const ALIASES: [(&str, &str); 16] = [
     ("auth", "authorization"),
     ("authentication", "authorization"),
@@ -181,8 +181,7 @@ impl Unknown {
     }
 }
 
-/// Returns the error for a block that contains a login that is not read, or `None` if there is
-/// none.
+/// Returns an error if a block contains login settings that would be ignored, and `None` otherwise.
 pub(in crate::config) fn lost_login(entry: &Entry) -> Option<Reason> {
     Unknown::WarnAtTop.contained(entry)
 }
@@ -241,7 +240,7 @@ fn find_inside<'a>(
     }
 }
 
-/// Returns whether a key contains the name of an option behind a comma or the like.
+/// Returns whether a key contains the name of an option after a comma or a similar separator.
 ///
 /// Such a key begins with the rest of a value that a line end has split, as between the two lines
 /// `user: der` and `ek,password: x`. In other formats, `authorization.user` is an option of a
@@ -281,8 +280,8 @@ fn edits_max(name: &str) -> usize {
     if name.len() < 8 { 1 } else { 2 }
 }
 
-/// Returns the number of letters to insert, remove, replace or swap with their neighbour that turns
-/// one word into the other.
+/// Returns the edit distance between two words. An edit inserts, removes or replaces a letter, or
+/// swaps two adjacent letters.
 fn edits(a: &str, b: &str) -> usize {
     let (a, b): (Vec<char>, Vec<char>) = (letters(a).collect(), letters(b).collect());
     // Keys can be long, and names are short.

@@ -191,16 +191,17 @@ pub struct ClusterOptions {
     pub advertise: Option<Advertise>,
     /// Whether clients are not told the addresses of other servers.
     pub no_advertise: bool,
-    /// Number of further attempts to connect to a server that another one has named.
+    /// Number of connection retries for a server that was discovered through another server.
     pub connect_retries: u32,
     /// Whether the time between failed attempts to connect may grow to 30 s, instead of 1 s.
     pub connect_backoff: bool,
-    /// Time of silence after which another server gets a PING. `None` means that of clients.
+    /// Idle time after which a PING is sent to another server. `None` means that the setting for
+    /// clients applies.
     pub ping_interval: Option<Duration>,
-    /// Number of unanswered PINGs after which another server is disconnected. `None` means that of
-    /// clients.
+    /// Number of unanswered PINGs after which another server is disconnected. `None` means that the
+    /// setting for clients applies.
     pub ping_max: Option<u32>,
-    /// Time limit for writing to another server. `None` means that of clients.
+    /// Time limit for writing to another server. `None` means that the setting for clients applies.
     pub write_deadline: Option<Duration>,
     /// Name that other servers log in with. Empty if none is required.
     pub user: String,
@@ -682,6 +683,6 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
     },
 ];
 
-/// Consequence of asking for several connections to each server.
+/// Warning text for options that ask for several connections to each server.
 #[cfg(test)]
 const ONE_CONNECTION: &str = "there is one connection to each other server";

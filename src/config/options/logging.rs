@@ -304,6 +304,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     },
 ];
 
-/// Consequence of missing options for the errors of connections to other servers.
+/// Warning text for the unsupported options that control how failed connections to other servers
+/// are reported.
 const ERROR_REPORTS: &str =
     "there are no connections to other servers whose errors could be logged";

@@ -321,7 +321,7 @@ impl Logins {
         }
     }
 
-    /// Returns whether nobody has to log in.
+    /// Returns whether clients can connect without logging in.
     pub(in crate::config) fn is_open(&self) -> bool {
         let Authorization {
             user, token, users, ..
@@ -422,7 +422,7 @@ pub(in crate::config) struct UserDraft {
     nkey_text: Option<Located>,
     nkey: Option<[u8; 32]>,
     permissions: Option<Permissions>,
-    /// Whether the user may log in over the connections that this server has.
+    /// Whether the user may log in over a connection type that this server supports.
     is_allowed: bool,
 }
 
@@ -663,7 +663,8 @@ pub(in crate::config) fn check_name(draft: &Draft) -> Option<ConfigError> {
     })
 }
 
-/// Returns an error if there is only a password without a user name. Nobody would have to log in.
+/// Returns an error if there is only a password without a user name. The server would otherwise
+/// require no login.
 pub(in crate::config) fn lost_password(authorization: &Authorization) -> Option<LoginError> {
     let Authorization {
         user,

@@ -185,7 +185,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     },
 ];
 
-/// Consequence of missing options for the profiling of Go programs.
+/// Warning text for the unsupported Go profiling options.
 const PROFILING: &str = "there is no port for the profiles of Go programs";
 
 /// Whether each shard is pinned to a CPU of its own.

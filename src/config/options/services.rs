@@ -335,12 +335,12 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     },
 ];
 
-/// Consequence of missing options for JetStream.
+/// Warning text for the unsupported JetStream options.
 const JETSTREAM: &str =
     "there is no JetStream, so streams, key-value stores and object stores do not work";
 
-/// Consequence of missing feature flags.
+/// Warning text for the unsupported `feature_flags` option.
 const FEATURE_FLAGS: &str = "the features that it switches do not exist";
 
-/// Consequence of missing options for OCSP.
+/// Warning text for the unsupported OCSP options.
 const OCSP: &str = "the server sends no OCSP responses with its certificate";

@@ -70,8 +70,8 @@ impl LogFile {
         written
     }
 
-    /// Returns the lines up to the one that exceeds the size limit. That one is the last of the
-    /// file.
+    /// Returns the leading lines that go into the current log file, up to and including the line
+    /// that exceeds the size limit.
     fn part_for_this_file<'a>(&self, lines: &'a [u8]) -> &'a [u8] {
         if self.size_limit.is_none() {
             return lines;

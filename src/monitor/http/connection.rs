@@ -17,8 +17,9 @@ use crate::tls::TlsServer;
 /// Time limit for receiving a request head. It starts when the connection is accepted, or when the
 /// first byte of a later head arrives.
 pub(super) const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for the next request on an open connection. It is longer than that of load balancers,
-/// which is 10 minutes at most. A request could otherwise meet the end of the connection.
+/// Timeout for the next request on an open connection. It exceeds the idle timeout of load
+/// balancers, which is 10 minutes at most. Otherwise a request could arrive just as the connection
+/// closes.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(11 * 60);
 /// Timeout for sending a complete response.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -39,7 +39,7 @@ pub(super) type Serve = dyn Fn(&TcpStream, &IdleMarker<'_>, Instant) + Send + Sy
 
 /// Starts the threads that accept and serve connections.
 ///
-/// A listener is used until it is shut down, and then the next one.
+/// Each listener is used until it is shut down. The next listener then takes over.
 ///
 /// # Errors
 ///

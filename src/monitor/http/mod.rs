@@ -42,7 +42,7 @@ pub(super) use request_handler::Site;
 pub(super) use response::HttpResponse;
 
 /// Starts to serve the pages of `site` on new threads, which run until the process ends. A listener
-/// is used until it is shut down, and then the next one.
+/// is used until it is shut down, and then the next listener takes over.
 ///
 /// # Errors
 ///

@@ -15,7 +15,8 @@ use super::connection::HEAD_TIMEOUT;
 
 /// Maximum number of connections that have not sent anything yet.
 const SILENT_MAX: u64 = 512;
-/// Part of the open files that these connections may use, as a divisor. The others are for clients.
+/// Divisor of the open-file limit that gives the share for monitoring connections that have not
+/// sent anything yet. The remaining descriptors are for clients.
 const OPEN_FILES_DIVISOR: u64 = 16;
 
 /// Accepted connection whose client has not sent anything yet.
@@ -42,8 +43,8 @@ impl SilentConnections {
         }
     }
 
-    /// Adds a new connection. If there are too many, this closes the oldest one of the network that
-    /// has the most.
+    /// Adds a new connection. If there are too many, this closes the oldest connection of the
+    /// client network with the most connections.
     pub(super) fn add(&mut self, new: SilentConnection) {
         if self.waiting.len() >= self.max {
             let mut counts = HashMap::from([(new.network, 1)]);

@@ -98,7 +98,8 @@ struct AccountStats {
     slow_consumers: u64,
 }
 
-/// Messages in one direction: all of them, and those of each kind of connection except clients.
+/// Message counts for one direction: the total, and a count for each kind of connection except
+/// clients.
 #[derive(Serialize)]
 struct Traffic {
     #[serde(flatten)]

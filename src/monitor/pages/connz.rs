@@ -173,7 +173,7 @@ pub(super) fn is_counted(query: &Query) -> bool {
     Parameters::parse(query).is_ok()
 }
 
-/// Creates the page.
+/// Creates the `/connz` page.
 pub(super) fn page(request: &Request<'_>) -> Result<HttpResponse, PageError> {
     let parameters = Parameters::parse(request.query)?;
     let key = SortKey::parse(request.query, parameters.state)?;

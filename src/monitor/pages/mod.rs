@@ -124,7 +124,7 @@ impl Page {
 enum Counted {
     /// No request is counted.
     Never,
-    /// Every request is counted. The page is listed after its first one, as in nats-server 2.x.
+    /// Every request is counted. The page is listed after its first request, as in nats-server 2.x.
     Always,
     /// Requests for which the function returns `true` are counted. The page is always listed, as in
     /// gnatsd 1.2.0.
@@ -153,7 +153,7 @@ impl Request<'_> {
         }
     }
 
-    /// Formats a time of the shards.
+    /// Formats a timestamp from the clock of the shards.
     fn time(&self, at: Time) -> String {
         format::time(&self.pages.clock.wall_at(at))
     }

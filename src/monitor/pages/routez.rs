@@ -43,7 +43,7 @@ struct RouteInfo {
     rtt: Option<String>,
     uptime: String,
     idle: String,
-    /// Subscriptions of its clients that the other server tells this one about.
+    /// Subscriptions that the other server announces to this server on behalf of its clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     import: Option<SubjectLists>,
     /// Subscriptions that the other server accepts.
@@ -95,7 +95,7 @@ pub(super) fn is_counted(query: &Query) -> bool {
     query.boolean("subs").is_ok()
 }
 
-/// Creates the page.
+/// Creates the `/routez` page.
 pub(super) fn page(request: &Request<'_>) -> Result<HttpResponse, PageError> {
     let has_subjects = request.query.boolean("subs")?;
     let mut routes = request.pages.shards.routes()?;

@@ -85,7 +85,7 @@ struct SubInfo {
     cid: u64,
 }
 
-/// Creates the page.
+/// Creates the `/subsz` page.
 pub(super) fn page(request: &Request<'_>) -> Result<HttpResponse, PageError> {
     let parameters = Parameters::parse(request.query)?;
     let shards = &*request.pages.shards;

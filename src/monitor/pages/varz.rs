@@ -199,15 +199,15 @@ enum Figure {
     /// Sums for each kind of connection: clients, routes, and others that this server does not
     /// have.
     SumByKind(fn(&ShardReport) -> u64),
-    /// Number of each shard, in the list `shards` at the end of the page.
+    /// Numeric value for each shard, in the list `shards` at the end of the page.
     EachShard(fn(&ShardReport) -> u64),
-    /// Text of each shard, in the same list.
+    /// Text value for each shard, in the list `shards` at the end of the page.
     EachShardText(fn(&ShardReport) -> &'static str),
-    /// Sum over all shards, and also the number of each shard in the list `shards`.
+    /// Sum over all shards, and also the value for each shard in the list `shards`.
     SumAndEachShard(fn(&ShardReport) -> u64),
 }
 
-/// Creates the page.
+/// Creates the `/varz` page.
 pub(super) fn page(request: &Request<'_>) -> Result<HttpResponse, PageError> {
     request.json(&Varz::new(request)?)
 }

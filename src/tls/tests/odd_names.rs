@@ -202,7 +202,8 @@ fn odd_names_are_ignored() {
     }
 }
 
-/// Names that nats-server refuses, too, and changes on the way that the client does not know.
+/// Tests server names that nats-server also refuses, and names changed in transit without the
+/// client's knowledge.
 #[test]
 fn invalid_and_changed_names_are_refused() {
     let certs = Certs::new();

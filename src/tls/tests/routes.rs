@@ -34,8 +34,8 @@ impl Write for End<'_> {
     }
 }
 
-/// TLS sessions of two servers, the one that has opened the connection first, and the bytes on
-/// their way to each of them.
+/// TLS sessions of two servers, and the bytes in transit to each. The server that opened the
+/// connection comes first.
 struct Pair {
     sessions: [Session; 2],
     wires: [VecDeque<u8>; 2],

@@ -143,8 +143,8 @@ impl<'a> Certificate<'a> {
         }
     }
 
-    /// Returns whether the certificate says that it is signed with another key than that of
-    /// `issuer`. It may be wrong.
+    /// Returns whether the certificate's authority key identifier differs from the key identifier
+    /// of `issuer`. The identifier is only a claim and may be wrong.
     pub(super) fn names_other_key(&self, issuer: &Certificate<'_>) -> bool {
         let named = self
             .parsed_extensions()

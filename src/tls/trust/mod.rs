@@ -1,11 +1,12 @@
 //! Decides which certificates of the other side are trusted.
 //!
 //! The rules are those of Go's crypto/x509, because the certificates of existing clients must keep
-//! working. They are stricter in two places: a certificate of version 1 that another one has signed
-//! is no authority, and name constraints of an unsupported kind are never ignored.
+//! working. They are stricter in two places: a certificate of version 1 is not an authority unless
+//! it is self-signed, and name constraints of an unsupported kind are never ignored.
 //!
 //! Each certificate in a `ca_file` keeps its own limits. An expired authority is not trusted, for
-//! example. A certificate that is no authority is only trusted itself, byte for byte.
+//! example. A certificate that is not an authority is trusted only as an exact, byte-for-byte
+//! match.
 //!
 //! Clients send their certificates before they are known, so the work is limited. A signature is
 //! only verified if a chain of names leads to a trusted authority, and the verification starts
@@ -42,8 +43,8 @@ const INVALID_SIGNATURES_MAX: usize = 8;
 /// Maximum number of certificates that are tried as the issuer of another one.
 const CANDIDATES_MAX: usize = 64;
 
-/// Maximum total length of the names of authorities that a client is told, in bytes. Longer lists,
-/// such as that of the system, are left out.
+/// Maximum total length of the names of authorities sent to a client, in bytes. Longer lists, such
+/// as that of the system, are left out.
 const HINT_BYTES_MAX: usize = 4096;
 
 /// Use of a certificate that is verified.
@@ -70,7 +71,7 @@ pub(super) struct Rules<'a> {
 pub(super) struct TrustStore {
     /// Authorities by their subject, in DER.
     authorities: HashMap<Box<[u8]>, Vec<CertificateDer<'static>>>,
-    /// All certificates, which are trusted themselves.
+    /// All certificates in the store. Each is trusted directly if a peer presents it.
     listed: HashSet<CertificateDer<'static>>,
     /// Names that tell clients which certificate to present.
     hints: Vec<DistinguishedName>,
@@ -248,8 +249,8 @@ struct Search<'a> {
     invalid_signatures: usize,
     /// Number of certificates that were tried as the issuer of another one.
     candidates: usize,
-    /// First reason why a candidate was not accepted, and the subject of the candidate if the
-    /// reason is its own.
+    /// First reason for rejecting a candidate issuer. Includes the candidate's subject if the flaw
+    /// is in the candidate itself.
     flaw: Option<(Flaw, Option<String>)>,
 }
 

@@ -45,7 +45,7 @@ pub(super) enum Flaw {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::tls) struct Refusal {
     pub(super) flaw: Flaw,
-    /// Subject of the authority that has the flaw. `None` if it is the certificate itself.
+    /// Subject of the authority that has the flaw. `None` if the flaw is in the certificate itself.
     pub(super) authority: Option<String>,
     /// Subject of the certificate. Empty if it cannot be parsed.
     pub(super) subject: String,
@@ -88,8 +88,8 @@ impl Refusal {
 }
 
 impl Flaw {
-    /// Returns whether the authority has this flaw, if an authority was not accepted because of it.
-    /// Otherwise, the certificate below the authority has it.
+    /// Returns whether this flaw belongs to the rejected authority itself, and not to the
+    /// certificate below that authority.
     pub(super) fn is_of_authority(&self) -> bool {
         !matches!(
             self,

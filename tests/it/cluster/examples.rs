@@ -30,7 +30,7 @@ cluster {
 }
 ";
 
-/// The same with separate keys for the host and the port.
+/// Configuration of the first server, with separate keys for the host and the port.
 const SEED_WITH_PORT: &str = "\
 listen: 127.0.0.1:4222
 
@@ -119,7 +119,7 @@ fn run_servers(directory: &TempDir, script: &str) -> Option<[String; 3]> {
 }
 
 /// Returns the lines that send a message from each server to each other one. A message crosses only
-/// one route, so this needs all of them.
+/// one route, so this needs all routes.
 fn deliver_all(addresses: [String; 3]) -> String {
     let mut script = String::new();
     for from in &addresses {

@@ -15,7 +15,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) struct Cut {
     /// Data from the server that has opened the connection.
     pub(super) there: bool,
-    /// Data for that server.
+    /// Data to the server that has opened the connection.
     pub(super) back: bool,
 }
 

@@ -44,7 +44,7 @@ fn normalized(line: &str, server: &Server) -> String {
     format!("{priority}>{}", rest.chars().map(digit).collect::<String>())
 }
 
-/// Replaces the month and the offset from UTC, too.
+/// Asserts that a line has the format for remote syslog servers, with any time and UTC offset.
 fn assert_network_format(line: &str, server: &Server) {
     let line = normalized(line, server);
     let (time, text) = line.split_at("<5>0000-00-00T00:00:00".len());

@@ -63,10 +63,10 @@ both_drivers! {
     }
 }
 
-/// Reloads a configuration, and compares the server with one that is started with it. Returns a
-/// difference.
+/// Reloads a configuration, and compares the reloaded server with a server started with that
+/// configuration. Returns a description of a difference, if there is any.
 ///
-/// `answers` are those of the server, before and after.
+/// `answers` holds the server's answers before the reload, and is updated to the answers after it.
 fn compare(
     driver: Driver,
     files: &Files,

@@ -187,7 +187,8 @@ on_shards! {
         assert!(try_reply(&mut service, "_INBOX.h"));
     }
 
-    /// A client could otherwise let a service publish to any subject for it.
+    /// Without a check of the reply subject, a client could make a service publish to any subject
+    /// on its behalf.
     fn reply_subject_must_be_open_to_the_sender(driver, cores) on one, two {
         let conf = "authorization { users = [
             {user: service, password: s, permissions: {

@@ -26,7 +26,8 @@ fn reload(server: &Server, old: &str, new: &str) {
 }
 
 both_drivers! {
-    /// A removed user or authority could otherwise return with an old ticket.
+    /// If session tickets outlived the configuration, an old ticket could restore access for a
+    /// removed user or authority.
     fn session_tickets_end_with_the_configuration(driver) {
         let authority = Authority::new();
         let conf = "max_payload: 1000";

@@ -16,8 +16,8 @@ fn two_cpus() -> CpuSet {
     two
 }
 
-/// Starts a server that may use the CPUs of [`two_cpus`]. Returns how many of them a shard may use,
-/// with all different answers. With io_uring, a shard has a second thread.
+/// Starts a server that may use the CPUs of [`two_cpus`]. Counts the CPUs that each shard thread
+/// may use, and returns the distinct counts. With io_uring, a shard has a second thread.
 fn cpus_of_shards(driver: Driver, shards: usize, pin: &str) -> BTreeSet<u32> {
     let builder = Server::with(driver).cores(shards).args(&["--pin", pin]);
     let start = || {

@@ -105,8 +105,8 @@ async fn publish(
     }
 }
 
-/// Checks that all clients were told, and that their connections were closed at a constant rate
-/// between `grace` and `duration`. Returns the time of the last one.
+/// Checks that all clients were notified of lame duck mode, and that their connections were closed
+/// at a constant rate between `grace` and `duration`. Returns the time of the last one.
 fn check_times(
     notices: &[Arc<Notices>],
     begin: Instant,

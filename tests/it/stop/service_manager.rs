@@ -1,4 +1,4 @@
-//! Notifications for the service manager, which the test plays.
+//! Notifications for the service manager. The tests act as the service manager.
 
 use std::os::unix::net::UnixDatagram;
 

@@ -1,5 +1,5 @@
-//! Rules for the structure of the source: layers of modules, homes of other packages, and the
-//! length of functions.
+//! Rules for the structure of the source: layers of modules, which modules may use external crates,
+//! and the length of functions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -236,8 +236,8 @@ fn modules_import_only_from_lower_layers() {
     assert_no_findings(&findings);
 }
 
-/// Removes folders that import nothing from the others until none is left or all import another
-/// one. The rest contains a circle.
+/// Repeatedly removes folders that import from no remaining folder. Returns the remaining graph,
+/// which is empty or contains an import cycle.
 fn circle(mut arrows: BTreeMap<String, BTreeSet<String>>) -> BTreeMap<String, BTreeSet<String>> {
     loop {
         let folders: BTreeSet<String> = arrows.keys().cloned().collect();
@@ -251,7 +251,7 @@ fn circle(mut arrows: BTreeMap<String, BTreeSet<String>>) -> BTreeMap<String, BT
     }
 }
 
-/// Folders whose files do not import each other in a circle, either.
+/// Folders in which import cycles between files are forbidden, too.
 const FOLDERS_WITHOUT_CIRCLES: [&str; 7] = [
     "shards/src/",
     "src/core/src/client/",

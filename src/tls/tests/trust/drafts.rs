@@ -96,7 +96,7 @@ pub(super) fn require_policy(draft: &mut Draft, skipped: u8) {
     add_critical(draft, 36, &[0x30, 3, 0x80, 1, skipped]);
 }
 
-/// Forbids to replace policies, and the policy that stands for all others.
+/// Adds extensions that inhibit policy mapping and `anyPolicy`.
 pub(super) fn inhibit_policies(draft: &mut Draft) {
     add_critical(draft, 36, &[0x30, 3, 0x81, 1, 0]);
     add_critical(draft, 54, &[2, 1, 0]);

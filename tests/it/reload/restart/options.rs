@@ -422,7 +422,7 @@ impl Random {
     }
 }
 
-/// Makes the private key that of the certificate.
+/// Sets `key_file` to the private key that matches `cert_file`.
 fn pair_certificate(settings: &mut [Setting]) {
     let cert = settings.iter().find(|setting| setting.name == "cert_file");
     let is_second = cert.is_some_and(|setting| setting.to_string().contains("/y-"));

@@ -283,7 +283,7 @@ fn add_fields(name: &str, mut fields: Value, answers: &mut Answers) {
     }
 }
 
-/// Compares where the log is written, its format, and the lines about a client.
+/// Adds the log's destination, its format and its lines about a client to `answers`.
 fn add_log(subject: &mut Subject, files: &Files, login: &str, answers: &mut Answers) {
     let mark = "re-open";
     if let Ok((mut client, info)) = connect(subject, usual_way(subject)) {
@@ -321,7 +321,7 @@ fn without_numbers(line: &str) -> String {
     text
 }
 
-/// Compares the files with the process ID and the ports.
+/// Adds the state of the process ID file and the ports file to `answers`.
 fn add_files(subject: &Subject, answers: &mut Answers) {
     let (directory, pid) = (subject.server.directory(), subject.server.pid().to_string());
     for folder in [directory.to_owned(), directory.join("ports")] {
@@ -373,7 +373,8 @@ pub(super) fn early_clients(subject: &Subject, files: &Files) -> Vec<EarlyClient
     clients
 }
 
-/// Compares what an early client may do with the answers to a new one. Returns the difference.
+/// Compares what a client that was connected during the reload may do with what a new client may
+/// do. Returns the difference.
 ///
 /// `before` are the answers before the reload, and `now` those after it.
 pub(super) fn difference_of_early(

@@ -281,7 +281,7 @@ fn address(log: &Log, text: &str) -> Option<SocketAddr> {
     address.replace("localhost", "127.0.0.1").parse().ok()
 }
 
-/// Plays a syslog server on this socket. It ends with the test program.
+/// Runs a mock syslog server on this socket. It ends with the test program.
 fn collect_syslog(path: &Path) -> Arc<Mutex<String>> {
     let listener = UnixListener::bind(path).expect("a socket");
     let log = Arc::new(Mutex::new(String::new()));
