@@ -27,7 +27,7 @@ complete -c gnatsd -l cluster -l cluster_listen -d 'Starts a cluster on the addr
 complete -c gnatsd -l routes -d 'URLs of other servers in the cluster, separated by commas. An empty value removes the routes of the file.' -r -f
 complete -c gnatsd -l cluster_name -d 'Name of the cluster.' -r -f
 complete -c gnatsd -l cluster_advertise -d 'Address that other servers connect to instead of the one that the server listens on.' -r -f
-complete -c gnatsd -l connect_retries -d 'Number of further attempts to connect to a server that another one has named. By default, a former member is tried for as long as others name it, and any other server for three minutes.' -r -f
+complete -c gnatsd -l connect_retries -d 'Number of further attempts to connect to a server that another one has named. By default, a former member is tried for an hour, and any other server for three minutes.' -r -f
 complete -c gnatsd -s c -l config -d 'Reads a configuration file. Flags take precedence over it.' -r -F
 complete -c gnatsd -l test_reload -d 'With -t, prints what a reload changes in a server that was started with this configuration file and the same flags. The exit code is 1 if the server needs a restart.' -r -F
 complete -c gnatsd -l sl -l signal -d 'Sends a signal to a running server and exits: stop, quit, term, reopen, reload or ldm. A process id or the path of a pid file can follow after `=`.' -r -f -a "stop\t''

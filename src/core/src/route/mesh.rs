@@ -36,7 +36,7 @@ pub struct MeshConfig {
     /// Whether the delay between two attempts may grow to 30 s. Otherwise it grows to 1 s.
     pub has_backoff: bool,
     /// Number of further attempts to reach a reported server after the first has failed. With 0, a
-    /// server that has had a route is tried for as long as any peer reports it.
+    /// former member is tried for an hour, and any other server for three minutes.
     pub retries: u32,
 }
 
