@@ -346,6 +346,7 @@ pub(super) struct EarlyClient {
     credentials: String,
     /// Whether the client can prove who it is. It cannot if it uses an nkey, but got no nonce.
     has_signature: bool,
+    has_tls: bool,
     client: RawClient,
 }
 
@@ -366,6 +367,7 @@ pub(super) fn early_clients(subject: &Subject, files: &Files) -> Vec<EarlyClient
             clients.push(EarlyClient {
                 credentials,
                 has_signature,
+                has_tls: subject.has_tls(),
                 client,
             });
         }
@@ -386,8 +388,18 @@ pub(super) fn difference_of_early(
     let EarlyClient {
         credentials,
         has_signature,
+        has_tls,
         mut client,
     } = early;
+    // With `recheck`, the server closes a client without TLS soon after a reload that requires TLS.
+    let requires_tls = now.get(&format!("INFO {:?} tls_required", Some(KNOWN)));
+    if !has_tls
+        && requires_tls.is_some_and(|value| value == "true")
+        && matches!(subject.config.word("tls", "recheck"), Some("true" | "yes"))
+    {
+        client.read_to_end();
+        return None;
+    }
     let expected = &now[&credentials];
     // Messages of the other clients have arrived before this PONG.
     let (news, is_open) = exchange(&mut client, "");
