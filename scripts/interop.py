@@ -10,6 +10,13 @@ import nats
 from nats.errors import NoRespondersError
 
 
+async def confirm(client: nats.NATS) -> None:
+    """Waits until the server has processed all earlier operations of a client."""
+    # nats-py writes the PING of a flush ahead of its buffered operations. The second PING follows them.
+    await client.flush()
+    await client.flush()
+
+
 async def application(url):
     """Tests publish and subscribe, wildcards, queue groups, headers, requests, auto-unsubscribe and drain."""
     errors = []
@@ -36,8 +43,8 @@ async def application(url):
         await client.subscribe("day.work", queue="workers", cb=queue)
     limited = await a.subscribe("day.limited", cb=plain)
     await limited.unsubscribe(limit=2)
-    await a.flush()
-    await b.flush()
+    await confirm(a)
+    await confirm(b)
     for n in range(1000):
         await b.publish("day.plain", b"%d" % n)
     await b.publish("day.wild.x.y", b"w", headers={"Kind": "tested"})
@@ -46,8 +53,8 @@ async def application(url):
         await a.publish("day.work", b"job")
     for n in range(5):
         await b.publish("day.limited", b"limited %d" % n)
-    await b.flush()
-    await a.flush()
+    await confirm(b)
+    await confirm(a)
     for _ in range(200):
         if len(got["plain"]) >= 1003 and got["wild"] and got["queue"] >= 100:
             break
@@ -62,7 +69,7 @@ async def application(url):
         await msg.respond(b"answer to " + msg.data)
 
     await a.subscribe("day.service", cb=answer)
-    await a.flush()
+    await confirm(a)
     reply = await b.request("day.service", b"question", timeout=2)
     assert reply.data == b"answer to question", reply.data
     try:
