@@ -109,7 +109,7 @@ impl InputBuffers {
         mem::take(&mut self.shared)
     }
 
-    /// Takes back the shared receive buffer.
+    /// Stores the receive buffer that all connections share, so that the next read can use it.
     #[inline]
     pub(super) fn return_shared(&mut self, buffer: Vec<u8>) {
         debug_assert_eq!(

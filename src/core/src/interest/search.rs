@@ -272,8 +272,8 @@ impl Interest {
         None
     }
 
-    /// Takes the state of an unfinished search out of the shared buffers. `lists` are the matching
-    /// subscriptions that have not been added to the result.
+    /// Saves an unfinished search for subscriptions, so that it can continue later. `lists` are the
+    /// matching subscriptions that have not been added to the result.
     #[cold]
     fn suspend(&mut self, hash: u64, subject: &[u8], lists: Vec<Vec<SubId>>) -> Box<Search> {
         Box::new(Search {
