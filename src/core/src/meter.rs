@@ -16,6 +16,10 @@ use std::ops::{Index, IndexMut};
 pub const VISIT_WORK: usize = 2;
 /// Work charged for delivering a message to a subscription, in addition to its bytes.
 pub const DELIVERY_WORK: usize = 32;
+/// Work charged for finding a queue group and choosing one of its members.
+pub const CHOICE_WORK: usize = 64;
+/// Work charged for skipping a queue group member that cannot receive a message.
+pub const SKIP_WORK: usize = 8;
 /// Work charged for a search for the receivers of a subject, in addition to its steps.
 pub const MATCH_WORK: usize = 512;
 /// Work charged for visiting, adding or removing a node in the index of wildcard subscriptions. A
@@ -31,8 +35,14 @@ pub const GROUP_WORK: usize = 256;
 pub const REMOVAL_WORK: usize = 256;
 /// Work charged for applying the permission filter of a subscription.
 pub const FILTER_WORK: usize = 64;
-/// Work charged for comparing a changed wildcard subscription with a published subject.
-pub const CANDIDATE_WORK: usize = 32;
+/// Work charged for comparing a pattern with a published subject, in addition to their bytes.
+const COMPARISON_WORK: usize = 32;
+
+/// Returns the work of comparing a pattern with a published subject.
+#[inline]
+pub fn comparison_work(pattern: &[u8], subject: &[u8]) -> usize {
+    COMPARISON_WORK + (pattern.len() + subject.len()) * (PATTERN_BYTE_WORK / 2)
+}
 
 /// Counter of work. One unit is the copying of one byte.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -350,7 +350,7 @@ impl TestTable {
             for target in group.members.walk(&mut Meter::default()) {
                 let queue = subs[target.sub].queue().map(<[u8]>::to_vec);
                 assert_eq!(queue.as_deref(), Some(set.group_name(group)));
-                let prefix = [set.start_before_members(), set.prefix(target)].concat();
+                let prefix = [set.start_before(target), set.prefix(target)].concat();
                 got.push((queue, target.sub, target.conn, prefix));
             }
         }

@@ -130,7 +130,7 @@ impl Engine {
     fn send_delayed_record(&mut self, edge: &mut impl Edge, to: u16, record: &[u8]) {
         self.budget.charge(record.len());
         if let Some(Record::Message(message)) = Record::read(&mut &*record, &[]) {
-            self.forward_delayed(edge, &message);
+            self.forward_delayed(edge, to, &message);
         } else {
             self.crossing
                 .push_record(to, |out| out.extend_from_slice(record));

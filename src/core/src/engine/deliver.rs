@@ -15,8 +15,8 @@ use super::runs::LastPublish;
 use super::{Edge, Engine};
 use crate::bytes::bytes_equal;
 use crate::client::CloseReason;
-use crate::interest::{ConnKey, MatchHint, MatchRef};
-use crate::meter::{DELIVERY_WORK, Meter};
+use crate::interest::{ConnKey, MatchRef};
+use crate::meter::DELIVERY_WORK;
 use crate::permissions::ReplySubject;
 use crate::proto::{ParseLimits, Publish, encode, parse_repeat};
 use crate::quote::Printable;
@@ -368,17 +368,18 @@ impl Engine {
     /// count towards the maximum of that subscription, as in nats-server 2.9 to 2.15.
     #[cold]
     pub(super) fn send_no_responders(&mut self, key: ConnKey, subject: &[u8], reply: &[u8]) {
-        let found = self
+        let Some(connection) = self.connections.find(key) else {
+            return;
+        };
+        let work_max = self.search_work_max();
+        let own = self
             .interest
-            .match_subject(reply, &mut MatchHint::default());
-        let (set, _) = self.interest.matched(found);
-        let mut meter = Meter::default();
-        let own = set.plain.position(&mut meter, |target| target.conn == key);
-        self.budget.charge(meter.work());
+            .find_own(key, &connection.subs, reply, work_max);
+        self.charge_interest();
         let Some(own) = own else {
             return;
         };
-        let mut line = set.prefix(&set.plain[own]).to_vec();
+        let mut line = [b"HMSG ", reply, b" ", self.interest.sub(own).sid(), b" "].concat();
         encode::push_no_responders(&mut line, subject);
         self.enqueue(key, &line);
     }
@@ -441,13 +442,8 @@ impl Fanout<'_> {
         // Runs are only searched for after two operations of equal lengths. This costs almost
         // nothing for publishers with varying message sizes.
         let mut last_lens = (input.op.len(), publish.body.len());
-        let mut repeated = (may_repeat && with_headers).then(|| LastPublish {
-            op: input.op,
-            tail_len: publish.tail.map_or(0, <[u8]>::len),
-            body_len: publish.body.len(),
-            has_headers: with_headers,
-        });
-        let mut sent_before = 0;
+        let mut repeated = (may_repeat && with_headers).then(|| LastPublish::of(input.op, publish));
+        let (mut sent_before, mut checked_len) = (0, input.op.len());
         loop {
             if source.wants_no_responders && self.tally.sent() == sent_before {
                 run.unanswered = reply;
@@ -479,6 +475,13 @@ impl Fanout<'_> {
             let Some(next) = parse_repeat(behind, publish.subject, source.limits) else {
                 return;
             };
+            if next.len > checked_len {
+                // A much larger message may need several turns. The caller decides this.
+                if next.len * self.set.receivers() > source.work_max {
+                    return;
+                }
+                checked_len = next.len;
+            }
             if source.wants_no_responders | source.checks_replies {
                 sent_before = self.tally.sent();
                 self.prepare_request(source, next.reply);

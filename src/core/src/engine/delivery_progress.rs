@@ -1,8 +1,10 @@
 //! Progress of a message that is delivered to its receivers in steps, see
 //! [`delivery_steps`](super::delivery_steps).
 
+use std::ops::Range;
+
 use super::records::{GroupList, Origin};
-use crate::interest::{ConnKey, HeldMatch};
+use crate::interest::{ConnKey, HeldMatch, SearchId};
 
 /// Progress of delivering a message, or a run of messages, to its receivers on this shard.
 #[derive(Debug)]
@@ -17,8 +19,13 @@ pub(super) struct DeliverySteps {
     pub(super) groups: Vec<u64>,
     /// Index in `groups` of the next queue group.
     pub(super) next_group: usize,
+    /// Members of the next queue group that have not been tried. Indexes beyond the last member
+    /// continue with the first. Empty if no member has been chosen yet.
+    pub(super) untried: Range<usize>,
     /// Queue groups in which no member could receive the message.
     pub(super) unserved: Vec<u64>,
+    /// Search for the current members of the unserved queue groups, if it takes several turns.
+    pub(super) search: Option<SearchId>,
     /// Whether the current members of the unserved queue groups have been looked up.
     pub(super) is_last_try: bool,
     /// Revision of the options that applied when the delivery started.

@@ -15,13 +15,37 @@ use super::delivery_progress::{DeliverySteps, Source};
 use super::fanout::{Outgoing, Reencoded, pick_other_member, write_tail};
 use super::{Edge, Engine, Mutant, runs};
 use crate::interest::{MatchHint, MatchRef, Target};
-use crate::meter::{DELIVERY_WORK, Meter, VISIT_WORK, count_steps};
+use crate::meter::{CHOICE_WORK, Meter, SKIP_WORK, count_steps};
 use crate::proto::{Publish, Run};
 
 /// Maximum number of receivers that are served before the budget is checked.
 const RECEIVERS_PER_STEP: usize = 64;
 
 impl Engine {
+    /// Returns whether a message must be delivered in steps, usually because the delivery exceeds
+    /// the remaining work of this turn by far. The message has `len` bytes, and is for `plain`
+    /// subscriptions and `groups` queue groups of the match result.
+    #[inline]
+    pub(super) fn needs_steps(
+        &mut self,
+        found: MatchRef,
+        (plain, groups): (usize, usize),
+        len: usize,
+        work_left: usize,
+    ) -> bool {
+        let (set, _) = self.interest.matched(found);
+        let mut work = 0;
+        if plain + groups > 1 {
+            work = set.delivery_work(plain, groups, len);
+        }
+        if groups > 0 && !self.removals.is_empty() {
+            // All members may have ended, and must then be skipped.
+            work += set.members() * SKIP_WORK;
+        }
+        // Small deliveries are not worth a pause of the publisher.
+        work.saturating_sub(self.budget.total() / 8) > work_left || set.has_short_prefixes()
+    }
+
     /// Prepares the delivery of a message to the receivers in `found`. These are the subscriptions
     /// outside queue groups if `to_plain` is set, and one member of each of the `groups`.
     pub(super) fn begin_delivery(
@@ -48,7 +72,9 @@ impl Engine {
             next_plain: 0,
             groups,
             next_group: 0,
+            untried: 0..0,
             unserved: Vec::new(),
+            search: None,
             is_last_try: false,
             revision: self.updates.revision,
             copies: 0,
@@ -62,6 +88,7 @@ impl Engine {
 
     /// Ends a delivery. Every delivery must be passed to this function.
     pub(super) fn end_delivery(&mut self, steps: DeliverySteps) {
+        debug_assert!(steps.search.is_none(), "a search is not finished");
         self.interest.release(steps.receivers);
     }
 
@@ -79,7 +106,10 @@ impl Engine {
     ) -> bool {
         let each = match run {
             Some(run) => runs::direct_work(run.count() * run.tail_len()),
-            None => publish.subject.len() + publish.body.len() + DELIVERY_WORK,
+            None => {
+                let len = publish.reply.map_or(0, <[u8]>::len) + publish.body.len();
+                steps.receivers.set().delivery_work(1, 0, len)
+            }
         };
         let mut targets = Vec::new();
         loop {
@@ -92,7 +122,7 @@ impl Engine {
                         self.send_run_step(edge, steps, run, publish.has_headers(), &targets);
                     }
                     None => {
-                        self.send_step(steps, publish, &targets, false);
+                        self.send_step(steps, publish, &targets);
                     }
                 }
             } else {
@@ -103,7 +133,7 @@ impl Engine {
             self.remove_expired(source.own_publisher);
             self.close_slow_consumers(edge);
             self.flush_large(edge);
-            if steps.is_at_end() && !self.try_current_members(steps, publish.subject) {
+            if steps.is_at_end() && !self.try_current_members(steps, publish.subject, work_max) {
                 return true;
             }
             if self.budget.spent() >= work_max {
@@ -164,14 +194,11 @@ impl Engine {
     }
 
     /// Delivers a message to some receivers. Returns whether any of them could receive it.
-    ///
-    /// `are_members` tells whether they are members of queue groups.
     fn send_step(
         &mut self,
         steps: &mut DeliverySteps,
         publish: &Publish<'_>,
         targets: &[Target],
-        are_members: bool,
     ) -> bool {
         let is_inbound = steps.source.origin.shard != self.shard;
         let mut fanout = self.fanout(
@@ -186,7 +213,7 @@ impl Engine {
         if let (None, Some(tail)) = (publish.headers, publish.tail) {
             let payload_len = publish.body.len();
             let outgoing = &mut Outgoing::Verbatim { tail, payload_len };
-            fanout.send_to_some(targets, are_members, outgoing);
+            fanout.send_to_targets(targets, outgoing);
         } else {
             let hmsg_tail = match publish.tail {
                 Some(tail) if publish.has_headers() => tail,
@@ -198,7 +225,7 @@ impl Engine {
                 plain: &mut steps.plain_tail,
                 is_plain_written: steps.is_plain_written,
             });
-            fanout.send_to_some(targets, are_members, &mut outgoing);
+            fanout.send_to_targets(targets, &mut outgoing);
             if let Outgoing::Reencoded(reencoded) = outgoing {
                 steps.is_plain_written = reencoded.is_plain_written;
             }
@@ -245,7 +272,8 @@ impl Engine {
         steps.lagging_subscriber = tally.lagging_subscriber.or(steps.lagging_subscriber);
     }
 
-    /// Delivers a message to one member of each of the next `count` queue groups.
+    /// Continues the delivery to one member of each queue group, and tries at most `count` members.
+    /// A member that cannot receive the message is replaced by the next one of its group.
     fn send_to_next_groups(
         &mut self,
         edge: &mut impl Edge,
@@ -257,63 +285,75 @@ impl Engine {
             let Some(&name_hash) = steps.groups.get(steps.next_group) else {
                 return;
             };
-            steps.next_group += 1;
-            if !self.send_to_group(edge, steps, publish, name_hash) {
+            count_steps(1);
+            self.budget.charge(SKIP_WORK * 2);
+            let is_served = self.next_member(steps, name_hash).is_some_and(|member| {
+                self.is_open(member.conn)
+                    && self.is_still_receiver(edge, steps, &member)
+                    && self.send_step(steps, publish, &[member])
+            });
+            if is_served {
+                steps.untried = 0..0;
+            } else if steps.untried.is_empty() {
                 steps.unserved.push(name_hash);
             }
+            steps.next_group += usize::from(steps.untried.is_empty());
         }
     }
 
-    /// Delivers a message to a random member of a queue group. Members that cannot receive it are
-    /// skipped. Returns `false` if no member can.
-    fn send_to_group(
-        &mut self,
-        edge: &mut impl Edge,
-        steps: &mut DeliverySteps,
-        publish: &Publish<'_>,
-        name_hash: u64,
-    ) -> bool {
-        let set = steps.receivers.set();
-        let Some(group) = set.group_position(name_hash) else {
-            return false;
-        };
-        let count = set.groups[group].members.len();
-        let mut meter = Meter::default();
-        let mut at = match steps.source.no_echo_to {
-            Some(own) => pick_other_member(&set.groups[group], own, &mut self.rng, &mut meter),
-            None => self.rng.below(count),
-        };
-        self.budget.charge(meter.work());
-        for _ in 0..count {
-            count_steps(1);
-            self.budget.charge(VISIT_WORK);
-            let member = steps.receivers.set().groups[group].members[at];
-            if self.is_still_receiver(edge, steps, &member)
-                && self.send_step(steps, publish, &[member], true)
-            {
-                return true;
-            }
-            at = if at + 1 < count { at + 1 } else { 0 };
+    /// Returns the next member of a queue group to try. The first one is chosen at random. Returns
+    /// `None` if the group has no member on this shard.
+    fn next_member(&mut self, steps: &mut DeliverySteps, name_hash: u64) -> Option<Target> {
+        let group = steps.receivers.set().group_with_hash(name_hash)?;
+        let count = group.members.len();
+        if steps.untried.is_empty() {
+            let mut meter = Meter::default();
+            let first = match steps.source.no_echo_to {
+                Some(own) => pick_other_member(group, own, &mut self.rng, &mut meter),
+                None => self.rng.below(count),
+            };
+            self.budget.charge(CHOICE_WORK + meter.work());
+            steps.untried = first..first + count;
         }
-        false
+        steps.untried.next().map(|at| group.members[at % count])
     }
 
     /// Looks up the current members of the queue groups that have lost all members since the start
     /// of the delivery. Returns `false` if there are no such groups, or if they have already been
     /// looked up.
-    fn try_current_members(&mut self, steps: &mut DeliverySteps, subject: &[u8]) -> bool {
-        if steps.unserved.is_empty() || mem::replace(&mut steps.is_last_try, true) {
+    ///
+    /// The search stops when the work of this turn reaches `work_max`, and the next call continues
+    /// it.
+    fn try_current_members(
+        &mut self,
+        steps: &mut DeliverySteps,
+        subject: &[u8],
+        work_max: usize,
+    ) -> bool {
+        let may_have_new = self.interest.has_new_subscriptions(&steps.receivers)
+            || steps.revision != self.updates.revision;
+        if steps.unserved.is_empty() || steps.is_last_try || !may_have_new {
             return false;
         }
-        let found = self
-            .interest
-            .match_subject(subject, &mut MatchHint::default());
-        let receivers = self.interest.hold(found);
+        let work_left = work_max.saturating_sub(self.budget.spent());
+        let hint = match steps.search.take() {
+            Some(search) => self.interest.continue_search(search, work_left),
+            None => Ok(MatchHint::default()),
+        };
+        let found =
+            hint.and_then(|mut hint| self.interest.match_within(subject, &mut hint, work_left));
         self.charge_interest();
-        self.interest
-            .release(mem::replace(&mut steps.receivers, receivers));
-        steps.groups = mem::take(&mut steps.unserved);
-        steps.next_group = 0;
+        match found {
+            Err(search) => steps.search = Some(search),
+            Ok(found) => {
+                let receivers = self.interest.hold(found);
+                self.interest
+                    .release(mem::replace(&mut steps.receivers, receivers));
+                steps.groups = mem::take(&mut steps.unserved);
+                steps.next_group = 0;
+                steps.is_last_try = true;
+            }
+        }
         true
     }
 }

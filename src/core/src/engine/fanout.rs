@@ -10,7 +10,7 @@ use super::records::Message;
 use super::{Deferred, Engine, Limits, Mutant};
 use crate::client::ChunkPool;
 use crate::interest::{ConnKey, Group, MatchRef, MatchSet, Subs, Target};
-use crate::meter::{DELIVERY_WORK, Meter, VISIT_WORK};
+use crate::meter::{CHOICE_WORK, DELIVERY_WORK, Meter, SKIP_WORK, VISIT_WORK, count_steps};
 use crate::proto::{Publish, encode};
 use crate::rng::Rng;
 use crate::shard_set::ShardSet;
@@ -217,11 +217,11 @@ impl Fanout<'_> {
         }
     }
 
-    /// Delivers a message to some local subscriptions outside queue groups.
+    /// Delivers a message to some local subscriptions.
     pub(super) fn send_to_targets(&mut self, targets: &[Target], outgoing: &mut Outgoing<'_>) {
         self.tally.meter.charge(targets.len() * VISIT_WORK);
         for target in targets {
-            self.enqueue(target, outgoing);
+            self.enqueue_with_subject(target, outgoing);
         }
     }
 
@@ -235,11 +235,13 @@ impl Fanout<'_> {
         };
         let members = &group.members;
         let mut at = start;
+        self.tally.meter.charge(CHOICE_WORK);
         for _ in 0..members.len() {
-            self.tally.meter.charge(VISIT_WORK);
-            if self.enqueue_to_member(&members[at], outgoing) {
+            if self.enqueue_with_subject(&members[at], outgoing) {
                 return true;
             }
+            count_steps(1);
+            self.tally.meter.charge(SKIP_WORK);
             at = if at + 1 < members.len() { at + 1 } else { 0 };
         }
         false
@@ -273,6 +275,7 @@ impl Fanout<'_> {
             return;
         }
         self.crossing.group_choices.clear();
+        self.tally.meter.charge(set.groups.len() * CHOICE_WORK);
         for (at, group) in (0..).zip(set.groups.walk(&mut self.tally.meter)) {
             if let Some(shard) = self.choose_member(group, outgoing) {
                 self.crossing.group_choices.push((shard, at));
@@ -400,6 +403,7 @@ impl Fanout<'_> {
     /// receive it.
     #[inline(always)]
     pub(super) fn enqueue(&mut self, target: &Target, outgoing: &mut Outgoing<'_>) -> bool {
+        debug_assert!(self.set.start_before(target).is_empty(), "no subject");
         // The prefix starts with `HMSG`. Without the first letter it is the prefix of a MSG line.
         self.enqueue_up_to(
             target,

@@ -8,9 +8,8 @@
 use super::delivery_progress::Source;
 use super::inbound_batch::{InboundBatch, InboundFanout};
 use super::records::{Groups, Message, Origin, Record};
-use super::{Edge, Engine, Limits};
+use super::{Edge, Engine};
 use crate::interest::{ConnKey, MatchRef, SearchId};
-use crate::meter::DELIVERY_WORK;
 
 impl Engine {
     /// Returns the work after which a search for the receivers of a message from another shard is
@@ -75,8 +74,8 @@ impl Engine {
         let (set, _) = self.interest.matched(found);
         let plain = if message.to_plain { set.plain.len() } else { 0 };
         let work_left = work_max.saturating_sub(self.budget.spent());
-        let receivers = plain + message.groups.iter().len();
-        is_long(receivers, message.body_len, work_left, &self.config.limits)
+        let receivers = (plain, message.groups.iter().len());
+        self.needs_steps(found, receivers, message.tail.len(), work_left)
     }
 
     /// Starts the delivery of a message that takes several turns.
@@ -156,17 +155,4 @@ impl Engine {
         self.end_delivery(fanout.steps);
         None
     }
-}
-
-/// Returns whether the delivery of a message to `receivers` exceeds the remaining work of this turn
-/// by far.
-#[inline]
-pub(super) fn is_long(
-    receivers: usize,
-    payload_len: usize,
-    work_left: usize,
-    limits: &Limits,
-) -> bool {
-    let work = receivers * (payload_len + DELIVERY_WORK);
-    work > work_left.saturating_add(limits.turn_work / 8) && receivers > 1
 }

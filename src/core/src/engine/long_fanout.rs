@@ -24,7 +24,7 @@ use super::input_buffers::HeldInput;
 use super::records::{Message, Origin};
 use super::{Edge, Engine, Mutant};
 use crate::interest::{ConnKey, MatchRef, Target};
-use crate::meter::{DELIVERY_WORK, Meter};
+use crate::meter::Meter;
 use crate::proto::{Op, ParseLimits, Parsed, Publish, Run, encode, parse};
 
 /// Divisor of a turn's work budget that gives the share guaranteed to multi-turn deliveries. These
@@ -71,13 +71,11 @@ impl LongFanouts {
 impl Engine {
     /// Returns whether the delivery of a message exceeds the work budget of this turn by far.
     #[inline]
-    pub(super) fn is_long_fanout(&mut self, found: MatchRef, publish: &Publish<'_>) -> bool {
+    pub(super) fn is_long_fanout(&mut self, found: MatchRef, op_len: usize) -> bool {
+        let work_left = self.budget.total().saturating_sub(self.budget.spent());
         let (set, _) = self.interest.matched(found);
-        let receivers = set.receivers();
-        let work = receivers * (publish.subject.len() + publish.body.len() + DELIVERY_WORK);
-        let turn_work = self.budget.total();
-        // Small deliveries are not worth a pause of the publisher.
-        self.budget.spent() + work > turn_work + turn_work / 8 && receivers > 1
+        let receivers = (set.plain.len(), set.groups.len());
+        self.needs_steps(found, receivers, op_len, work_left)
     }
 
     /// Starts the delivery of a message that takes several turns. `op` is the complete operation.

@@ -1,36 +1,20 @@
-//! Delivers messages to queue group members. A match result stores a long subject only once for all
-//! members.
+//! Delivers messages to receivers whose match result may store the subject only once for all of
+//! them. This applies to long subjects.
 
 use super::fanout::{Fanout, Outgoing};
 use crate::interest::Target;
 
 impl Fanout<'_> {
-    /// Delivers a message to some local receivers. `are_members` tells whether they are members of
-    /// queue groups.
-    pub(super) fn send_to_some(
-        &mut self,
-        targets: &[Target],
-        are_members: bool,
-        outgoing: &mut Outgoing<'_>,
-    ) {
-        if !are_members {
-            return self.send_to_targets(targets, outgoing);
-        }
-        for target in targets {
-            self.enqueue_to_member(target, outgoing);
-        }
-    }
-
-    /// Copies a message to the outbox of a queue group member. Returns `false` if the member cannot
-    /// receive it.
+    /// Copies a message to the outbox of a receiver whose prefix may lack the subject. Returns
+    /// `false` if the subscription cannot receive the message.
     #[inline(always)]
-    pub(super) fn enqueue_to_member(
+    pub(super) fn enqueue_with_subject(
         &mut self,
         target: &Target,
         outgoing: &mut Outgoing<'_>,
     ) -> bool {
         let set = self.set;
-        let start = set.start_before_members();
+        let start = set.start_before(target);
         if start.is_empty() {
             self.enqueue(target, outgoing)
         } else {

@@ -139,7 +139,7 @@ impl Engine {
             self.charge_interest();
             return (0, Flow::Continue);
         }
-        let is_long = self.is_long_fanout(found, publish);
+        let is_long = self.is_long_fanout(found, input.op.len());
         if is_special {
             self.handle_special_publish(key, publish, true, !is_long);
         }

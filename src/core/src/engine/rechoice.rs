@@ -17,12 +17,14 @@
 //! - Otherwise the message does not come back. This happens if a lane for interest changes is full,
 //!   or if the shard has a member that cannot receive the message. A shard with subscriptions from
 //!   which permissions withhold some messages does not know this, so a message never returns to it.
+//! - If the search for the members would take too long for one turn, the message goes to any shard
+//!   that has not been tried, and does not come back.
 //! - A message is forwarded at most [`FORWARDS_MAX`] times.
 
 use super::records::{GroupList, Message, Origin, Rechosen};
 use super::{Edge, Engine, Mutant};
-use crate::interest::{ConnKey, MatchHint, SubId};
-use crate::meter::Meter;
+use crate::interest::{ConnKey, MatchRef, SubId};
+use crate::meter::{CHOICE_WORK, Meter};
 use crate::shard_set::ShardSet;
 
 /// Maximum number of times that a queue group message is forwarded between shards. The limit is
@@ -30,8 +32,17 @@ use crate::shard_set::ShardSet;
 const FORWARDS_MAX: u16 = 100;
 /// Maximum number of queue group members to examine when looking for ended subscriptions.
 const SEARCHED_MEMBERS_MAX: usize = 256;
+/// Maximum work of a search for the members to which a message can be forwarded.
+const SEARCH_WORK_MAX: usize = 512 * 1024;
 
 impl Engine {
+    /// Finds the receivers of a message to forward. Returns `None` if this takes too long.
+    fn match_for_forwarding(&mut self, subject: &[u8]) -> Option<MatchRef> {
+        let found = self.interest.try_match(subject, SEARCH_WORK_MAX);
+        self.charge_interest();
+        found
+    }
+
     /// Forwards a message to another shard for the queue groups in `unserved`, which have no local
     /// member that can receive it. Returns `false` if no shard is left to try.
     #[cold]
@@ -88,10 +99,14 @@ impl Engine {
         if self.interest.has_filters() {
             return false;
         }
-        self.remove_gone_members(subject, unserved);
-        let found = self
-            .interest
-            .match_subject(subject, &mut MatchHint::default());
+        let Some(found) = self.match_for_forwarding(subject) else {
+            return false;
+        };
+        self.budget.charge(unserved.len() * CHOICE_WORK);
+        self.remove_gone_members(found, unserved);
+        let Some(found) = self.match_for_forwarding(subject) else {
+            return false;
+        };
         let (set, _) = self.interest.matched(found);
         let mut groups = unserved.groups().iter();
         let has_members = groups.any(|name_hash| {
@@ -109,10 +124,7 @@ impl Engine {
 
     /// Removes members of the queue groups in `unserved` that are waiting to be removed: those of
     /// closed connections, and those that have received their last message.
-    fn remove_gone_members(&mut self, subject: &[u8], unserved: &GroupList) {
-        let found = self
-            .interest
-            .match_subject(subject, &mut MatchHint::default());
+    fn remove_gone_members(&mut self, found: MatchRef, unserved: &GroupList) {
         let (set, _) = self.interest.matched(found);
         let mut meter = Meter::default();
         let mut members: Vec<(ConnKey, SubId)> = Vec::new();
@@ -139,17 +151,22 @@ impl Engine {
         self.charge_interest();
     }
 
-    /// Continues with a message that has waited for room in a lane. The members of its queue groups
-    /// may have moved in the meantime, also to this shard.
-    pub(super) fn forward_delayed(&mut self, edge: &mut impl Edge, message: &Message<'_>) {
-        if let Some(rechosen) = message.rechosen {
-            // The message counts as sent from this shard to itself.
-            self.stats.crossed_out += 1;
-            if self.is_cluster_shard() {
-                self.deliver_to_routes(edge, rechosen.origin, message, &mut None);
-            } else {
-                self.deliver_one_inbound(edge, rechosen.origin, message);
-            }
+    /// Continues with a message that has waited for room in the lane to shard `to`. The members of
+    /// its queue groups may have moved in the meantime, also to this shard.
+    pub(super) fn forward_delayed(&mut self, edge: &mut impl Edge, to: u16, message: &Message<'_>) {
+        let Some(rechosen) = message.rechosen else {
+            return;
+        };
+        let Some(found) = self.match_for_forwarding(message.subject) else {
+            self.send_or_delay(edge, to, message);
+            return;
+        };
+        // The message counts as sent from this shard to itself.
+        self.stats.crossed_out += 1;
+        if self.is_cluster_shard() {
+            self.deliver_to_routes(edge, rechosen.origin, message, &mut None);
+        } else {
+            self.deliver_one_inbound(edge, rechosen.origin, found, message);
         }
     }
 
@@ -160,9 +177,11 @@ impl Engine {
         let tried = message
             .rechosen
             .map_or(ShardSet::NONE, |rechosen| rechosen.tried);
-        let found = self
-            .interest
-            .match_subject(message.subject, &mut MatchHint::default());
+        let Some(found) = self.match_for_forwarding(message.subject) else {
+            return self.forward_to_any_shard(edge, message, tried);
+        };
+        self.budget
+            .charge(message.groups.iter().len() * CHOICE_WORK);
         let (set, _) = self.interest.matched(found);
         // Groups that still have a member on a shard that may be tried.
         let mut groups = GroupList::default();
@@ -188,12 +207,42 @@ impl Engine {
             groups: groups.groups(),
             ..*message
         };
+        self.send_or_delay(edge, shard, &message);
+        true
+    }
+
+    /// Forwards a message to the first shard that is not in `tried`, without knowing whether it has
+    /// members. Returns `false` if no shard is left.
+    fn forward_to_any_shard(
+        &mut self,
+        edge: &mut impl Edge,
+        message: &Message<'_>,
+        mut tried: ShardSet,
+    ) -> bool {
+        let Some(shard) = self.crossing.others.without(tried).iter().next() else {
+            return false;
+        };
+        tried.insert(self.shard);
+        let rechosen = message.rechosen.map(|old| Rechosen { tried, ..old });
+        self.send_or_delay(
+            edge,
+            shard,
+            &Message {
+                rechosen,
+                ..*message
+            },
+        );
+        true
+    }
+
+    /// Sends a forwarded message to a shard, or lets it wait for room in the lane.
+    fn send_or_delay(&mut self, edge: &mut impl Edge, shard: u16, message: &Message<'_>) {
         if !self.crossing.has_room(edge, shard) {
             let mut record = Vec::new();
             message.write(&mut record);
             self.budget.charge(record.len());
             self.crossing.delayed.push(shard, record);
-            return true;
+            return;
         }
         self.crossing.push_record(shard, |out| message.write(out));
         self.stats.rechosen += 1;
@@ -202,6 +251,5 @@ impl Engine {
         if !self.crossing.full.is_empty() {
             self.publish(edge);
         }
-        true
     }
 }

@@ -18,7 +18,7 @@ use super::fanout::{Fanout, Outgoing};
 use crate::client::ChunkPool;
 use crate::client::outbox::SLICES_MAX;
 use crate::interest::{ConnKey, Target};
-use crate::proto::{Repeat, Run, count_repeats};
+use crate::proto::{Publish, Repeat, Run, count_repeats};
 use crate::time::Time;
 
 /// Maximum number of bytes that are written directly to a socket at once.
@@ -49,6 +49,17 @@ pub(super) struct LastPublish<'a> {
 }
 
 impl<'a> LastPublish<'a> {
+    /// Describes any message in canonical form. `op` is the complete operation.
+    #[inline]
+    pub(super) fn of(op: &'a [u8], publish: &Publish<'_>) -> Self {
+        LastPublish {
+            op,
+            tail_len: publish.tail.map_or(0, <[u8]>::len),
+            body_len: publish.body.len(),
+            has_headers: publish.has_headers(),
+        }
+    }
+
     /// Describes a message without headers. `op` is the complete operation.
     #[inline]
     pub(super) fn plain(op: &'a [u8], publish: &Repeat<'_>) -> Self {

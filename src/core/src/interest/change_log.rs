@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::hash::Hashes;
 use super::match_set::Receiver;
 use super::subs::{Holder, SubId};
-use crate::meter::{CANDIDATE_WORK, Meter};
+use crate::meter::{Meter, comparison_work};
 use crate::permissions::DeliveryFilter;
 use crate::subject;
 
@@ -189,8 +189,9 @@ impl ChangeLog {
     /// first `applied` changes are skipped.
     ///
     /// `meter` is charged for each comparison. Returns `false` if the log no longer has all of
-    /// these changes, if more than `candidates_max` had to be compared with the subject, or if
-    /// `apply` returns `false`. The match result must then be rebuilt.
+    /// these changes, if more than `candidates_max` had to be compared with the subject, if the
+    /// work exceeds [`REPLAY_WORK_MAX`], or if `apply` returns `false`. The match result must then
+    /// be rebuilt.
     pub(super) fn replay(
         &self,
         applied: u64,
@@ -211,13 +212,14 @@ impl ChangeLog {
         let end = start + behind as usize;
         let wrapped = end.saturating_sub(self.capacity);
         let mut budget = candidates_max;
+        let work_max = meter.work() + REPLAY_WORK_MAX;
         let mut each = |at: usize| -> bool {
             let change = &self.changes[at];
-            if budget == 0 {
+            if budget == 0 || meter.work() > work_max {
                 return false;
             }
             budget -= 1;
-            meter.charge(CANDIDATE_WORK);
+            meter.charge(comparison_work(change.pattern(), subject));
             !subject::matches(change.pattern(), subject) || apply(change, meter)
         };
         for range in [start..end - wrapped, 0..wrapped] {
@@ -252,6 +254,9 @@ impl ChangeLog {
     }
 }
 
+/// Maximum work for applying changes to a match result. This work cannot be divided over several
+/// turns, but rebuilding the result can.
+const REPLAY_WORK_MAX: usize = 256 * 1024;
 /// Number of pattern fingerprints that are compared at a time by vector instructions.
 const FINGERPRINTS_PER_CHUNK: usize = 32;
 

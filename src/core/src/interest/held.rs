@@ -19,6 +19,8 @@ pub struct HeldMatch {
     pub(super) set: Arc<MatchSet>,
     /// Value of [`Removals::count`] when the match result was taken.
     since: u64,
+    /// Number of subscriptions that had ever been added when the match result was taken.
+    pub(super) inserts: u64,
 }
 
 impl HeldMatch {
@@ -55,10 +57,14 @@ pub(super) struct Removals {
 }
 
 impl Removals {
-    pub(super) fn hold(&mut self, set: Arc<MatchSet>) -> HeldMatch {
+    pub(super) fn hold(&mut self, set: Arc<MatchSet>, inserts: u64) -> HeldMatch {
         self.held += 1;
         let since = self.count;
-        HeldMatch { set, since }
+        HeldMatch {
+            set,
+            since,
+            inserts,
+        }
     }
 
     pub(super) fn release(&mut self, held: HeldMatch) {

@@ -12,7 +12,10 @@ use super::filters::Filters;
 use super::hash::{Hashes, fold, spread};
 use super::subs::{ConnKey, Holder, Sub, SubId};
 use crate::bytes::bytes_equal;
-use crate::meter::{FILTER_WORK, GROUP_WORK, Meter, MeteredVec, RECEIVER_WORK, VISIT_WORK};
+use crate::meter::{
+    CHOICE_WORK, DELIVERY_WORK, FILTER_WORK, GROUP_WORK, Meter, MeteredVec, RECEIVER_WORK,
+    VISIT_WORK,
+};
 use crate::permissions::DeliveryFilter;
 use crate::shard_set::ShardSet;
 
@@ -22,6 +25,9 @@ const VERB: &[u8] = b"HMSG ";
 /// Length in bytes from which a subject is stored only once for all members of queue groups.
 /// Shorter ones are stored with each member, so that a delivery copies fewer pieces.
 const LONG_SUBJECT_BYTES: u32 = 128;
+/// Size in bytes of the text of a match result from which a long subject is no longer stored with
+/// each receiver outside queue groups.
+const REPEATED_TEXT_BYTES_MAX: usize = 256 * 1024;
 /// Maximum number of queue groups in a match result that are searched one by one. With more groups,
 /// a hash index is used.
 const GROUPS_SEARCHED_MAX: usize = 8;
@@ -121,6 +127,11 @@ pub struct MatchSet {
     /// then adjacent in memory.
     text: Vec<u8>,
     subject_len: u32,
+    /// Length in bytes of the longest sid that a receiver has had.
+    sid_len_max: u32,
+    /// Whether the prefix of a receiver outside queue groups may lack the subject, see
+    /// [`start_before`](Self::start_before).
+    has_short_prefixes: bool,
     /// Number of bytes in `text` that are no longer used.
     garbage: u32,
     /// Total number of subscriptions in all queue groups.
@@ -164,7 +175,7 @@ impl<'a> Receiver<'a> {
     }
 
     /// Returns whether the permission filter withholds messages that are published to `subject`.
-    fn is_denied(&self, subject: &[u8]) -> bool {
+    pub(super) fn is_denied(&self, subject: &[u8]) -> bool {
         self.filter.is_some_and(|filter| filter.denies(subject))
     }
 }
@@ -187,7 +198,29 @@ impl MatchSet {
     #[inline]
     pub fn only_local_target(&self) -> Option<&Target> {
         let target = self.plain.only();
-        target.filter(|_| self.groups.is_empty() && self.shards.is_empty())
+        let is_simple = self.groups.is_empty() && self.shards.is_empty();
+        target.filter(|_| is_simple && !self.has_short_prefixes)
+    }
+
+    /// Returns whether the receivers outside queue groups need
+    /// [`start_before`](Self::start_before). The fast paths of a delivery do not support this.
+    #[inline]
+    pub fn has_short_prefixes(&self) -> bool {
+        self.has_short_prefixes
+    }
+
+    /// Estimates the work of delivering a message to `plain` subscriptions and `groups` queue
+    /// groups. `tail_len` is the length of the message after its subject.
+    #[inline]
+    pub fn delivery_work(&self, plain: usize, groups: usize, tail_len: usize) -> usize {
+        let line_len = self.subject_len as usize + self.sid_len_max as usize;
+        (plain + groups) * (line_len + tail_len + DELIVERY_WORK) + groups * CHOICE_WORK
+    }
+
+    /// Returns the total number of subscriptions in all queue groups.
+    #[inline]
+    pub fn members(&self) -> usize {
+        self.members as usize
     }
 
     /// Returns the other shards (threads) with matching subscriptions outside of queue groups.
@@ -261,27 +294,29 @@ impl MatchSet {
 
     /// Returns the start of the protocol line that delivers the message to `target`. It is `HMSG
     /// <subject> <sid> `, and without the first byte `MSG <subject> <sid> `. See also
-    /// [`start_before_members`](Self::start_before_members).
+    /// [`start_before`](Self::start_before).
     #[inline]
     pub fn prefix(&self, target: &Target) -> &[u8] {
         &self.text[target.prefix_start as usize..][..target.prefix_len as usize]
     }
 
-    /// Returns `HMSG <subject> ` if the subject is long. The [`prefix`](Self::prefix) of a queue
-    /// group member is then only `<sid> `. Otherwise returns an empty slice.
+    /// Returns `HMSG <subject> ` if the [`prefix`](Self::prefix) of a receiver is only `<sid> `.
+    /// Otherwise returns an empty slice. Such short prefixes save memory if the subject is long.
     #[inline]
-    pub fn start_before_members(&self) -> &[u8] {
-        if self.subject_len < LONG_SUBJECT_BYTES {
+    pub fn start_before(&self, target: &Target) -> &[u8] {
+        if target.prefix_len > self.subject_len {
             return &[];
         }
-        self.text.get(..=self.prefix_len()).unwrap_or_default()
+        self.text
+            .get(..=VERB.len() + self.subject_len as usize)
+            .unwrap_or_default()
     }
 
-    /// Returns the approximate length of `HMSG <subject> ` in bytes, which is the start of each
-    /// delivery line.
+    /// Returns the approximate length in bytes of the longest `MSG <subject> <sid> `, which is the
+    /// start of a delivery line.
     #[inline]
     pub fn prefix_len(&self) -> usize {
-        VERB.len() + self.subject_len as usize
+        VERB.len() + self.subject_len as usize + self.sid_len_max as usize
     }
 
     /// Returns the name of a queue group in this match result.
@@ -315,7 +350,7 @@ impl MatchSet {
     }
 
     /// Returns the approximate heap memory of the match result in bytes.
-    pub(super) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         (self.plain.capacity() + self.members as usize + self.remote_patterns.capacity())
             * size_of::<Target>()
             + self.groups.capacity() * size_of::<Group>()
@@ -362,6 +397,8 @@ impl MatchSet {
         self.text.push(b' ');
         // A subject is part of a control line, which is far shorter than 4 GiB.
         self.subject_len = subject.len() as u32;
+        self.sid_len_max = 0;
+        self.has_short_prefixes = false;
         self.garbage = 0;
         self.members = 0;
         self.literal_shards = ShardSet::NONE;
@@ -564,7 +601,15 @@ impl MatchSet {
         if grown > u32::MAX as usize {
             return None;
         }
-        let has_own_start = receiver.queue_hash == 0 || self.subject_len < LONG_SUBJECT_BYTES;
+        let (is_plain, sid_len) = (receiver.queue_hash == 0, receiver.sid.len() as u32);
+        self.sid_len_max = self.sid_len_max.max(sid_len);
+        // `start_before` recognizes a prefix without the subject by its length.
+        let has_own_start = self.subject_len < LONG_SUBJECT_BYTES
+            || sid_len >= self.subject_len
+            || (is_plain && self.text.len() < REPEATED_TEXT_BYTES_MAX);
+        if !has_own_start {
+            self.has_short_prefixes |= is_plain;
+        }
         let mut start = 0;
         if self.text.len() > shared || !has_own_start {
             start = self.text.len();
@@ -622,7 +667,7 @@ impl MatchSet {
     /// results. The group name is empty for subscriptions without a queue group.
     pub(super) fn receivers_sorted(&self) -> Vec<(Vec<u8>, Holder, SubId, Vec<u8>)> {
         let line = |name: &[u8], target: &Target| {
-            let prefix = self.prefix(target).to_vec();
+            let prefix = [self.start_before(target), self.prefix(target)].concat();
             (name.to_vec(), Holder::Conn(target.conn), target.sub, prefix)
         };
         let elsewhere = |name: &[u8], sub: SubId, shard: u16, weight: u32| {

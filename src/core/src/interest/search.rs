@@ -12,16 +12,16 @@
 
 use std::sync::Arc;
 
-use super::cache::SLOT_EMPTY;
+use super::cache::{SLOT_EMPTY, SLOT_LAST};
 use super::change_log::WildcardChange;
 use super::hash::{fold, spread};
 use super::lists::SubList;
 use super::match_set::{MatchSet, Receiver};
 use super::split_table::{Hashed, SplitTable};
-use super::subs::SubId;
+use super::subs::{ConnKey, ConnSubs, SubId};
 use super::trie::WalkBuffers;
 use super::{Interest, MatchHint, MatchRef};
-use crate::meter::{CANDIDATE_WORK, MATCH_WORK, Meter, count_steps};
+use crate::meter::{MATCH_WORK, Meter, comparison_work, count_steps};
 use crate::subject;
 
 /// Number of subscriptions that are added to a match result before the work limit is checked.
@@ -106,7 +106,7 @@ impl Searches {
     ) {
         let sub = receiver.sub;
         for search in self.slots.iter_mut().flatten() {
-            meter.charge(CANDIDATE_WORK);
+            meter.charge(comparison_work(pattern, &search.subject));
             if subject::matches(pattern, &search.subject) {
                 search.changed.insert(sub);
                 search
@@ -158,6 +158,40 @@ impl Interest {
         Ok(MatchRef { slot: hint.slot })
     }
 
+    /// Finds the receivers of a message for a caller that cannot wait. Returns `None` if the work
+    /// exceeds `work_max`.
+    pub fn try_match(&mut self, subject: &[u8], work_max: usize) -> Option<MatchRef> {
+        let hint = &mut MatchHint { slot: SLOT_LAST };
+        let result = self.match_within(subject, hint, work_max);
+        result.map_err(|search| self.cancel_search(search)).ok()
+    }
+
+    /// Returns a subscription outside queue groups with which connection `conn` receives `subject`.
+    /// `conn_subs` is the subscription list of this connection.
+    ///
+    /// If the search of all subscriptions exceeds `work_max`, only this list is searched. Other
+    /// clients therefore cannot make the call expensive.
+    pub fn find_own(
+        &mut self,
+        conn: ConnKey,
+        conn_subs: &ConnSubs,
+        subject: &[u8],
+        work_max: usize,
+    ) -> Option<SubId> {
+        if let Some(found) = self.try_match(subject, work_max) {
+            let plain = &self.cache.set(found.slot).plain;
+            let at = plain.position(&mut self.meter, |target| target.conn == conn)?;
+            return Some(plain[at].sub);
+        }
+        self.subs.of_conn(conn_subs).find(|&id| {
+            let sub = &self.subs[id];
+            self.meter.charge(comparison_work(sub.subject(), subject));
+            sub.queue().is_none()
+                && subject::matches(sub.subject(), subject)
+                && !Receiver::new(id, sub, &self.filters).is_denied(subject)
+        })
+    }
+
     /// Returns the cache slot of the match result for `subject`. Builds the result if the cache has
     /// no current one. If the work exceeds `work_max`, returns the id of a suspended search.
     #[inline(never)]
@@ -204,7 +238,7 @@ impl Interest {
     }
 
     /// Searches the subscriptions for the receivers of `subject` and stores the match result in
-    /// [`SLOT_LAST`](super::cache::SLOT_LAST). If the work exceeds `work_max`, returns the
+    /// [`SLOT_LAST`]. If the work exceeds `work_max`, returns the
     /// unfinished search.
     #[inline(always)]
     fn build(&mut self, hash: u64, subject: &[u8], work_max: usize) -> Option<Box<Search>> {
@@ -258,6 +292,7 @@ impl Interest {
                     set.add_with(&receiver, buffers, meter);
                 }
             }
+            meter.charge(steps.len() * SUBS_PER_STEP);
             rest.extend(steps.map(<[SubId]>::to_vec));
         }
         if walk.is_unfinished() || !rest.is_empty() {
@@ -362,7 +397,7 @@ impl Interest {
         true
     }
 
-    /// Stores the result of a search in the cache, or in [`SLOT_LAST`](super::cache::SLOT_LAST).
+    /// Stores the result of a search in the cache, or in [`SLOT_LAST`].
     fn finish_search(&mut self, mut search: Search) -> MatchHint {
         self.trie.release_nodes();
         let meter = &mut self.meter;

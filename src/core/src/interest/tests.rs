@@ -216,7 +216,7 @@ fn long_subject_is_stored_once_for_a_queue_group() {
         .match_subject(subject.as_bytes(), &mut table.hint);
     let (set, _) = table.interest.matched(result);
     let line = format!("HMSG {subject} ");
-    assert_eq!(set.start_before_members(), line.as_bytes());
+    assert_eq!(set.start_before(&set.groups[0].members[0]), line.as_bytes());
     for (sid, member) in set.groups[0]
         .members
         .walk(&mut Meter::default())

@@ -10,6 +10,7 @@ use crate::engine::connection::Peer;
 use crate::engine::fanout::{Fanout, write_tail};
 use crate::engine::records::{GroupList, Message, Origin};
 use crate::interest::{ConnKey, Target};
+use crate::meter::CHOICE_WORK;
 use crate::proto::route::{Dialect, GLOBAL_ACCOUNT};
 use crate::proto::{Publish, Run};
 
@@ -120,6 +121,7 @@ impl Routes {
             }
         }
         for name_hash in message.groups.iter() {
+            fanout.tally.meter.charge(CHOICE_WORK);
             let at = set.group_position(name_hash);
             let member = at.and_then(|at| {
                 let members = &set.groups[at].members;
@@ -164,12 +166,16 @@ impl Routes {
             match session.progress.dialect() {
                 Dialect::One => {
                     for receiver in receivers {
-                        fanout.enqueue_up_to(&receiver.target, 1, |connection, pool, prefix, _| {
+                        let (set, target) = (fanout.set, &receiver.target);
+                        self.line.clear();
+                        self.line.extend_from_slice(set.start_before(target));
+                        self.line.extend_from_slice(set.prefix(target));
+                        let line = &self.line[1..];
+                        fanout.enqueue_up_to(target, 1, |connection, pool, _, _| {
                             if connection.is_traced {
-                                let line = SentLine::new(connection.peer, &prefix[1..], tail);
-                                sent_lines.push(line);
+                                sent_lines.push(SentLine::new(connection.peer, line, tail));
                             }
-                            connection.outbox.push(pool, &prefix[1..], tail);
+                            connection.outbox.push(pool, line, tail);
                             body_len
                         });
                     }
