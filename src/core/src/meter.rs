@@ -33,6 +33,8 @@ pub const RECEIVER_WORK: usize = 32;
 pub const GROUP_WORK: usize = 256;
 /// Work charged for removing a subscription, in addition to the nodes removed with it.
 pub const REMOVAL_WORK: usize = 256;
+/// Work charged for applying an interest change of another shard.
+pub const REMOTE_CHANGE_WORK: usize = 128;
 /// Work charged for applying the permission filter of a subscription.
 pub const FILTER_WORK: usize = 64;
 /// Work charged for comparing a pattern with a published subject, in addition to their bytes.

@@ -24,6 +24,19 @@ pub(super) const RUN_BYTES_MAX: usize = 16 * 1024;
 /// Number of pending bytes at which data is written immediately instead of at the end of the turn.
 /// This keeps a large fan-out in the CPU cache.
 const EARLY_FLUSH_BYTES: usize = 64 * 1024;
+/// Work charged for each byte of an operation other than a publish.
+pub(super) const OPERATION_BYTE_WORK: usize = 4;
+/// Number of received bytes that are charged as one unit of work. This pays for reading and parsing
+/// messages, even if nobody receives them.
+pub(super) const RECEIVED_BYTES_PER_WORK: usize = 2;
+/// Number of bytes that are charged as one unit of work when unhandled input is stored.
+pub(super) const STORED_BYTES_PER_WORK: usize = 8;
+/// Work charged for permitting a reply, in addition to the bytes of the reply subject.
+pub(super) const PERMIT_WORK: usize = 256;
+/// Work charged for a line in the trace log.
+pub(super) const TRACE_WORK: usize = 1024;
+/// Work charged for each byte that is escaped for an error or a log line.
+pub(super) const QUOTED_BYTE_WORK: usize = 16;
 /// Work charged for a SUB or UNSUB.
 pub(super) const SUBSCRIPTION_WORK: usize = 2 * 1024;
 /// Work charged for parsing a CONNECT and comparing its credentials.

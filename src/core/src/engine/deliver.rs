@@ -5,7 +5,7 @@
 //! with the start of each receiver's protocol line. A delivery copies this prefix and the part of
 //! the message after the subject.
 
-use super::amounts::early_flush_bytes;
+use super::amounts::{PERMIT_WORK, QUOTED_BYTE_WORK, TRACE_WORK, early_flush_bytes};
 #[cfg(doc)]
 use super::connection::Connection;
 use super::fanout::{Fanout, Outgoing};
@@ -286,6 +286,7 @@ impl Engine {
         self.deferred.duplicate_check += 1;
         let duplicate_check = self.deferred.duplicate_check;
         let reply = publish.reply.filter(|_| permits_reply);
+        let reply_len = publish.reply.map_or(0, <[u8]>::len);
         let mut reply_subject = reply.map(ReplySubject::new);
         for id in watched.drain(..) {
             let sub = self.interest.sub(id);
@@ -297,10 +298,13 @@ impl Engine {
             {
                 receiver.duplicate_check = duplicate_check;
                 rights.allow_reply(reply, self.now);
+                self.budget.charge(PERMIT_WORK + reply_len);
             }
             let Some(connection) = self.connections.find(sub.conn()).filter(|c| c.is_traced) else {
                 continue;
             };
+            let quoted = publish.subject.len() + sub.sid().len() + reply_len;
+            self.budget.charge(TRACE_WORK + quoted * QUOTED_BYTE_WORK);
             let verb = if publish.has_headers() && connection.client.headers {
                 "HMSG"
             } else {

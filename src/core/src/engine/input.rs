@@ -2,6 +2,7 @@
 //!
 //! This is step 2 (parse) of the PUB path, see ARCHITECTURE.md.
 
+use super::amounts::{OPERATION_BYTE_WORK, STORED_BYTES_PER_WORK};
 use super::connection::LoginGate;
 use super::deliver::Input;
 use super::flow::{Flow, Wait};
@@ -73,6 +74,8 @@ impl Engine {
         connection.has_backlog = rest.has_backlog;
         connection.input_needed = rest.needed;
         if rest.at < input.len() {
+            self.budget
+                .charge((input.len() - rest.at) / STORED_BYTES_PER_WORK);
             self.input.hold(&mut connection.input, &input[rest.at..]);
         }
     }
@@ -163,6 +166,7 @@ impl Engine {
             }
             Ok(Parsed::Op(op, len)) => {
                 if self.catch_up_before(edge, key, &op) {
+                    self.budget.charge(len * OPERATION_BYTE_WORK);
                     Handled::Complete(len, self.handle_op(edge, key, &op))
                 } else {
                     Handled::Postponed

@@ -37,7 +37,7 @@ pub struct Limits {
     /// Approximate work budget of a turn for all connections together.
     ///
     /// The unit is the work of delivering one byte, about 1 ns. A turn can exceed the budget,
-    /// because the fan-out of a message is never split.
+    /// because some of its parts have a share of their own.
     pub turn_work: usize,
 }
 

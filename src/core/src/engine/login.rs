@@ -144,8 +144,10 @@ impl Engine {
         let until = self.now + self.config.auth.timeout.max(CREDENTIAL_CHECK_TIMEOUT);
         // The options have changed twice within a few turns. Finish the first change, because the
         // new pause replaces that of the review.
-        if let Some(Pause::Review { left }) = self.connections.find(key).and_then(|c| c.pause) {
-            self.review_some(key, left);
+        if let Some(Pause::Review { mut left }) = self.connections.find(key).and_then(|c| c.pause) {
+            while left > 0 {
+                left = self.review_some(key, left);
+            }
         }
         if let Some(connection) = self.connections.find_mut(key) {
             connection.gate = gate(until);

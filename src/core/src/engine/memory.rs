@@ -16,6 +16,7 @@ use super::log::Level;
 use super::{Edge, Engine};
 use crate::client::CloseReason;
 use crate::interest::ConnKey;
+use crate::meter::RECEIVER_WORK;
 use crate::permissions::PermitMemory;
 use crate::time::Time;
 
@@ -88,6 +89,8 @@ impl Engine {
         let connections = keys.filter_map(|key| Some((self.connections.find(key)?, key)));
         let sizes = connections.map(|(connection, key)| (connection.memory_bytes(), key));
         let mut sizes: Vec<(usize, ConnKey)> = sizes.filter(|&(bytes, _)| bytes > 0).collect();
+        self.budget
+            .charge(self.connections.len_max() * RECEIVER_WORK);
         sizes.sort_unstable_by(|a, b| b.cmp(a));
         let work_max = self.budget.spent() + self.budget.total();
         let mut freed = 0;
@@ -115,6 +118,7 @@ impl Engine {
         }
         self.end_at_once(edge, key, CloseReason::MemoryExceeded);
     }
+
     /// Checks the counters that [`Self::client_memory`] adds.
     ///
     /// # Panics

@@ -2,7 +2,7 @@
 //!
 //! This is step 3 (admit) of the PUB path, see ARCHITECTURE.md.
 
-use super::amounts::{FLUSH_WORK, SUBSCRIPTION_WORK};
+use super::amounts::{FLUSH_WORK, QUOTED_BYTE_WORK, SUBSCRIPTION_WORK, TRACE_WORK};
 use super::connection::Pause;
 use super::deliver::Input;
 use super::flow::Flow;
@@ -291,6 +291,7 @@ impl Engine {
             self.log.add(Level::Trace, &connection.peer, text);
         }
         let rights = connection.rights.as_deref();
+        self.budget.charge(rights::check_work(rights, subject));
         let Some(filter) = rights::subscription_filter(rights, subject, queue) else {
             self.refuse_subscription(key, subject, queue, sid);
             return Flow::Continue;
@@ -487,6 +488,9 @@ impl Engine {
                 Printable(&publish.body[..len]).to_string()
             }
         };
+        let quoted = publish.subject.len() + reply.len() + text.len();
+        self.budget
+            .charge(2 * TRACE_WORK + quoted * QUOTED_BYTE_WORK);
         self.log.add(
             Level::Trace,
             &connection.peer,

@@ -7,19 +7,22 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::Engine;
-use super::amounts::{REFUSAL_WORK, REVIEW_WORK};
+use super::amounts::{QUOTED_BYTE_WORK, REFUSAL_WORK, REVIEW_WORK};
 use super::connection::Pause;
 use super::log::Level;
 use crate::interest::{ConnKey, SubId};
 use crate::permissions::{DeliveryFilter, PublishChecker};
 use crate::quote::{Printable, Quoted};
+use crate::subject::has_wildcard;
 
 /// Prefix of the subjects that only the server publishes to. Clients can subscribe to them. Source:
 /// gnatsd 1.2.0.
 const SYSTEM_PREFIX: &[u8] = b"_SYS.";
-/// Maximum number of subscriptions of a connection that are checked again in one turn after its
-/// permissions changed.
-const REVIEWS_PER_TURN: usize = 1024;
+/// Work after which the check of a connection's subscriptions against changed permissions continues
+/// in the next turn.
+const REVIEW_WORK_MAX: usize = 512 * 1024;
+/// Work charged for each token of the denied subjects when a wildcard subscription is checked.
+const DENIED_TOKEN_WORK: usize = 4;
 
 /// Connections whose subscriptions are being checked again because their permissions have changed.
 #[derive(Debug, Default)]
@@ -50,7 +53,8 @@ impl Engine {
 
     #[cold]
     pub(super) fn refuse_publish(&mut self, key: ConnKey, subject: &[u8]) {
-        self.budget.charge(REFUSAL_WORK);
+        self.budget
+            .charge(REFUSAL_WORK + subject.len() * QUOTED_BYTE_WORK);
         let subject = Quoted(subject);
         self.enqueue_error(
             key,
@@ -71,7 +75,8 @@ impl Engine {
         queue: Option<&[u8]>,
         sid: &[u8],
     ) {
-        self.budget.charge(REFUSAL_WORK);
+        let quoted = subject.len() + queue.map_or(0, <[u8]>::len) + sid.len();
+        self.budget.charge(REFUSAL_WORK + quoted * QUOTED_BYTE_WORK);
         let subject = Quoted(subject);
         let mut text = format!("Permissions Violation for Subscription to {subject}");
         let mut logged = String::new();
@@ -94,19 +99,20 @@ impl Engine {
     /// Checks all subscriptions of a connection after its permissions changed.
     ///
     /// Subscriptions that are no longer allowed are removed, and the client gets an error for each.
-    /// The others get new delivery filters. If there are more than [`REVIEWS_PER_TURN`], the check
+    /// The others get new delivery filters. If the work exceeds [`REVIEW_WORK_MAX`], the check
     /// continues in later turns, and the connection is paused until its end.
     pub(super) fn review_subscriptions(&mut self, key: ConnKey) {
         let Some(connection) = self.connections.find_mut(key) else {
             return;
         };
-        let left = connection.subs.len();
-        if left > REVIEWS_PER_TURN {
+        let count = connection.subs.len();
+        let left = self.review_some(key, count);
+        if left > 0
+            && let Some(connection) = self.connections.find_mut(key)
+        {
             connection.pause = Some(Pause::Review { left });
             self.reviews.keys.push_back(key);
             self.updates.is_active = true;
-        } else {
-            self.review_some(key, left);
         }
     }
 
@@ -121,9 +127,7 @@ impl Engine {
             self.reviews.keys.pop_front();
             return;
         };
-        let count = left.min(REVIEWS_PER_TURN);
-        self.review_some(key, count);
-        let left = left - count;
+        let left = self.review_some(key, left);
         if let Some(connection) = self.connections.find_mut(key) {
             connection.pause = (left > 0).then_some(Pause::Review { left });
         }
@@ -134,30 +138,38 @@ impl Engine {
     }
 
     /// Checks the first `count` subscriptions of a connection, and moves those that stay to the end
-    /// of its list.
-    pub(super) fn review_some(&mut self, key: ConnKey, count: usize) {
-        self.budget.charge(count * REVIEW_WORK);
-        for _ in 0..count {
-            let Some(connection) = self.connections.find(key) else {
-                return;
-            };
+    /// of its list. Stops at [`REVIEW_WORK_MAX`], and returns how many are left.
+    pub(super) fn review_some(&mut self, key: ConnKey, count: usize) -> usize {
+        let work_max = self.budget.spent() + REVIEW_WORK_MAX;
+        for done in 0..count {
+            if self.budget.spent() >= work_max {
+                return count - done;
+            }
             // Some may have reached their maximum number of messages in the meantime.
-            let Some(id) = connection.subs.first() else {
-                return;
+            let Some(id) = self.connections.find(key).and_then(|c| c.subs.first()) else {
+                break;
             };
             if self.review(key, id)
                 && let Some(connection) = self.connections.find_mut(key)
             {
                 self.interest.rotate(&mut connection.subs);
             }
+            self.budget.charge(REVIEW_WORK);
+            self.charge_interest();
         }
+        0
     }
 
     /// Checks a subscription against changed permissions before it receives a message, unless the
     /// ongoing check of its connection has already reached it.
     pub(super) fn review_early(&mut self, key: ConnKey, id: SubId) {
         let pause = self.connections.find(key).and_then(|c| c.pause);
-        if matches!(pause, Some(Pause::Review { .. })) {
+        // The first step of the check may have removed the subscription.
+        let exists = self
+            .interest
+            .find_sub(id)
+            .is_some_and(|sub| sub.conn() == key);
+        if exists && matches!(pause, Some(Pause::Review { .. })) {
             self.review(key, id);
         }
     }
@@ -170,6 +182,7 @@ impl Engine {
         }
         let rights = self.connections.find(key).and_then(|c| c.rights.as_deref());
         let sub = self.interest.sub(id);
+        self.budget.charge(check_work(rights, sub.subject()));
         if let Some(filter) = subscription_filter(rights, sub.subject(), sub.queue()) {
             self.interest.set_filter(id, filter);
             return true;
@@ -180,6 +193,8 @@ impl Engine {
     }
 
     fn end_subscription(&mut self, key: ConnKey, id: SubId, subject: &[u8], sid: &[u8]) {
+        self.budget
+            .charge((subject.len() + sid.len()) * QUOTED_BYTE_WORK);
         let (subject, sid) = (Quoted(subject), Printable(sid));
         self.enqueue_error(
             key,
@@ -192,6 +207,16 @@ impl Engine {
         let text = format_args!("Removed sub {subject} for user {user} - not authorized");
         self.updates.log_removal(&mut self.log, text);
         self.interest.remove(&mut connection.subs, id);
+    }
+}
+
+/// Returns the work of [`subscription_filter`].
+#[inline]
+pub(super) fn check_work(rights: Option<&PublishChecker>, subject: &[u8]) -> usize {
+    match rights {
+        None => 0,
+        Some(_) if !has_wildcard(subject) => subject.len(),
+        Some(rights) => subject.len() + rights.permissions().denied_tokens() * DENIED_TOKEN_WORK,
     }
 }
 

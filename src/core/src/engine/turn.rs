@@ -9,7 +9,8 @@
 use std::time::Duration;
 
 use super::amounts::{
-    READ_BYTES, READ_BYTES_ALONE, READ_BYTES_BESIDE_QUIET, READ_WORK, TURN_IN_BYTES,
+    READ_BYTES, READ_BYTES_ALONE, READ_BYTES_BESIDE_QUIET, READ_WORK, RECEIVED_BYTES_PER_WORK,
+    TURN_IN_BYTES,
 };
 use super::catch_up::CatchUp;
 use super::connection::ConnectionState;
@@ -268,6 +269,7 @@ impl Engine {
         let is_open = connection.is_open();
         match received {
             Received::Bytes(n) => {
+                self.budget.charge(n / RECEIVED_BYTES_PER_WORK);
                 if !is_open {
                     return (n, false);
                 }

@@ -274,8 +274,11 @@ impl Cache {
             key.hash == fold(hash) && slots[key.slot as usize].set.hash == hash
         });
         if let Some(key) = found {
-            let set = &mut self.slots[key.slot as usize].set;
-            writable(set, meter).set_literal_shards(shards, meter);
+            let slot = &mut self.slots[key.slot as usize];
+            match writable(&mut slot.set, meter) {
+                Some(set) => set.set_literal_shards(shards, meter),
+                None => slot.applied_changes = STALE,
+            }
         }
     }
 
@@ -313,7 +316,9 @@ impl Cache {
         std::mem::swap(&mut entry.set, &mut last.set);
         entry.applied_changes = std::mem::replace(&mut last.applied_changes, STALE);
         entry.patches_since_use = 0;
-        writable(&mut entry.set, meter).shrink(meter);
+        if let Some(set) = writable(&mut entry.set, meter) {
+            set.shrink(meter);
+        }
         self.update_bytes(slot);
         self.enforce_byte_limit(slot);
     }

@@ -109,6 +109,20 @@ pub struct RemoteMembers {
     sub: SubId,
 }
 
+/// Entry in the index of queue groups. It contains the hash of the name, so that the index can grow
+/// without reading the groups.
+#[derive(Clone, Copy, Debug)]
+struct GroupKey {
+    queue_hash: u32,
+    at: u32,
+}
+
+impl GroupKey {
+    fn hash(&self) -> u64 {
+        spread(self.queue_hash)
+    }
+}
+
 /// Receivers of the messages published to one subject.
 #[derive(Clone, Debug, Default)]
 pub struct MatchSet {
@@ -117,7 +131,7 @@ pub struct MatchSet {
     /// Matching queue groups with at least one member. Each name occurs once.
     pub groups: MeteredVec<Group>,
     /// Index of `groups` by name. Empty until there are more than [`GROUPS_SEARCHED_MAX`].
-    group_index: HashTable<u32>,
+    group_index: HashTable<GroupKey>,
     /// Hash functions of the interest table. `None` if the match result was never built.
     hashes: Option<Hashes>,
     /// Buffer for the start of each delivery line and for the queue group names. It begins with
@@ -261,9 +275,9 @@ impl MatchSet {
             // There are few groups, so that their number needs no charge.
             return (0..self.groups.len()).find(|&at| is_it(&self.groups[at]));
         }
-        let is_there = |&at: &u32| is_it(&self.groups[at as usize]);
+        let is_there = |key: &GroupKey| is_it(&self.groups[key.at as usize]);
         let found = self.group_index.find(spread(queue_hash), is_there);
-        found.map(|&at| at as usize)
+        found.map(|key| key.at as usize)
     }
 
     fn find_group_of(&self, receiver: &Receiver<'_>) -> Option<usize> {
@@ -284,11 +298,17 @@ impl MatchSet {
             shards.insert(shard);
         }
         self.plain_shards = shards;
-        for group in self.groups.walk(meter) {
+        // The groups cannot add a shard that the result did not have before.
+        let before = self.shards;
+        let mut visited = 0;
+        self.groups.position(meter, |group| {
+            visited += group.remote.len();
             for remote in &group.remote {
                 shards.insert(remote.shard);
             }
-        }
+            before.without(shards).is_empty()
+        });
+        meter.charge(visited * VISIT_WORK);
         self.shards = shards;
     }
 
@@ -373,6 +393,7 @@ impl MatchSet {
         meter: &mut Meter,
     ) {
         for group in self.groups.walk_mut(meter) {
+            meter.charge(RECEIVER_WORK);
             if buffers.lists.len() < SPARE_LISTS_MAX
                 && group.members.capacity() <= SPARE_LIST_CAPACITY_MAX
             {
@@ -432,7 +453,7 @@ impl MatchSet {
             }
         };
         if receiver.filter.is_some() {
-            meter.charge(FILTER_WORK);
+            meter.charge(FILTER_WORK + self.subject_len as usize);
         }
         if receiver.is_denied(self.subject()) {
             return;
@@ -457,6 +478,7 @@ impl MatchSet {
         buffers: &mut BuildBuffers,
         meter: &mut Meter,
     ) -> usize {
+        meter.charge(receiver.queue.len());
         if let Some(at) = self.find_group_of(receiver) {
             return at;
         }
@@ -469,10 +491,11 @@ impl MatchSet {
             0..=GROUPS_SEARCHED_MAX => return added,
             _ => 0,
         };
-        let groups = &self.groups;
-        let hash_of = |&at: &u32| spread(groups[at as usize].queue_hash());
-        for at in indexed as u32..groups.len() as u32 {
-            self.group_index.insert_unique(hash_of(&at), at, hash_of);
+        for at in indexed as u32..self.groups.len() as u32 {
+            let queue_hash = self.groups[at as usize].queue_hash();
+            let key = GroupKey { queue_hash, at };
+            self.group_index
+                .insert_unique(key.hash(), key, GroupKey::hash);
         }
         added
     }
@@ -484,13 +507,16 @@ impl MatchSet {
         if !self.group_index.is_empty() {
             if let Ok(entry) = self
                 .group_index
-                .find_entry(hash_of(removed), |&at| at == removed)
+                .find_entry(hash_of(removed), |key| key.at == removed)
             {
                 entry.remove();
             }
             // The last group takes the place of the removed one.
-            if let Some(moved) = self.group_index.find_mut(hash_of(last), |&at| at == last) {
-                *moved = removed;
+            if let Some(moved) = self
+                .group_index
+                .find_mut(hash_of(last), |key| key.at == last)
+            {
+                moved.at = removed;
             }
         }
         self.garbage += self.groups.swap_remove(at).name_len;
@@ -651,10 +677,8 @@ impl MatchSet {
         if self.groups.capacity() > 2 * self.groups.len() + 4 {
             self.groups.shrink_to_fit();
         }
-        let groups = &self.groups;
-        if self.group_index.capacity() > 4 * groups.len() + 16 {
-            let hash_of = |&at: &u32| spread(groups[at as usize].queue_hash());
-            self.group_index.shrink_to_fit(hash_of);
+        if self.group_index.capacity() > 4 * self.groups.len() + 16 {
+            self.group_index.shrink_to_fit(GroupKey::hash);
         }
         for group in self.groups.walk_mut(meter) {
             if group.members.capacity() > 2 * group.members.len() + 4 {
@@ -711,6 +735,7 @@ impl MatchSet {
         }
         assert_eq!(members, self.members as usize, "members of all groups");
         let mut noted = self.clone();
+        noted.shards = ShardSet::from_bits(u64::MAX);
         noted.update_shards(meter);
         assert_eq!(
             (noted.plain_shards, noted.shards),

@@ -11,6 +11,7 @@ use super::match_set::Receiver;
 use super::split_table::{Hashed, SplitTable};
 use super::subs::{ConnSubs, Holder};
 use super::{Interest, SidKey};
+use crate::meter::REMOTE_CHANGE_WORK;
 use crate::shard_set::ShardSet;
 
 #[derive(Debug)]
@@ -78,6 +79,7 @@ impl Interest {
     #[inline(never)]
     pub fn apply(&mut self, from: u16, mut batch: &[u8]) {
         while let Some(change) = InterestChange::read(&mut batch) {
+            self.meter.charge(REMOTE_CHANGE_WORK);
             match change {
                 InterestChange::Literal {
                     hash,

@@ -22,6 +22,8 @@ const CANDIDATES_BASE: usize = 32;
 /// limit, the result is rebuilt instead. Each removal searches the whole result, and a rebuild can
 /// be divided over several turns (see [`search`](super::search)).
 const REMOVAL_WORK_PER_RECEIVER: usize = 8;
+/// Maximum size in bytes of a match result that is copied because it changes during a delivery.
+const COPIED_BYTES_MAX: usize = 256 * 1024;
 
 /// Cached match result, with the state that shows whether it is current.
 #[derive(Debug)]
@@ -75,7 +77,10 @@ impl Slot {
             candidates_max,
             meter,
             |change, meter| {
-                let (set, receiver) = (writable(&mut self.set, meter), change.receiver());
+                let (Some(set), receiver) = (writable(&mut self.set, meter), change.receiver())
+                else {
+                    return false;
+                };
                 if change.added {
                     set.add(&receiver, meter);
                     return true;
@@ -109,7 +114,10 @@ impl Slot {
         if !self.catch_up(subject, change_log, meter) {
             return;
         }
-        let set = writable(&mut self.set, meter);
+        let Some(set) = writable(&mut self.set, meter) else {
+            self.applied_changes = STALE;
+            return;
+        };
         if added {
             set.add(receiver, meter);
         } else {
@@ -131,10 +139,16 @@ impl Slot {
 }
 
 /// Returns a mutable reference to a match result. Copies the result first if a delivery still holds
-/// it.
-pub(super) fn writable<'a>(set: &'a mut Arc<MatchSet>, meter: &mut Meter) -> &'a mut MatchSet {
-    if Arc::get_mut(set).is_none() {
+/// it. Returns `None` if the result is too large for this, and must be rebuilt in steps.
+pub(super) fn writable<'a>(
+    set: &'a mut Arc<MatchSet>,
+    meter: &mut Meter,
+) -> Option<&'a mut MatchSet> {
+    if Arc::strong_count(set) > 1 {
+        if set.bytes() > COPIED_BYTES_MAX {
+            return None;
+        }
         meter.charge(set.bytes());
     }
-    Arc::make_mut(set)
+    Some(Arc::make_mut(set))
 }

@@ -138,6 +138,12 @@ impl Permissions {
             .matching(subject, |scope| scope.is_plain)
     }
 
+    /// Returns the size of the denied subscriptions, in tokens. The time of
+    /// [`filter_for`](Self::filter_for) for a subject with wildcards depends on it.
+    pub fn denied_tokens(&self) -> usize {
+        self.subscribe.deny.node_count()
+    }
+
     /// Returns the filter that withholds denied messages from an allowed subscription. Returns
     /// `None` if the subscription cannot match a denied subject.
     ///

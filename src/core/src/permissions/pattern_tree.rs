@@ -77,6 +77,11 @@ impl PatternTree {
         tree.finish()
     }
 
+    /// Returns the number of nodes in the tree. No search visits more than twice as many.
+    pub(super) fn node_count(&self) -> usize {
+        self.nodes.len()
+    }
+
     /// Returns whether any entry of the permission list names a queue group.
     pub(super) fn names_queues(&self) -> bool {
         self.names_queues
