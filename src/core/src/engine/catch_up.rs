@@ -7,17 +7,24 @@
 //!
 //! A lane does not tell how many batches are visible. A checkpoint is therefore passed when each
 //! lane has been empty once, or has delivered as many batches as it can hold.
+//!
+//! A client without subscriptions cannot receive these messages, so its PONG does not wait for a
+//! checkpoint. Its next other operation waits instead. A message that the client publishes after
+//! the PONG therefore still arrives after the earlier messages.
 
 use std::collections::VecDeque;
 
 use super::{Edge, Engine, Mutant};
 use crate::interest::ConnKey;
-use crate::proto::Op;
+use crate::proto::{Op, encode};
 use crate::shard_set::ShardSet;
 
 /// Maximum number of pending checkpoints. At this limit, the newest checkpoint is moved instead of
 /// adding another, so its connections wait slightly longer.
 const CHECKPOINTS_MAX: usize = 8;
+/// Divisor of a turn's work budget that gives the share for earlier messages before the PING of a
+/// client without subscriptions.
+const EARLY_PONG_DIVISOR: usize = 8;
 
 /// Whether a connection has to wait for earlier messages of the other shards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -138,12 +145,15 @@ impl Checkpoints {
 impl Engine {
     /// Delivers earlier messages of the other shards before an operation, if rule K3 requires it.
     /// Returns `false` if this exceeds the work budget of the turn. The operation then has to wait.
+    ///
+    /// `is_last` tells whether the input of the connection ends with the operation.
     #[inline]
     pub(super) fn catch_up_before(
         &mut self,
         edge: &mut impl Edge,
         key: ConnKey,
         op: &Op<'_>,
+        is_last: bool,
     ) -> bool {
         let is_concerned = match op {
             Op::Ping | Op::Subscribe { .. } => true,
@@ -152,7 +162,51 @@ impl Engine {
         };
         !is_concerned
             || self.is_mutant(Mutant::UnseenData)
+            || self.crossing.others.is_empty()
+            || (is_last && matches!(op, Op::Ping) && self.allow_early_pong(edge, key))
             || self.catch_up(edge, key, CatchUp::Done)
+    }
+
+    /// Returns whether a client has no subscriptions, so that its PING can be answered at once. In
+    /// this case, delivers the earlier messages only if they need little work.
+    fn allow_early_pong(&mut self, edge: &mut impl Edge, key: ConnKey) -> bool {
+        if !self
+            .connections
+            .find(key)
+            .is_some_and(|c| c.subs.is_empty())
+        {
+            return false;
+        }
+        self.apply_interest(edge);
+        let is_done = self.receive_until(edge, self.budget.total() / EARLY_PONG_DIVISOR);
+        if let Some(connection) = self.connections.find_mut(key) {
+            connection.had_early_pong = !is_done;
+        }
+        true
+    }
+
+    /// Delivers the earlier messages for which the last PONG of a connection did not wait. Returns
+    /// whether the new `input` can be handled now. Otherwise it is stored in the connection.
+    #[cold]
+    pub(super) fn catch_up_after_early_pong(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        input: &[u8],
+    ) -> bool {
+        if input == encode::PING {
+            return true;
+        }
+        let is_done = self.catch_up(edge, key, CatchUp::Done);
+        let Some(connection) = self.connections.find_mut(key).filter(|c| c.is_open()) else {
+            return false;
+        };
+        connection.had_early_pong = false;
+        if !is_done {
+            connection.has_backlog = true;
+            self.input.hold(&mut connection.input, input);
+        }
+        is_done
     }
 
     /// Delivers the messages that the other shards had sent before the last read from a connection.

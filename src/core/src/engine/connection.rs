@@ -177,6 +177,9 @@ pub(crate) struct Connection {
     /// Whether the next operation has to wait for earlier messages of the other shards. The input
     /// is paused meanwhile, in addition to `pause`.
     pub(crate) catch_up: CatchUp,
+    /// Whether a PING was answered before the earlier messages of the other shards were delivered.
+    /// The next other operation then waits for them.
+    pub(crate) had_early_pong: bool,
     /// Number of bytes that the client may publish before it is throttled again.
     pub(crate) throttle_credit_bytes: u32,
     /// Publishers that wait until this connection has caught up.
@@ -237,6 +240,7 @@ impl Connection {
             pause: None,
             is_delivering: false,
             catch_up: CatchUp::Behind,
+            had_early_pong: false,
             throttle_credit_bytes: 0,
             waiting_publishers: Vec::new(),
             lagging_until: Time(0),

@@ -41,6 +41,11 @@ impl Engine {
         if self.is_cluster_shard() {
             return self.handle_route_input(edge, key, input);
         }
+        if self.connections.find(key).is_some_and(|c| c.had_early_pong)
+            && !self.catch_up_after_early_pong(edge, key, input)
+        {
+            return;
+        }
         let is_reconfiguring = self.is_reconfiguring();
         if is_reconfiguring && !self.update_before_input(edge, key, input) {
             return;
@@ -165,7 +170,7 @@ impl Engine {
                 Handled::Complete(len, flow)
             }
             Ok(Parsed::Op(op, len)) => {
-                if self.catch_up_before(edge, key, &op) {
+                if self.catch_up_before(edge, key, &op, len == rest.len()) {
                     self.budget.charge(len * OPERATION_BYTE_WORK);
                     Handled::Complete(len, self.handle_op(edge, key, &op))
                 } else {
