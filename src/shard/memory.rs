@@ -1,18 +1,45 @@
-//! Memory that the clients of each shard use. The shards report it to each other.
+//! Memory that the clients of each shard use. The shards report it to each other, and a separate
+//! thread returns the freed memory to the system.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+
+use crossbeam_channel::{Sender, TrySendError};
 
 /// Memory that the clients of each shard use, in bytes.
 #[derive(Debug)]
 pub struct ClientMemory {
     shards: Vec<AtomicUsize>,
+    /// Requests for the thread that returns memory. One waiting request serves all shards.
+    releases: Sender<()>,
 }
 
 impl ClientMemory {
-    /// Creates the counters for this number of shards.
+    /// Creates the counters for this number of shards, and starts the thread that returns memory.
+    /// The thread ends when the counters are dropped.
     pub fn new(shards: usize) -> Self {
+        let (releases, requests) = crossbeam_channel::bounded(1);
+        let release = move || {
+            for () in requests {
+                gnatsd_shards::release_free_memory();
+            }
+        };
+        // If the thread cannot be started, the shards do its work.
+        let _ = thread::Builder::new()
+            .name("memory".to_owned())
+            .spawn(release);
         ClientMemory {
             shards: (0..shards).map(|_| AtomicUsize::new(0)).collect(),
+            releases,
+        }
+    }
+
+    /// Asks for the free memory of the allocator to be returned to the system. This takes several
+    /// milliseconds, in which the shard continues unless it needs the allocator.
+    #[cold]
+    pub(super) fn request_release(&self) {
+        if let Err(TrySendError::Disconnected(())) = self.releases.try_send(()) {
+            gnatsd_shards::release_free_memory();
         }
     }
 

@@ -8,6 +8,7 @@ pub mod lanes;
 pub mod logins;
 mod long_turns;
 pub mod memory;
+mod pace;
 mod planted;
 mod recheck;
 mod rollout;
@@ -38,6 +39,7 @@ use lanes::ShardLanes;
 use logins::LoginService;
 use long_turns::LongTurns;
 use memory::ClientMemory;
+use pace::Pace;
 use planted::PlantedPanic;
 use recheck::CertificateRecheck;
 use rollout::LiveConfig;
@@ -57,6 +59,7 @@ pub struct ShardIo {
     clock: Clock,
     ready: Vec<Ready>,
     engine_ready: Vec<engine::Ready>,
+    pace: Pace,
     long_turns: LongTurns,
     turn_cause: TurnCause,
     planted: PlantedPanic,
@@ -90,6 +93,7 @@ impl ShardIo {
             clock,
             ready: Vec::new(),
             engine_ready: Vec::new(),
+            pace: Pace::default(),
             long_turns: LongTurns::default(),
             turn_cause: TurnCause::default(),
         }
@@ -434,18 +438,26 @@ impl Service for ShardIo {
             sockets: &mut self.sockets,
             lanes: &mut self.lanes,
         };
-        let next = self.engine.turn(&mut edge, &self.engine_ready, now);
+        let work_max = self.pace.work(now);
+        let next = self
+            .engine
+            .turn_within(&mut edge, &self.engine_ready, now, work_max);
         for line in self.engine.poll_log() {
             write_log(&line);
+        }
+        if let Some(work) = self.engine.used_budget() {
+            let took = io
+                .now()
+                .elapsed()
+                .saturating_sub(self.turn_cause.time_outside_engine());
+            self.pace.record(now, work, took);
         }
         // The log line about the end of a reload follows all others of it.
         if !self.engine.is_reconfiguring() {
             self.sockets.config.finish();
         }
         if self.engine.has_freed_much() | self.handshakes.has_freed_much() {
-            let start = Instant::now();
-            gnatsd_shards::release_free_memory();
-            self.turn_cause.record("release of memory", start);
+            self.sockets.memory.request_release();
         }
         self.engine_ready.clear();
         let trim_at = self.lanes.trim(io.now());

@@ -33,7 +33,7 @@ use crate::tls::{PeerNames, Scratch, Session};
 pub(super) struct Sockets {
     slots: Vec<Option<Socket>>,
     pub(super) counts: Arc<OpenCounts>,
-    memory: Arc<ClientMemory>,
+    pub(super) memory: Arc<ClientMemory>,
     pub(super) shard: usize,
     /// Options of the shard. A connection in its TLS handshake keeps those that it started with.
     pub(super) config: LiveConfig,

@@ -33,6 +33,11 @@ impl TurnCause {
         }
     }
 
+    /// Returns the duration of the longest activity outside of the engine in the present turn.
+    pub(super) fn time_outside_engine(&self) -> Duration {
+        self.activity.map_or(Duration::ZERO, |(_, took)| took)
+    }
+
     /// Stores the cause of the present turn, which is the longest so far. `part` is the largest
     /// part of the engine's work.
     pub(super) fn record_longest_turn(&mut self, took: Duration, part: TurnPart) {

@@ -44,9 +44,30 @@ pub enum Next {
 impl Engine {
     /// Runs one turn: handles input, exchanges messages with other shards, writes pending data and
     /// runs timers.
+    #[inline]
     pub fn turn(&mut self, edge: &mut impl Edge, ready: &[Ready], now: Time) -> Next {
+        self.turn_within(edge, ready, now, usize::MAX)
+    }
+
+    /// Returns the work budget of the last turn if it has limited the turn or one of its parts. The
+    /// duration of such a turn shows whether the budget suits the machine and the load.
+    #[inline]
+    pub fn used_budget(&self) -> Option<usize> {
+        let (budget, total) = (&self.budget, self.budget.total());
+        (budget.spent() >= total / 4 || budget.writes_left() == 0).then_some(total)
+    }
+
+    /// Runs one [`turn`](Self::turn) whose work budget is at most `work_max`.
+    pub fn turn_within(
+        &mut self,
+        edge: &mut impl Edge,
+        ready: &[Ready],
+        now: Time,
+        work_max: usize,
+    ) -> Next {
         self.now = now;
-        self.budget.begin_turn(self.config.limits.turn_work);
+        self.budget
+            .begin_turn(work_max.min(self.config.limits.turn_work));
         for ready in ready {
             self.handle_readiness(*ready);
         }
