@@ -10,11 +10,17 @@
 //!    ^ sent       full chunks               tail, still filled
 //! ```
 //!
+//! A large payload for several receivers is not copied. It becomes a chunk that their outboxes
+//! share.
+//!
 //! This module does not depend on sockets, time, subjects or limits. It is used in steps 6
 //! (enqueue) and 9 (flush) of the PUB path, see ARCHITECTURE.md.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
+use std::ops::Deref;
+
+use bytes::Bytes;
 
 use crate::proto::Run;
 
@@ -36,6 +42,41 @@ const BACKLOG_CHUNKS_MIN: usize = 4;
 const FREED_BYTES_PER_TURN: usize = 4 * 1024 * 1024;
 /// Maximum number of slices that are passed to the socket in one write.
 pub const SLICES_MAX: usize = 16;
+/// Maximum number of bytes that are passed to the socket in one write. A socket can accept several
+/// MiB, and copying them would take too long for one turn.
+const TRANSMIT_BYTES_MAX: usize = 512 * 1024;
+
+/// Part of the pending data of a client to which nothing is appended any more.
+#[derive(Debug)]
+enum Chunk {
+    /// Buffer that returns to the [`ChunkPool`].
+    Pooled(Vec<u8>),
+    /// Data that other outboxes may contain, too.
+    Shared(Bytes),
+}
+
+impl Chunk {
+    /// Returns the memory in bytes. Shared data counts fully, because each outbox can be the last
+    /// one that keeps it.
+    fn memory_bytes(&self) -> usize {
+        match self {
+            Chunk::Pooled(buffer) => buffer.capacity(),
+            Chunk::Shared(bytes) => bytes.len(),
+        }
+    }
+}
+
+impl Deref for Chunk {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            Chunk::Pooled(buffer) => buffer,
+            Chunk::Shared(bytes) => bytes,
+        }
+    }
+}
 
 /// Spare chunks (buffers) of the same size.
 #[derive(Debug)]
@@ -115,6 +156,19 @@ impl ChunkPool {
         self.lent_bytes
     }
 
+    #[inline(never)]
+    fn release(&mut self, chunk: Chunk) {
+        match chunk {
+            Chunk::Pooled(buffer) => self.give_back(buffer),
+            Chunk::Shared(bytes) => {
+                self.lent_bytes -= bytes.len();
+                if bytes.is_unique() {
+                    self.retired.push(bytes.into());
+                }
+            }
+        }
+    }
+
     fn give_back(&mut self, mut chunk: Vec<u8>) {
         if chunk.capacity() == 0 {
             return;
@@ -178,7 +232,7 @@ impl ChunkPool {
 #[derive(Debug, Default)]
 pub struct Outbox {
     /// Full chunks of data for the client, oldest first.
-    full: VecDeque<Vec<u8>>,
+    full: VecDeque<Chunk>,
     /// Chunk that is being filled with data for the client.
     tail: Vec<u8>,
     /// Number of bytes of the first chunk that have been written to the socket. The first chunk is
@@ -203,7 +257,7 @@ impl Outbox {
     /// # Cost
     /// Visits all chunks.
     pub fn memory_bytes(&self) -> usize {
-        let full = self.full.iter().map(Vec::capacity);
+        let full = self.full.iter().map(Chunk::memory_bytes);
         full.sum::<usize>() + self.tail.capacity()
     }
 
@@ -220,6 +274,23 @@ impl Outbox {
         } else {
             self.push_to_new_chunk(pool, head, rest);
         }
+    }
+
+    /// Appends a payload without copying it.
+    pub fn push_shared(&mut self, pool: &mut ChunkPool, payload: &Bytes) {
+        let tail = std::mem::take(&mut self.tail);
+        if tail.len() > tail.capacity() / 2 {
+            self.full.push_back(Chunk::Pooled(tail));
+        } else {
+            // The buffer usually contains only the start of a line, so a copy needs less memory.
+            pool.lent_bytes += tail.len();
+            self.full
+                .push_back(Chunk::Shared(Bytes::copy_from_slice(&tail)));
+            pool.give_back(tail);
+        }
+        self.pending += payload.len();
+        pool.lent_bytes += payload.len();
+        self.full.push_back(Chunk::Shared(payload.clone()));
     }
 
     /// Appends data that does not fit into the last chunk. This includes every message for a client
@@ -282,7 +353,7 @@ impl Outbox {
             let filled = std::mem::replace(&mut self.tail, chunk);
             if !is_first {
                 self.is_busy = true;
-                self.full.push_back(filled);
+                self.full.push_back(Chunk::Pooled(filled));
             }
         }
     }
@@ -294,19 +365,15 @@ impl Outbox {
             slices[0] = IoSlice::new(&self.tail[self.sent..]);
             return usize::from(self.pending > 0);
         }
-        let mut count = 0;
-        let mut skip = self.sent;
-        for chunk in self
-            .full
-            .iter()
-            .chain(std::iter::once(&self.tail))
-            .take(SLICES_MAX)
-        {
-            if chunk.len() > skip {
-                slices[count] = IoSlice::new(&chunk[skip..]);
+        let (mut count, mut skip, mut room) = (0, self.sent, TRANSMIT_BYTES_MAX);
+        let chunks = self.full.iter().map(Deref::deref).chain([&self.tail[..]]);
+        for chunk in chunks.take(SLICES_MAX) {
+            let len = (chunk.len() - skip).min(room);
+            if len > 0 {
+                slices[count] = IoSlice::new(&chunk[skip..][..len]);
                 count += 1;
             }
-            skip = 0;
+            (skip, room) = (0, room - len);
         }
         count
     }
@@ -325,7 +392,7 @@ impl Outbox {
             }
             self.sent -= first.len();
             if let Some(chunk) = self.full.pop_front() {
-                pool.give_back(chunk);
+                pool.release(chunk);
             }
         }
         if self.pending == 0 {
@@ -339,7 +406,7 @@ impl Outbox {
     /// Drops all data that has not been written to the client.
     pub fn clear(&mut self, pool: &mut ChunkPool) {
         for chunk in std::mem::take(&mut self.full) {
-            pool.give_back(chunk);
+            pool.release(chunk);
         }
         pool.give_back(std::mem::take(&mut self.tail));
         self.sent = 0;

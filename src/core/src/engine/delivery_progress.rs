@@ -3,6 +3,8 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
+
 use super::records::{GroupList, Origin};
 use crate::interest::{ConnKey, HeldMatch, SearchId};
 
@@ -42,6 +44,8 @@ pub(super) struct DeliverySteps {
     /// End of the MSG operation for clients without support for headers. Written on first use.
     pub(super) plain_tail: Vec<u8>,
     pub(super) is_plain_written: bool,
+    /// Part of a large message after its subject, which the receivers share. Copied on first use.
+    pub(super) shared_tail: Option<Bytes>,
 }
 
 /// Publisher of a message that is delivered in steps.

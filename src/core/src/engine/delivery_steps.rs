@@ -11,8 +11,10 @@
 use std::io::IoSlice;
 use std::mem;
 
+use bytes::Bytes;
+
 use super::delivery_progress::{DeliverySteps, Source};
-use super::fanout::{Outgoing, Reencoded, pick_other_member, write_tail};
+use super::fanout::{Fanout, Outgoing, Reencoded, pick_other_member, write_tail};
 use super::{Edge, Engine, Mutant, runs};
 use crate::interest::{MatchHint, MatchRef, Target};
 use crate::meter::{CHOICE_WORK, Meter, SKIP_WORK, count_steps};
@@ -20,6 +22,9 @@ use crate::proto::{Publish, Run};
 
 /// Maximum number of receivers that are served before the budget is checked.
 const RECEIVERS_PER_STEP: usize = 64;
+/// Size in bytes from which the receivers of a message share its memory. For smaller messages,
+/// counting references is no faster than copying.
+const SHARED_BYTES_MIN: usize = 64 * 1024;
 
 impl Engine {
     /// Returns whether a message must be delivered in steps, usually because the delivery exceeds
@@ -83,6 +88,7 @@ impl Engine {
             block: Vec::new(),
             plain_tail: Vec::new(),
             is_plain_written: false,
+            shared_tail: None,
         }
     }
 
@@ -210,7 +216,14 @@ impl Engine {
         if is_inbound {
             fanout.lag_bytes = fanout.limits.pending_bytes_max / 2;
         }
-        if let (None, Some(tail)) = (publish.headers, publish.tail) {
+        if let Some(tail) = publish.tail.filter(|tail| tail.len() >= SHARED_BYTES_MIN)
+            && fanout.accept_unchanged(targets, publish)
+        {
+            let tail = steps
+                .shared_tail
+                .get_or_insert_with(|| Bytes::copy_from_slice(tail));
+            fanout.send_shared(targets, publish, tail);
+        } else if let (None, Some(tail)) = (publish.headers, publish.tail) {
             let payload_len = publish.body.len();
             let outgoing = &mut Outgoing::Verbatim { tail, payload_len };
             fanout.send_to_targets(targets, outgoing);
@@ -355,5 +368,32 @@ impl Engine {
             }
         }
         true
+    }
+}
+
+impl Fanout<'_> {
+    /// Returns whether all of these receivers get a message as its publisher has encoded it.
+    fn accept_unchanged(&mut self, targets: &[Target], publish: &Publish<'_>) -> bool {
+        self.tally.meter.charge(targets.len() * SKIP_WORK);
+        let mut receivers = targets.iter().filter_map(|t| self.connections.find(t.conn));
+        publish.headers.is_none() || publish.has_headers() && receivers.all(|c| c.client.headers)
+    }
+
+    /// Delivers a message without copying its `tail`, which is the part after the subject.
+    ///
+    /// # Cost
+    /// Each delivery is charged like a copy, because the bytes must still be written to a socket.
+    fn send_shared(&mut self, targets: &[Target], publish: &Publish<'_>, tail: &Bytes) {
+        let (set, from) = (self.set, usize::from(!publish.has_headers()));
+        for target in targets {
+            self.enqueue_up_to(target, 1, |connection, pool, prefix, _| {
+                match set.start_before(target) {
+                    [] => connection.outbox.push(pool, &prefix[from..], &[]),
+                    start => connection.outbox.push(pool, &start[from..], prefix),
+                }
+                connection.outbox.push_shared(pool, tail);
+                publish.body.len()
+            });
+        }
     }
 }
