@@ -1,5 +1,6 @@
 //! State of the connections of a shard.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -48,8 +49,9 @@ pub(crate) enum ConnectionState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pause {
     /// The client publishes to a subscriber that lags. The pause ends when the subscriber has
-    /// caught up, or at the given time.
-    Throttled { until: Time },
+    /// caught up, or at the given time. In the second case, the client may then publish
+    /// `credit_bytes` before its next pause.
+    Throttled { until: Time, credit_bytes: u32 },
     /// The next operation needs room in a lane to another shard.
     Room { since: Time },
     /// The credentials of the client are being checked.
@@ -183,7 +185,7 @@ pub(crate) struct Connection {
     /// Number of bytes that the client may publish before it is throttled again.
     pub(crate) throttle_credit_bytes: u32,
     /// Publishers that wait until this connection has caught up.
-    pub(crate) waiting_publishers: Vec<WaitingPublisher>,
+    pub(crate) waiting_publishers: BTreeSet<WaitingPublisher>,
     /// Time until which a subscriber on another shard counts as lagging behind this publisher.
     pub(crate) lagging_until: Time,
     /// Ticket number for waiting for room in a queue to another shard. 0 if the connection has
@@ -242,7 +244,7 @@ impl Connection {
             catch_up: CatchUp::Behind,
             had_early_pong: false,
             throttle_credit_bytes: 0,
-            waiting_publishers: Vec::new(),
+            waiting_publishers: BTreeSet::new(),
             lagging_until: Time(0),
             ticket: 0,
             stalls: 0,

@@ -258,7 +258,7 @@ impl Engine {
                 self.wait_for_subscriber(key, reader)
             }
             None if self.is_throttled(key) && self.spend_credit(key, op_len) => {
-                self.pause_briefly(key);
+                self.pause_briefly(key, 0);
                 Flow::Pause
             }
             _ => Flow::Continue,

@@ -5,6 +5,8 @@
 use super::amounts::{RUN_BYTES_MAX, early_flush_bytes};
 use super::connection::{Connection, Connections};
 use super::crossing::ShardTraffic;
+use super::input_buffers::InputBuffers;
+use super::overload::lag_bytes;
 use super::queues::WriteQueue;
 use super::records::Message;
 use super::{Deferred, Engine, Limits, Mutant};
@@ -48,6 +50,7 @@ pub(super) struct Fanout<'a> {
     pub(super) set: &'a MatchSet,
     pub(super) rng: &'a mut Rng,
     pool: &'a mut ChunkPool,
+    input: &'a InputBuffers,
     writes: &'a mut WriteQueue,
     pub(super) deferred: &'a mut Deferred,
     pub(super) crossing: &'a mut ShardTraffic,
@@ -116,6 +119,7 @@ impl Engine {
             set,
             rng: &mut self.rng,
             pool: &mut self.pool,
+            input: &self.input,
             writes: &mut self.writes,
             deferred: &mut self.deferred,
             crossing: &mut self.crossing,
@@ -501,7 +505,8 @@ impl Fanout<'_> {
             return;
         };
         let max = self.limits.pending_bytes_max;
-        let lags = self.limits.slow_fast_publishers && pending > self.lag_bytes;
+        let lags = self.limits.slow_fast_publishers
+            && pending > lag_bytes(self.lag_bytes, self.input, self.pool);
         if pending > max {
             return self.mark_overfull(key);
         }

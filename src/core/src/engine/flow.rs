@@ -27,4 +27,6 @@ pub(super) enum Wait {
     },
     /// The receivers of the message have not all been found.
     Match,
+    /// Too many other messages are being delivered over several turns.
+    Deliveries,
 }

@@ -7,15 +7,18 @@
 //! At the end of the turn, the edge gets the data of several connections at once, because a system
 //! call for each of them would take longer.
 
+use std::collections::BTreeSet;
 use std::io::IoSlice;
 use std::mem;
 
 use super::amounts::FLUSH_WORK;
 use super::connection::{Connection, ConnectionState, Pause, WaitingPublisher};
+use super::overload::lag_bytes;
 use super::{Edge, Engine, Mutant, Sent, Transmit};
 use crate::client::CloseReason;
 use crate::client::outbox::SLICES_MAX;
 use crate::interest::ConnKey;
+use crate::meter::RECEIVER_WORK;
 
 /// Maximum number of bytes written to a connection before other connections are written.
 const FLUSH_BYTES_MAX: usize = 512 * 1024;
@@ -271,8 +274,9 @@ impl Engine {
         let Some(connection) = self.connections.find_mut(key) else {
             return;
         };
+        let usual = self.config.limits.pending_bytes_max / 2;
         let lags = connection.is_open()
-            && connection.outbox.pending_bytes() > self.config.limits.pending_bytes_max / 2;
+            && connection.outbox.pending_bytes() > lag_bytes(usual, &self.input, &self.pool);
         if connection.waiting_publishers.is_empty() || lags {
             return;
         }
@@ -284,8 +288,9 @@ impl Engine {
     pub(super) fn resume_publishers(
         &mut self,
         edge: &mut impl Edge,
-        publishers: Vec<WaitingPublisher>,
+        publishers: BTreeSet<WaitingPublisher>,
     ) {
+        self.budget.charge(publishers.len() * RECEIVER_WORK);
         for publisher in publishers {
             if publisher.shard == self.shard {
                 self.resume(publisher.key);

@@ -60,6 +60,8 @@ pub(super) struct InputBuffers {
     shared: Vec<u8>,
     /// Memory of all [`HeldInput`] in bytes.
     held_bytes: usize,
+    /// Number of all [`HeldInput`] that use memory.
+    held_count: usize,
     /// Spare buffer for an incomplete operation at the end of a read. Under full load, almost every
     /// read ends with one.
     spare_small: Vec<u8>,
@@ -74,6 +76,7 @@ impl InputBuffers {
         InputBuffers {
             shared: vec![0; RECEIVE_BUFFER_BYTES],
             held_bytes: 0,
+            held_count: 0,
             spare_small: Vec::new(),
             spare_large: Vec::new(),
             was_large_used: false,
@@ -84,6 +87,12 @@ impl InputBuffers {
     #[inline]
     pub(super) fn held_bytes(&self) -> usize {
         self.held_bytes
+    }
+
+    /// Returns the number of buffers with unhandled input.
+    #[inline]
+    pub(super) fn held_count(&self) -> usize {
+        self.held_count
     }
 
     /// Returns how many bytes to read at a time, at most `wanted`.
@@ -127,6 +136,7 @@ impl InputBuffers {
         held.0 = mem::take(&mut self.spare_small);
         held.0.extend_from_slice(bytes);
         self.held_bytes += held.capacity();
+        self.held_count += usize::from(held.capacity() > 0);
     }
 
     /// Removes and returns the input in `held`.
@@ -137,6 +147,7 @@ impl InputBuffers {
             "the input was not counted"
         );
         self.held_bytes -= held.capacity();
+        self.held_count -= usize::from(held.capacity() > 0);
         mem::take(&mut held.0)
     }
 
@@ -177,6 +188,7 @@ impl InputBuffers {
         }
         input.extend_from_slice(&self.shared[..received]);
         self.held_bytes += input.capacity();
+        self.held_count += usize::from(input.capacity() > 0);
         held.0 = input;
     }
 

@@ -11,6 +11,9 @@
 //! - **Other shards.** They get the message before the first step, because the lanes have room at
 //!   that time (rule K1). The shard of the member that gets the message is chosen for each queue
 //!   group at the same time.
+//! - **Memory.** A delivery keeps its match result, and a run cannot stop when a subscriber begins
+//!   to lag. Only a limited number of both are therefore in progress. Further publishers wait in a
+//!   queue in front of their message.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -30,6 +33,10 @@ use crate::proto::{Op, ParseLimits, Parsed, Publish, Run, encode, parse};
 /// Divisor of a turn's work budget that gives the share guaranteed to multi-turn deliveries. These
 /// deliveries also use any budget that other connections leave.
 const FANOUT_BUDGET_DIVISOR: usize = 4;
+/// Maximum number of runs that are delivered over several turns at the same time.
+const RUNS_MAX: usize = 4;
+/// Memory in bytes of the match results of all deliveries above which no further one starts.
+const RECEIVER_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Delivery of a message that continues over several turns.
 #[derive(Debug)]
@@ -46,6 +53,8 @@ struct LongFanout {
     /// Whether another shard has received the message.
     is_received: bool,
     steps: DeliverySteps,
+    /// Memory of the match result at the start of the delivery, in bytes.
+    receiver_bytes: usize,
 }
 
 /// Messages whose delivery takes several turns. They are served in rotation.
@@ -54,12 +63,45 @@ pub(super) struct LongFanouts {
     jobs: VecDeque<LongFanout>,
     /// [`DeliverySteps::block`] of the first delivery. All deliveries share its memory.
     block: Vec<u8>,
+    /// Number of jobs that deliver a run.
+    runs: usize,
+    /// Sum of [`LongFanout::receiver_bytes`] of all jobs.
+    receiver_bytes: usize,
+    /// Publishers that wait until their delivery may start, with their connection ids.
+    waiting: VecDeque<(ConnKey, u64)>,
 }
 
 impl LongFanouts {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.jobs.is_empty()
+        self.jobs.is_empty() && self.waiting.is_empty()
+    }
+
+    /// Returns whether the match results of the deliveries use all memory that they may use.
+    #[inline]
+    pub(super) fn is_full(&self) -> bool {
+        self.receiver_bytes > RECEIVER_BYTES_MAX
+    }
+
+    /// Returns how many further runs may start.
+    fn room(&self) -> usize {
+        if self.is_full() {
+            0
+        } else {
+            RUNS_MAX - self.runs
+        }
+    }
+
+    fn start(&mut self, job: LongFanout) {
+        self.runs += usize::from(job.count > 1);
+        self.receiver_bytes += job.receiver_bytes;
+        self.jobs.push_back(job);
+    }
+
+    /// Records the end of a job that has been removed from the rotation.
+    fn end(&mut self, job: &LongFanout) {
+        self.runs -= usize::from(job.count > 1);
+        self.receiver_bytes -= job.receiver_bytes;
     }
 
     /// Returns the size of the operations that are kept for the deliveries, in bytes.
@@ -114,7 +156,8 @@ impl Engine {
         }
         let steps = self.begin_delivery(found, source, publish, true, groups);
         let ops = self.hold_operations(op);
-        self.long_fanouts.jobs.push_back(LongFanout {
+        self.long_fanouts.start(LongFanout {
+            receiver_bytes: steps.receivers.set().bytes(),
             publisher: key,
             cid,
             ops,
@@ -189,6 +232,10 @@ impl Engine {
         limits: &ParseLimits,
     ) -> (usize, Flow) {
         let (before, count) = (delivered.run_len, delivered.long_run);
+        if self.long_fanouts.room() == 0 {
+            self.wait_for_other_deliveries(key);
+            return (before, Flow::Pause);
+        }
         let input = &input.rest[before..];
         let Ok(Parsed::Op(Op::Publish(publish), len)) = parse(input, limits) else {
             debug_assert!(false, "the operation was compared with a parsed one");
@@ -202,7 +249,8 @@ impl Engine {
         let cid = publisher.peer.cid;
         let steps = self.begin_delivery(found, source, &publish, true, Vec::new());
         let ops = self.hold_operations(&input[..len * count]);
-        self.long_fanouts.jobs.push_back(LongFanout {
+        self.long_fanouts.start(LongFanout {
+            receiver_bytes: steps.receivers.set().bytes(),
             publisher: key,
             cid,
             ops,
@@ -213,6 +261,36 @@ impl Engine {
         });
         self.count_received(key, count as u64, (publish.body.len() * count) as u64);
         (before + len * count, self.pause_for_delivery(key))
+    }
+
+    /// Pauses a publisher until there is room for another long delivery.
+    #[cold]
+    pub(super) fn wait_for_other_deliveries(&mut self, key: ConnKey) {
+        if let Some(publisher) = self.connections.find_mut(key) {
+            publisher.is_delivering = true;
+            publisher.stalls += 1;
+            self.long_fanouts
+                .waiting
+                .push_back((key, publisher.peer.cid));
+        }
+    }
+
+    /// Resumes the publishers that have waited longest for room. They are served like connections
+    /// with new input, so that busy publishers cannot take the room first.
+    ///
+    /// # Cost
+    /// Resumes at most [`RUNS_MAX`] publishers.
+    fn resume_waiting_publishers(&mut self) {
+        for _ in 0..self.long_fanouts.room() {
+            let Some((key, cid)) = self.long_fanouts.waiting.pop_front() else {
+                return;
+            };
+            let publisher = self.connections.find_mut(key);
+            if let Some(publisher) = publisher.filter(|c| c.peer.cid == cid && c.is_open()) {
+                publisher.is_delivering = false;
+                self.ready.push_new(key, &mut publisher.queued);
+            }
+        }
     }
 
     /// Copies the operations of a delivery. They count as input that the shard holds.
@@ -245,18 +323,20 @@ impl Engine {
             job.steps.block = mem::take(&mut self.long_fanouts.block);
             let is_done = self.continue_long_fanout(edge, &mut job, each_max);
             self.long_fanouts.block = mem::take(&mut job.steps.block);
-            if is_done || !self.long_fanouts.is_empty() {
+            if is_done || !self.long_fanouts.jobs.is_empty() {
                 self.long_fanouts.block.clear();
             }
             if is_done {
+                self.long_fanouts.end(&job);
                 self.finish_long_fanout(edge, job);
             } else {
                 self.long_fanouts.jobs.push_back(job);
             }
             if self.budget.spent() >= work_max {
-                return;
+                break;
             }
         }
+        self.resume_waiting_publishers();
     }
 
     /// Delivers a message to further receivers, until the work of this turn reaches `work_max`.

@@ -44,6 +44,7 @@ mod long_subject;
 mod memory;
 mod mutant;
 mod operations;
+mod overload;
 mod pending_matches;
 mod queues;
 mod receive;

@@ -5,13 +5,13 @@
 use super::amounts::{FLUSH_WORK, QUOTED_BYTE_WORK, SUBSCRIPTION_WORK, TRACE_WORK};
 use super::connection::Pause;
 use super::deliver::Input;
-use super::flow::Flow;
+use super::flow::{Flow, Wait};
 use super::log::Level;
 use super::records::Origin;
 use super::rights;
 use super::{Edge, Engine, Mutant};
 use crate::client::CloseReason;
-use crate::interest::{ConnKey, Inserted};
+use crate::interest::{ConnKey, Inserted, MatchRef};
 use crate::proto::{Op, ParseError, ParseLimits, ProtocolError, Publish, connect, encode};
 use crate::quote::Printable;
 use crate::subject;
@@ -122,6 +122,11 @@ impl Engine {
             }
             return (0, wait);
         }
+        if self.long_fanouts.is_full() && self.is_long_fanout(found, input.op.len()) {
+            self.charge_interest();
+            self.wait_for_other_deliveries(key);
+            return (0, Flow::Wait(Wait::Deliveries));
+        }
         // This check may use up a reply permit, so it comes last.
         if is_watched && !self.may_publish(key, publish.subject) {
             return self.drop_publish(key, publish);
@@ -146,6 +151,21 @@ impl Engine {
         if is_long {
             return self.start_long_fanout(edge, key, found, publish, input.op, limits);
         }
+        self.deliver_in_this_turn(edge, key, found, publish, input, limits)
+    }
+
+    /// Delivers an admitted publish, and any that follow with the same subject. The result is that
+    /// of [`handle_publish`](Self::handle_publish).
+    #[inline(always)]
+    fn deliver_in_this_turn(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        found: MatchRef,
+        publish: &Publish<'_>,
+        input: Input<'_>,
+        limits: &ParseLimits,
+    ) -> (usize, Flow) {
         let delivered = self.deliver(edge, key, found, publish, input, limits);
         self.count_received(key, delivered.messages, delivered.body_bytes);
         self.charge_interest();
@@ -239,7 +259,9 @@ impl Engine {
 
     /// Pauses a publisher until a lagging subscriber has caught up, for at most `THROTTLE_TIME`.
     pub(super) fn wait_for_subscriber(&mut self, key: ConnKey, reader: ConnKey) -> Flow {
-        if !self.pause_briefly(key) {
+        let reader_state = self.connections.find(reader);
+        let waiting = reader_state.map_or(0, |c| c.waiting_publishers.len());
+        if !self.pause_briefly(key, waiting) {
             return Flow::Closed;
         }
         let shard = self.shard;
@@ -248,12 +270,18 @@ impl Engine {
     }
 
     /// Pauses a publisher for `THROTTLE_TIME`. Returns `false` if the connection does not exist.
-    pub(super) fn pause_briefly(&mut self, key: ConnKey) -> bool {
+    ///
+    /// `waiting` is the number of publishers that are known to wait for the same subscriber.
+    pub(super) fn pause_briefly(&mut self, key: ConnKey, waiting: usize) -> bool {
         let until = self.now + super::timers::THROTTLE_TIME;
         let Some(connection) = self.connections.find_mut(key) else {
             return false;
         };
-        connection.pause = Some(Pause::Throttled { until });
+        let credit_bytes = super::timers::throttle_credit_bytes(waiting);
+        connection.pause = Some(Pause::Throttled {
+            until,
+            credit_bytes,
+        });
         connection.stalls += 1;
         self.stats.stalled_clients += 1;
         self.schedule_timer(key, until);
@@ -262,10 +290,8 @@ impl Engine {
 
     /// Registers a publisher to be resumed when a lagging subscriber has caught up.
     pub(super) fn add_waiting_publisher(&mut self, reader: ConnKey, publisher: Origin) {
-        if let Some(reader) = self.connections.find_mut(reader)
-            && !reader.waiting_publishers.contains(&publisher)
-        {
-            reader.waiting_publishers.push(publisher);
+        if let Some(reader) = self.connections.find_mut(reader) {
+            reader.waiting_publishers.insert(publisher);
         }
     }
 

@@ -99,7 +99,7 @@ pub(super) enum Record<'a> {
 }
 
 /// Identifies a publisher by its shard and its connection key there.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Origin {
     pub(super) shard: u16,
     pub(super) key: ConnKey,

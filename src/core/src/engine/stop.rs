@@ -203,7 +203,7 @@ impl Engine {
                 connection.pause = None;
                 connection.has_backlog = false;
                 self.input.discard(&mut connection.input);
-                connection.waiting_publishers = Vec::new();
+                connection.waiting_publishers.clear();
                 connection.ended = Some(CloseReason::ServerShutdown);
                 self.stats.connections -= 1;
                 edge.ended(key, CloseReason::ServerShutdown);

@@ -24,6 +24,9 @@ pub(super) const STUCK_AFTER: Duration = Duration::from_millis(50);
 /// Number of bytes that a throttled publisher may send between two pauses. A subscriber that reads
 /// 2 MB/s can then keep up.
 const THROTTLE_CREDIT_BYTES: u32 = 16 * 1024;
+/// Number of bytes that all throttled publishers of a subscriber may send together between two
+/// pauses. Each of them may still send one message.
+const SHARED_CREDIT_BYTES: usize = 64 * 1024;
 /// Divisor of a turn's work budget that gives the share for timers.
 const TIMER_BUDGET_DIVISOR: usize = 4;
 /// Number of timers that are kept without checking whether they are outdated.
@@ -36,6 +39,12 @@ const LAST_WRITE_BYTES_MIN: usize = 32 * 1024;
 /// Maximum time for reading the remaining input after a PING or login timeout. The expected PONG or
 /// CONNECT may be behind much other data.
 const FINAL_READ_MAX: Duration = Duration::from_secs(1);
+
+/// Returns the number of bytes that a throttled publisher may send between two pauses. `waiting` is
+/// the number of publishers that wait for the same subscriber.
+pub(super) fn throttle_credit_bytes(waiting: usize) -> u32 {
+    THROTTLE_CREDIT_BYTES.min((SHARED_CREDIT_BYTES / waiting.max(1)) as u32)
+}
 
 impl Engine {
     /// Schedules the timer of a connection for `at`, unless it expires earlier anyway.
@@ -144,9 +153,13 @@ impl Engine {
             }
             ConnectionState::Open => {}
         }
-        if let Some(Pause::Throttled { until }) = connection.pause {
+        if let Some(Pause::Throttled {
+            until,
+            credit_bytes,
+        }) = connection.pause
+        {
             if until <= self.now {
-                connection.throttle_credit_bytes = THROTTLE_CREDIT_BYTES;
+                connection.throttle_credit_bytes = credit_bytes;
                 self.resume(key);
             } else {
                 self.schedule_timer(key, until);

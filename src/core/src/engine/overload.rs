@@ -1,0 +1,26 @@
+//! Throttles publishers earlier if a shard is overloaded by very many of them.
+//!
+//! Normally a subscriber may have most of `max_pending` waiting before it slows anybody down, so
+//! that a burst does not delay its publisher. If hundreds of publishers already wait for the shard,
+//! such backlogs only use memory.
+
+use super::input_buffers::InputBuffers;
+use crate::client::ChunkPool;
+
+/// Number of connections with unhandled input from which a shard can be overloaded.
+const WAITING_INPUTS_MIN: usize = 512;
+/// Memory of all outboxes in bytes from which a shard can be overloaded.
+const PENDING_BYTES_MIN: usize = 8 * 1024 * 1024;
+/// Number of pending bytes above which a subscriber of an overloaded shard lags.
+const OVERLOAD_LAG_BYTES: usize = 128 * 1024;
+
+/// Returns the number of pending bytes above which a subscriber lags. This is `usual` unless the
+/// shard is overloaded.
+#[inline]
+pub(super) fn lag_bytes(usual: usize, input: &InputBuffers, pool: &ChunkPool) -> usize {
+    if input.held_count() >= WAITING_INPUTS_MIN && pool.lent_bytes() >= PENDING_BYTES_MIN {
+        usual.min(OVERLOAD_LAG_BYTES)
+    } else {
+        usual
+    }
+}
