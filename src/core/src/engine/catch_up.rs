@@ -81,6 +81,9 @@ impl Checkpoints {
     }
 
     /// Records that a batch from shard `from` has been delivered completely.
+    ///
+    /// # Cost
+    /// Visits at most [`CHECKPOINTS_MAX`] checkpoints.
     #[inline]
     pub(super) fn count_batch(&mut self, from: u16) {
         let at = usize::from(from);
@@ -93,6 +96,9 @@ impl Checkpoints {
     }
 
     /// Records that the lane from shard `from` is empty.
+    ///
+    /// # Cost
+    /// Visits at most [`CHECKPOINTS_MAX`] checkpoints.
     #[inline]
     pub(super) fn record_empty(&mut self, from: u16) {
         for checkpoint in &mut self.open {
@@ -102,6 +108,9 @@ impl Checkpoints {
 
     /// Lets a connection wait until the messages that the shards in `unread` have sent so far have
     /// been delivered. `entries` is the capacity of a lane in batches.
+    ///
+    /// # Cost
+    /// Linear in the number of shards.
     fn add(&mut self, waiting: Waiting, unread: ShardSet, entries: usize) {
         // One more batch may be partly delivered.
         let ahead = entries as u64 + 1;
@@ -244,6 +253,9 @@ impl Engine {
 
     /// Resumes the connections whose checkpoint has been passed. They are served like connections
     /// with new input.
+    ///
+    /// # Cost
+    /// Linear in the number of resumed connections. Each was charged for the read before its pause.
     pub(super) fn resume_caught_up(&mut self) {
         let is_hasty = self.is_mutant(Mutant::HastyCheckpoint);
         while let Some(passed) = self.crossing.checkpoints.take_passed(is_hasty) {

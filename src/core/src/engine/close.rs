@@ -39,6 +39,9 @@ impl Engine {
     }
 
     /// Returns the ids of all open client connections, in no particular order.
+    ///
+    /// # Cost
+    /// Visits all connections in one turn. Only an operator can cause this call.
     pub fn client_ids(&self) -> Vec<u64> {
         let keys = self.connections.keys_from(0);
         let clients = keys.filter_map(|key| self.connections.find(key));
@@ -47,6 +50,9 @@ impl Engine {
     }
 
     /// Closes the client connections with these ids because the server has too many.
+    ///
+    /// # Cost
+    /// Visits all connections in one turn. Only an operator can cause this call.
     pub fn close_surplus(&mut self, edge: &mut impl Edge, ids: RangeInclusive<u64>, now: Time) {
         self.now = now;
         let keys: Vec<ConnKey> = self.connections.keys_from(0).collect();
@@ -60,6 +66,9 @@ impl Engine {
 
     /// Closes the client connections with these ids. The clients still receive the messages that
     /// were confirmed to their publishers before.
+    ///
+    /// # Cost
+    /// Visits all connections in one turn. Only an operator can cause this call.
     pub fn close_clients(&mut self, edge: &mut impl Edge, ids: &[u64], now: Time) {
         self.now = now;
         self.receive_visible(edge);

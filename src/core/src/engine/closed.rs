@@ -41,8 +41,11 @@ impl ClosedConnection {
             user,
             ..
         } = &self.snapshot;
-        let texts = [name, lang, version, user].map(|text| allocated_bytes(text.len()));
-        texts.iter().sum::<usize>() + allocated_bytes(self.subjects.len())
+        let mut bytes = allocated_bytes(self.subjects.len());
+        for text in [name, lang, version, user] {
+            bytes += allocated_bytes(text.len());
+        }
+        bytes
     }
 }
 
@@ -73,6 +76,10 @@ impl ClosedConnections {
         self.push_with_subjects(snapshot, Box::default());
     }
 
+    /// Adds a connection, and frees memory of the oldest ones if the list is full.
+    ///
+    /// # Cost
+    /// Frees only as much memory as the new entry needs.
     fn push_with_subjects(&mut self, snapshot: ConnSnapshot, subjects: Box<[u8]>) {
         if self.len_max == 0 {
             return;
@@ -125,6 +132,9 @@ impl ClosedConnections {
     }
 
     /// Returns a copy of the entry with index `at`, if `is_wanted` selects its connection id.
+    ///
+    /// # Cost
+    /// Copies at most [`SUBJECT_BYTES_MAX`] bytes of subjects.
     pub(super) fn snapshot(
         &self,
         at: usize,

@@ -319,6 +319,10 @@ impl Connections {
         self.slots[at] = Some(Box::new(connection));
     }
 
+    /// Removes a connection, and shrinks the table if most of it is unused.
+    ///
+    /// # Cost
+    /// Constant on average, because each unused slot is dropped only once.
     pub(crate) fn remove(&mut self, key: ConnKey) {
         if let Some(slot) = self.slots.get_mut(key.0 as usize) {
             *slot = None;

@@ -352,6 +352,10 @@ impl Engine {
         }
     }
 
+    /// Closes the connections that exceed `max_pending`.
+    ///
+    /// # Cost
+    /// Each closed connection is charged by [`end_at_once`](Self::end_at_once).
     #[cold]
     fn close_overfull(&mut self, edge: &mut impl Edge) {
         while let Some(key) = self.writes.overfull.pop() {
@@ -491,10 +495,8 @@ impl Fanout<'_> {
                 self.prepare_request(source, next.reply);
             }
             self.is_repeat = true;
-            self.send(&mut Outgoing::Verbatim {
-                tail: next.tail,
-                payload_len: next.body_len,
-            });
+            let (tail, payload_len) = (next.tail, next.body_len);
+            self.send(&mut Outgoing::Verbatim { tail, payload_len });
             reply = next.reply;
             let lens = (next.len, next.body_len);
             if lens == last_lens && may_repeat {

@@ -78,6 +78,9 @@ impl DeliverySteps {
     }
 
     /// Returns the queue groups in which no member could receive the message.
+    ///
+    /// # Cost
+    /// Linear in the number of these groups. Each was charged when its members were tried.
     pub(super) fn unserved(&self) -> GroupList {
         let mut unserved = GroupList::default();
         for name_hash in &self.unserved {

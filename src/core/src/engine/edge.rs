@@ -72,6 +72,9 @@ pub trait Edge: Lanes {
     /// connection occurs only once.
     ///
     /// An edge can do this with fewer system calls than [`send`](Self::send).
+    ///
+    /// # Cost
+    /// One write for each connection. The engine charges each of them to its write budget.
     fn send_each(&mut self, transmits: &mut [Transmit<'_>]) {
         for transmit in transmits {
             transmit.sent = self.send(transmit.key, transmit.slices);

@@ -320,6 +320,7 @@ impl Fanout<'_> {
         } else {
             pick - here
         };
+        self.tally.meter.charge(group.remote.len() * VISIT_WORK);
         group.pick_remote(pick, ShardSet::NONE)
     }
 

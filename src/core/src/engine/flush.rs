@@ -96,6 +96,9 @@ impl Engine {
     /// Writes once to each of these connections.
     ///
     /// [`flush`](Self::flush) must follow for each of them. It writes the rest and handles errors.
+    ///
+    /// # Cost
+    /// Each write is charged by [`record_write`](Self::record_write).
     fn write_batch(&mut self, edge: &mut impl Edge, keys: &[ConnKey]) {
         self.publish_before_write(edge);
         // There is room for connections with several slices, if most have only one.
@@ -147,6 +150,9 @@ impl Engine {
     }
 
     /// Writes to the connections that wait for a PONG.
+    ///
+    /// # Cost
+    /// Each write was charged when its PING was handled.
     #[inline]
     pub(super) fn flush_urgent(&mut self, edge: &mut impl Edge) {
         if self.writes.urgent.is_empty() {
@@ -199,6 +205,9 @@ impl Engine {
     ///
     /// Messages and interest changes for other shards are sent first (rule K2), because the client
     /// may react to the data on another shard.
+    ///
+    /// # Cost
+    /// Each write is charged by [`record_write`](Self::record_write).
     pub(super) fn flush(&mut self, edge: &mut impl Edge, key: ConnKey) {
         self.publish_before_write(edge);
         let mut written = 0;

@@ -212,6 +212,9 @@ impl Engine {
 
     /// Checks the subject of a publish whose payload has an invalid end. The client then gets the
     /// same errors, no matter how its data is split into packets.
+    ///
+    /// # Cost
+    /// Linear in the length of the protocol line.
     #[cold]
     fn check_invalid_publish(&mut self, key: ConnKey, input: &[u8], limits: &ParseLimits) {
         let Some(line_end) = input.iter().position(|&b| b == b'\n') else {

@@ -140,6 +140,10 @@ impl Engine {
 
     /// Pauses a connection until the result of its login is known. The argument of `gate` is the
     /// time by which there must be a result.
+    ///
+    /// # Cost
+    /// Finishes a pending check of the connection's subscriptions in this turn. Only a reload
+    /// during such a check can cause this.
     pub(super) fn wait_for_login(&mut self, key: ConnKey, gate: impl FnOnce(Time) -> LoginGate) {
         let until = self.now + self.config.auth.timeout.max(CREDENTIAL_CHECK_TIMEOUT);
         // The options have changed twice within a few turns. Finish the first change, because the

@@ -105,6 +105,9 @@ impl LongFanouts {
     }
 
     /// Returns the size of the operations that are kept for the deliveries, in bytes.
+    ///
+    /// # Cost
+    /// Visits all deliveries, so use it only for consistency checks.
     pub(super) fn held_bytes(&self) -> usize {
         self.jobs.iter().map(|job| job.ops.capacity()).sum()
     }

@@ -24,7 +24,7 @@
 use super::records::{GroupList, Message, Origin, Rechosen};
 use super::{Edge, Engine, Mutant};
 use crate::interest::{ConnKey, MatchRef, SubId};
-use crate::meter::{CHOICE_WORK, Meter};
+use crate::meter::{CHOICE_WORK, Meter, VISIT_WORK};
 use crate::shard_set::ShardSet;
 
 /// Maximum number of times that a queue group message is forwarded between shards. The limit is
@@ -190,6 +190,7 @@ impl Engine {
             let Some(group) = set.group_with_hash(name_hash) else {
                 continue;
             };
+            self.budget.charge(group.remote.len() * VISIT_WORK);
             let weights = group.untried(tried).map(|remote| remote.weight as usize);
             let weight: usize = weights.sum();
             if weight == 0 {

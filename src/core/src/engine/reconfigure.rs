@@ -112,6 +112,9 @@ impl Engine {
     ///
     /// The engine does this itself before it handles input and messages. Call this before a new
     /// connection is accepted, because its client may have been told about the new options.
+    ///
+    /// # Cost
+    /// Constant for each reload since the last call.
     #[inline]
     pub fn poll_config(&mut self, edge: &mut impl Edge, now: Time) {
         // The options may have changed several times since the last call.

@@ -19,6 +19,9 @@ const FIRST_PING_WAIT: Duration = Duration::from_secs(2);
 pub(super) const SUBJECT_BYTES_MAX: usize = 64 * 1024;
 
 /// Returns the memory of the subjects in the snapshot of a connection, in bytes.
+///
+/// # Cost
+/// Limited by [`SUBJECT_BYTES_MAX`].
 fn subject_bytes(snapshot: &ConnSnapshot) -> usize {
     snapshot
         .subjects
@@ -52,6 +55,9 @@ impl Engine {
     ///
     /// This may queue PINGs to measure round-trip times, so run a turn afterwards. The measurement
     /// starts at `now`.
+    ///
+    /// # Cost
+    /// Limited by the page size and by `SUBJECT_BYTES_MAX`.
     pub fn connections_page(&mut self, query: &ConnQuery, now: Time) -> Page<ConnSnapshot> {
         self.now = now;
         if self.is_cluster_shard() {
@@ -96,6 +102,10 @@ impl Engine {
         Page { items, next }
     }
 
+    /// Returns a page of closed connections.
+    ///
+    /// # Cost
+    /// Limited by the page size and by [`SUBJECT_BYTES_MAX`].
     fn closed_page(&self, query: &ConnQuery, limit: usize) -> Page<ConnSnapshot> {
         let is_wanted = |cid| query.cid.is_none_or(|wanted| wanted == cid);
         let from = query.from as usize;
@@ -113,6 +123,9 @@ impl Engine {
     }
 
     /// Returns a page of subscriptions. `from` is the cursor of the previous page, or 0.
+    ///
+    /// # Cost
+    /// Linear in `limit`.
     pub fn subscriptions_page(&self, from: u32, limit: u32) -> Page<SubSnapshot> {
         let (ids, next) = self.interest.page(from, limit);
         let items = ids

@@ -189,6 +189,9 @@ impl Engine {
     }
 
     /// Closes all connections. Their pending data is still sent.
+    ///
+    /// # Cost
+    /// Can visit all connections in one turn. This happens only while the server stops.
     fn close_all(&mut self, edge: &mut impl Edge) {
         let unfinished: Vec<ConnKey> = self.connections.keys_from(0).collect();
         for &key in &unfinished {
@@ -222,6 +225,9 @@ impl Engine {
 
     /// Discards the input of closed connections. A client that can only read after it has sent its
     /// data then still receives everything.
+    ///
+    /// # Cost
+    /// Can visit all connections in one turn. This happens only while the server stops.
     fn discard_ready_input(&mut self, edge: &mut impl Edge) {
         for key in self.ready.take_all() {
             let Some(connection) = self.connections.find_mut(key) else {
@@ -242,6 +248,9 @@ impl Engine {
     }
 
     /// Handles input although the shard is stopping. Only a [`Mutant`] does this.
+    ///
+    /// # Cost
+    /// Can visit all connections in one turn. This happens only while the server stops.
     #[cold]
     fn serve_while_stopping(&mut self, edge: &mut impl Edge) {
         for key in self.ready.take_all() {
@@ -255,6 +264,9 @@ impl Engine {
     }
 
     /// Returns whether the clients have received all data, or have made no progress for too long.
+    ///
+    /// # Cost
+    /// Can visit all connections in one turn. This happens only while the server stops.
     fn is_everything_sent(&mut self, edge: &mut impl Edge) -> bool {
         let now = self.now;
         let is_hasty = self.is_mutant(Mutant::HastyClose);

@@ -115,6 +115,9 @@ impl Engine {
 
     /// Removes outdated timers if there are many. Otherwise, those of closed connections would stay
     /// for a whole PING interval.
+    ///
+    /// # Cost
+    /// Constant on average, because the timers are only visited when most of them are outdated.
     #[inline]
     fn drop_stale_timers(&mut self) {
         let many = TIMERS_MIN + 2 * self.connections.len_max();

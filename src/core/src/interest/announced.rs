@@ -333,6 +333,9 @@ impl Announced {
 
     /// Encodes up to `limit` pending subscription changes with their latest values. Stops early
     /// once the encoded changes reach `bytes_max` bytes.
+    ///
+    /// # Cost
+    /// Linear in `limit`.
     pub(super) fn encode_pending(&mut self, limit: usize, bytes_max: usize) {
         for _ in 0..limit {
             if self.outgoing.len() >= bytes_max {

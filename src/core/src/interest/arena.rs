@@ -218,6 +218,9 @@ impl<T> Arena<T> {
     }
 
     /// Returns the lowest page of the arena that has memory and a free slot.
+    ///
+    /// # Cost
+    /// At most one step for each page of [`PAGE_SLOTS`] records.
     fn find_page_with_room(&mut self) -> Option<usize> {
         while let Some(&word) = self.pages_with_room.get(self.first_word_with_room) {
             if word != 0 {
@@ -228,6 +231,10 @@ impl<T> Arena<T> {
         None
     }
 
+    /// Allocates a page for new records and returns its index.
+    ///
+    /// # Cost
+    /// At most one step for each page of [`PAGE_SLOTS`] records.
     #[cold]
     fn add_page(&mut self) -> usize {
         let find_freed_page = || self.pages.iter().position(|page| page.capacity() == 0);
@@ -303,6 +310,10 @@ impl<T> Arena<T> {
         }
     }
 
+    /// Frees a page that has no records.
+    ///
+    /// # Cost
+    /// At most one step for each page of [`PAGE_SLOTS`] records.
     fn free_page(&mut self, page: usize) {
         self.pages[page] = Vec::new();
         self.pages_with_room[page / 64] &= !(1 << (page % 64));

@@ -332,12 +332,18 @@ impl Cache {
 
     /// Evicts match results until the cache is within its limit in bytes. Never evicts the result
     /// in slot `keep`.
+    ///
+    /// # Cost
+    /// Limited by [`CacheLimits::sets_max`].
     fn enforce_byte_limit(&mut self, keep: u32) {
         while self.bytes > self.limits.bytes_max && self.evict_idle(keep).is_some() {}
     }
 
     /// Evicts a match result that was not used recently, and returns it for reuse. Returns `None`
     /// if only slot `keep` has a result.
+    ///
+    /// # Cost
+    /// Limited by [`CacheLimits::sets_max`].
     fn evict_idle(&mut self, keep: u32) -> Option<Arc<MatchSet>> {
         // Two rounds are needed if all results were used recently.
         for _ in 0..2 * self.slots.len() {

@@ -31,6 +31,10 @@ pub(crate) enum ClientChange<'a> {
 }
 
 impl<'a> ClientChange<'a> {
+    /// Encodes the subscription change and appends it to `out`.
+    ///
+    /// # Cost
+    /// Linear in the length of one subscription's subject, queue group and sid.
     pub(crate) fn write(self, out: &mut Vec<u8>) {
         let (kind, cid, texts) = match self {
             ClientChange::Started {

@@ -106,6 +106,9 @@ impl Lines {
     }
 
     /// Appends to `out` the lines for all entries whose index is below `known`.
+    ///
+    /// # Cost
+    /// Linear in the number of changes that were received in this turn.
     fn copy_to(&self, known: u32, out: &mut Vec<u8>) {
         if known == u32::MAX {
             out.extend_from_slice(&self.text);
@@ -200,6 +203,9 @@ impl ClientSubscriptions {
     }
 
     /// Applies changed permissions to at most `count` existing subjects or subscriptions.
+    ///
+    /// # Cost
+    /// Linear in `count`.
     pub fn review_some(&mut self, count: u32) {
         self.review = match self.review {
             None => None,
@@ -382,6 +388,9 @@ impl ClientSubscriptions {
 
     /// Writes the lines about all subjects that have changed. They are then available to
     /// [`write_changes`](Self::write_changes), until [`clear_changes`](Self::clear_changes).
+    ///
+    /// # Cost
+    /// Linear in the number of changes that were received in this turn.
     pub fn encode_changes(&mut self) {
         for at in std::mem::take(&mut self.changed) {
             let subject = &mut self.subjects[at];
@@ -421,6 +430,9 @@ impl ClientSubscriptions {
     /// Stops at about `bytes_max` bytes.
     ///
     /// All changes must have been encoded before.
+    ///
+    /// # Cost
+    /// Stops at the given size. Unused entries are skipped without a charge.
     pub fn write_existing(&self, progress: &mut Progress, out: &mut Vec<u8>, bytes_max: usize) {
         let end = match progress.dialect {
             Dialect::One => self.subscriptions.end(),

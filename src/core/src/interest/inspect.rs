@@ -77,6 +77,9 @@ impl Interest {
     /// of the next page, or `None` after the last page.
     ///
     /// A page can have fewer subscriptions, or none, even if there is a next page.
+    ///
+    /// # Cost
+    /// Visits at most `PAGE_SCAN_MAX` records.
     pub fn page(&self, from: u32, limit: u32) -> (Vec<SubId>, Option<u32>) {
         let end = self.subs.id_end().min(from.saturating_add(PAGE_SCAN_MAX));
         let mut page = Vec::new();

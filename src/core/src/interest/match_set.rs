@@ -73,6 +73,10 @@ impl Group {
         fold(self.name_hash) | 1
     }
 
+    /// Recomputes the total number of members on other shards.
+    ///
+    /// # Cost
+    /// Linear in the length of `remote`. The caller charges for this.
     fn update_remote_weight(&mut self) {
         let weights = self.remote.iter().map(|remote| remote.weight);
         self.remote_weight = weights.fold(0, u32::saturating_add);
@@ -80,6 +84,9 @@ impl Group {
 
     /// Returns the shard (thread) of a queue group member on another shard. `pick` is the number of
     /// the member, starting at 0. Members on the shards in `tried` are skipped.
+    ///
+    /// # Cost
+    /// Linear in the length of `remote`. The caller charges for this.
     pub(crate) fn pick_remote(&self, mut pick: usize, tried: ShardSet) -> Option<u16> {
         for remote in self.untried(tried) {
             let weight = remote.weight as usize;
@@ -269,10 +276,12 @@ impl MatchSet {
 
     /// Returns the index of the queue group that satisfies a condition. `queue_hash` is the hash of
     /// its name.
+    ///
+    /// # Cost
+    /// Uses a hash index, or visits at most [`GROUPS_SEARCHED_MAX`] groups.
     fn find_group(&self, queue_hash: u32, is_wanted: impl Fn(&Group) -> bool) -> Option<usize> {
         let is_it = |group: &Group| group.queue_hash() == queue_hash && is_wanted(group);
         if self.group_index.is_empty() {
-            // There are few groups, so that their number needs no charge.
             return (0..self.groups.len()).find(|&at| is_it(&self.groups[at]));
         }
         let is_there = |key: &GroupKey| is_it(&self.groups[key.at as usize]);

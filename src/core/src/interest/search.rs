@@ -120,6 +120,10 @@ impl Searches {
         }
     }
 
+    /// Stores a suspended search and returns its id.
+    ///
+    /// # Cost
+    /// Linear in the number of suspended searches, which the engine limits.
     fn add(&mut self, search: Box<Search>) -> SearchId {
         self.suspended += 1;
         let free = self.slots.iter().position(Option::is_none);

@@ -254,6 +254,9 @@ impl<T: Hashed> SplitTable<T> {
     }
 
     /// Moves entries into the table parts that their hashes select.
+    ///
+    /// # Cost
+    /// Moves the entries of one part, see [`ENTRIES_PER_PART`].
     fn reinsert(&mut self, entries: HashTable<T>) {
         for entry in entries {
             let hash = entry.hash();

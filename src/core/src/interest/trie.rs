@@ -198,6 +198,9 @@ impl Trie {
 
     /// Removes a subscription from the trie. Its record has already been freed. Nodes that become
     /// empty are removed, too. Returns the number of removed nodes.
+    ///
+    /// # Cost
+    /// Linear in the number of removed nodes. The caller charges for them.
     pub(super) fn remove(
         &mut self,
         trie_node: u32,
@@ -490,6 +493,9 @@ fn ends_with_full_wildcard(pattern: &[u8]) -> bool {
 /// none.
 ///
 /// Tokens are only found when a search reaches them, because most searches end early.
+///
+/// # Cost
+/// Linear in the length of the token.
 #[inline(always)]
 fn push_next_span(subject: &[u8], spans: &mut Vec<Span>) -> bool {
     let start = spans.last().map_or(0, |last| last.end + 1);

@@ -79,6 +79,9 @@ impl Engine {
     }
 
     /// Returns the queue group of the subscription `<cid>:<sid>`.
+    ///
+    /// # Cost
+    /// Linear in the length of the sid.
     fn routed_queue(&self, text: &[u8]) -> Option<Vec<u8>> {
         let colon = text.iter().position(|&b| b == b':')?;
         let cid = std::str::from_utf8(&text[..colon]).ok()?.parse().ok()?;

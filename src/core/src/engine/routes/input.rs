@@ -287,6 +287,9 @@ impl Engine {
     ///
     /// Each member of a queue group is stored as a subscription of its own. A message is therefore
     /// given to the members of all servers with the same probability.
+    ///
+    /// # Cost
+    /// Adds or removes at most [`GROUP_MEMBERS_MAX`] subscriptions.
     fn set_route_weight(
         &mut self,
         edge: &mut impl Edge,

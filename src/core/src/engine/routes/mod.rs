@@ -180,6 +180,9 @@ impl Engine {
     }
 
     /// Returns the routes to other servers.
+    ///
+    /// # Cost
+    /// Linear in the number of other servers.
     pub fn routes(&self) -> Vec<RouteSnapshot> {
         let Some(routes) = &self.routes else {
             return Vec::new();
@@ -211,6 +214,9 @@ impl Engine {
 
     /// Opens due connections to other servers, and tells all routes about new and removed
     /// subscriptions.
+    ///
+    /// # Cost
+    /// Linear in the number of other servers.
     #[cold]
     pub(super) fn serve_routes(&mut self, edge: &mut impl Edge) {
         self.close_removed_routes(edge);
@@ -233,6 +239,10 @@ impl Engine {
 
     /// Tells all routes about the subscriptions of clients that have changed, and new routes about
     /// existing ones.
+    ///
+    /// # Cost
+    /// Each route gets the changes since the last call, and about [`ANNOUNCED_AHEAD_BYTES`] of
+    /// older subscriptions. [`enqueue`](Self::enqueue) charges for these bytes.
     fn announce_subscriptions(&mut self) {
         let (Some(routes), Some(clients)) = (&mut self.routes, self.interest.clients()) else {
             return;

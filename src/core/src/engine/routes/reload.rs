@@ -97,6 +97,9 @@ impl Engine {
     }
 
     /// Closes the routes to servers that are no longer configured.
+    ///
+    /// # Cost
+    /// Linear in the number of other servers.
     pub(super) fn close_removed_routes(&mut self, edge: &mut impl Edge) {
         let Some(routes) = &mut self.routes else {
             return;
@@ -109,6 +112,9 @@ impl Engine {
     }
 
     /// Sends the changed INFO to all servers that accept INFO updates.
+    ///
+    /// # Cost
+    /// Linear in the number of other servers.
     pub(super) fn send_changed_info(&mut self) {
         let Some(routes) = &mut self.routes else {
             return;

@@ -321,6 +321,9 @@ impl Engine {
     }
 
     /// Tells the other servers about the server of a new route.
+    ///
+    /// # Cost
+    /// Linear in the number of other servers.
     fn report_server(&mut self, key: ConnKey, info: &RouteInfo) {
         let listeners: Vec<ConnKey> = match &self.routes {
             Some(routes) => routes.mesh.listeners(key).collect(),

@@ -44,6 +44,9 @@ impl Engine {
     /// message, and the others follow.
     ///
     /// Returns a route that lags if the publisher should slow down for it.
+    ///
+    /// # Cost
+    /// Each copy is charged by [`Fanout::enqueue_up_to`].
     #[inline(never)]
     pub(in crate::engine) fn deliver_to_routes(
         &mut self,
@@ -143,6 +146,9 @@ impl Routes {
     }
 
     /// Sends a message to the chosen receivers.
+    ///
+    /// # Cost
+    /// Each copy is charged by [`Fanout::enqueue_up_to`].
     fn send(&mut self, fanout: &mut Fanout<'_>, message: &Message<'_>) {
         let sent_lines = &mut self.sent_lines;
         for receivers in self
@@ -203,6 +209,9 @@ impl Routes {
 
 /// Appends the names of the chosen queue groups to the start of a message line. Returns the rest of
 /// the message, which follows them.
+///
+/// # Cost
+/// Linear in the appended bytes, which are charged when the line is sent.
 fn push_groups<'a>(
     line: &mut Vec<u8>,
     fanout: &Fanout<'_>,

@@ -12,6 +12,9 @@ use crate::proto::route::RouteOp;
 use crate::quote::Printable;
 
 /// Logs the protocol lines that are sent to another server, for example `<<- [RS+ $G foo]`.
+///
+/// # Cost
+/// Linear in the length of `lines`, which were charged when they were sent.
 #[cold]
 pub(in crate::engine) fn trace_sent(log: &mut Log, peer: &Peer, lines: &[u8]) {
     for line in lines.split(|&byte| byte == b'\n') {

@@ -154,6 +154,9 @@ impl Trie {
 
 /// Returns the length in bytes of the tokens with which both series start. At least the first token
 /// must be equal.
+///
+/// # Cost
+/// Linear in the length of the pattern. The caller charges for this.
 fn common_len(one: &[u8], other: &[u8]) -> usize {
     let pairs = subject::tokens(one).zip(subject::tokens(other));
     let equal = pairs.take_while(|(one, other)| one == other);
