@@ -29,3 +29,4 @@ mod stop;
 mod subscription_limit;
 mod test_shard;
 mod timers;
+mod wide;

@@ -321,3 +321,18 @@ fn wrong_operations_get_the_answers_of_the_go_servers() {
         talk.check_others(shown);
     }
 }
+
+#[test]
+fn queue_message_for_gnatsd_1_contains_its_long_subject() {
+    let mut talk = Talk::new(0);
+    let route = talk.join();
+    talk.cluster
+        .cluster_shard(0)
+        .add_input(route, "SUB * g QRSID:9:2\r\n");
+    talk.cluster.run();
+    let subject = "s".repeat(200);
+    talk.cluster
+        .send(talk.client, &format!("PUB {subject} 2\r\nhi\r\n"));
+    let got = talk.cluster.cluster_shard(0).received(route);
+    assert_eq!(got, format!("MSG {subject} QRSID:9:2 2\r\nhi\r\n"));
+}
