@@ -96,7 +96,7 @@ impl ClosedConnections {
     }
 
     /// Returns the memory of the list in bytes.
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.entries.len() * size_of::<ClosedConnection>() + self.text_bytes
     }
 

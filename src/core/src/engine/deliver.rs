@@ -351,6 +351,8 @@ impl Engine {
     #[cold]
     fn close_overfull(&mut self, edge: &mut impl Edge) {
         while let Some(key) = self.writes.overfull.pop() {
+            #[cfg(feature = "mutants")]
+            self.record_output_peak(key);
             let Some(connection) = self.connections.find(key).filter(|c| c.is_open()) else {
                 continue;
             };

@@ -62,6 +62,12 @@ impl LongFanouts {
         self.jobs.is_empty()
     }
 
+    /// Returns the progress of each delivery.
+    #[cfg(feature = "mutants")]
+    pub(super) fn deliveries(&self) -> impl Iterator<Item = &DeliverySteps> {
+        self.jobs.iter().map(|job| &job.steps)
+    }
+
     /// Returns the size of the operations that are kept for the deliveries, in bytes.
     pub(super) fn held_bytes(&self) -> usize {
         self.jobs.iter().map(|job| job.ops.capacity()).sum()

@@ -35,6 +35,9 @@ pub(super) struct MemoryCheck {
     pub(super) next: Option<Time>,
     /// Memory of the reply permits of all connections.
     pub(super) permits: PermitMemory,
+    /// Peak of the output within a turn, for the simulator.
+    #[cfg(feature = "mutants")]
+    pub(super) peak: super::held::OutputPeak,
 }
 
 impl Connection {

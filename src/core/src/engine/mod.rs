@@ -30,6 +30,8 @@ mod edge;
 mod fanout;
 mod flow;
 mod flush;
+#[cfg(feature = "mutants")]
+pub mod held;
 mod inbound;
 mod inbound_batch;
 mod inbound_fanout;

@@ -11,6 +11,14 @@ pub struct Suspended {
     pub deliveries: bool,
     /// Some messages of a batch from another shard have not been delivered yet.
     pub batches: bool,
+    /// The receivers of a client's message have not all been found yet.
+    pub searches: bool,
+    /// Subscriptions have ended and are still in the interest table.
+    pub removals: bool,
+    /// Interest changes have not been sent to the other shards yet.
+    pub changes: bool,
+    /// Forwarded messages or reports wait for room in a lane.
+    pub records: bool,
 }
 
 impl Engine {
@@ -21,6 +29,10 @@ impl Engine {
             waits: Lane::ALL.into_iter().any(has_waiting),
             deliveries: !self.long_fanouts.is_empty(),
             batches: self.crossing.parked.iter().any(Option::is_some),
+            searches: !self.pending_matches.is_empty(),
+            removals: !self.removals.is_empty(),
+            changes: self.interest.pending_changes() > 0,
+            records: !self.crossing.delayed.is_empty(),
         }
     }
 }

@@ -315,7 +315,7 @@ impl MatchSet {
     }
 
     /// Returns the approximate heap memory of the match result in bytes.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         (self.plain.capacity() + self.members as usize + self.remote_patterns.capacity())
             * size_of::<Target>()
             + self.groups.capacity() * size_of::<Group>()
