@@ -70,6 +70,8 @@ pub(super) struct Fanout<'a> {
     /// Whether queue groups ignore the publisher's own subscriptions when its `echo` option is off.
     /// Always true except in simulations.
     excludes_own_members: bool,
+    /// Whether `max_pending` is ignored for single copies. Always false except in simulations.
+    skips_limit: bool,
     pub(super) now: Time,
     /// Whether all receivers are on this shard.
     pub(super) is_local: bool,
@@ -109,6 +111,7 @@ impl Engine {
         no_echo_to: Option<ConnKey>,
     ) -> Fanout<'_> {
         let excludes_own_members = !self.is_mutant(Mutant::EchoOffWeights);
+        let skips_limit = self.is_mutant(Mutant::UncheckedCopies);
         let (set, subs) = self.interest.matched(found);
         Fanout {
             connections: &mut self.connections,
@@ -128,6 +131,7 @@ impl Engine {
             wants_no_responders: false,
             permits_reply: true,
             excludes_own_members,
+            skips_limit,
             now: self.now,
             is_local: set.shards().is_empty(),
             is_repeat: false,
@@ -445,7 +449,8 @@ impl Fanout<'_> {
             return false;
         }
         let before = connection.outbox.pending_bytes();
-        if before > self.limits.pending_bytes_max {
+        let skips_limit = cfg!(feature = "mutants") && self.skips_limit;
+        if before > self.limits.pending_bytes_max && !skips_limit {
             self.mark_overfull(target.conn);
             return false;
         }

@@ -74,4 +74,20 @@ pub enum Mutant {
     SingleRound,
     /// A stopping shard does not wait until its clients have received their pending data.
     HastyClose,
+    /// `max_pending` is checked after all copies of a message, and not for each copy.
+    UncheckedCopies,
+    /// A queue group message is forwarded before the latest interest changes are applied.
+    StaleRechoice,
+    /// A shard with unsent removals does not ask for a wake-up (breaks rule K5).
+    NoRemovalWake,
+    /// A shard with delayed records does not ask for a wake-up (breaks rule K5).
+    NoForwardWake,
+    /// Connections that wait for the lane to the lowest shard are always served first.
+    FixedLaneOrder,
+    /// A connection keeps its place in the queue for a lane after it has been served.
+    KeptTicket,
+    /// An UNSUB is confirmed before the other shards know it (breaks rule K1).
+    LateUnsub,
+    /// A shard does not report that nobody has received a request from another shard.
+    UnreportedRequest,
 }

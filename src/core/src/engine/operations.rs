@@ -322,12 +322,14 @@ impl Engine {
     /// Returns whether an UNSUB must be announced to the other shards before it is confirmed.
     fn ends_interest(&self, key: ConnKey, sid: &[u8], max: u64) -> bool {
         !self.crossing.others.is_empty()
+            && !self.is_mutant(Mutant::LateUnsub)
             && self.interest.find(key, sid).is_some_and(|id| {
                 max <= self.interest.sub(id).delivered && self.interest.needs_end_announcement(id)
             })
     }
 
     fn handle_unsubscribe(&mut self, key: ConnKey, sid: &[u8], max: u64) -> Flow {
+        let is_late = self.is_mutant(Mutant::LateUnsub);
         let Some(connection) = self.connections.find_mut(key) else {
             return Flow::Closed;
         };
@@ -366,7 +368,11 @@ impl Engine {
                         format_args!("<-> [DELSUB {}]", Printable(sid)),
                     );
                 }
-                self.interest.unsubscribe(&mut connection.subs, id);
+                if is_late {
+                    self.interest.remove(&mut connection.subs, id);
+                } else {
+                    self.interest.unsubscribe(&mut connection.subs, id);
+                }
             }
         }
         if connection.client.verbose {

@@ -48,7 +48,9 @@ impl Engine {
         // The message may have been received before interest changes that were sent earlier or
         // together with it. The publisher's shard knew them when it chose the member, so apply them
         // before looking for another one.
-        self.apply_interest(edge);
+        if !self.is_mutant(Mutant::StaleRechoice) {
+            self.apply_interest(edge);
+        }
         let mut rechosen = message.rechosen.unwrap_or(Rechosen {
             tried: ShardSet::NONE,
             forwards: 0,

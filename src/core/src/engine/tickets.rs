@@ -72,6 +72,7 @@ impl Engine {
         has_progressed: bool,
     ) {
         let now = self.now;
+        let has_progressed = has_progressed && !self.is_mutant(Mutant::KeptTicket);
         let tickets = &mut self.crossing.tickets;
         let Some(connection) = self.connections.find_mut(key) else {
             return;
@@ -98,7 +99,11 @@ impl Engine {
             return in_bytes;
         }
         let work_max = self.budget.total() / 2;
-        let first = self.crossing.tickets.rotate();
+        let first = if self.is_mutant(Mutant::FixedLaneOrder) {
+            0
+        } else {
+            self.crossing.tickets.rotate()
+        };
         for lane in Lane::ALL {
             let waiting = self.crossing.tickets.contended[lane.index()];
             // Start with a different shard each time, so that no shard always comes last.
@@ -173,6 +178,9 @@ impl Engine {
         let data = wanted[Lane::Data.index()].without(self.crossing.congested);
         let delayed = self.crossing.delayed.awaited(self.crossing.others);
         wanted[Lane::Data.index()] = data | delayed;
+        if self.is_mutant(Mutant::NoForwardWake) {
+            wanted[Lane::Data.index()] = data;
+        }
         if let Some(shard) = self.crossing.cluster_shard
             && let Some(changes) = self.interest.client_changes()
             && !changes.is_empty()
@@ -195,7 +203,7 @@ impl Engine {
                 }
             }
         }
-        if self.interest.pending_changes() > 0 {
+        if self.interest.pending_changes() > 0 && !self.is_mutant(Mutant::NoRemovalWake) {
             // Pending interest changes are always sent to all shards at once.
             let lane = Lane::Interest;
             let mut can_tell = true;
