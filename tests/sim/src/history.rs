@@ -196,6 +196,8 @@ pub enum Fault {
     StaleInterest,
     /// A shard (thread) did too much in a single turn.
     LongTurn,
+    /// A shard (thread) held more memory than its bounds allow.
+    ExcessMemory,
     /// The simulation never became idle.
     Livelock,
     /// Some work was not done at the end of the simulation.

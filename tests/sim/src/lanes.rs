@@ -219,6 +219,18 @@ impl Lanes {
         })
     }
 
+    /// Returns the length of all batches in a lane in bytes.
+    pub(crate) fn queued_bytes(&self, from: usize, to: usize, kind: usize) -> usize {
+        let entries = &self.rings[self.at(from, to, kind)].entries;
+        entries.iter().map(|(_, batch)| batch.len()).sum()
+    }
+
+    /// Returns the memory of the batches in all lanes in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let entries = self.rings.iter().flat_map(|ring| &ring.entries);
+        entries.map(|(_, batch)| batch.capacity()).sum()
+    }
+
     /// Returns whether any lane contains a batch of messages.
     pub(crate) fn has_data(&self) -> bool {
         self.rings

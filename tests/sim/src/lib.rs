@@ -15,8 +15,8 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   main > run > world > client, oracle, plots, schedule, shard >
-//!   coverage, scenario > shared > body, history, lanes, reader, sockets > rng
+//!   main > run, search > server, world > client, oracle, plots, schedule, shard >
+//!   coverage, scenario > shared > body, bursts, history, lanes, memory, reader, sockets > rng
 //! ```
 //!
 //! A seed determines the whole simulation, so every fault can be reproduced. The simulator does not
@@ -24,13 +24,16 @@
 //!
 //! [`run()`] simulates one seed, and [`run_many`] simulates many. [`run_each_step`] repeats a
 //! simulation and tells the server to stop or to reload its options at each of its steps.
+//! [`Search`] looks for inputs that need much memory.
 #![forbid(unsafe_code)]
 
 mod body;
+mod bursts;
 mod client;
 mod coverage;
 pub mod history;
 mod lanes;
+mod memory;
 pub mod oracle;
 mod plots;
 mod reader;
@@ -38,6 +41,8 @@ mod rng;
 mod run;
 mod scenario;
 mod schedule;
+mod search;
+mod server;
 mod shard;
 mod shared;
 mod sockets;
@@ -45,6 +50,7 @@ mod world;
 
 pub use coverage::Coverage;
 pub use run::{Event, Failure, Summary, run, run_each_step, run_many};
+pub use search::Search;
 pub use world::{Moment, Options, Tally};
 
 use gnatsd_core::engine::Mutant;

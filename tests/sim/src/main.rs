@@ -1,12 +1,14 @@
 //! Command line program of the simulator.
 
 use std::process::ExitCode;
+use std::time::Instant;
 
-use gnatsd_sim::{MUTANTS, Moment, Options, mutant_named, run, run_many};
+use gnatsd_sim::{MUTANTS, Moment, Options, Search, mutant_named, run, run_many};
 
 const USAGE: &str = "\
 usage: gnatsd-sim [--seeds N] [--from N] [--threads N] [--failures N] [--mutant NAME | --mutants]
        gnatsd-sim --seed N [--mutant NAME] [--trace]
+       gnatsd-sim --search [--minutes N | --seeds N | --seed N] [--from N]
 
   --seeds N      worlds to run (1000)
   --from N       the first seed (1)
@@ -20,6 +22,8 @@ usage: gnatsd-sim [--seeds N] [--from N] [--threads N] [--failures N] [--mutant 
   --stop-at N    stop the server at this step
   --reloads      reload the options of the server at random steps
   --reload-at N  reload the options of the server at this step
+  --search       find the inputs that hold the most memory per byte sent, on one thread
+  --minutes N    search for this time instead of a number of seeds
   --trace        print its steps";
 
 struct Args {
@@ -29,6 +33,8 @@ struct Args {
     failures: usize,
     seed: Option<u64>,
     all_mutants: bool,
+    search: bool,
+    minutes: Option<u64>,
     options: Options,
 }
 
@@ -40,6 +46,8 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
         failures: 1,
         seed: None,
         all_mutants: false,
+        search: false,
+        minutes: None,
         options: Options::default(),
     };
     while let Some(word) = words.next() {
@@ -60,6 +68,8 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
             "--stop-at" => args.options.stop = Some(Moment::Step(number(value()?)?)),
             "--reloads" => args.options.reload = Some(Moment::Random),
             "--reload-at" => args.options.reload = Some(Moment::Step(number(value()?)?)),
+            "--search" => args.search = true,
+            "--minutes" => args.minutes = Some(number(value()?)?),
             "--trace" => args.options.trace = true,
             "--mutants" => args.all_mutants = true,
             "--mutant" => {
@@ -69,6 +79,9 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
             }
             _ => return Err(format!("{word} is unknown\n{USAGE}")),
         }
+    }
+    if args.minutes.is_some() && !args.search {
+        return Err("--minutes needs --search".to_owned());
     }
     Ok(args)
 }
@@ -101,6 +114,27 @@ fn run_mutants(args: &Args) -> bool {
     are_all_found
 }
 
+/// Runs the memory search and prints its results. Fails if an input exceeds a memory bound.
+fn run_search(args: &Args) -> ExitCode {
+    let start = Instant::now();
+    let (mut search, mut code) = (Search::default(), ExitCode::SUCCESS);
+    for (count, seed) in (1..).zip(args.seed.unwrap_or(args.from)..=u64::MAX) {
+        if let Err(fault) = search.try_input(seed) {
+            print!("{fault}");
+            code = ExitCode::FAILURE;
+        }
+        let is_over = match args.minutes {
+            Some(minutes) => start.elapsed().as_secs() / 60 >= minutes,
+            None => count >= args.seeds,
+        };
+        if is_over || args.seed.is_some() {
+            break;
+        }
+    }
+    print!("{search}");
+    code
+}
+
 fn main() -> ExitCode {
     let args = match parse(std::env::args().skip(1)) {
         Ok(args) => args,
@@ -109,6 +143,9 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+    if args.search {
+        return run_search(&args);
+    }
     // A panic of an engine is reported like other faults, together with its seed.
     std::panic::set_hook(Box::new(|_| {}));
     if args.all_mutants {

@@ -23,7 +23,7 @@ use crate::shared::{Control, HEARTBEAT, Pause, Shared, Step};
 
 /// Size of the call stack of a simulated shard (thread), in bytes. The server code keeps its
 /// buffers on the heap.
-pub(crate) const STACK_BYTES: usize = 256 * 1024;
+const STACK_BYTES: usize = 256 * 1024;
 
 type ShardCoroutine = Coroutine<(), Pause, Box<Engine>, DefaultStack>;
 
@@ -68,6 +68,11 @@ impl Shard {
     pub(crate) fn into_stack(self) -> Option<DefaultStack> {
         self.engine.is_some().then(|| self.stack.into_stack())
     }
+}
+
+/// Allocates the call stack of a simulated shard.
+pub(crate) fn new_stack() -> DefaultStack {
+    DefaultStack::new(STACK_BYTES).expect("memory for a stack")
 }
 
 /// Runs the loop of a simulated shard (thread). It has the same steps as the loop in
@@ -123,6 +128,7 @@ fn run_loop(
         let next = engine.turn(&mut edge, &ready, now);
         edge.shared_mut().end_turn(shard);
         edge.shared_mut().suspended[shard] = engine.suspended();
+        edge.shared_mut().memory.check_turn(shard, &mut engine);
         ready.clear();
         for line in engine.poll_log() {
             edge.shared()
@@ -217,6 +223,8 @@ impl Lanes for ShardEdge<'_> {
                 *visits = visits.saturating_add(1);
             }
         }
+        let lane_bytes = shared.lanes.queued_bytes(shard, to, kind) + batch.len();
+        shared.memory.check_lane(shard, batch.len(), lane_bytes);
         shared.lanes.push(shard, to, kind, batch);
     }
 

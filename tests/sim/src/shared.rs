@@ -10,6 +10,7 @@ use gnatsd_core::meter::take_steps;
 use gnatsd_core::time::Time;
 
 use crate::lanes::Lanes;
+use crate::memory::Accounts;
 use crate::rng::Rng;
 use crate::sockets::{SocketId, Sockets};
 
@@ -86,6 +87,7 @@ pub(crate) struct Shared {
     pub(crate) now: Time,
     pub(crate) lanes: Lanes,
     pub(crate) sockets: Sockets,
+    pub(crate) memory: Accounts,
     pub(crate) control: Vec<VecDeque<Control>>,
     pub(crate) sleep: Vec<Sleep>,
     pub(crate) rollouts: Vec<Rollout>,
@@ -125,6 +127,7 @@ impl Shared {
             now: Time(1_000_000_000_000),
             lanes: Lanes::new(shards, capacity),
             sockets: Sockets::new(shards, rng),
+            memory: Accounts::new(shards, capacity[0].max(capacity[1])),
             control: (0..shards).map(|_| VecDeque::new()).collect(),
             sleep: (0..shards).map(|_| Sleep::default()).collect(),
             rollouts: Vec::new(),

@@ -5,7 +5,7 @@
 //! connection.
 
 use std::collections::VecDeque;
-use std::io::IoSlice;
+use std::io::{IoSlice, Read};
 
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{Ready, Received, Sent};
@@ -123,9 +123,9 @@ impl Socket {
                 Received::Blocked
             };
         }
-        for (byte, sent) in into.iter_mut().zip(self.arrived.drain(..n)) {
-            *byte = sent;
-        }
+        self.arrived
+            .read_exact(&mut into[..n])
+            .expect("the bytes have arrived");
         Received::Bytes(n)
     }
 
@@ -165,6 +165,8 @@ impl Socket {
 #[derive(Debug)]
 pub(crate) struct Sockets {
     pub(crate) all: Vec<Socket>,
+    /// Number of bytes that the server has read from all sockets.
+    pub(crate) received_bytes: usize,
     /// Socket for each shard (thread) and connection key.
     keys: Vec<Vec<Option<SocketId>>>,
     rng: Rng,
@@ -174,6 +176,7 @@ impl Sockets {
     pub(crate) fn new(shards: usize, rng: Rng) -> Self {
         Sockets {
             all: Vec::new(),
+            received_bytes: 0,
             keys: vec![Vec::new(); shards],
             rng,
         }
@@ -230,7 +233,11 @@ impl Sockets {
     }
 
     pub(crate) fn receive(&mut self, shard: usize, key: ConnKey, into: &mut [u8]) -> Received {
-        self.used(shard, key).receive(into)
+        let received = self.used(shard, key).receive(into);
+        if let Received::Bytes(n) = received {
+            self.received_bytes += n;
+        }
+        received
     }
 
     pub(crate) fn send(&mut self, shard: usize, key: ConnKey, slices: &[IoSlice<'_>]) -> Sent {

@@ -21,7 +21,7 @@ use crate::history::{ConnKind, Fault, Finding, History, NEVER};
 use crate::rng::Rng;
 use crate::scenario::{Plan, Scenario};
 use crate::schedule::{Actor, Schedule};
-use crate::shard::{STACK_BYTES, Shard};
+use crate::shard::{Shard, new_stack};
 use crate::shared::{Control, Pause, Rollout, Shared, Step};
 use crate::{oracle, plots};
 use config::{SERVER_NAME, TURN_WORKS, config, turn_work};
@@ -372,6 +372,10 @@ impl World {
             self.shards[at].pause = None;
             self.find(Fault::Panic, format!("shard {at}: {text}"));
         }
+        let excess = self.shared.borrow_mut().memory.excess.take();
+        if let Some(text) = excess {
+            self.find(Fault::ExcessMemory, text);
+        }
         if self.shared.borrow().disruptions > disruptions {
             self.record_coverage(at);
         }
@@ -409,10 +413,6 @@ fn mark_long_deliveries(scenario: &mut Scenario, turn_works: &[usize]) {
         // New options also change the budgets.
         plan.kind.has_long_deliveries = is_small || scenario.has_permissions;
     }
-}
-
-fn new_stack() -> DefaultStack {
-    DefaultStack::new(STACK_BYTES).expect("memory for a stack")
 }
 
 /// Returns the steps at which an event happens. For a random `moment`, up to `count_max` steps are

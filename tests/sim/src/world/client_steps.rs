@@ -163,7 +163,11 @@ impl World {
             (Action::PauseReading, Some(_)) => client.is_reading_paused = true,
             (_, Some((id, _))) => {
                 let socket = &mut shared.sockets.all[id];
+                let before = socket.outgoing.len();
                 client.send(&mut self.history, act, &mut socket.outgoing);
+                let joins_group = matches!(act, Action::Sub { queue: Some(_), .. });
+                let bytes = socket.outgoing.len() - before;
+                shared.memory.record_operation(bytes, joins_group);
                 if self.rng.once_in(self.instant_arrival_one_in) {
                     socket.arrive(usize::MAX);
                 }
