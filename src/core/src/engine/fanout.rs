@@ -10,7 +10,7 @@ use super::records::Message;
 use super::{Deferred, Engine, Limits, Mutant};
 use crate::client::ChunkPool;
 use crate::interest::{ConnKey, Group, MatchRef, MatchSet, Subs, Target};
-use crate::meter::{DELIVERY_WORK, Meter, VISIT_WORK};
+use crate::meter::{DELIVERY_WORK, Meter, VISIT_WORK, count_steps};
 use crate::proto::{Publish, encode};
 use crate::rng::Rng;
 use crate::shard_set::ShardSet;
@@ -240,6 +240,7 @@ impl Fanout<'_> {
         let members = &group.members;
         let mut at = start;
         for _ in 0..members.len() {
+            count_steps(1);
             self.tally.meter.charge(VISIT_WORK);
             if self.enqueue_to_member(&members[at], outgoing) {
                 return true;
