@@ -182,6 +182,8 @@ pub enum Fault {
     FalseNoResponders,
     /// A publisher was not told that there are no responders.
     MissingNoResponders,
+    /// A PONG overtook the status 503, although all shards knew that there were no responders.
+    LateNoResponders,
     /// The server has not answered a PING, or has not confirmed an operation.
     Unanswered,
     /// The server closed a connection or reported an error without a reason.

@@ -82,6 +82,10 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant::OutdatedInput,
     Mutant::BusyStop,
     Mutant::HastyClose,
+    Mutant::UncheckedCopies,
+    Mutant::NoRemovalWake,
+    Mutant::LateUnsub,
+    Mutant::UnreportedRequest,
 ];
 
 /// Finds a mutant of the server by its name, ignoring case. See [`MUTANTS`].

@@ -18,6 +18,7 @@ usage: gnatsd-sim [--seeds N] [--from N] [--threads N] [--failures N] [--mutant 
   --mutants      each rule in turn: the first seed that finds it, within --seeds
   --seed N       this world alone
   --shards N     so many shards instead of what the seed says
+  --split        give all shards the smallest work budget
   --stops        stop the server at a random step
   --stop-at N    stop the server at this step
   --reloads      reload the options of the server at random steps
@@ -70,6 +71,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
             "--reload-at" => args.options.reload = Some(Moment::Step(number(value()?)?)),
             "--search" => args.search = true,
             "--minutes" => args.minutes = Some(number(value()?)?),
+            "--split" => args.options.split = true,
             "--trace" => args.options.trace = true,
             "--mutants" => args.all_mutants = true,
             "--mutant" => {

@@ -15,6 +15,8 @@
 //! See [`history`](crate::history) for when an operation is confirmed. Between sending and
 //! confirmation, an operation may or may not be in effect.
 
+mod statuses;
+
 use gnatsd_core::subject;
 
 use crate::history::{Conn, Fault, Finding, History, Msg, MsgId, NEVER, Sub, SubId, Tick};
@@ -476,69 +478,6 @@ impl<'a> Judge<'a> {
         if let Some(pos) = c.awaiting_ok.get(c.ok_count) {
             let text = format!("connection {conn} got no +OK for its operation {pos}");
             self.find(Fault::Unanswered, text);
-        }
-    }
-
-    /// Checks that the publisher was told about missing responders if, and only if, there were
-    /// none.
-    fn check_statuses(&mut self, id: MsgId) {
-        let msg = &self.history.msgs[id];
-        let Some(reply) = msg.reply else {
-            return;
-        };
-        let subs = || self.history.subs.iter().enumerate();
-        let listens =
-            |s: &Sub| self.is_match(s.pattern, msg.subject) && !is_own_echo(self.history, s, msg);
-        if let Some(&told) = msg.statuses.first() {
-            let is_there = |(at, s): (SubId, &Sub)| {
-                listens(s)
-                    && self.is_after_start(at, id)
-                    && s.unsub.is_none_or(|u| u.sent > told)
-                    && s.max.is_none_or(|u| s.got.len() < u.max)
-                    && self.conn(at).stays_open()
-            };
-            if let Some((sub, _)) = subs().find(|&(at, s)| is_there((at, s))) {
-                let text = format!(
-                    "nobody listens to {}, it was said at {told}; but {} does",
-                    self.describe_msg(id),
-                    self.describe_sub(sub)
-                );
-                self.find(Fault::FalseNoResponders, text);
-            }
-            if subs().any(|(at, _)| self.received(at, id) != NEVER) || msg.statuses.len() > 1 {
-                let text = format!(
-                    "nobody listens to {}, it was said; but it arrived",
-                    self.describe_msg(id)
-                );
-                self.find(Fault::FalseNoResponders, text);
-            }
-            return;
-        }
-        let conn = &self.history.conns[msg.conn];
-        let pong = conn
-            .pings
-            .iter()
-            .find(|p| p.pos > msg.pos)
-            .map_or(NEVER, |p| p.pong);
-        let may_listen = |(_, s): (SubId, &Sub)| {
-            listens(s)
-                && s.sent < pong
-                && !(msg.is_sent_while_idle && self.history.is_over(s, msg.sent))
-        };
-        let awaits = subs().any(|(_, s)| {
-            s.conn == msg.conn
-                && s.queue.is_none()
-                && s.pos < msg.pos
-                && s.unsub.is_none()
-                && s.max.is_none_or(|u| s.got.len() < u.max)
-                && self.is_match(s.pattern, reply)
-        });
-        if conn.kind.headers && pong != NEVER && awaits && !subs().any(may_listen) {
-            let text = format!(
-                "nobody listens to {}, and it was not said",
-                self.describe_msg(id)
-            );
-            self.find(Fault::MissingNoResponders, text);
         }
     }
 }

@@ -52,7 +52,13 @@ fn flags(options: &Options) -> String {
         moment("stop", options.stop),
         moment("reload", options.reload),
     ];
-    mutant.into_iter().chain(shards).chain(events).collect()
+    let split = options.split.then(|| " --split".to_owned());
+    mutant
+        .into_iter()
+        .chain(shards)
+        .chain(split)
+        .chain(events)
+        .collect()
 }
 
 /// Runs one simulation, whose random choices all depend on `seed`.

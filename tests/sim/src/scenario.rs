@@ -90,6 +90,8 @@ pub(crate) struct Scenario {
     pub(crate) pending_bytes_max: Option<usize>,
     /// Whether clients have permissions, which [`Action::Revoke`] changes.
     pub(crate) has_permissions: bool,
+    /// Whether all shards have the smallest work budget.
+    pub(crate) splits_all: bool,
     /// Shard (thread) that often runs more slowly than the others.
     pub(crate) slow_shard: Option<usize>,
     /// Names of the traffic patterns in this scenario.

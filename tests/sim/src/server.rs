@@ -77,3 +77,6 @@ impl Server {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -24,6 +24,8 @@ use crate::shared::{Control, HEARTBEAT, Pause, Shared, Step};
 /// Size of the call stack of a simulated shard (thread), in bytes. The server code keeps its
 /// buffers on the heap.
 const STACK_BYTES: usize = 256 * 1024;
+/// Number of steps that a read or write of a socket counts as in the length of a turn.
+const SOCKET_STEPS: u64 = 64;
 
 type ShardCoroutine = Coroutine<(), Pause, Box<Engine>, DefaultStack>;
 
@@ -95,6 +97,7 @@ fn run_loop(
         shared,
         yielder,
         temporary_user,
+        socket_steps: SOCKET_STEPS,
     };
     let mut ready = Vec::new();
     loop {
@@ -116,6 +119,8 @@ fn run_loop(
                 }
                 Some(Control::Stop) => {
                     engine.stop(now);
+                    // A stopping shard closes all its connections in one turn.
+                    edge.socket_steps = 0;
                     edge.shared_mut().disruptions += 1;
                 }
                 Some(Control::Exit) => return engine,
@@ -127,7 +132,8 @@ fn run_loop(
         take_steps();
         let next = engine.turn(&mut edge, &ready, now);
         edge.shared_mut().end_turn(shard);
-        edge.shared_mut().suspended[shard] = engine.suspended();
+        edge.shared_mut()
+            .record_suspended(shard, engine.suspended());
         edge.shared_mut().memory.check_turn(shard, &mut engine);
         ready.clear();
         for line in engine.poll_log() {
@@ -149,6 +155,8 @@ struct ShardEdge<'a> {
     yielder: &'a Yielder<(), Pause>,
     /// User of the clients that log in with a name. `None` if there are no such users any more.
     temporary_user: Option<Arc<User>>,
+    /// Number of steps that are counted for each read or write of a socket.
+    socket_steps: u64,
 }
 
 impl ShardEdge<'_> {
@@ -279,6 +287,7 @@ impl Edge for ShardEdge<'_> {
     fn receive(&mut self, key: ConnKey, into: &mut [u8]) -> Received {
         self.step(Step::Receive(key.0));
         let mut shared = self.shared_mut();
+        shared.turn_steps[self.shard] += self.socket_steps;
         let received = shared.sockets.receive(self.shard, key, into);
         if shared.is_traced {
             let text = match received {
@@ -294,6 +303,7 @@ impl Edge for ShardEdge<'_> {
     fn send(&mut self, key: ConnKey, slices: &[IoSlice<'_>]) -> Sent {
         self.step(Step::Send(key.0));
         let mut shared = self.shared_mut();
+        shared.turn_steps[self.shard] += self.socket_steps;
         let sent = shared.sockets.send(self.shard, key, slices);
         if shared.is_traced {
             let all: Vec<u8> = slices.iter().flat_map(|s| s.iter().copied()).collect();

@@ -105,6 +105,8 @@ pub(crate) struct Shared {
     pub(crate) turn_steps_max: Vec<u64>,
     /// For each shard (thread), the operations that it had begun at the end of its last turn.
     pub(crate) suspended: Vec<Suspended>,
+    /// Number of turns that left a delivery, a batch, a search and a removal unfinished.
+    pub(crate) splits: [u64; 4],
     /// Number of times that new options took effect, or that a shard (thread) began to stop.
     pub(crate) disruptions: u64,
     /// Rule that the simulated server ignores on purpose.
@@ -137,6 +139,7 @@ impl Shared {
             turn_steps: vec![0; shards],
             turn_steps_max: vec![0; shards],
             suspended: vec![Suspended::default(); shards],
+            splits: [0; 4],
             disruptions: 0,
             mutant,
             steps: 0,
@@ -147,8 +150,23 @@ impl Shared {
     /// Records the number of steps in the turn of a shard (thread) that has just ended.
     pub(crate) fn end_turn(&mut self, shard: usize) {
         let steps = self.turn_steps[shard] + take_steps();
+        self.trace(format_args!("shard {shard}: turn of {steps} steps"));
         let most = &mut self.turn_steps_max[shard];
         *most = steps.max(*most);
+    }
+
+    /// Records the operations that a shard (thread) continues after the turn that has just ended.
+    pub(crate) fn record_suspended(&mut self, shard: usize, suspended: Suspended) {
+        self.suspended[shard] = suspended;
+        let kinds = [
+            suspended.deliveries,
+            suspended.batches,
+            suspended.searches,
+            suspended.removals,
+        ];
+        for (count, is_split) in self.splits.iter_mut().zip(kinds) {
+            *count += u64::from(is_split);
+        }
     }
 
     /// Wakes up a shard (thread) if it has announced that it sleeps.

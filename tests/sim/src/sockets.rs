@@ -82,7 +82,8 @@ impl Socket {
     /// Lets the client read up to `bytes` bytes. They are appended to `into`.
     pub(crate) fn read(&mut self, bytes: usize, into: &mut Vec<u8>) {
         let n = bytes.min(self.to_client.len());
-        into.extend(self.to_client.drain(..n));
+        into.extend_from_slice(&self.to_client.make_contiguous()[..n]);
+        self.to_client.drain(..n);
     }
 
     /// Resets the connection of this socket.

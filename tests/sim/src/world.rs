@@ -38,6 +38,9 @@ pub struct Options {
     pub mutant: Option<Mutant>,
     /// Whether to print every step of the simulation.
     pub trace: bool,
+    /// Whether all shards have the smallest work budget, which suspends long operations at every
+    /// point where the engine can suspend them.
+    pub split: bool,
     /// Number of shards (threads) of the simulated server. If it is `None`, it depends on the seed.
     pub shards: Option<usize>,
     /// When to stop the server. `None` if it runs until all clients have finished.
@@ -91,6 +94,8 @@ pub struct Tally {
     pub rechosen: u64,
     /// Number of times that the server slowed down a publisher.
     pub slowed: u64,
+    /// Number of turns that left a delivery, a batch, a search and a removal unfinished.
+    pub splits: [u64; 4],
     /// Situations in which new options took effect, or in which another shard (thread) began to
     /// stop.
     pub coverage: Coverage,
@@ -108,6 +113,7 @@ impl Tally {
         self.lane_stalls += other.lane_stalls;
         self.rechosen += other.rechosen;
         self.slowed += other.slowed;
+        self.splits = std::array::from_fn(|at| self.splits[at] + other.splits[at]);
         self.coverage.add(&other.coverage);
         self.digest ^= other.digest;
     }
@@ -162,11 +168,11 @@ impl World {
     pub(crate) fn new(seed: u64, options: &Options, stacks: &mut Vec<DefaultStack>) -> Self {
         let mut rng = Rng::new(seed);
         let few = [1, 1, 1, 2, 2, 3, 4];
-        let mut count = *rng.pick(&[2, 2, 3, 3, 3, 4]);
-        count = options.shards.unwrap_or(count);
+        let count = options.shards.unwrap_or(*rng.pick(&[2, 2, 3, 3, 3, 4]));
         let mut capacity = [*rng.pick(&few), *rng.pick(&few)];
         let mut scenario = Scenario::default();
-        plots::add_random_plots(&mut scenario, &mut rng.split(), count);
+        plots::add_plots(&mut scenario, &mut rng.split(), count, seed);
+        scenario.splits_all = options.split;
         scenario.has_permissions |= options.reload.is_some();
         if scenario.slow_shard.is_some() {
             // A small lane fills up quickly, so the slow shard learns of changes late.
@@ -184,7 +190,7 @@ impl World {
         let shards = (0..count)
             .map(|shard| {
                 let seed = rng.next();
-                turn_works.push(turn_work(seed));
+                turn_works.push(turn_work(seed, &scenario));
                 let setup = Setup {
                     shard: number(shard),
                     shards: number(count),

@@ -152,3 +152,23 @@ fn pausing_the_publisher_of_a_delivery_is_needed() {
 fn charging_each_visit_is_needed() {
     assert_found(Mutant::FreeVisits, 1, &[Fault::LongTurn]);
 }
+
+#[test]
+fn checking_max_pending_for_each_copy_is_needed() {
+    assert_found(Mutant::UncheckedCopies, 495, &[Fault::ExcessMemory]);
+}
+
+#[test]
+fn asking_for_room_for_removals_is_needed() {
+    assert_found(Mutant::NoRemovalWake, 1, &[Fault::MissedWakeUp]);
+}
+
+#[test]
+fn announcing_an_unsub_at_once_is_needed() {
+    assert_found(Mutant::LateUnsub, 55, &[Fault::LateNoResponders]);
+}
+
+#[test]
+fn reporting_unanswered_requests_is_needed() {
+    assert_found(Mutant::UnreportedRequest, 55, &[Fault::MissingNoResponders]);
+}

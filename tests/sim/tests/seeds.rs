@@ -48,3 +48,16 @@ fn a_seed_replays_exactly() {
         assert_eq!(first.unwrap(), second.unwrap(), "seed {seed}");
     }
 }
+
+#[test]
+fn promises_hold_if_every_long_operation_is_split() {
+    let options = Options {
+        split: true,
+        ..Options::default()
+    };
+    let summary = run_many(1, 64, 2, 3, &options);
+    let failures: Vec<String> = summary.failures.iter().map(ToString::to_string).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    let splits = summary.tally.splits;
+    assert!(splits.iter().all(|&turns| turns > 10), "{splits:?}");
+}

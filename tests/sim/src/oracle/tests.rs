@@ -339,7 +339,30 @@ fn missing_no_responders_status_is_a_fault() {
     s.round_trip(conn);
     s.assert_fault(Fault::MissingNoResponders);
     s.h.status(asked);
-    s.assert_no_fault();
+    s.assert_fault(Fault::LateNoResponders);
+}
+
+#[test]
+fn status_may_follow_the_pong_only_if_an_unsub_was_unconfirmed() {
+    for is_confirmed in [false, true] {
+        let mut s = Scene::new(None);
+        s.h.subscribe(s.publisher, "_INBOX.*", None);
+        s.h.unsubscribe(s.subs[0], 0);
+        s.h.unsubscribe(s.subs[1], 0);
+        s.round_trip(s.readers[0]);
+        if is_confirmed {
+            s.round_trip(s.readers[1]);
+        }
+        let asked = s.h.publish(s.publisher, "foo", Some("_INBOX.1"));
+        s.round_trip(s.publisher);
+        s.assert_fault(Fault::MissingNoResponders);
+        s.h.status(asked);
+        if is_confirmed {
+            s.assert_fault(Fault::LateNoResponders);
+        } else {
+            s.assert_no_fault();
+        }
+    }
 }
 
 #[test]

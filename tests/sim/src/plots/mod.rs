@@ -8,6 +8,7 @@ mod changes;
 mod crowds;
 mod floods;
 mod groups;
+mod heavy;
 mod mix;
 mod requests;
 
@@ -58,8 +59,32 @@ impl PlotBuilder<'_> {
     }
 }
 
+/// Adds the traffic patterns of a seed to a scenario. Every eighth seed has a single plot that is
+/// too large or too special to be combined with others.
+pub(crate) fn add_plots(scenario: &mut Scenario, rng: &mut Rng, shards: usize, seed: u64) {
+    if seed % 8 != 7 {
+        return add_random_plots(scenario, rng, shards);
+    }
+    let mut plot = PlotBuilder {
+        prefix: "p0".to_owned(),
+        scenario,
+        rng,
+        shards,
+    };
+    let name = match seed / 8 % 8 {
+        0 => plot.ended_group(),
+        1 => plot.many_groups(),
+        2 => plot.deep_expiries(),
+        3 => plot.costly_matches(),
+        4 => plot.many_pings(),
+        5 => plot.many_copies(),
+        _ => plot.departures(),
+    };
+    scenario.plots.push(name.to_owned());
+}
+
 /// Adds one to four random traffic patterns to a scenario.
-pub(crate) fn add_random_plots(scenario: &mut Scenario, rng: &mut Rng, shards: usize) {
+fn add_random_plots(scenario: &mut Scenario, rng: &mut Rng, shards: usize) {
     // This plot changes a limit for all connections, so it runs alone.
     if rng.once_in(25) {
         let name = PlotBuilder {

@@ -2,7 +2,7 @@
 
 use super::PlotBuilder;
 use crate::history::ConnKind;
-use crate::scenario::{Action, queue_sub, random_kind, sub, unsub};
+use crate::scenario::{Action, Trigger, queue_sub, random_kind, sub, unsub};
 
 impl PlotBuilder<'_> {
     pub(super) fn requests(&mut self) -> &'static str {
@@ -73,5 +73,47 @@ impl PlotBuilder<'_> {
             }
         }
         "requests"
+    }
+
+    /// Adds services whose responders all leave. Requests are sent while a responder leaves, and
+    /// just after its UNSUB was confirmed.
+    pub(super) fn departures(&mut self) -> &'static str {
+        self.scenario.slow_shard = Some(self.rng.below(self.shards));
+        let kind = ConnKind {
+            headers: true,
+            ..random_kind(self.rng)
+        };
+        let requester = self.client(kind);
+        for _ in 0..self.rng.between(1, 2) {
+            let kind = random_kind(self.rng);
+            let responder = self.client(kind);
+            self.push_action(responder, Action::AwaitIdle);
+            for round in 1..12 {
+                let subject = self.name(&format!("service{round}"));
+                let start = if round % 2 == 0 {
+                    queue_sub(&subject, &subject, &subject)
+                } else {
+                    sub(&subject)
+                };
+                let max = usize::from(self.rng.once_in(4));
+                let end = Action::Unsub {
+                    slot: subject.clone(),
+                    max,
+                };
+                let request = Action::Request {
+                    subject,
+                    is_inbox_new: false,
+                };
+                for action in [start, end] {
+                    self.push_action(responder, action);
+                    self.push_action(responder, Action::Ping(round));
+                    self.push_action(responder, Action::AwaitPongs);
+                    let reaction = vec![(requester, request.clone()), (requester, Action::Ping(0))];
+                    self.scenario
+                        .react(responder, Trigger::Pong(round), reaction);
+                }
+            }
+        }
+        "departures"
     }
 }

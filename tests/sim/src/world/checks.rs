@@ -116,7 +116,7 @@ impl World {
 
     /// Checks that no turn of a shard (thread) had too many steps.
     pub(super) fn check_turns(&mut self, findings: &mut Vec<Finding>) {
-        if self.scenario.has_permissions {
+        if self.scenario.has_permissions && !self.scenario.splits_all {
             // New options also change the budgets.
             return;
         }
@@ -148,6 +148,7 @@ impl World {
 
     pub(super) fn count(&mut self) {
         self.tally.steps = self.shared.borrow().steps;
+        self.tally.splits = self.shared.borrow().splits;
         self.tally.messages = self.history.msgs.len() as u64;
         let mut digest = self.tally.steps;
         for sub in &self.history.subs {

@@ -15,8 +15,14 @@ use crate::scenario::Scenario;
 /// middle of a batch.
 pub(super) const TURN_WORKS: [usize; 4] = [2 * 1024 * 1024, 64, 500, 4000];
 
+/// Smallest work budget. The engine gives some parts of a turn an eighth of the budget.
+const TURN_WORK_MIN: usize = 8;
+
 /// Returns a random work budget for the turns of a shard (thread).
-pub(super) fn turn_work(seed: u64) -> usize {
+pub(super) fn turn_work(seed: u64, scenario: &Scenario) -> usize {
+    if scenario.splits_all {
+        return TURN_WORK_MIN;
+    }
     TURN_WORKS[(seed % 4) as usize]
 }
 
@@ -36,7 +42,7 @@ pub(super) fn config(seed: u64, scenario: &Scenario, history: &History) -> Engin
         limits: Limits {
             // The schedule may keep a client from reading for a long time.
             write_deadline: Duration::from_secs(3_600),
-            turn_work: turn_work(seed),
+            turn_work: turn_work(seed, scenario),
             pending_bytes_max: scenario
                 .pending_bytes_max
                 .unwrap_or(limits.pending_bytes_max),

@@ -9,6 +9,7 @@ use super::{Phase, World};
 use crate::history::Fault;
 use crate::scenario::Action;
 use crate::shared::{Control, HEARTBEAT, Pause};
+use crate::sockets::Socket;
 
 /// Maximum time for which the server pauses a publisher to slow it down.
 const SHORT_PAUSE: Duration = Duration::from_millis(20);
@@ -96,6 +97,11 @@ impl World {
         let shared = self.shared.borrow();
         if shared.lanes.has_data() {
             return shared.lanes.leftover();
+        }
+        if let Some(shard) = shared.suspended.iter().position(|s| s.changes || s.records) {
+            return Some(format!(
+                "shard {shard} has unsent removals or delayed records"
+            ));
         }
         for (at, client) in self.clients.iter().enumerate() {
             let Some((id, conn)) = client.connection else {
@@ -210,8 +216,28 @@ impl World {
                 self.step_shard(shard);
             }
         }
+        self.check_freed_memory();
         self.count_stats();
         false
+    }
+
+    /// Checks that the shards of an idle server hold no input, output or delayed records.
+    fn check_freed_memory(&mut self) {
+        // A simulated client stops reading when the server ends its connection.
+        let is_flushing = |s: &Socket| s.ended.is_some() && !s.is_done();
+        if self.shared.borrow().sockets.all.iter().any(is_flushing) {
+            return;
+        }
+        for shard in 0..self.shards.len() {
+            if let Some(held) = self.shards[shard]
+                .engine
+                .as_ref()
+                .map(|engine| engine.held())
+                && held.input + held.output + held.delayed > 0
+            {
+                self.find(Fault::ExcessMemory, format!("idle shard {shard}: {held:?}"));
+            }
+        }
     }
 
     /// Adds up the statistics of the shards (threads), whose loops have exited, and checks their
