@@ -10,6 +10,7 @@ use gnatsd_core::meter::take_steps;
 use gnatsd_core::time::Time;
 
 use crate::lanes::Lanes;
+use crate::memory::Accounts;
 use crate::rng::Rng;
 use crate::sockets::{SocketId, Sockets};
 
@@ -86,6 +87,7 @@ pub(crate) struct Shared {
     pub(crate) now: Time,
     pub(crate) lanes: Lanes,
     pub(crate) sockets: Sockets,
+    pub(crate) memory: Accounts,
     pub(crate) control: Vec<VecDeque<Control>>,
     pub(crate) sleep: Vec<Sleep>,
     pub(crate) rollouts: Vec<Rollout>,
@@ -103,6 +105,8 @@ pub(crate) struct Shared {
     pub(crate) turn_steps_max: Vec<u64>,
     /// For each shard (thread), the operations that it had begun at the end of its last turn.
     pub(crate) suspended: Vec<Suspended>,
+    /// Number of turns that left a delivery, a batch, a search and a removal unfinished.
+    pub(crate) splits: [u64; 4],
     /// Number of times that new options took effect, or that a shard (thread) began to stop.
     pub(crate) disruptions: u64,
     /// Rule that the simulated server ignores on purpose.
@@ -125,6 +129,7 @@ impl Shared {
             now: Time(1_000_000_000_000),
             lanes: Lanes::new(shards, capacity),
             sockets: Sockets::new(shards, rng),
+            memory: Accounts::new(shards, capacity[0].max(capacity[1])),
             control: (0..shards).map(|_| VecDeque::new()).collect(),
             sleep: (0..shards).map(|_| Sleep::default()).collect(),
             rollouts: Vec::new(),
@@ -134,6 +139,7 @@ impl Shared {
             turn_steps: vec![0; shards],
             turn_steps_max: vec![0; shards],
             suspended: vec![Suspended::default(); shards],
+            splits: [0; 4],
             disruptions: 0,
             mutant,
             steps: 0,
@@ -144,8 +150,23 @@ impl Shared {
     /// Records the number of steps in the turn of a shard (thread) that has just ended.
     pub(crate) fn end_turn(&mut self, shard: usize) {
         let steps = self.turn_steps[shard] + take_steps();
+        self.trace(format_args!("shard {shard}: turn of {steps} steps"));
         let most = &mut self.turn_steps_max[shard];
         *most = steps.max(*most);
+    }
+
+    /// Records the operations that a shard (thread) continues after the turn that has just ended.
+    pub(crate) fn record_suspended(&mut self, shard: usize, suspended: Suspended) {
+        self.suspended[shard] = suspended;
+        let kinds = [
+            suspended.deliveries,
+            suspended.batches,
+            suspended.searches,
+            suspended.removals,
+        ];
+        for (count, is_split) in self.splits.iter_mut().zip(kinds) {
+            *count += u64::from(is_split);
+        }
     }
 
     /// Wakes up a shard (thread) if it has announced that it sleeps.

@@ -104,6 +104,12 @@ impl LongFanouts {
         self.receiver_bytes -= job.receiver_bytes;
     }
 
+    /// Returns the progress of each delivery.
+    #[cfg(feature = "mutants")]
+    pub(super) fn deliveries(&self) -> impl Iterator<Item = &DeliverySteps> {
+        self.jobs.iter().map(|job| &job.steps)
+    }
+
     /// Returns the size of the operations that are kept for the deliveries, in bytes.
     ///
     /// # Cost
