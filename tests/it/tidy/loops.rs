@@ -10,10 +10,10 @@ use super::{TextFile, assert_no_findings, has_word, sources, without_comment};
 const FOLDERS: [&str; 2] = ["src/core/src/engine/", "src/core/src/interest/"];
 
 /// Files that are only compiled for the simulator.
-const SIMULATOR_FILES: [&str; 1] = ["suspended.rs"];
+const SIMULATOR_FILES: [&str; 2] = ["engine/held.rs", "engine/suspended.rs"];
 
 /// Methods that visit all items of a collection.
-const LOOP_METHODS: [&str; 13] = [
+const LOOP_METHODS: [&str; 14] = [
     ".all(|",
     ".any(",
     ".collect",
@@ -26,7 +26,8 @@ const LOOP_METHODS: [&str; 13] = [
     ".position(",
     ".retain(",
     ".sort",
-    ".sum",
+    ".sum(",
+    ".sum:",
 ];
 
 /// Code that marks a loop over shards, lanes, or a fixed number of items.

@@ -1,4 +1,4 @@
-//! Tests of the work and memory of messages with many receivers, and of shards with many publishers.
+//! Tests of messages with many receivers, and of shards with many publishers.
 
 use super::lanes::Shards;
 use super::test_shard::{TestShard, millis};
