@@ -24,7 +24,7 @@ pub(crate) fn pin_to(cpu: usize) -> Result<()> {
     sched_setaffinity(None, &set).map_err(|e| format!("pin to CPU {cpu}: {e}").into())
 }
 
-/// Parses a CPU list in the format of `taskset`, such as `0`, `0,1` or `0-3`.
+/// Parses a `taskset`-style CPU list, such as `0`, `0,1` or `0-3`.
 ///
 /// # Errors
 /// Returns an error if the list is empty or invalid.
@@ -45,9 +45,9 @@ pub(crate) fn parse_cpu_list(text: &str) -> Result<Vec<usize>> {
     Ok(cpus)
 }
 
-/// Returns the CPU time of a process in user and kernel mode, exact to the nanosecond.
+/// Returns a process's total CPU time (user and kernel) with nanosecond resolution.
 ///
-/// Threads that have ended are not included. This does not affect the measured servers, because
+/// Threads that have exited are not included. This does not affect the measured servers, because
 /// they keep their threads. The source is `/proc/PID/task/TID/schedstat`, which the scheduler
 /// updates. In contrast, `/proc/PID/stat` is only sampled in clock ticks of 10 ms.
 ///
@@ -69,7 +69,7 @@ pub(crate) fn cpu_time(pid: u32) -> Result<Duration> {
     Ok(Duration::from_nanos(nanos))
 }
 
-/// CPU time of a process, divided into user and kernel mode.
+/// A process's CPU time, split into user and kernel time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CpuTime {
     /// CPU time in user mode.
@@ -78,10 +78,10 @@ pub(crate) struct CpuTime {
     pub(crate) system: Duration,
 }
 
-/// Returns the CPU time of a process, divided into user and kernel mode.
+/// Returns a process's CPU time, split into user and kernel time.
 ///
 /// The resolution is a clock tick, usually 10 ms, because the kernel does not divide the time more
-/// precisely. Threads that have ended are included. Use [`cpu_time`] for exact costs, and this
+/// precisely. Threads that have exited are included. Use [`cpu_time`] for exact costs, and this
 /// function for the proportion between the two modes.
 ///
 /// # Errors
@@ -102,7 +102,7 @@ pub(crate) fn split_cpu_time(pid: u32) -> Result<CpuTime> {
     })
 }
 
-/// Converts clock ticks of the kernel to a duration.
+/// Converts kernel clock ticks to a duration.
 pub(crate) fn ticks_to_time(ticks: u64) -> Duration {
     let per_second = rustix::param::clock_ticks_per_second().max(1);
     Duration::from_nanos(ticks.saturating_mul(1_000_000_000 / per_second))
@@ -116,7 +116,7 @@ pub(crate) fn rss_bytes_of(pid: u32) -> Result<u64> {
     status_bytes(pid, "VmRSS:")
 }
 
-/// Returns the highest resident memory of a process since its start, in bytes.
+/// Returns the peak resident memory of a process, in bytes.
 ///
 /// # Errors
 /// Returns an error if the process does not exist.
@@ -131,7 +131,7 @@ fn status_bytes(pid: u32, name: &str) -> Result<u64> {
     Ok(first_number(line.unwrap_or_default())? * 1024)
 }
 
-/// Raises the limit of open file descriptors of this process to at least `count`.
+/// Raises this process's file descriptor limit to at least `count`.
 ///
 /// # Errors
 /// Returns an error if the hard limit is lower.

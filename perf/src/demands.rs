@@ -15,30 +15,29 @@ use tempfile::TempDir;
 use crate::Result;
 use crate::wire::target::Login;
 
-/// User name in the configuration of the measured servers.
+/// Username configured on the servers under test.
 const USER: &str = "perf";
-/// Password in the configuration of the measured servers.
+/// Password configured on the servers under test.
 const PASSWORD: &str = "perf-password";
 
-/// bcrypt hash of [`PASSWORD`]. It has the cost that servers recommend (2048 rounds), and checking
-/// it takes about 100 ms of CPU time.
+/// bcrypt hash of [`PASSWORD`] at the recommended cost (2048 rounds). Verifying it takes about 100
+/// ms of CPU time.
 const PASSWORD_HASHED: &str = "$2a$11$abcdefghijklmnopqrstuuMzM/eRpbgsUQJStJyF3uzLrOzIqU63y";
 
-/// Time limit of the server for a TLS handshake, in seconds. It is long because the load generator
-/// runs many handshakes at the same time.
+/// Server-side TLS handshake timeout, in seconds. It is generous because the load generator runs
+/// many handshakes concurrently.
 const TLS_SECONDS: u32 = 5;
-/// Time limit of the server for a login, in seconds.
+/// Server-side authentication timeout, in seconds.
 const LOGIN_SECONDS: u32 = 2;
 
-/// Subjects that the test clients use. The permissions of a restricted user end with them, the most
-/// common one last.
+/// Subjects used by the benchmark clients. They go at the end of a restricted user's permission
+/// list, with the most common subject last.
 const ALLOWED: [&str; 5] = ["_INBOX.>", "churn.>", "bench.>", "foo.>", "foo"];
 
-/// Minimum number of permissions of a restricted user. It needs one for each subject of the load
-/// tests.
+/// Minimum length of a restricted user's permission list: one entry per benchmark subject.
 pub(crate) const ENTRIES_MIN: usize = ALLOWED.len();
 
-/// Maximum number of permissions of a restricted user.
+/// Maximum length of a restricted user's permission list.
 pub(crate) const ENTRIES_MAX: usize = 100_000;
 
 /// Kind of user that clients must log in as.
@@ -47,20 +46,20 @@ pub(crate) enum User {
     /// No login is required.
     #[default]
     Anonymous,
-    /// User with a plain-text password and without restrictions.
+    /// Unrestricted user with a plaintext password.
     Plain,
-    /// User with this number of publish permissions and the same number of subscribe permissions.
+    /// Restricted user whose publish and subscribe permission lists each have the given length.
     Policy(usize),
-    /// User with a bcrypt-hashed password and without restrictions.
+    /// Unrestricted user with a bcrypt-hashed password.
     Hashed,
 }
 
-/// What a server requires of its clients: TLS and a login.
+/// TLS and login requirements that a server imposes on its clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Demands {
     /// Whether clients must use TLS.
     pub(crate) requires_tls: bool,
-    /// Login that clients need.
+    /// Kind of user that clients must log in as.
     pub(crate) user: User,
 }
 
@@ -70,8 +69,7 @@ impl Demands {
         *self != Self::default()
     }
 
-    /// Combines two sets of client requirements. If both require a login, the one in `self`
-    /// applies.
+    /// Merges two sets of client requirements. If both require a login, `self` takes precedence.
     pub(crate) fn and(self, others: Self) -> Self {
         Self {
             requires_tls: self.requires_tls || others.requires_tls,
@@ -141,11 +139,11 @@ impl Demands {
     }
 }
 
-/// Generates `count` subject permissions for a test user. The last ones allow the subjects of the
-/// load tests, and the others match no message.
+/// Generates `count` subject permissions for a test user: filler entries followed by the benchmark
+/// subjects.
 ///
-/// The others start with the token `first`. One third are literal subjects, one third end with `>`,
-/// and one third contain `*`.
+/// The filler entries start with the token `first` and never match a message. They are split evenly
+/// between literals, `>` wildcards and `*` wildcards.
 fn policy<'a>(count: usize, first: &'a str) -> impl Iterator<Item = String> + 'a {
     let others = (0..count.saturating_sub(ALLOWED.len())).map(move |index| match index % 3 {
         0 => format!("{first}.service{index}.status"),
@@ -179,8 +177,8 @@ impl ConfigFiles {
         Ok(Self { folder })
     }
 
-    /// Writes the server configuration file for these client requirements and returns its path.
-    /// Without requirements the file is empty.
+    /// Writes a server configuration file that enforces `demands` and returns its path. The file is
+    /// empty if there is nothing to enforce.
     ///
     /// # Errors
     /// Returns an error if the file cannot be written.

@@ -7,26 +7,26 @@ use std::time::Duration;
 use crate::report::{Latency, Outcome};
 use crate::scenario::{Scenario, Shape};
 
-/// Result value by which servers are compared, such as CPU time or latency.
+/// Metric used to compare servers, such as CPU time or latency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Figure {
-    /// CPU time of the server per operation, in ns.
+    /// Server CPU time per operation, in nanoseconds.
     Cpu,
-    /// Operations per second. This is the only result value for which higher is better.
+    /// Operations per second. This is the only metric where higher is better.
     Rate,
     /// Median latency, in µs.
     P50,
-    /// 99th percentile of the latency, in µs.
+    /// 99th percentile latency, in µs.
     P99,
-    /// 99.9th percentile of the latency, in µs.
+    /// 99.9th percentile latency, in µs.
     P999,
     /// Maximum latency, in µs.
     Max,
-    /// Memory of the server per connection, in bytes.
+    /// Server memory usage per connection, in bytes.
     Memory,
-    /// Peak memory of the server, in MiB.
+    /// Peak server memory usage, in MiB.
     Peak,
-    /// CPU usage of the server, in percent of one CPU.
+    /// Server CPU usage, as a percentage of one CPU.
     Idle,
 }
 
@@ -43,7 +43,7 @@ const NAMES: [(&str, Figure); 9] = [
 ];
 
 impl Figure {
-    /// Finds a result value by its name on the command line, such as `p99`.
+    /// Looks up a metric by its command-line name, such as `p99`.
     pub(crate) fn named(name: &str) -> Option<Self> {
         let mut names = NAMES.iter();
         names
@@ -51,7 +51,7 @@ impl Figure {
             .map(|(_, figure)| *figure)
     }
 
-    /// Returns the result values to compare in a load scenario, the most important one first.
+    /// Returns the metrics to compare for `scenario`, most important first.
     pub(crate) fn of(scenario: &Scenario) -> &'static [Self] {
         match scenario.shape {
             Shape::Idle(_) => &[Figure::Memory, Figure::Idle],
@@ -64,7 +64,7 @@ impl Figure {
         }
     }
 
-    /// Returns this value from the results of a load test, or `None` if it was not measured.
+    /// Extracts this metric from a load test's results. Returns `None` if it was not measured.
     pub(crate) fn value(self, outcome: &Outcome) -> Option<f64> {
         let latency = |part: fn(Latency) -> Duration| {
             outcome
@@ -86,8 +86,7 @@ impl Figure {
         }
     }
 
-    /// Returns the unit of this result value. For a latency, it includes the percentile, as in `us
-    /// p50`.
+    /// Returns the metric's unit label. Latency labels include the percentile, as in `us p50`.
     pub(crate) fn unit(self) -> &'static str {
         match self {
             Figure::Cpu => "ns",
@@ -102,7 +101,7 @@ impl Figure {
         }
     }
 
-    /// Returns how many times better `value` is than `reference`, or `None` if one of them is 0.
+    /// Returns how many times better `value` is than `reference`, or `None` if either is 0.
     pub(crate) fn times_better(self, value: f64, reference: f64) -> Option<f64> {
         let (less, more) = match self {
             Figure::Rate => (reference, value),

@@ -14,11 +14,10 @@ use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 
 use crate::Result;
 
-/// Maximum size of a read from a client, in bytes. It had the lowest CPU cost of all sizes from 16
-/// KiB to 512 KiB, with payloads of 16 B to 16 KiB.
+/// Size of the relay's read buffer, in bytes.
 ///
-/// With 64 KiB and large payloads, the relay had a higher cost than a server that parses the
-/// protocol.
+/// This size used the least CPU of those tested (16 KiB to 512 KiB, with payloads of 16 B to 16
+/// KiB). With a 64 KiB buffer and large payloads, the relay cost more than a real server.
 const READ_BYTES: usize = 256 * 1024;
 
 /// Epoll key of the listening socket.
@@ -28,15 +27,15 @@ const INFO: &[u8] = b"INFO {\"server_id\":\"floor\",\"version\":\"2.0.0\",\"prot
 
 const PING: &[u8] = b"PING\r\n";
 
-/// Client connection of the relay.
+/// A client's connection to the relay.
 struct Connection {
     stream: TcpStream,
-    /// Subject of the subscription, if there is one.
+    /// Subject that the client has subscribed to, if any.
     subscription: Option<String>,
-    /// Keys of the connections that receive this connection's messages. `None` until the first
-    /// message determines the receivers. Later subscriptions have no effect.
+    /// Keys of the connections that this client's messages are forwarded to. Set once, on the first
+    /// message, so later subscribers are ignored.
     receivers: Option<Vec<u64>>,
-    /// Last received bytes. They are needed to detect a PING that arrives in two reads.
+    /// Last few bytes received, kept to detect a PING that is split across two reads.
     tail: Vec<u8>,
 }
 
@@ -95,7 +94,7 @@ pub(crate) fn serve(port: u16) -> Result<()> {
 }
 
 /// Reads once from a connection and forwards the bytes to the subscribers. Returns `false` if the
-/// connection has ended.
+/// connection is closed.
 fn relay(key: u64, connections: &mut BTreeMap<u64, Connection>, buffer: &mut [u8]) -> bool {
     let Some(source) = connections.get_mut(&key) else {
         return true;
@@ -140,7 +139,7 @@ fn subscribers(connections: &BTreeMap<u64, Connection>, subject: &str) -> Vec<u6
     matching.map(|(key, _)| *key).collect()
 }
 
-/// Returns the second word of `bytes`. The input must start with `first`.
+/// Returns the word following the prefix `first`, or `None` if `bytes` lacks that prefix.
 fn second_word(bytes: &[u8], first: &[u8]) -> Option<String> {
     let rest = bytes.strip_prefix(first)?;
     let word = rest.split(u8::is_ascii_whitespace).next()?;
@@ -148,8 +147,8 @@ fn second_word(bytes: &[u8], first: &[u8]) -> Option<String> {
 }
 
 impl Connection {
-    /// Detects a SUB at the start and a PING at the end of the input. Returns `true` if a PONG is
-    /// required.
+    /// Checks the input for a leading SUB and a trailing PING. Returns `true` if a PONG must be
+    /// sent.
     ///
     /// This is sufficient because the load generator only sends PING after a complete message, and
     /// its payloads contain no PING.

@@ -47,7 +47,7 @@ use args::Command;
 use loads::Stop;
 use progress::Progress;
 
-/// Result with an error that ends the program. The error is printed to standard error.
+/// Result type for fatal errors, which are printed to standard error before the program exits.
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 fn main() -> ExitCode {

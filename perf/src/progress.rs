@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-/// Number of calls to [`Progress::tick`] for each reading of the clock.
+/// Number of [`Progress::tick`] calls between clock reads.
 const CALLS_PER_CLOCK_READ: u32 = 64;
 
-/// Duration of a load test after which its progress bar appears.
+/// How long a load test must run before its progress bar appears.
 const HIDDEN_FOR: Duration = Duration::from_secs(2);
 
-/// Minimum time between two updates of the progress bar.
+/// Minimum interval between progress bar redraws.
 const DRAW_EVERY: Duration = Duration::from_millis(200);
 
 /// Condition that ends a load test, which determines the length of its progress bar.
@@ -21,24 +21,24 @@ const DRAW_EVERY: Duration = Duration::from_millis(200);
 enum Goal {
     Time(Duration),
     Messages(u64),
-    /// The end is not known. The number of operations is shown without a bar.
+    /// The test length is unknown, so an operation count is shown instead of a progress bar.
     Unknown,
 }
 
-/// Progress bar of a single load test.
+/// Progress bar for a single load test.
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
     bar: ProgressBar,
     goal: Goal,
-    /// Time of the first call to [`Progress::tick`]. This excludes the warm-up phase.
+    /// When [`Progress::tick`] was first called, which is after the warm-up phase.
     begin: Option<Instant>,
     next_draw: Option<Instant>,
     calls_left: u32,
 }
 
 impl Progress {
-    /// Creates the progress bar of a load test that ends after `total` or after a number of
-    /// messages. If both are given, `total` applies.
+    /// Creates a progress bar for a load test limited by duration or message count. The duration
+    /// takes precedence if both are given.
     pub(crate) fn new(total: Option<Duration>, messages: Option<u64>) -> Self {
         let goal = match (total, messages) {
             (Some(total), _) => Goal::Time(total),
@@ -101,7 +101,7 @@ impl Progress {
     }
 }
 
-/// Progress bar of a comparison, which advances with each measurement.
+/// Progress bar for a server comparison. It advances once per measurement.
 #[derive(Debug)]
 pub(crate) struct WindowProgress {
     bar: ProgressBar,
@@ -111,8 +111,8 @@ pub(crate) struct WindowProgress {
 }
 
 impl WindowProgress {
-    /// Creates a progress bar for `all` measurements. It is only visible if standard error is a
-    /// terminal.
+    /// Creates a progress bar for a total of `all` measurements. It is hidden unless standard error
+    /// is a terminal.
     pub(crate) fn new(all: u64) -> Self {
         let bar = ProgressBar::new(all);
         if let Ok(style) = ProgressStyle::with_template("[{bar:30}] {pos}/{len} {elapsed}  {msg}") {
@@ -128,12 +128,12 @@ impl WindowProgress {
         self.begun += 1;
     }
 
-    /// Returns the share of measurements that have started, from 0 to 1.
+    /// Returns the fraction of measurements started so far, from 0 to 1.
     pub(crate) fn share(&self) -> f64 {
         self.begun as f64 / self.all.max(1) as f64
     }
 
-    /// Prints a line to standard error, above the progress bar if that is visible.
+    /// Prints a line to standard error, above the progress bar if one is shown.
     pub(crate) fn print(&self, line: &str) {
         self.bar.suspend(|| eprintln!("{line}"));
     }

@@ -15,24 +15,23 @@ pub(crate) struct Outcome {
     /// Number of completed operations. Depending on the load, an operation is a delivery, a
     /// published message, a round trip, a connection, a handshake or a login.
     pub(crate) counted: u64,
-    /// Number of messages that the load generator sent, or of clients that it started.
+    /// Number of messages sent or clients started, depending on the workload.
     pub(crate) published: u64,
     /// Duration of the measured phase, from the first message to the last PONG.
     pub(crate) elapsed: Duration,
-    /// CPU time of the server in the measured phase.
+    /// CPU time used by the server during the measurement.
     pub(crate) server_time: Option<Duration>,
-    /// CPU time of the server in user mode, measured in clock ticks. See [`Outcome::server_split`].
+    /// Server CPU time in user mode, at clock-tick resolution. See [`Outcome::server_split`].
     pub(crate) server_user: Option<Duration>,
-    /// CPU time of the server in kernel mode, measured in clock ticks. See
-    /// [`Outcome::server_split`].
+    /// Server CPU time in kernel mode, at clock-tick resolution. See [`Outcome::server_split`].
     pub(crate) server_system: Option<Duration>,
-    /// Highest resident memory of the server since its start, in bytes.
+    /// Peak resident memory of the server process, in bytes.
     pub(crate) rss_peak: Option<u64>,
-    /// CPU time of the load generator in the measured phase.
+    /// CPU time used by the load generator during the measurement.
     pub(crate) generator_time: Duration,
-    /// Latency of the round trips.
+    /// Round-trip latency, if measured.
     pub(crate) latency: Option<Latency>,
-    /// Memory of the server before and after idle connections were opened.
+    /// Server memory usage before and after opening idle connections.
     pub(crate) memory: Option<Memory>,
     /// Statistics about clients that connected at a fixed rate.
     pub(crate) arrivals: Option<Arrivals>,
@@ -43,16 +42,17 @@ pub(crate) struct Outcome {
 pub(crate) struct Latency {
     /// Median latency.
     pub(crate) p50: Duration,
-    /// 99th percentile of the latency.
+    /// 99th percentile latency.
     pub(crate) p99: Duration,
-    /// 99.9th percentile of the latency.
+    /// 99.9th percentile latency.
     pub(crate) p999: Duration,
     /// Maximum latency.
     pub(crate) max: Duration,
 }
 
 impl Latency {
-    /// Returns the latency percentiles of a histogram with times in ns, or `None` if it is empty.
+    /// Computes latency percentiles from a histogram of nanosecond values. Returns `None` if it is
+    /// empty.
     pub(crate) fn of(times: &Histogram<u64>) -> Option<Self> {
         if times.is_empty() {
             return None;
@@ -93,7 +93,7 @@ impl fmt::Display for Latency {
     }
 }
 
-/// Resident memory of the server before and after a number of connections were opened.
+/// The server's resident memory before and after opening a set of connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Memory {
     /// Number of connections that were opened.
@@ -105,7 +105,7 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    /// Returns the memory that each connection added, in bytes.
+    /// Returns the memory growth per connection, in bytes.
     pub(crate) fn bytes_each(&self) -> f64 {
         self.rss_after.saturating_sub(self.rss_before) as f64 / self.connections as f64
     }
@@ -114,11 +114,11 @@ impl Memory {
 /// Statistics about clients that connected at a fixed rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Arrivals {
-    /// Number of clients that started to connect.
+    /// Number of connection attempts started.
     pub(crate) started: u64,
     /// Number of clients that the server refused or disconnected.
     pub(crate) refused: u64,
-    /// Time from the first system call to the PONG, for clients that the server accepted.
+    /// Time each accepted client took to connect and receive its first PONG.
     pub(crate) latency: Option<Latency>,
 }
 
@@ -147,13 +147,13 @@ impl Outcome {
         self.counted as f64 / self.elapsed.as_secs_f64()
     }
 
-    /// Returns the CPU time of the server per operation, in ns.
+    /// Returns the server's CPU time per operation, in nanoseconds.
     pub(crate) fn server_ns_each(&self) -> Option<f64> {
         let time = self.server_time.filter(|_| self.counted > 0)?;
         Some(time.as_nanos() as f64 / self.counted as f64)
     }
 
-    /// Returns the CPU time of the server per operation in user mode and in kernel mode, in ns.
+    /// Returns the server's user and kernel CPU time per operation, in nanoseconds.
     ///
     /// The kernel measures the total to the nanosecond, but the two modes only in clock ticks of 10
     /// ms. The total is therefore divided in proportion to the ticks.
@@ -165,12 +165,12 @@ impl Outcome {
         Some((each * share, each * (1.0 - share)))
     }
 
-    /// Returns the CPU time of the load generator per operation, in ns.
+    /// Returns the load generator's CPU time per operation, in nanoseconds.
     pub(crate) fn generator_ns_each(&self) -> f64 {
         self.generator_time.as_nanos() as f64 / self.counted.max(1) as f64
     }
 
-    /// Returns the CPU usage of the server as a number of CPUs. 0.5 means half of one CPU.
+    /// Returns the server's CPU usage, where 1.0 is one fully used CPU.
     pub(crate) fn server_share(&self) -> Option<f64> {
         self.server_time
             .map(|time| time.as_secs_f64() / self.elapsed.as_secs_f64())

@@ -100,7 +100,7 @@ pub(crate) fn short(value: f64) -> String {
     }
 }
 
-/// Formats a rate per second with its unit, such as `1.5 k/s`.
+/// Formats a per-second rate with its unit, such as `1.5 k/s`.
 pub(crate) fn short_rate(rate: f64) -> String {
     match rate {
         rate if rate >= 1e6 => format!("{:.2} M/s", rate / 1e6),

@@ -21,63 +21,64 @@ const RATE_MAX: usize = 1_000_000;
 /// Maximum number of subscriptions in a load test.
 const SUBSCRIPTIONS_MAX: usize = 4_000_000;
 
-/// Maximum number of subjects in `mixed`. Each batch contains messages on all of them.
+/// Maximum number of subjects in the `mixed` workload, where every batch must cover all subjects.
 const MIXED_SUBJECTS_MAX: usize = 10_000;
 
-/// Kind of load, which determines the connections and what they send.
+/// Type of workload: which clients connect and what they send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
     /// One publisher without subscribers.
     Publish,
     /// One publisher and one subscriber.
     OneToOne,
-    /// One publisher and one subscriber, with varying payload sizes on this number of subjects.
+    /// One publisher and one subscriber, with varying payload sizes across the given number of
+    /// subjects.
     Mixed(usize),
-    /// One publisher and this number of subscribers to its subject.
+    /// One publisher sending to the given number of subscribers.
     FanOut(usize),
-    /// This number of publishers on one subject, and one subscriber.
+    /// The given number of publishers sending to one subscriber on a shared subject.
     FanIn(usize),
-    /// This number of publishers, each with its own subject and subscriber.
+    /// The given number of publisher-subscriber pairs, each on its own subject.
     Pairs(usize),
-    /// One publisher, and one queue group with this number of members.
+    /// One publisher sending to a queue group of the given size.
     Queue(usize),
-    /// Requests and replies with one request in flight.
+    /// Request-reply workload with one request in flight at a time.
     RequestReply,
     /// Request-reply load with the given number of requesters. Each requester has its own responder
     /// and one request in flight.
     RequestPairs(usize),
-    /// Messages at a fixed rate over many connections.
+    /// Publishes at a fixed rate across many connections.
     Paced(Paced),
-    /// This number of requests per second, sent without waiting for replies.
+    /// Sends the given number of requests per second without waiting for replies.
     Open(usize),
-    /// One request in flight while another publisher sends at full speed.
+    /// Sends one request at a time while another publisher floods the server.
     Flooded,
-    /// This number of idle connections with one subscription each.
+    /// Holds the given number of idle connections, each with one subscription.
     Idle(usize),
-    /// This number of simultaneous connections, each of which is closed after its first PONG.
+    /// Opens connections with the given concurrency, closing each after its first PONG.
     Connect(usize),
-    /// This number of SUB and of UNSUB operations per second, while other connections exchange
-    /// requests. With 0, there are only the requests.
+    /// Sends the given number of SUB/UNSUB pairs per second alongside request-reply traffic. A rate
+    /// of 0 runs only the requests.
     SubscriptionChurn(usize),
-    /// This number of new TLS clients per second, while connected clients send PINGs.
+    /// Opens the given number of TLS connections per second while established clients send PINGs.
     Handshakes(usize),
-    /// This number of logins with a bcrypt-hashed password per second, while a connected client
-    /// sends PINGs.
+    /// Performs the given number of bcrypt logins per second while an established client sends
+    /// PINGs.
     Logins(usize),
-    /// This number of subscriptions, with messages on eight of their subjects.
+    /// Creates the given number of subscriptions and publishes to only eight of their subjects.
     Hot(usize),
-    /// This number of subscriptions, with messages spread evenly over their subjects.
+    /// Creates the given number of subscriptions and publishes evenly across their subjects.
     Uniform(usize),
-    /// This number of subscriptions, with most messages on a few of their subjects (Zipf
-    /// distribution).
+    /// Creates the given number of subscriptions and publishes mostly to a few of their subjects,
+    /// following a Zipf distribution.
     Zipf(usize),
 }
 
-/// Load shape with a number in its name, such as `fanout10`.
+/// Workload type whose name takes a numeric suffix, such as `fanout10`.
 struct CountedShape {
     name: &'static str,
     of: fn(usize) -> Shape,
-    /// Number that applies if the name contains none, as in `fanout`.
+    /// Count to use when the workload name has no numeric suffix, as in plain `fanout`.
     default: usize,
     min: usize,
     max: usize,
@@ -202,7 +203,7 @@ impl fmt::Display for Shape {
 }
 
 impl Shape {
-    /// Returns what a server must require of its clients for this load, such as TLS.
+    /// Returns the TLS and login requirements that the server must enforce for this workload.
     pub(crate) fn demands(self) -> Demands {
         let nothing = Demands::default();
         match self {
@@ -219,7 +220,7 @@ impl Shape {
     }
 }
 
-/// Kind of load with a payload size.
+/// Benchmark scenario: a workload type and a payload size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Scenario {
     pub(crate) shape: Shape,

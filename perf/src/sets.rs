@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use crate::scenario::Scenario;
 
-/// Name in the results for a server with two shards (threads) and all connections on one of them.
+/// Result label for a two-shard server with all connections on the same shard.
 pub(crate) const SAME_SHARD: &str = "same shard";
 
-/// Name in the results for a server whose messages go from one shard (thread) to another.
+/// Result label for a server whose messages travel between shards.
 pub(crate) const ACROSS_SHARDS: &str = "across";
 
 /// Named set of scenarios and options for a comparison.
@@ -15,22 +15,22 @@ pub(crate) const ACROSS_SHARDS: &str = "across";
 pub(crate) struct Set {
     name: &'static str,
     scenarios: &'static [&'static str],
-    /// Names of the servers to compare, in the order of the result tables. Empty means all.
+    /// Names of the servers to compare, in display order. An empty list means all servers.
     pub(crate) peers: &'static [&'static str],
-    /// Servers to compare the others with, in order of preference. The first one that takes part is
-    /// used.
+    /// Candidate baseline servers, in order of preference. The first one present in the comparison
+    /// is used.
     pub(crate) references: &'static [&'static str],
-    /// Number of measurements of each server with each scenario.
+    /// Number of times each server is measured per scenario.
     pub(crate) rounds: usize,
-    /// Duration of each measurement, without the warm-up phase.
+    /// Duration of each measurement, excluding warm-up.
     pub(crate) measured_time: Duration,
     /// Duration of the warm-up phase before each measurement.
     pub(crate) warmup: Duration,
-    /// Time limit of the comparison. `None` means no limit.
+    /// Time limit for the whole comparison, if any.
     pub(crate) time_max: Option<Duration>,
 }
 
-/// Options of `perf compare` if no set is selected.
+/// Default scenarios and options for `perf compare`.
 pub(crate) const DEFAULT: Set = Set {
     name: "",
     scenarios: &["1to1:16", "1to1:128"],
@@ -42,7 +42,8 @@ pub(crate) const DEFAULT: Set = Set {
     time_max: None,
 };
 
-/// Options of `perf crossing`. They include all scenarios that `compare/claims.rs` evaluates.
+/// Scenarios and options for `perf crossing`. Covers every scenario evaluated in
+/// `compare/claims.rs`.
 pub(crate) const CROSSING: Set = Set {
     name: "",
     scenarios: &["1to1:16", "1to1:128", "fanin4:16", "fanin4:128"],
@@ -127,7 +128,7 @@ pub(crate) fn named(name: &str) -> Option<&'static Set> {
 }
 
 impl Set {
-    /// Returns the scenarios of this set, in the order of the result tables.
+    /// Returns the scenarios in this set, in display order.
     pub(crate) fn scenarios(&self) -> Vec<Scenario> {
         let scenarios = self.scenarios.iter().map(|name| name.parse());
         scenarios.collect::<crate::Result<_>>().unwrap_or_default()

@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use rustix::thread::{CpuSet, sched_getaffinity};
 use serde_json::Value;
 
-/// Runs `perf` with the words in `line` and the arguments in `more`.
+/// Runs `perf` with the space-separated arguments in `line`, followed by those in `more`.
 fn perf(line: &str, more: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_perf"));
     command.args(line.split_whitespace()).args(more);

@@ -10,7 +10,7 @@ use crate::report::Outcome;
 use crate::samples::Summary;
 use crate::scenario::{Scenario, Shape};
 
-/// Result of measuring one server once under one load.
+/// Result of a single benchmark run: one server under one scenario.
 #[derive(Clone, Debug)]
 pub(crate) struct Sample {
     /// Index of the round in which the server was measured. Each round measures every server once.
@@ -19,11 +19,11 @@ pub(crate) struct Sample {
     pub(crate) outcome: Outcome,
     /// CPU usage of other processes during the measurement.
     pub(crate) foreign: ForeignLoad,
-    /// Whether other processes used more CPU time than the comparison allows.
+    /// Whether background processes used more CPU time than allowed during the measurement.
     pub(crate) is_disturbed: bool,
 }
 
-/// All measurements of one server under one load.
+/// All measurements of one server under one benchmark scenario.
 #[derive(Debug)]
 pub(crate) struct Cell {
     pub(crate) scenario: Scenario,
@@ -31,12 +31,12 @@ pub(crate) struct Cell {
     pub(crate) server: String,
     /// Accepted measurements, at most one for each round.
     pub(crate) samples: Vec<Sample>,
-    /// Discarded measurements. Other processes disturbed them more than the accepted one of the
-    /// same round.
+    /// Measurements discarded because another attempt in the same round had less background CPU
+    /// load.
     pub(crate) discarded: Vec<Sample>,
     /// Error messages of failed measurements.
     pub(crate) failures: Vec<String>,
-    /// Whether nothing is measured because the server does not support the scenario.
+    /// Whether the scenario is skipped because the server does not support it.
     pub(crate) is_left_out: bool,
 }
 
@@ -53,8 +53,7 @@ impl Cell {
         }
     }
 
-    /// Keeps the measurement of a round that other processes disturbed least, and discards the
-    /// others.
+    /// Keeps the sample with the least background CPU load and discards the round's other samples.
     pub(crate) fn keep_least_disturbed(&mut self, mut windows: Vec<Sample>) {
         windows.sort_by(|one, other| one.foreign.share().total_cmp(&other.foreign.share()));
         let mut windows = windows.into_iter();
@@ -68,20 +67,22 @@ impl Cell {
         !matches!(self.scenario.shape, Shape::Idle(_))
     }
 
-    /// Returns the measurements that other processes did not disturb, or all if there are none.
+    /// Returns the samples unaffected by background CPU load, or all samples if every one was
+    /// affected.
     pub(crate) fn valid_samples(&self) -> impl Iterator<Item = &Sample> {
         let has_quiet = self.samples.iter().any(|sample| !sample.is_disturbed);
         let samples = self.samples.iter();
         samples.filter(move |sample| !(has_quiet && sample.is_disturbed))
     }
 
-    /// Returns the number of rounds whose accepted measurement was disturbed by other processes.
+    /// Returns the number of accepted samples that were affected by background CPU load.
     pub(crate) fn disturbed(&self) -> usize {
         let samples = self.samples.iter();
         samples.filter(|sample| sample.is_disturbed).count()
     }
 
-    /// Returns the median and range of a measured value, or `None` if it was never measured.
+    /// Returns the median and range of the metric selected by `of`, or `None` if it was never
+    /// measured.
     pub(crate) fn summary(&self, of: impl Fn(&Outcome) -> Option<f64>) -> Option<Summary> {
         Summary::of(
             self.valid_samples()
@@ -90,15 +91,15 @@ impl Cell {
         )
     }
 
-    /// Returns the median and range of a result value, such as the CPU time per message.
+    /// Returns the median and range of a metric, such as CPU time per message.
     pub(crate) fn figure(&self, figure: Figure) -> Option<Summary> {
         self.summary(|outcome| figure.value(outcome))
     }
 
-    /// Compares this server with `reference`. Each measurement round that both completed gives one
-    /// ratio. A ratio above 1 means that this server is better.
+    /// Returns how many times better this server performed than `reference`.
     ///
-    /// Rounds that other processes disturbed are ignored if there is an undisturbed one.
+    /// Each round that both servers completed contributes one ratio; above 1 means this server is
+    /// better. Rounds affected by background CPU load are ignored unless all rounds were affected.
     pub(crate) fn times_better(&self, reference: &Cell, figure: Figure) -> Option<Summary> {
         let mut quiet = Vec::new();
         let mut all = Vec::new();
@@ -124,9 +125,9 @@ pub(crate) mod tests {
     use super::*;
     use std::time::Duration;
 
-    /// Creates test measurements of a server with the scenario `1to1:16`. There is one for each CPU
-    /// cost, in ns per message. A negative cost marks it as disturbed by other processes, and 0
-    /// skips the round.
+    /// Builds `1to1:16` test samples from CPU costs in ns per message, one per round.
+    ///
+    /// A negative cost marks the sample as affected by background CPU load, and 0 skips the round.
     pub(crate) fn cell(name: &str, costs: &[i64]) -> Cell {
         let scenario = "1to1:16".parse().expect("a scenario");
         let mut cell = Cell::new(scenario, name, false);

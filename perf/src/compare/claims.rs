@@ -20,37 +20,37 @@ use crate::samples::{Summary, Table, short};
 use crate::scenario::{Scenario, Shape};
 use crate::sets::{ACROSS_SHARDS, SAME_SHARD};
 
-/// Limits for the CPU cost of a message between two shards (threads), as a multiple of its cost
-/// within one shard. Each entry has the payload size in bytes and the limit.
+/// Maximum CPU cost of a cross-shard message relative to a same-shard message. Each entry pairs a
+/// payload size in bytes with its maximum ratio.
 const CROSSING_MAX: [(usize, f64); 2] = [(16, 2.0), (128, 1.6)];
 
-/// Limit for the CPU cost of a delivery with publishers on both shards (threads), as a multiple of
-/// the mean cost with a single publisher.
+/// Maximum CPU cost per delivery with publishers on two shards, relative to the mean cost with a
+/// single publisher.
 const FAN_IN_MAX: f64 = 1.1;
 
-/// Ratio between the CPU costs of a message delivery in two setups, with an optional limit.
+/// CPU cost per delivery relative to a baseline, with an optional upper limit.
 #[derive(Debug)]
 pub(crate) struct Claim {
-    /// Scenario and server whose delivery cost is compared with the baseline.
+    /// Label for the scenario and server being compared against the baseline.
     pub(crate) of: String,
-    /// Scenario and servers that are the baseline of the cost comparison.
+    /// Label for the baseline scenario and servers.
     pub(crate) against: String,
-    /// CPU time per delivery in ns, as the median of all rounds.
+    /// Median CPU time per delivery across all rounds, in nanoseconds.
     pub(crate) numerator: f64,
-    /// CPU time per delivery of the baseline in ns, as the median of all rounds.
+    /// Median baseline CPU time per delivery across all rounds, in nanoseconds.
     pub(crate) denominator: f64,
     /// Median and range of the cost ratios from all measurement rounds.
     pub(crate) ratio: Summary,
-    /// Maximum allowed median of the cost ratio. `None` means no limit.
+    /// Upper limit on the median cost ratio, if any.
     pub(crate) at_most: Option<f64>,
 }
 
 /// Scenario and server name, which together identify a [`Cell`].
 pub(crate) type CellKey<'a> = (Scenario, &'a str);
 
-/// Compares the CPU cost of messages between two shards (threads) with that of messages within one
-/// shard. The result is ordered by scenario, and empty if the measurements are not from `perf
-/// crossing`.
+/// Computes the CPU cost of cross-shard messages relative to same-shard messages.
+///
+/// The result is ordered by scenario. It is empty unless `cells` came from `perf crossing`.
 pub(crate) fn of(cells: &[Cell]) -> Vec<Claim> {
     let mut scenarios: Vec<Scenario> = Vec::new();
     for cell in cells {
@@ -89,7 +89,7 @@ pub(crate) fn of(cells: &[Cell]) -> Vec<Claim> {
     claims.flatten().collect()
 }
 
-/// Finds the scenario with one publisher and this payload size. `1to1` and `fanin1` are equivalent.
+/// Finds the single-publisher scenario (`1to1` or `fanin1`) with the given payload size.
 fn one_publisher(scenarios: &[Scenario], bytes: usize) -> Option<Scenario> {
     let named = |shape| {
         let mut scenarios = scenarios.iter();
@@ -98,11 +98,11 @@ fn one_publisher(scenarios: &[Scenario], bytes: usize) -> Option<Scenario> {
     named(Shape::FanIn(1)).or(named(Shape::OneToOne)).copied()
 }
 
-/// Computes the ratio between the CPU cost of a delivery in `numerator` and the mean cost in
-/// `denominator`, which `against` describes. Returns `None` if no round has measurements of all of
-/// them.
+/// Computes the CPU cost per delivery of one benchmark relative to a baseline.
 ///
-/// Rounds that other processes disturbed are ignored if there is an undisturbed one.
+/// The baseline is the mean of the `denominator` benchmarks, and `against` is its label. Rounds
+/// affected by background CPU load are ignored unless all rounds were affected. Returns `None` if
+/// no round has a sample for every benchmark.
 pub(crate) fn claim(
     cells: &[Cell],
     against: String,
@@ -204,8 +204,8 @@ pub(crate) mod tests {
     use super::*;
     use crate::compare::cells::tests::cell;
 
-    /// Creates test results of `perf crossing`. Each scenario has a list of CPU costs within one
-    /// shard (thread) and a list of costs between two shards.
+    /// Builds fake `perf crossing` results from each scenario's same-shard and cross-shard CPU
+    /// costs.
     pub(crate) fn crossing(costs: &[(&str, [&[i64]; 2])]) -> Vec<Cell> {
         let mut cells = Vec::new();
         for (scenario, costs) in costs {

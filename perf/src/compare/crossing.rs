@@ -18,8 +18,8 @@ use crate::args::Plan;
 use crate::scenario::Shape;
 use crate::sets::{ACROSS_SHARDS, SAME_SHARD};
 
-/// Runs `perf crossing`, which measures the cost of messages between the shards (threads) of
-/// `program`. The servers in `plan` are measured, too.
+/// Runs `perf crossing`, which measures the cost of cross-shard messages in the server `program`.
+/// Any servers in `plan` are also measured.
 ///
 /// # Errors
 /// Returns an error if a scenario has several subscribers, if its number of publishers is neither 1

@@ -26,33 +26,34 @@ use serde_json::{Value, json};
 use crate::Result;
 use crate::cpu;
 
-/// CPUs of the server and of the load generator.
+/// CPUs assigned to the server and the load generator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CpuAssignment {
     /// CPUs that the server runs on.
     pub(crate) server: Vec<usize>,
-    /// CPU of the load generator. `None` means that it may also run on the CPUs of the server.
+    /// CPU the load generator is pinned to. If `None`, it may share the server's CPUs.
     pub(crate) client: Option<usize>,
 }
 
-/// CPU usage of other processes during a measurement. A share of 1 means full usage.
+/// Background CPU load from other processes during a measurement, as fractions from 0 to 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct ForeignLoad {
-    /// Share of the server's CPUs that other processes used.
+    /// Fraction of time that other processes occupied the server's CPUs.
     pub(crate) on_server: f64,
-    /// Share of the load generator's CPU that other processes used.
+    /// Fraction of time that other processes occupied the load generator's CPU.
     pub(crate) on_client: f64,
-    /// Share of all CPUs that a hypervisor took away. The other shares include it.
+    /// Fraction of total CPU time stolen by the hypervisor. Also counted in `on_server` and
+    /// `on_client`.
     pub(crate) stolen: f64,
-    /// Share of all CPUs that soft interrupts used.
+    /// Fraction of total CPU time spent handling soft interrupts.
     pub(crate) soft_interrupts: f64,
 }
 
 impl ForeignLoad {
-    /// Returns which part of the CPU time other processes used during the measurement, from 0 to 1.
+    /// Returns the fraction of CPU time used by other processes, from 0 to 1.
     ///
-    /// This is the higher one of two values: for the CPUs of the server, and for the CPU of the
-    /// load generator. It decides whether a measurement is disturbed.
+    /// This is the load on the server's CPUs or on the load generator's CPU, whichever is higher.
+    /// It determines whether a measurement counts as disturbed.
     pub(crate) fn share(&self) -> f64 {
         self.on_server.max(self.on_client)
     }
@@ -70,27 +71,27 @@ impl ForeignLoad {
     }
 }
 
-/// Time that one CPU has spent on processes and interrupts since the machine started.
+/// Time one CPU has spent on processes and interrupts since boot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct CpuTimes {
-    /// Time that the CPU spent in processes, without interrupts.
+    /// CPU time spent running processes, excluding interrupts.
     tasks: Duration,
     hard: Duration,
     soft: Duration,
     stolen: Duration,
 }
 
-/// CPU times of the machine, the server and the load generator at one point in time.
+/// Snapshot of the CPU time used by the machine, the server and the load generator.
 #[derive(Clone, Debug)]
 struct Reading {
     at: Instant,
-    /// Times of the server's CPUs, followed by those of the load generator's CPU.
+    /// Per-CPU time counters: the server's CPUs first, then the load generator's.
     cpus: Vec<CpuTimes>,
     server: Duration,
     generator: Duration,
 }
 
-/// Running measurement of the CPU usage of other processes.
+/// Tracks how much CPU time other processes use during a benchmark.
 #[derive(Debug)]
 pub(crate) struct Watch {
     assignment: CpuAssignment,
@@ -99,10 +100,10 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
-    /// Starts to measure the CPU usage of other processes.
+    /// Starts measuring the CPU usage of other processes.
     ///
     /// # Errors
-    /// Returns an error if the server has ended or a CPU does not exist.
+    /// Returns an error if the server has exited or a CPU does not exist.
     pub(crate) fn begin(assignment: &CpuAssignment, server_pid: u32) -> Result<Self> {
         Ok(Self {
             assignment: assignment.clone(),
@@ -114,7 +115,7 @@ impl Watch {
     /// Ends the measurement and returns the CPU usage of other processes.
     ///
     /// # Errors
-    /// Returns an error if the server has ended.
+    /// Returns an error if the server has exited.
     pub(crate) fn end(self) -> Result<ForeignLoad> {
         let end = Reading::take(&self.assignment, self.server_pid)?;
         Ok(foreign(&self.assignment, &self.begin, &end))
@@ -137,7 +138,7 @@ impl Reading {
     }
 }
 
-/// Parses the times of a CPU from `/proc/stat`. Its line has the format `cpuN user nice system idle
+/// Parses one CPU's time counters from `/proc/stat`. The line format is `cpuN user nice system idle
 /// iowait irq softirq steal …`.
 fn times_of(cpu: usize, stat: &str) -> Result<CpuTimes> {
     let name = format!("cpu{cpu}");

@@ -20,7 +20,7 @@ pub(crate) fn cpus() -> usize {
     text.lines().filter(is_one).count()
 }
 
-/// Returns the release of the Linux kernel.
+/// Returns the Linux kernel version.
 pub(crate) fn kernel() -> String {
     let name = rustix::system::uname();
     name.release().to_string_lossy().into_owned()
@@ -45,8 +45,8 @@ pub(crate) fn to_json() -> Value {
     })
 }
 
-/// Returns the text after the colon in the first line that starts with `name`, as in
-/// `/proc/cpuinfo`.
+/// Looks up a value in `name: value` text such as `/proc/cpuinfo`, using the first line that starts
+/// with `name`.
 fn value_of<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     let line = text.lines().find(|line| line.starts_with(name))?;
     line.split_once(':').map(|(_, rest)| rest.trim())

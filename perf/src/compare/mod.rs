@@ -38,8 +38,8 @@ use crate::demands::{ConfigFiles, Demands, User};
 use crate::progress::WindowProgress;
 use crate::scenario::Scenario;
 
-/// Number of failures after which a server is no longer measured with a scenario. The limit does
-/// not apply if an earlier measurement succeeded.
+/// Number of failed measurements after which a server skips a scenario, unless it has succeeded at
+/// least once.
 const FAILURES_MAX: usize = 2;
 
 /// Runs `perf compare`: measures the servers, prints the result tables and writes the requested
@@ -62,8 +62,10 @@ pub(crate) fn run(plan: &Plan) -> Result<()> {
     measure(plan, &servers)
 }
 
-/// Returns the server definitions to measure. Without `policy`, this is only `peer`. With `policy`,
-/// there is one with an unrestricted user, and one whose user has `policy` permissions.
+/// Expands a server definition into the variants to benchmark.
+///
+/// If `policy` is set, returns one variant with an unrestricted user and one whose user has that
+/// many permissions. Otherwise returns `peer` unchanged.
 fn with_users(peer: Peer, policy: Option<usize>) -> Vec<Peer> {
     let Some(count) = policy else {
         return vec![peer];
@@ -82,8 +84,8 @@ fn with_users(peer: Peer, policy: Option<usize>) -> Vec<Peer> {
     ]
 }
 
-/// Compares the given servers, each with an optional placement of its connections on shards
-/// (threads).
+/// Benchmarks and compares the given servers. Each entry may specify which shards its connections
+/// are placed on.
 ///
 /// # Errors
 /// Returns an error if the options are invalid or if no measurement succeeds.
@@ -117,7 +119,7 @@ pub(crate) fn measure(plan: &Plan, servers: &[(Peer, Option<Placement>)]) -> Res
     Ok(())
 }
 
-/// Starts each server once and returns those that work, with their versions.
+/// Test-starts each server and returns the working ones with their versions.
 fn probe(
     servers: &[(Peer, Option<Placement>)],
     plan: &Plan,
@@ -140,7 +142,7 @@ fn probe(
     found.filter_map(server).collect()
 }
 
-/// State of a running comparison.
+/// State of a server comparison in progress.
 struct Comparison<'a> {
     plan: &'a Plan,
     servers: Vec<TestedServer>,
@@ -223,7 +225,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Measures a server under one load. Repeats the measurement if other processes disturbed it.
+    /// Measures one server under one scenario, retrying if the background CPU load was too high.
     fn window(&mut self, round: usize, cell: usize, server: usize) {
         let measure = || -> Result<Sample> {
             let server = &self.servers[server];
@@ -253,7 +255,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Returns whether the time limit allows one more measurement that takes `window`.
+    /// Returns whether another measurement lasting `window` fits within the time limit.
     fn has_time_for(&self, window: Duration) -> bool {
         let (elapsed, share) = (self.begin.elapsed(), self.progress.share().max(0.01));
         !self.is_late(elapsed.div_f64(share) + window)
@@ -274,11 +276,10 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// Repeats a measurement until other processes do not disturb it. The number of repetitions is
-/// limited by `repeats_max` and by `may_repeat`, which receives the duration of the last
-/// measurement.
+/// Retries a measurement until it is unaffected by background CPU load.
 ///
-/// Returns all samples, and the error that ended the measurements if there was one.
+/// Gives up after `repeats_max` retries, or when `may_repeat`, given the duration of the last
+/// attempt, returns `false`. Returns all samples, plus the error if an attempt failed.
 fn measure_until_undisturbed(
     repeats_max: usize,
     mut measure: impl FnMut() -> Result<Sample>,
@@ -303,9 +304,10 @@ mod tests {
     use super::*;
     use crate::compare::cells::tests::cell;
 
-    /// Simulates repeated measurements with the given costs. A negative cost means that other
-    /// processes disturbed the measurement, and 0 means that it failed. Returns whether each
-    /// measurement was disturbed, and whether there was a failure.
+    /// Simulates a retried measurement, with one attempt per entry in `costs`.
+    ///
+    /// A negative cost simulates background CPU load, and 0 simulates a failure. Returns which
+    /// attempts were disturbed and whether any failed.
     fn windows(repeats_max: usize, costs: &[i64], has_time: bool) -> (Vec<bool>, bool) {
         let mut costs = costs.iter();
         let measure = || {

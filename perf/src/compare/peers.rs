@@ -21,7 +21,7 @@ use crate::demands::{ConfigFiles, Demands};
 use crate::scenario::Scenario;
 use crate::wire::target::Target;
 
-/// Timeout for a server to accept a connection, and then again for it to send INFO.
+/// Server startup timeout. Applies separately to connecting and to receiving INFO.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Placeholder for the client port in a server command.
@@ -33,22 +33,22 @@ const MONITOR: &str = "{monitor}";
 /// Placeholder for the path of the configuration file in a server command. The file can be empty.
 const CONFIG: &str = "{config}";
 
-/// Definition of a server that can take part in a comparison.
+/// Describes how to launch a server for benchmarking.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Peer {
     /// Name of the server in the result tables.
     pub(crate) name: String,
-    /// Command that starts the server. It can contain placeholders such as `{port}` and environment
-    /// variables such as `$NAME`. The program can have several alternative locations.
+    /// Command line that starts the server. It may contain placeholders (`{port}`), environment
+    /// variables (`$NAME`) and alternative paths to the executable.
     pub(crate) command: Vec<String>,
-    /// Instruction for installing the server. It is shown if the server is missing.
+    /// Installation instructions, shown if the server is not found.
     pub(crate) install: Option<String>,
-    /// Prefixes of the load shapes that the server supports. Empty means all shapes.
+    /// Name prefixes of the workloads that the server supports. An empty list means all workloads.
     pub(crate) shapes: Vec<String>,
-    /// Additional arguments that make the server load a configuration file. They are only used if
-    /// one is needed.
+    /// Extra arguments that make the server load a configuration file, passed only when one is
+    /// needed.
     pub(crate) config: Vec<String>,
-    /// What the server must require of its clients in every scenario, such as TLS.
+    /// TLS and login requirements that the server enforces in every scenario.
     pub(crate) demands: Demands,
 }
 
@@ -67,8 +67,8 @@ impl Peer {
         words.into_iter().any(|word| word.contains(CONFIG))
     }
 
-    /// Returns the server command for the record of a comparison. It still contains placeholders,
-    /// but only the program location that was found.
+    /// Returns the server's command line as saved with the results. Placeholders are left
+    /// unexpanded, and only the executable location that was found is listed.
     pub(crate) fn as_listed(&self) -> Vec<String> {
         let mut words = self.with_config(self.demands);
         if let Some(word) = words.first_mut()
@@ -79,8 +79,8 @@ impl Peer {
         words
     }
 
-    /// Returns the server command. It includes the arguments for a configuration file if clients
-    /// must use TLS or log in.
+    /// Returns the server's command line, adding the configuration file arguments if TLS or a login
+    /// is required.
     fn with_config(&self, demands: Demands) -> Vec<String> {
         let config = self.config.iter().filter(|_| demands.any());
         self.command.iter().chain(config).cloned().collect()
@@ -103,7 +103,7 @@ impl Peer {
         std::iter::once(self.program()).chain(rest).collect()
     }
 
-    /// Returns the notice that this server is left out of the comparison, with the reason.
+    /// Formats a message explaining why this server is excluded from the comparison.
     fn exclusion_notice(&self, why: &dyn std::fmt::Display) -> String {
         match &self.install {
             Some(install) => format!("{} left out: {why}; to have it: {install}", self.name),
@@ -171,11 +171,10 @@ pub(crate) fn select(
     }
 }
 
-/// Starts each server once and returns those that work, with their versions.
+/// Test-starts each server and returns the working ones with their versions.
 ///
-/// If a server is listed under two names, the second one is skipped. Two entries are the same
-/// server if their versions and arguments are equal. This does not apply to entries without an
-/// installation instruction, such as two builds that are compared.
+/// An entry with the same version and arguments as an earlier one is skipped as a duplicate.
+/// Entries without installation instructions are exempt, so two local builds can be compared.
 pub(crate) fn probe(peers: Vec<Peer>, cpus: &str, files: &ConfigFiles) -> Vec<(Peer, String)> {
     let mut found: Vec<(Peer, String)> = Vec::new();
     for peer in peers {
@@ -267,11 +266,11 @@ impl Substitutions<'_> {
 #[derive(Debug)]
 pub(crate) struct Running {
     child: Child,
-    /// Address of the server and login for it.
+    /// Address and credentials for connecting to the server.
     pub(crate) target: Target,
-    /// Address of the monitoring port. It is only in use if the command contains `{monitor}`.
+    /// Address of the monitoring port. Unused unless the server command contains `{monitor}`.
     pub(crate) monitor: String,
-    /// Versions of the server and of Go, as reported in INFO.
+    /// Server version and Go version, as reported in INFO.
     pub(crate) version: String,
 }
 
@@ -318,8 +317,8 @@ impl Running {
         Ok(running)
     }
 
-    /// Returns the process ID of the server. `taskset` keeps its process ID when it executes the
-    /// server.
+    /// Returns the server's process ID. This is also the PID of the `taskset` wrapper, which execs
+    /// the server.
     pub(crate) fn pid(&self) -> u32 {
         self.child.id()
     }
@@ -345,7 +344,7 @@ impl Running {
     }
 }
 
-/// Returns the versions in the INFO message that a server sends first.
+/// Reads the server's initial INFO message and extracts its version information.
 fn version_of(stream: &TcpStream) -> Result<String> {
     stream.set_read_timeout(Some(START_TIMEOUT))?;
     let mut line = String::new();

@@ -13,30 +13,29 @@ use crate::Result;
 use crate::report::Outcome;
 use crate::scenario::Shape;
 
-/// Maximum time to wait until the server has removed the connections of an earlier measurement.
+/// How long to wait for the server to drop connections left over from an earlier measurement.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for a response from the server's monitoring port.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Accepted share of messages between shards (threads) if half of the publishers are on the
-/// subscriber's shard. It is not exactly one half, because a publisher can be slightly ahead of the
-/// others.
+/// Acceptable fraction of cross-shard messages when half the publishers share the subscriber's
+/// shard. The range allows for some publishers running slightly ahead of others.
 const CROSSED_SHARE: std::ops::RangeInclusive<f64> = 0.4..=0.6;
 
-/// Placement of publishers and their subscriber on the two shards (threads) of a server.
+/// How publishers and their subscriber are distributed across a two-shard server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Placement {
     /// All publishers are on the same shard as the subscriber.
     Together,
-    /// A single publisher is on a different shard than the subscriber. Several publishers alternate
-    /// between both shards.
+    /// The publisher and the subscriber are on different shards. Multiple publishers alternate
+    /// between the two shards.
     Apart,
 }
 
 impl Placement {
-    /// Returns how many idle connections are opened before each publisher to achieve this
-    /// placement. The subscriber connects first.
+    /// Returns how many idle connections to open before each publisher so that it lands on the
+    /// intended shard. Assumes that the subscriber connects first.
     pub(crate) fn placeholders(self) -> usize {
         match self {
             Placement::Together => 1,
@@ -59,7 +58,7 @@ impl Placement {
         Ok(())
     }
 
-    /// Checks that the expected number of messages went from one shard (thread) to another.
+    /// Checks that the server reports the expected number of cross-shard messages.
     ///
     /// # Errors
     /// Returns an error if the number is wrong or the monitoring port does not respond.
@@ -77,8 +76,8 @@ impl Placement {
         )
     }
 
-    /// Returns whether `crossed` is the expected number of messages between shards (threads), out
-    /// of `published` messages.
+    /// Returns whether the number of cross-shard messages (`crossed` out of `published`) is
+    /// consistent with this placement.
     fn is_expected(self, shape: Shape, crossed: u64, published: u64) -> bool {
         match (self, shape) {
             (Placement::Together, _) => crossed == 0,
@@ -107,7 +106,7 @@ fn varz(monitor: &str) -> Result<Value> {
     )?)
 }
 
-/// Adds up a value in the server statistics (`/varz`) over all shards (threads).
+/// Sums a per-shard counter in a `/varz` response.
 fn sum_over_shards(varz: &Value, figure: &str) -> Result<u64> {
     let shards = varz["shards"].as_array().ok_or("no shards in /varz")?;
     let number = |shard: &Value| shard[figure].as_u64();

@@ -14,8 +14,7 @@ use crate::samples::{Summary, short};
 /// Width of the chart, in pixels.
 const WIDTH: f64 = 880.0;
 
-/// Left and right end of the chart's horizontal axis, in pixels. The space on both sides is for
-/// text.
+/// X coordinates of the ends of the chart's horizontal axis, in pixels. The margins hold labels.
 const AXIS: (f64, f64) = (215.0, 815.0);
 
 /// Vertical position of the first group of bars, in pixels. The title and the legend are above it.
@@ -27,7 +26,7 @@ const BAR: f64 = 15.0;
 /// Height of the gap between two groups of bars, in pixels.
 const GAP: f64 = 12.0;
 
-/// Colours of the servers in the chart. They can be distinguished by colour-blind readers.
+/// Colour-blind-friendly palette for the servers in the chart.
 const COLOURS: [&str; 6] = [
     "#d55e00", "#e69f00", "#0072b2", "#009e73", "#999999", "#cc79a7",
 ];
@@ -39,15 +38,15 @@ font-size:12px}.title{font-size:18px;font-weight:600}.quiet{fill:#59636e;font-si
 @media(prefers-color-scheme:dark){.ground{fill:#0d1117}text{fill:#f0f6fc}.quiet{fill:#9198a1}\
 .grid{stroke:#3d444d}.one,.whisker{stroke:#f0f6fc}}";
 
-/// Group of bars that compare the servers by one result value of a scenario.
+/// Group of bars comparing the servers on one metric in one scenario.
 #[derive(Debug)]
 struct BarGroup {
     name: String,
-    /// Label of the group with the values that are compared.
+    /// Caption stating which values the bars compare.
     figures: String,
-    /// Bars of the group, each with the colour index and the ratio of a server.
+    /// Colour index and performance ratio for each server's bar.
     bars: Vec<(usize, Summary)>,
-    /// Limit for the ratios, which is drawn as a line.
+    /// Upper limit on the plotted ratios, drawn as a line in the chart.
     at_most: Option<f64>,
 }
 
@@ -192,7 +191,7 @@ impl Axis {
         AXIS.0 + share * (AXIS.1 - AXIS.0)
     }
 
-    /// Returns the values that have a grid line in the chart: 1, 2 and 5 in each power of ten.
+    /// Returns the values at which grid lines are drawn: 1, 2 and 5 times each power of ten.
     fn ticks(&self) -> Vec<f64> {
         let powers = (-4..6).map(|power| 10f64.powi(power));
         let all = powers.flat_map(|power| [1.0, 2.0, 5.0].map(|digit| digit * power));

@@ -5,12 +5,11 @@
 use crate::compare::cells::Cell;
 use crate::compare::claims::{self, Claim};
 
-/// Maximum CPU cost of a delivery to a user with permissions, as a multiple of the cost for an
-/// unrestricted user. The limit applies to 20 permissions and the scenario `1to1:16`.
+/// Maximum CPU cost per delivery with permission checks, relative to an unrestricted user. Applies
+/// to the `1to1:16` scenario with 20 permissions.
 const POLICY_MAX: f64 = 1.05;
 
-/// Returns the name in the results for a server whose user has `count` permissions, such as
-/// `gnatsd+20`.
+/// Returns the display name for a server benchmarked with `count` permissions, such as `gnatsd+20`.
 pub(crate) fn name(server: &str, count: usize) -> String {
     format!("{server}+{count}")
 }

@@ -8,10 +8,10 @@ use std::process::Command;
 
 use crate::Result;
 
-/// Placeholder in a server command for the path of `perf` itself.
+/// Command-line placeholder that expands to the path of the `perf` executable.
 const OWN_PROGRAM: &str = "{perf}";
 
-/// Placeholder in a server command for the folder in which `go install` puts programs.
+/// Command-line placeholder that expands to the directory where `go install` puts binaries.
 const GO_FOLDER: &str = "{gobin}";
 
 /// Installed server program.
@@ -19,14 +19,13 @@ const GO_FOLDER: &str = "{gobin}";
 pub(crate) struct Program {
     /// Path of the program on this machine.
     pub(crate) path: PathBuf,
-    /// Location of the program as the server definition names it. It is also valid on other
+    /// Location of the executable as written in the server definition, which is portable across
     /// machines.
     pub(crate) as_listed: String,
 }
 
-/// Finds a server program in a list of possible locations, separated by `|`. An example is
-/// `$NATS_NEWEST|{gobin}/nats-server|~/go/bin/nats-server|nats-server`. The first location that has
-/// a program is used.
+/// Finds a server executable, given a `|`-separated list of candidate locations. The first match
+/// wins. Example: `$NATS_NEWEST|{gobin}/nats-server|~/go/bin/nats-server|nats-server`.
 ///
 /// A location is a path, a name that is looked up in `PATH`, or an environment variable with a
 /// path. A variable that is not set is skipped.
@@ -75,7 +74,7 @@ fn at(as_listed: &str) -> Result<Option<PathBuf>> {
     Ok(path.filter(|path| path.is_file()))
 }
 
-/// Returns the folder in which `go install` puts programs, or `None` if Go is not installed.
+/// Returns the directory where `go install` puts binaries, or `None` if Go is not installed.
 fn go_folder() -> Option<PathBuf> {
     let output = Command::new("go")
         .args(["env", "GOBIN", "GOPATH"])

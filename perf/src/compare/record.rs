@@ -23,9 +23,9 @@ use crate::scenario::Scenario;
 /// Results of a completed server comparison.
 #[derive(Debug)]
 pub(crate) struct Record<'a> {
-    /// Options of the comparison.
+    /// Options that the server comparison was run with.
     pub(crate) plan: &'a Plan,
-    /// Servers that took part. There is at least one.
+    /// Servers that were benchmarked. Never empty.
     pub(crate) servers: Vec<TestedServer>,
     /// Results, ordered by scenario and then by server.
     pub(crate) cells: Vec<Cell>,
@@ -41,7 +41,7 @@ impl Record<'_> {
         self.cells.chunks(self.servers.len())
     }
 
-    /// Returns the name of the server that the others are compared with.
+    /// Returns the name of the baseline server that all others are compared against.
     pub(crate) fn reference(&self) -> &str {
         let typed = self.plan.reference.as_deref().into_iter();
         let mut names = typed.chain(self.plan.references.iter().copied());
@@ -53,7 +53,7 @@ impl Record<'_> {
         self.servers.iter().find(|server| server.peer.name == name)
     }
 
-    /// Returns the entry of the reference server in `cells`, which are the results of one scenario.
+    /// Picks the baseline server's entry from one scenario's results.
     pub(crate) fn reference_cell<'c>(&self, cells: &'c [Cell]) -> &'c Cell {
         let mut found = cells.iter();
         let reference = self.reference();
@@ -62,8 +62,8 @@ impl Record<'_> {
             .unwrap_or(&cells[0])
     }
 
-    /// Returns the relative CPU costs of messages between shards (threads) and of permissions. The
-    /// result is empty if neither was measured.
+    /// Returns the CPU cost ratios for cross-shard delivery and for permission checks. Empty if
+    /// neither was measured.
     pub(crate) fn claims(&self) -> Vec<Claim> {
         let mut claims = claims::of(&self.cells);
         if let Some(count) = self.plan.policy {
@@ -72,8 +72,7 @@ impl Record<'_> {
         claims
     }
 
-    /// Returns the result values by which servers are compared in a scenario, the most important
-    /// one first.
+    /// Returns the metrics used to compare servers in `scenario`, most important first.
     pub(crate) fn figures(&self, scenario: &Scenario) -> &[Figure] {
         match &self.plan.figure {
             Some(figure) => std::slice::from_ref(figure),
@@ -91,7 +90,7 @@ impl Record<'_> {
         )
     }
 
-    /// Describes the date and the settings of the comparison in one line.
+    /// Returns a one-line summary of the benchmark's date and settings.
     pub(crate) fn run_line(&self) -> String {
         let stretch = match self.plan.load.stop {
             Stop::After(time) => format!("{} s", time.as_secs_f64()),
@@ -116,7 +115,7 @@ impl Record<'_> {
         )
     }
 
-    /// Describes the comparison as JSON, with all samples.
+    /// Serializes the comparison to JSON, including all samples.
     pub(super) fn to_json(&self) -> Value {
         let plan = self.plan;
         let seconds = match plan.load.stop {
@@ -189,8 +188,8 @@ pub(crate) fn today() -> String {
     jiff::Zoned::now().strftime("%Y-%m-%d").to_string()
 }
 
-/// Returns the command line of this process, quoted for a shell. The program name has no path,
-/// because that would differ on other machines.
+/// Returns this process's command line, shell-quoted. The executable's directory is omitted because
+/// it is machine-specific.
 pub(super) fn command_line() -> String {
     let mut words = env::args();
     let own = words.next().unwrap_or_default();
@@ -209,12 +208,12 @@ pub(super) fn command_line() -> String {
         .join(" ")
 }
 
-/// Returns whether this character needs no quoting in a shell.
+/// Returns whether `c` is safe to use unquoted in a shell.
 fn is_plain(c: char) -> bool {
     c.is_ascii_alphanumeric() || "-_=+:,./@%".contains(c)
 }
 
-/// Describes the machine as JSON, with the source version if this is a Git checkout.
+/// Describes the machine as JSON, including the source revision when run from a Git checkout.
 pub(super) fn machine() -> Value {
     let mut value = machine::to_json();
     value["source"] = json!(source());

@@ -38,7 +38,7 @@ pub(super) fn write(record: &Record<'_>, folder: &Option<RunFolder>, text: &str)
     Ok(())
 }
 
-/// Folder for all results of a comparison.
+/// Output directory for the results of one server comparison.
 #[derive(Debug)]
 pub(crate) struct RunFolder {
     path: PathBuf,

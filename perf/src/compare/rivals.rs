@@ -5,8 +5,8 @@ use crate::compare::record::Record;
 use crate::figure::Figure;
 use crate::samples::{Table, short};
 
-/// Creates a Markdown table with the best of the reference servers in each scenario, and how many
-/// times better the other servers are. Returns `None` unless several reference servers took part.
+/// Builds a Markdown table comparing each server against the best baseline server in each scenario.
+/// Returns `None` if fewer than two baseline servers were measured.
 pub(super) fn table(record: &Record<'_>) -> Option<Table> {
     let is_rival = |name: &str| record.plan.references.contains(&name);
     let servers = record.servers.iter().map(|server| &*server.peer.name);
@@ -42,7 +42,7 @@ pub(super) fn table(record: &Record<'_>) -> Option<Table> {
     Some(table)
 }
 
-/// Returns the server with the best median, and this median.
+/// Finds the server with the best median for the given metric. Returns its results and that median.
 fn best<'c>(cells: impl Iterator<Item = &'c Cell>, figure: Figure) -> Option<(&'c Cell, f64)> {
     let measured = cells.filter_map(|cell| Some((cell, cell.figure(figure)?.median)));
     measured.reduce(|one, other| match figure.times_better(other.1, one.1) {

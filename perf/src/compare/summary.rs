@@ -35,7 +35,7 @@ pub(crate) fn text(record: &Record<'_>) -> String {
     text
 }
 
-/// Describes the machine, the settings and the servers of a comparison.
+/// Formats the report header, which lists the machine, settings and servers.
 fn head(record: &Record<'_>) -> String {
     let mut text = format!("{}\n{}\n", record.machine_line(), record.run_line());
     for server in &record.servers {
@@ -125,8 +125,7 @@ fn row(cell: &Cell, reference: &Cell, figure: Figure, has_latency: bool) -> Vec<
     row
 }
 
-/// Formats the median of a value over the samples of a server. Returns `-` if no sample has the
-/// value.
+/// Formats the median of a metric across a server's samples, or `-` if it was never measured.
 fn median(
     cell: &Cell,
     of: impl Fn(&Outcome) -> Option<f64>,
@@ -136,8 +135,8 @@ fn median(
     summary.map_or_else(|| "-".to_owned(), |summary| text(summary.median))
 }
 
-/// Creates the Markdown table of all scenarios, with the values of the reference server and the
-/// ratios of the other servers.
+/// Builds a Markdown overview of all scenarios, showing absolute values for the baseline server and
+/// ratios for the others.
 fn matrix(record: &Record<'_>) -> Table {
     let reference = record.reference();
     let others = || {

@@ -15,17 +15,17 @@ use crate::report::Outcome;
 /// Server that takes part in a comparison.
 #[derive(Debug)]
 pub(crate) struct TestedServer {
-    /// Definition of the server, which contains its command.
+    /// Server definition, including the command that launches it.
     pub(crate) peer: Peer,
     /// Version that the server reports in INFO.
     pub(crate) version: String,
-    /// Required distribution of the connections over the server's shards (threads). `None` means
-    /// any.
+    /// How connections must be distributed across the server's shards, or `None` if it does not
+    /// matter.
     pub(super) placement: Option<Placement>,
 }
 
 impl TestedServer {
-    /// Creates a server whose connections may be on any shard (thread).
+    /// Creates a server entry with no constraint on which shards handle its connections.
     #[cfg(test)]
     pub(crate) fn new(peer: Peer, version: &str) -> Self {
         Self {
@@ -35,9 +35,9 @@ impl TestedServer {
         }
     }
 
-    /// Starts the server, runs the load and measures the CPU usage of other processes.
+    /// Starts the server and benchmarks it once.
     ///
-    /// The CPU usage of other processes also covers the connection setup and the warm-up phase.
+    /// Background CPU load is tracked throughout, including connection setup and warm-up.
     pub(super) fn measure(
         &self,
         plan: &Plan,

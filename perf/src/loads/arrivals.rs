@@ -37,25 +37,24 @@ use crate::scenario::{Scenario, Shape};
 use crate::wire::target::Target;
 use crate::wire::{Connection, SMALL_READ_BYTES};
 
-/// Number of connected clients that send PINGs during `handshakes`.
+/// Number of long-lived clients that send PINGs in the `handshakes` workload.
 const PING_CLIENTS: usize = 100;
 
-/// Number of PINGs per second, sent by all connected clients together. It is a prime number, so
-/// that PINGs rarely coincide with new clients.
+/// Total PINGs per second across all connected clients. The rate is prime so that PINGs rarely
+/// coincide with new connections.
 const PINGS_PER_SECOND: f64 = 997.0;
 
-/// Maximum number of clients that connect at the same time. A client that is due beyond this limit
-/// is skipped and not counted.
+/// Maximum number of concurrent connection attempts. Further attempts are skipped and not counted.
 const CLIENTS_MAX: usize = 8192;
 
-/// Time without a PONG after which the load test fails.
+/// How long to wait for a PONG before failing the load test.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Maximum number of events that one poll returns.
 const EVENTS_MAX: usize = 256;
 
-/// Runs the `handshakes` or `logins` load. The result counts the clients that the server accepted,
-/// and contains the latency of the PINGs.
+/// Runs the `handshakes` or `logins` workload, reporting the number of accepted clients and the
+/// PING latency.
 pub(super) fn run(scenario: &Scenario, per_second: f64, load: &Load) -> Result<Outcome> {
     cpu::raise_descriptor_limit((CLIENTS_MAX + PING_CLIENTS) as u64 + OTHER_DESCRIPTORS)?;
     let ping_clients = match scenario.shape {
@@ -88,16 +87,17 @@ pub(super) fn run(scenario: &Scenario, per_second: f64, load: &Load) -> Result<O
     Ok(outcome)
 }
 
-/// Results of one phase of the `handshakes` or `logins` load.
+/// Results from one phase of the `handshakes` or `logins` workload.
 struct Counts {
-    /// Number of clients that started to connect.
+    /// Number of connection attempts started.
     started: u64,
-    /// Number of clients that received their PONG. They may have started in an earlier phase.
+    /// Number of new clients whose login was confirmed by a PONG, including those that started in
+    /// an earlier phase.
     answered: u64,
     refused: u64,
-    /// Latencies of the PINGs.
+    /// PING round-trip latencies.
     pings: LatencyHistogram,
-    /// Times from the start of a connection to its PONG.
+    /// Time each new client took to connect and receive its first PONG.
     response_times: LatencyHistogram,
 }
 
@@ -116,17 +116,17 @@ impl Counts {
 /// Connected client that sends PINGs.
 struct PingClient {
     connection: Connection,
-    /// Numbers of the PINGs that have not been answered, oldest first.
+    /// Sequence numbers of unanswered PINGs, oldest first.
     unanswered: VecDeque<u64>,
 }
 
-/// Connected clients that send PINGs, and new clients that log in.
+/// State of a load test in which new clients log in while established clients send PINGs.
 struct Workload {
     target: Target,
     address: SocketAddr,
     poller: OwnedFd,
     ping_clients: Vec<PingClient>,
-    /// New clients, by their key in the poller.
+    /// Clients that are still connecting, indexed by poller key.
     clients: HashMap<u64, Client>,
     next_client: u64,
     buffer: Vec<u8>,
@@ -219,7 +219,7 @@ impl Workload {
         Ok(counts)
     }
 
-    /// Sends a PING. The connected clients take turns.
+    /// Sends a PING from the next connected client, in round-robin order.
     fn ping(&mut self, number: u64) -> Result<()> {
         let index = usize::try_from(number % self.ping_clients.len() as u64)?;
         let ping_client = &mut self.ping_clients[index];
@@ -253,7 +253,7 @@ impl Workload {
         }
     }
 
-    /// Handles all connected clients that are ready, and at most one new client.
+    /// Processes pending input for all established clients and for at most one connecting client.
     fn poll_once(&mut self, pings: &Schedule, counts: &mut Counts) -> Result<()> {
         self.events.clear();
         let now = Timespec::default();

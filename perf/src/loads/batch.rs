@@ -3,22 +3,22 @@
 use crate::wire::lengths::MessageLengths;
 use crate::wire::verify::Stamp;
 
-/// Minimum size of a batch of prepared messages, in bytes. Larger batches need more cache and are
-/// not faster.
+/// Minimum size of a batch of pre-encoded messages, in bytes. Larger batches use more CPU cache
+/// without being faster.
 const BATCH_BYTES_MIN: usize = 128 * 1024;
 
-/// Prepared messages that a publisher sends repeatedly.
+/// Pre-encoded messages that a publisher sends in a loop.
 #[derive(Debug)]
 pub(crate) struct Batch {
-    /// Complete protocol messages, one after the other.
+    /// Encoded protocol messages, stored back to back.
     pub(crate) bytes: Vec<u8>,
-    /// Message lengths, for counting the messages when the batch is sent repeatedly.
+    /// Length of each message, used to convert bytes sent into a message count.
     pub(crate) lengths: MessageLengths,
 }
 
 impl Batch {
-    /// Creates a batch of equal `PUB` messages. If `is_floor` is set, it contains `MSG` messages
-    /// instead, because the relay of `perf floor` forwards them unchanged.
+    /// Creates a batch of identical `PUB` messages. If `is_floor` is set, they are encoded as `MSG`
+    /// instead, because the `perf floor` relay forwards bytes unchanged.
     pub(crate) fn publish(subject: &str, payload_bytes: usize, is_floor: bool) -> Self {
         let mut batch = Self::one(&head(subject, payload_bytes, is_floor), payload_bytes);
         let count = BATCH_BYTES_MIN.div_ceil(batch.bytes.len());
@@ -26,7 +26,7 @@ impl Batch {
         batch
     }
 
-    /// Creates a batch with one message for each pair of a subject and a payload size.
+    /// Creates a batch with one message per `(subject, payload size)` pair.
     pub(crate) fn mixed<'a>(
         messages: impl Iterator<Item = (&'a str, usize)>,
         is_floor: bool,

@@ -16,13 +16,13 @@ use crate::wire::scanner::{LINE_BYTES_MAX, Scanner};
 use crate::wire::target::Target;
 use crate::wire::tls::{Handshake, Session};
 
-/// Input that a client is waiting for.
+/// What a connecting client expects next from the server.
 enum Awaited {
     /// The client is waiting for INFO.
     Info,
-    /// The client is waiting for the end of the TLS handshake.
+    /// The client is waiting for the TLS handshake to complete.
     Handshake(Box<Handshake>),
-    /// The client is waiting for the PONG.
+    /// The client is waiting for the PONG that confirms its login.
     Pong,
 }
 
@@ -31,9 +31,9 @@ enum Awaited {
 pub(super) enum ClientState {
     /// The client is waiting for the server.
     Waiting,
-    /// The client has received its PONG.
+    /// The server has confirmed the client's login with a PONG.
     Answered,
-    /// The server refused the client for this reason.
+    /// The server rejected the client for the given reason.
     Refused(String),
 }
 
@@ -42,14 +42,14 @@ pub(super) struct Client {
     stream: TcpStream,
     awaited: Awaited,
     begin: Instant,
-    /// Part of INFO that has been received.
+    /// Bytes of the server's INFO line received so far.
     line: Vec<u8>,
     tls: Option<Box<Session>>,
     scanner: Scanner,
 }
 
 impl Client {
-    /// Starts to connect to the server, and returns without waiting.
+    /// Starts connecting to the server without blocking.
     ///
     /// # Errors
     /// Returns an error if this machine has no free socket or port.
@@ -76,13 +76,13 @@ impl Client {
         })
     }
 
-    /// Returns the time since the client started to connect.
+    /// Returns the time elapsed since the connection attempt began.
     pub(super) fn elapsed(&self) -> Duration {
         self.begin.elapsed()
     }
 
-    /// Processes received data and sends the next message. `buffer` must be larger than a TLS
-    /// record.
+    /// Processes data from the server and advances the login sequence. `buffer` must be larger than
+    /// a TLS record.
     ///
     /// # Errors
     /// Returns an error if the measurement is not possible with this server. If the server refuses
@@ -188,8 +188,8 @@ impl Client {
         self.check_sent(sent, greeting.len())
     }
 
-    /// Checks that the socket accepted all bytes. The send buffer of a new connection is empty, so
-    /// it has room for the few bytes of a login.
+    /// Checks that a write was not cut short. Login data should always fit, because a new
+    /// connection's send buffer is empty.
     fn check_sent(
         &self,
         sent: std::io::Result<usize>,
@@ -214,12 +214,12 @@ impl AsFd for Client {
 enum Fault {
     /// The server refused or closed the connection.
     Server(String),
-    /// The measurement is not possible with this server.
+    /// The benchmark cannot be run against this server.
     Measurement(String),
 }
 
 impl Fault {
-    /// Converts an error that the server caused.
+    /// Wraps an error as a failure caused by the server.
     fn server(why: Box<dyn std::error::Error>) -> Self {
         Self::Server(why.to_string())
     }

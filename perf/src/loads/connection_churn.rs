@@ -21,10 +21,10 @@ use crate::scenario::Scenario;
 use crate::wire::target::Target;
 use crate::wire::{Connection, SMALL_READ_BYTES, STALL_TIMEOUT};
 
-/// Time that the server gets to clean up closed connections.
+/// How long to wait for the server to clean up closed connections.
 const CLEANUP_TIME: Duration = Duration::from_millis(20);
 
-/// Runs the `connect` load, which opens and closes connections, `count` at a time.
+/// Runs the `connect` workload, which opens and closes connections, `count` at a time.
 pub(super) fn run(scenario: &Scenario, count: usize, load: &Load) -> Result<Outcome> {
     cpu::raise_descriptor_limit(count as u64 + OTHER_DESCRIPTORS)?;
     let address = address_of(&load.server)?;

@@ -102,7 +102,7 @@ impl Conversation {
     /// Sends `count` requests to the responder.
     ///
     /// # Errors
-    /// Returns an error if the connection has ended.
+    /// Returns an error if the connection is closed.
     pub(super) fn request(&mut self, count: u64) -> Result<()> {
         self.requester.send(count)
     }
@@ -111,7 +111,7 @@ impl Conversation {
     /// sent.
     ///
     /// # Errors
-    /// Returns an error if the connection has ended or the verification of a message fails.
+    /// Returns an error if the connection is closed or the verification of a message fails.
     pub(super) fn respond(&mut self) -> Result<u64> {
         let requests = self.responder.receive(&mut self.buffer)?;
         if requests > self.responder.sent {
@@ -123,12 +123,12 @@ impl Conversation {
     /// Reads the available replies. Returns the total number of replies received.
     ///
     /// # Errors
-    /// Returns an error if the connection has ended or the verification of a message fails.
+    /// Returns an error if the connection is closed or the verification of a message fails.
     pub(super) fn receive_replies(&mut self) -> Result<u64> {
         self.requester.receive(&mut self.buffer)
     }
 
-    /// Returns the total number of requests.
+    /// Returns the total number of requests issued so far.
     pub(super) fn requests(&self) -> u64 {
         self.requester.sent
     }
@@ -138,17 +138,17 @@ impl Conversation {
         self.requester.connection.scanner.messages
     }
 
-    /// Returns how many bytes of requests are waiting for the socket.
+    /// Returns the number of request bytes not yet written to the socket.
     pub(super) fn backlog_bytes(&self) -> usize {
         self.requester.outgoing.len()
     }
 
-    /// Returns the connections of the requester and the responder, with the events to poll for.
+    /// Returns the requester's and responder's connections, each with the events to poll for.
     pub(super) fn poll_entries(&self) -> [(&Connection, PollFlags); 2] {
         [&self.requester, &self.responder].map(|side| (&side.connection, side.poll_flags()))
     }
 
-    /// Waits until the connection of the responder is ready.
+    /// Waits until the responder's socket is ready.
     ///
     /// # Errors
     /// Returns an error if it is not ready within 20 s.
@@ -156,7 +156,7 @@ impl Conversation {
         wire::wait_for(&[(&self.responder.connection, self.responder.poll_flags())]).map(drop)
     }
 
-    /// Waits until the connection of the requester is ready.
+    /// Waits until the requester's socket is ready.
     ///
     /// # Errors
     /// Returns an error if it is not ready within 20 s.
@@ -164,8 +164,8 @@ impl Conversation {
         wire::wait_for(&[(&self.requester.connection, self.requester.poll_flags())]).map(drop)
     }
 
-    /// Waits until the server has processed all input of both connections. All requests must have
-    /// been answered before.
+    /// Waits until the server has processed everything sent by the requester and the responder.
+    /// Call this only after all requests have been answered.
     ///
     /// # Errors
     /// Returns an error if there were more requests or replies than were sent, or if there is no

@@ -19,15 +19,15 @@ use crate::report::Outcome;
 use crate::scenario::Scenario;
 use crate::wire;
 
-/// Payload size of requests and replies, in bytes. The payload size of the scenario only applies to
-/// the publisher that sends at full speed.
+/// Payload size of requests and replies, in bytes. The scenario's payload size applies only to the
+/// background traffic.
 const REQUEST_BYTES: usize = 16;
 
-/// Maximum size of a single write by the publisher that sends at full speed, in bytes.
+/// Maximum number of bytes per write for the publisher that floods the server.
 const WRITE_BYTES: u64 = 16 * 1024;
 
-/// Runs the `flooded` load: single requests while another publisher sends at full speed. The result
-/// counts the deliveries of that publisher, and contains the latency of the requests.
+/// Runs the `flooded` workload, which measures request latency while another publisher floods the
+/// server. The reported message count is the number of flood messages delivered.
 pub(super) fn run(scenario: &Scenario, load: &Load) -> Result<Outcome> {
     let mut flow = Flow::open(scenario, load)?;
     let subject = format!("{}.requests", load.subject);
@@ -49,8 +49,8 @@ pub(super) fn run(scenario: &Scenario, load: &Load) -> Result<Outcome> {
     Ok(outcome)
 }
 
-/// Publishes at full speed and sends single requests until `stop`. Returns the latencies of the
-/// requests after the last reply.
+/// Floods the server while sending one request at a time, until `stop`. Waits for the last reply
+/// and returns the request latencies.
 fn run_phase(
     flow: &mut Flow,
     conversation: &mut Conversation,

@@ -26,24 +26,24 @@ use crate::report::Outcome;
 use crate::scenario::Scenario;
 use crate::wire::{self, Connection, READ_BYTES};
 
-/// Maximum default for how far publishers may be ahead of the slowest subscriber, in bytes. It is
-/// far below the slow consumer limit of any server.
+/// Upper bound on the default send window (bytes published but not yet received). It is well below
+/// any server's slow consumer limit.
 const WINDOW_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Default for how far publishers may be ahead of all subscribers together, in bytes. The server
-/// must be able to buffer this amount.
+/// Default budget for in-flight bytes, divided evenly among the subscribers. The server must be
+/// able to buffer this much.
 const WINDOW_SUM_BYTES: usize = 64 * 1024 * 1024;
 
-/// Minimum default for how far publishers may be ahead of the slowest subscriber, in bytes. A lower
-/// value would only allow small batches.
+/// Lower bound on the default send window (bytes published but not yet received). A smaller window
+/// would force small batches.
 const WINDOW_BYTES_MIN: usize = 512 * 1024;
 
-/// Distribution of the published messages to the subscribers.
+/// How published messages are distributed among subscribers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Delivery {
     /// Every subscriber receives all messages.
     Each,
-    /// Each subscriber receives the messages of one publisher.
+    /// Each subscriber receives messages from exactly one publisher.
     Paired,
     /// Each message goes to one of the subscribers.
     Shared,
@@ -53,10 +53,10 @@ pub(super) enum Delivery {
 pub(super) struct Flow {
     publishers: Vec<Publisher>,
     subscribers: Vec<Connection>,
-    /// Idle connections that influence on which shard (thread) the server places the publishers.
+    /// Idle connections, opened only to steer publishers onto specific server shards.
     placeholders: Vec<Connection>,
     delivery: Delivery,
-    /// Maximum number of messages that publishers may be ahead of the slowest subscriber.
+    /// Maximum number of messages published but not yet received by the slowest subscriber.
     window_messages: u64,
     /// Whether most of the received data is discarded without inspection.
     is_skipping: bool,
@@ -64,12 +64,12 @@ pub(super) struct Flow {
     progress: Option<Progress>,
 }
 
-/// Runs the `pub`, `1to1`, `fanout`, `fanin`, `pairs` or `queue` load.
+/// Runs the `pub`, `1to1`, `fanout`, `fanin`, `pairs` or `queue` workload.
 pub(super) fn run(scenario: &Scenario, load: &Load) -> Result<Outcome> {
     measure(Flow::open(scenario, load)?, scenario, load)
 }
 
-/// Runs the warm-up phase and the measured phase of a load.
+/// Warms up a workload and then measures it.
 pub(super) fn measure(mut flow: Flow, scenario: &Scenario, load: &Load) -> Result<Outcome> {
     flow.warm_up(load)?;
     flow.progress = load.progress.clone();
@@ -98,7 +98,8 @@ impl Flow {
         setup::open(scenario, load)
     }
 
-    /// Creates a flow from open connections. `message_bytes` is the length of a delivered message.
+    /// Sets up a load test from connected publishers and subscribers. `message_bytes` is the size
+    /// of one delivered message.
     pub(super) fn new(
         publishers: Vec<Publisher>,
         subscribers: Vec<Connection>,
@@ -121,12 +122,13 @@ impl Flow {
         }
     }
 
-    /// Keeps idle connections open until the flow is dropped.
+    /// Takes ownership of idle connections so that they stay open until `self` is dropped.
     pub(super) fn keep_open(&mut self, placeholders: Vec<Connection>) {
         self.placeholders = placeholders;
     }
 
-    /// Opens the idle connections that precede a publisher, see [`Load::placeholders`].
+    /// Opens idle connections to steer the next publisher onto a specific server shard. See
+    /// [`Load::placeholders`].
     ///
     /// # Errors
     /// Returns an error if a connection fails.
@@ -135,8 +137,8 @@ impl Flow {
         places.map(|_| Connection::connect(&load.server)).collect()
     }
 
-    /// Runs the warm-up phase. After that, most received data is not inspected unless verification
-    /// is enabled.
+    /// Runs the warm-up phase. Afterwards, subscribers discard most input unread unless
+    /// verification is enabled.
     ///
     /// # Errors
     /// Returns an error if a connection fails, or if a message is lost or duplicated.
@@ -199,8 +201,8 @@ impl Flow {
         }
     }
 
-    /// Starts a phase. The publishers send until [`Flow::finish`] is called, or until they have
-    /// sent the number of messages in `stop`.
+    /// Starts a load test phase. Publishers send until they reach the message limit in `stop` or
+    /// [`Flow::finish`] is called.
     pub(super) fn begin_phase(&mut self, stop: Stop) {
         let count = self.publishers.len() as u64;
         for (index, publisher) in self.publishers.iter_mut().enumerate() {
@@ -213,8 +215,8 @@ impl Flow {
         }
     }
 
-    /// Ends the phase. Waits until all messages have arrived and every connection has received a
-    /// PONG.
+    /// Stops publishing, then waits until all messages have arrived and every connection has
+    /// received a PONG.
     ///
     /// # Errors
     /// Returns an error if a message is lost or duplicated, or if there is no progress for 20 s.
@@ -233,8 +235,8 @@ impl Flow {
         self.check_surplus()
     }
 
-    /// Returns the number of received and of expected messages for each subscriber. The members of
-    /// a queue group are counted together.
+    /// Returns each subscriber's received and expected message counts. A queue group counts as one
+    /// subscriber.
     fn counts(&self) -> impl Iterator<Item = (u64, u64)> {
         let sent = self.sent();
         let is_shared = self.delivery == Delivery::Shared;
@@ -303,8 +305,7 @@ impl Flow {
         self.publishers.iter().enumerate().map(budget).collect()
     }
 
-    /// Waits until a connection is ready. Then writes and reads once on each connection that is
-    /// ready.
+    /// Waits for socket events, then performs one write and one read on each ready connection.
     fn poll_once(&mut self) -> Result<()> {
         let send_budgets = self.send_budgets();
         let ready = wire::wait_for(&self.poll_entries())
@@ -328,8 +329,8 @@ impl Flow {
         Ok(())
     }
 
-    /// Writes up to `bytes_max` and reads once on each connection, without waiting. Returns whether
-    /// any message was sent or received.
+    /// Performs one non-blocking read and one write of up to `bytes_max` bytes on each connection.
+    /// Returns whether any message was sent or received.
     ///
     /// # Errors
     /// Returns an error if a connection has ended.

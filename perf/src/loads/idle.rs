@@ -11,8 +11,8 @@ use crate::report::{Memory, Outcome};
 use crate::scenario::Scenario;
 use crate::wire::{Connection, SMALL_READ_BYTES};
 
-/// Runs the `idle` load: opens `count` connections, and then measures the memory and CPU usage of
-/// the server while they are idle.
+/// Runs the `idle` workload, which measures the server's memory and CPU usage with `count` idle
+/// connections.
 pub(super) fn run(scenario: &Scenario, count: usize, load: &Load) -> Result<Outcome> {
     let (Some(pid), Stop::After(time)) = (load.server_pid, load.stop) else {
         return Err(
@@ -46,8 +46,7 @@ pub(super) fn run(scenario: &Scenario, count: usize, load: &Load) -> Result<Outc
     Ok(outcome)
 }
 
-/// Waits for `time`. Answers the server's PINGs once per second, so that it does not close
-/// connections as stale.
+/// Keeps the connections alive for `time` by answering server PINGs once per second.
 fn answer_pings_for(time: Duration, connections: &mut [Connection]) -> Result<()> {
     let mut buffer = vec![0; SMALL_READ_BYTES];
     let end = Instant::now() + time;

@@ -7,10 +7,10 @@ use hdrhistogram::Histogram;
 use crate::Result;
 use crate::report::Latency;
 
-/// Number of significant digits that are kept of each latency.
+/// Precision of the latency histogram, in significant digits.
 const DIGITS: u8 = 3;
 
-/// Histogram of latencies in ns. Its range grows with the highest latency.
+/// Auto-resizing histogram of latencies, in nanoseconds.
 pub(super) struct LatencyHistogram(Histogram<u64>);
 
 impl LatencyHistogram {

@@ -27,26 +27,26 @@ use crate::wire::Connection;
 use crate::wire::lengths::MessageLengths;
 use crate::wire::verify::Checker;
 
-/// Number of connections among which the subscriptions are divided.
+/// Number of connections that the test subscriptions are spread across.
 const CONNECTIONS: usize = 10;
 
-/// Number of subjects to which the `hot` load publishes.
+/// Number of subjects that the `hot` workload publishes to.
 const HOT_SUBJECTS: usize = 8;
 
-/// One in this number of subscriptions has a wildcard.
+/// Spacing of wildcard subscriptions: every Nth subscription uses a wildcard.
 const WILDCARD_EVERY: usize = 10;
 
-/// Number of prepared messages for the `uniform` and `zipf` loads.
+/// Number of pre-encoded messages for the `uniform` and `zipf` workloads.
 const BATCH_MESSAGES: usize = 256 * 1024;
 
-/// Number of prepared messages for the `hot` load. They keep the sockets busy and fit into the CPU
-/// cache.
+/// Number of pre-encoded messages for the `hot` workload: enough to keep the sockets busy, yet few
+/// enough to fit in the CPU cache.
 const HOT_BATCH_MESSAGES: usize = 4096;
 
-/// First subscription ID (sid) on each connection. All sids have eight digits.
+/// First subscription ID on each connection, chosen so that all IDs have eight digits.
 const SID_FIRST: usize = 10_000_000;
 
-/// Runs the `hot`, `uniform` or `zipf` load with `count` subscriptions.
+/// Runs the `hot`, `uniform` or `zipf` workload with `count` subscriptions.
 pub(super) fn run(scenario: &Scenario, count: usize, load: &Load) -> Result<Outcome> {
     cpu::raise_descriptor_limit(CONNECTIONS as u64 + OTHER_DESCRIPTORS)?;
     let bytes = scenario.payload_bytes;
@@ -91,7 +91,7 @@ pub(super) fn run(scenario: &Scenario, count: usize, load: &Load) -> Result<Outc
     flow::measure(flow, scenario, load)
 }
 
-/// Selects the subjects of a batch, in the order in which they are published.
+/// Picks a subject index for each message in a batch, in publishing order.
 fn draw(shape: Shape, count: usize) -> Vec<usize> {
     let mut random = Random::seeded();
     match shape {
@@ -115,8 +115,8 @@ fn draw(shape: Shape, count: usize) -> Vec<usize> {
     }
 }
 
-/// Selects the subjects of the `hot` load. They are spread evenly, and one of them matches a
-/// wildcard if there are enough subscriptions.
+/// Picks evenly spaced subject indices for the `hot` workload. If `count` is large enough, one of
+/// them belongs to a wildcard subscription.
 fn hot(count: usize) -> Vec<usize> {
     let mut subjects: Vec<usize> = (0..HOT_SUBJECTS.min(count))
         .map(|place| place * count / HOT_SUBJECTS.min(count))
@@ -133,17 +133,18 @@ fn is_wildcard(index: usize) -> bool {
     index % WILDCARD_EVERY == WILDCARD_EVERY - 1
 }
 
-/// Returns which of the three wildcard patterns a subscription has.
+/// Returns which wildcard pattern (0, 1 or 2) the subscription at `index` uses.
 fn wildcard_kind(index: usize) -> usize {
     index / WILDCARD_EVERY % 3
 }
 
-/// Returns the three numbers in the test subject with this index: area, group and unique number.
+/// Returns the numeric tokens of the test subject `bench.<area>.<group>.<number>` for `index`.
 fn tokens(index: usize) -> (usize, usize, usize) {
     (index / 1000 % 100, index / 10 % 100, index)
 }
 
-/// Returns the subject whose messages a subscription receives. All subjects have the same length.
+/// Returns the subject to publish to in order to reach the subscription at `index`. All such
+/// subjects have the same length.
 fn subject(index: usize) -> String {
     let (area, group, number) = tokens(index);
     if is_wildcard(index) && wildcard_kind(index) == 2 {

@@ -10,7 +10,7 @@ use crate::cpu::{self, CpuTime};
 use crate::report::Outcome;
 use crate::scenario::Scenario;
 
-/// CPU times at the start of a load phase.
+/// Measures the CPU time used during one phase of a load test.
 pub(super) struct Meter {
     server: Option<ServerClocks>,
     own: Duration,
@@ -35,7 +35,7 @@ impl ServerClocks {
 }
 
 impl Meter {
-    /// Reads the CPU times at the start of a load phase.
+    /// Starts a measurement by recording the current CPU times.
     ///
     /// # Errors
     /// Returns an error if the server process does not exist.
@@ -47,10 +47,10 @@ impl Meter {
         })
     }
 
-    /// Reads the CPU times again, and returns the result of the load phase.
+    /// Ends the measurement and returns its results, including the CPU time used.
     ///
     /// # Errors
-    /// Returns an error if the server process has ended.
+    /// Returns an error if the server process has exited.
     pub(super) fn end(self, scenario: &Scenario, counted: u64, published: u64) -> Result<Outcome> {
         let mut outcome = Outcome::new(scenario, counted, self.begin.elapsed());
         outcome.published = published;

@@ -19,27 +19,27 @@ use crate::scenario::Scenario;
 use crate::wire::Connection;
 use crate::wire::verify::{Checker, STAMP_BYTES};
 
-/// Minimum size of the batch of prepared messages, in bytes. The batch is long, so that its
-/// repetition has no effect on the result.
+/// Minimum size of the pre-encoded message batch, in bytes. It is large enough that repeating the
+/// batch does not skew the results.
 const BATCH_BYTES_MIN: usize = 4 * 1024 * 1024;
 
 /// Approximate length of a message without its payload, in bytes.
 const OVERHEAD_BYTES: usize = 16;
 
-/// Minimum number of prepared messages. It provides enough different lengths if payloads are large.
+/// Minimum number of messages per batch, which ensures a variety of sizes even with large payloads.
 const BATCH_MESSAGES_MIN: usize = 512;
 
-/// Maximum for the mean payload size, in bytes. Larger payloads would make the batch of prepared
-/// messages too large.
+/// Upper limit on the mean payload size, in bytes. It keeps the pre-encoded batch from growing too
+/// large.
 const MEAN_BYTES_MAX: usize = 64 * 1024;
 
 /// Maximum number of consecutive messages on one subject.
 const RUN_MAX: usize = 4;
 
-/// Randomly generated message: index of its subject, and payload size in bytes.
+/// Subject index and payload size (in bytes) of a randomly generated message.
 type DrawnMessage = (usize, usize);
 
-/// Runs the `mixed` load, which sends payloads of varying sizes on `count` subjects.
+/// Runs the `mixed` workload, which publishes payloads of varying sizes to `count` subjects.
 pub(super) fn run(scenario: &Scenario, count: usize, load: &Load) -> Result<Outcome> {
     if scenario.payload_bytes > MEAN_BYTES_MAX {
         let shape = scenario.shape;
@@ -76,7 +76,8 @@ pub(super) fn run(scenario: &Scenario, count: usize, load: &Load) -> Result<Outc
     flow::measure(flow, scenario, load)
 }
 
-/// Returns `first` if `count` is 1, and otherwise `count` subjects that start with `first`.
+/// Generates `count` subjects with the prefix `first`. If `count` is 1, the subject is `first`
+/// itself.
 fn subjects(first: &str, count: usize) -> Vec<String> {
     match count {
         1 => vec![first.to_owned()],
@@ -84,7 +85,8 @@ fn subjects(first: &str, count: usize) -> Vec<String> {
     }
 }
 
-/// Generates random messages for a batch. `least` and `mean` are payload sizes in bytes.
+/// Generates random messages for a batch. `least` and `mean` are the minimum and mean payload sizes
+/// in bytes.
 fn draw(subjects: usize, least: usize, mean: usize) -> Vec<DrawnMessage> {
     let mut random = Random::seeded();
     let mut drawn = Vec::new();

@@ -47,41 +47,41 @@ use crate::scenario::{Scenario, Shape};
 use crate::wire::target::Target;
 use crate::wire::verify::STAMP_BYTES;
 
-/// Maximum payload size, in bytes. It is the default limit of the servers.
+/// Maximum payload size, in bytes. Matches the default limit of NATS servers.
 const PAYLOAD_BYTES_MAX: usize = 1024 * 1024;
 
 /// Number of file descriptors that this process needs in addition to its connections.
 const OTHER_DESCRIPTORS: u64 = 32;
 
-/// Condition that ends a load phase.
+/// Condition that ends a phase of a load test.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Stop {
-    /// The phase ends after this time.
+    /// Stop after the given duration.
     After(Duration),
-    /// The phase ends after this number of messages from all publishers together.
+    /// Stop after the given total number of messages has been published.
     Messages(u64),
 }
 
-/// Settings of a load test.
+/// Load test settings.
 #[derive(Clone, Debug)]
 pub(crate) struct Load {
-    /// Address of the server, and login.
+    /// Address and credentials of the server under test.
     pub(crate) server: Target,
     /// Process ID of the server, for measuring its CPU time. `None` disables this measurement.
     pub(crate) server_pid: Option<u32>,
-    /// Subject of the messages. Shapes with several subjects use it as the first token.
+    /// Subject to publish to. Workloads with multiple subjects use it as a prefix.
     pub(crate) subject: String,
     /// Condition that ends the measured phase.
     pub(crate) stop: Stop,
     /// Duration of the warm-up phase.
     pub(crate) warmup: Duration,
-    /// Maximum number of bytes that publishers may be ahead of the slowest subscriber. `None`
-    /// selects a value that depends on the number of subscribers.
+    /// Maximum number of bytes published but not yet received by the slowest subscriber. If `None`,
+    /// the limit is derived from the subscriber count.
     pub(crate) window_bytes: Option<usize>,
-    /// Number of idle connections that are opened before each publisher. They influence on which
-    /// shard (thread) the server places the publisher.
+    /// Number of idle connections to open before each publisher, to steer it onto a specific server
+    /// shard.
     pub(crate) placeholders: usize,
-    /// Operations per second for shapes with a fixed rate. `None` uses the number in the shape.
+    /// Operations per second for fixed-rate workloads. If `None`, the scenario's own rate is used.
     pub(crate) rate: Option<f64>,
     /// Whether payloads contain a sequence number and a checksum, which the subscribers verify.
     pub(crate) is_verified: bool,

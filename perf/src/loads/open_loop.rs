@@ -23,27 +23,27 @@ use crate::report::Outcome;
 use crate::scenario::Scenario;
 use crate::wire;
 
-/// Time before a due operation at which the load generator stops sleeping.
+/// How long before a scheduled send the load generator switches from sleeping to busy-waiting.
 pub(super) const SPIN_BEFORE_DUE: Duration = Duration::from_micros(200);
 
-/// Time without a reply after which the load test fails.
+/// How long to wait for a reply before failing the load test.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Maximum size of the requests that wait for the socket, in bytes. If it is exceeded, the server
-/// cannot handle the rate, and the run fails.
+/// Maximum backlog of unsent requests, in bytes. Exceeding it fails the run, because the server is
+/// not keeping up.
 const BACKLOG_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Requests and replies at a fixed rate, with their latencies.
+/// Sends requests at a fixed rate and records their round-trip latencies.
 pub(super) struct OpenLoop {
     conversation: Conversation,
     schedule: Schedule,
-    /// Number of requests before the current phase. All of them have been answered.
+    /// Number of requests completed in earlier phases of the load test.
     before: u64,
     times: LatencyHistogram,
     last_reply: Instant,
 }
 
-/// Runs the `open` load, which sends `per_second` requests per second without waiting for replies.
+/// Runs the `open` workload, which sends requests at a fixed rate without waiting for replies.
 pub(super) fn run(scenario: &Scenario, per_second: f64, load: &Load) -> Result<Outcome> {
     let conversation = Conversation::connect(
         &load.server,
@@ -68,7 +68,7 @@ pub(super) fn run(scenario: &Scenario, per_second: f64, load: &Load) -> Result<O
 }
 
 impl OpenLoop {
-    /// Starts a load phase with `per_second` requests per second, which ends at `stop`.
+    /// Starts a load test phase that sends `per_second` requests per second until `stop`.
     ///
     /// # Errors
     /// Returns an error if the rate is not a finite number above 0.
@@ -104,8 +104,8 @@ impl OpenLoop {
         }
     }
 
-    /// Sends the requests that are due, replies to received requests, and records the latencies of
-    /// received replies. Does not wait.
+    /// Sends any requests that are due, answers incoming requests and records reply latencies.
+    /// Never blocks.
     ///
     /// # Errors
     /// Returns an error if a connection ends, verification fails, no reply arrives for 20 s, or the
@@ -153,7 +153,7 @@ impl OpenLoop {
         wire::wait_until(&self.conversation.poll_entries(), &limit).map(drop)
     }
 
-    /// Returns the due time of the next request, or `None` if all requests have been sent.
+    /// Returns when the next request is due, or `None` if all requests have been sent.
     pub(super) fn next_due(&self) -> Option<Instant> {
         let sent = self.conversation.requests() - self.before;
         (sent < self.schedule.count()).then(|| self.schedule.due_time(sent))
@@ -164,7 +164,7 @@ impl OpenLoop {
         self.times.count() == self.schedule.count()
     }
 
-    /// Returns the latencies of this phase, and the conversation for the next phase.
+    /// Returns the recorded latencies, along with the connections for reuse in the next phase.
     pub(super) fn into_parts(self) -> (LatencyHistogram, Conversation) {
         (self.times, self.conversation)
     }

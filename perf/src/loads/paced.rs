@@ -22,21 +22,21 @@ use crate::wire::lengths::MessageLengths;
 use crate::wire::verify::{Checker, Stamp};
 use crate::wire::{Connection, SMALL_READ_BYTES};
 
-/// Number of messages that `bursts` sends at once.
+/// Number of messages per burst in the `bursts` workload.
 const BURST: u64 = 50;
 
-/// Time without a message after which the load test fails.
+/// How long to wait for a message before failing the load test.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Connection that sends prepared messages, one at a time.
 struct Publisher {
     connection: Connection,
     message: Batch,
-    /// Number of messages sent since the start.
+    /// Total number of messages sent so far.
     sent: u64,
 }
 
-/// Publishers and subscribers of a load.
+/// Publisher and subscriber connections for a fixed-rate load test.
 struct Clients {
     publishers: Vec<Publisher>,
     subscribers: Vec<Connection>,
@@ -46,7 +46,7 @@ struct Clients {
     buffer: Vec<u8>,
 }
 
-/// Runs a load with a fixed message rate.
+/// Runs a workload that publishes at a fixed rate.
 pub(super) fn run(scenario: &Scenario, paced: Paced, load: &Load) -> Result<Outcome> {
     let per_second = load.rate.unwrap_or(paced.per_second as f64);
     let mut clients = Clients::connect(scenario, paced, load)?;
@@ -66,7 +66,7 @@ pub(super) fn run(scenario: &Scenario, paced: Paced, load: &Load) -> Result<Outc
 }
 
 impl Clients {
-    /// Opens the connections, publishers last.
+    /// Connects the subscribers, then the publishers.
     fn connect(scenario: &Scenario, paced: Paced, load: &Load) -> Result<Self> {
         let publishers = match paced.pattern {
             Pattern::FanOut => 1,
@@ -170,7 +170,7 @@ impl Clients {
         Ok(times)
     }
 
-    /// Returns when a message is due. `index` is its number in the current phase.
+    /// Returns the scheduled send time of message number `index` in the current phase.
     fn due_time(&self, schedule: &Schedule, index: u64) -> Instant {
         schedule.due_time(match self.pattern {
             Pattern::Bursts => index - index % BURST,
@@ -178,7 +178,7 @@ impl Clients {
         })
     }
 
-    /// Sends the message with this number in the current phase.
+    /// Publishes message number `index` of the current phase.
     fn publish(&mut self, index: u64) -> Result<()> {
         let stream = index % self.publishers.len() as u64;
         let publisher = &mut self.publishers[usize::try_from(stream)?];
@@ -193,8 +193,8 @@ impl Clients {
         publisher.connection.send(&publisher.message.bytes)
     }
 
-    /// Reads once from the connection with this key, and records the latencies of the messages.
-    /// `before` has the number of messages that each subscriber received in earlier phases.
+    /// Reads once from a connection and records the latency of each message received. `before`
+    /// holds each subscriber's message count from earlier phases.
     fn receive(
         &mut self,
         key: usize,
@@ -227,7 +227,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Returns the number of messages sent since the start.
+    /// Returns the total number of messages sent so far.
     fn sent(&self) -> u64 {
         self.publishers.iter().map(|publisher| publisher.sent).sum()
     }

@@ -13,20 +13,20 @@ use rustix::io::Errno;
 use crate::Result;
 use crate::wire::Connection;
 
-/// Maximum number of connections that a call reports.
+/// Maximum number of readable connections reported per poll.
 const EVENTS_MAX: usize = 256;
 
-/// Set of connections that are observed for input.
+/// Polls a set of connections for readability.
 pub(super) struct Readiness {
     epoll: OwnedFd,
     events: Vec<Event>,
 }
 
 impl Readiness {
-    /// Creates an empty set.
+    /// Creates a poller with no registered connections.
     ///
     /// # Errors
-    /// Returns an error if this process has no free descriptor.
+    /// Returns an error if this process is out of file descriptors.
     pub(super) fn new() -> Result<Self> {
         Ok(Self {
             epoll: epoll::create(CreateFlags::CLOEXEC)?,
@@ -34,18 +34,18 @@ impl Readiness {
         })
     }
 
-    /// Adds a connection, which is reported as `key`.
+    /// Registers a connection with the poller under `key`.
     ///
     /// # Errors
-    /// Returns an error if the connection was added before.
+    /// Returns an error if the connection is already registered.
     pub(super) fn add(&self, connection: &Connection, key: usize) -> Result<()> {
         let data = EventData::new_u64(key as u64);
         epoll::add(&self.epoll, connection, data, EventFlags::IN)?;
         Ok(())
     }
 
-    /// Waits until a connection has input, for at most `limit`. Returns the keys of the connections
-    /// with input, which are none after a timeout or a signal.
+    /// Waits up to `limit` for input and returns the keys of the readable connections. The iterator
+    /// is empty if the wait times out or is interrupted by a signal.
     ///
     /// # Errors
     /// Returns an error if the system call fails.

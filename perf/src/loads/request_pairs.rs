@@ -16,17 +16,17 @@ use crate::progress::Progress;
 use crate::report::Outcome;
 use crate::scenario::Scenario;
 
-/// Time without a message after which the load test fails.
+/// How long to wait for a message before failing the load test.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Requester with its responder.
+/// A requester and its dedicated responder.
 struct Pair {
     conversation: Conversation,
-    /// Time at which the request in flight was sent.
+    /// When the outstanding request was sent.
     sent_at: Instant,
 }
 
-/// Runs the load with `count` requesters.
+/// Runs the request-reply workload with `count` concurrent requesters.
 pub(super) fn run(scenario: &Scenario, count: usize, load: &Load) -> Result<Outcome> {
     cpu::raise_descriptor_limit(2 * count as u64 + OTHER_DESCRIPTORS)?;
     let mut readiness = Readiness::new()?;
@@ -62,8 +62,8 @@ pub(super) fn run(scenario: &Scenario, count: usize, load: &Load) -> Result<Outc
     Ok(outcome)
 }
 
-/// Keeps one request of each pair in flight until `stop`, and waits for the last replies. Returns
-/// the latencies.
+/// Keeps one request in flight per requester until `stop`, then waits for the outstanding replies.
+/// Returns the latencies.
 fn run_phase(
     pairs: &mut [Pair],
     readiness: &mut Readiness,

@@ -14,7 +14,7 @@ use crate::progress::Progress;
 use crate::report::Outcome;
 use crate::scenario::Scenario;
 
-/// Runs the `reqrep` load, which sends a request only after the reply to the previous one.
+/// Runs the `reqrep` workload, which waits for each reply before sending the next request.
 pub(super) fn run(scenario: &Scenario, load: &Load) -> Result<Outcome> {
     let mut conversation = Conversation::connect(
         &load.server,
@@ -36,7 +36,7 @@ pub(super) fn run(scenario: &Scenario, load: &Load) -> Result<Outcome> {
     Ok(outcome)
 }
 
-/// Sends requests one after the other until `stop`, and returns their latencies.
+/// Sends requests one at a time until `stop` and returns their latencies.
 fn run_phase(
     conversation: &mut Conversation,
     stop: Stop,

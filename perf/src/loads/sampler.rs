@@ -4,8 +4,8 @@
 
 const SEED: u64 = 0x5eed_6a75_de11;
 
-/// Random number generator (xorshift*) with 64 bits of state. It is fast, gives the same numbers on
-/// all machines, and is not suitable for cryptography.
+/// Fast, non-cryptographic random number generator (64-bit xorshift*). It produces the same
+/// sequence on every machine.
 #[derive(Clone, Debug)]
 pub(super) struct Random(u64);
 
@@ -22,21 +22,21 @@ impl Random {
         self.0.wrapping_mul(0x2545_f491_4f6c_dd1d)
     }
 
-    /// Returns a random number below `count`. All numbers are equally likely, with a deviation of
-    /// about 2^-40.
+    /// Returns a uniformly distributed number in `0..count`, with a bias of about 2^-40.
     pub(super) fn below(&mut self, count: usize) -> usize {
         let wide = u128::from(self.next()) * count as u128;
         usize::try_from(wide >> 64).unwrap_or(0)
     }
 
-    /// Returns a random number that is at least 0 and below 1.
+    /// Returns a random number in the range `0.0..1.0`.
     fn unit(&mut self) -> f64 {
         (self.next() >> 11) as f64 / (1u64 << 53) as f64
     }
 }
 
-/// Zipf distribution of ranks. Ranks start at 0, and rank `r` has `1 / (r + 1)` times the
-/// probability of rank 0.
+/// Zipf distribution over zero-based ranks.
+///
+/// The probability of rank `r` is proportional to `1 / (r + 1)`.
 #[derive(Clone, Debug)]
 pub(super) struct Zipf {
     /// Cumulative probabilities of the ranks. The last value is 1.
@@ -44,7 +44,7 @@ pub(super) struct Zipf {
 }
 
 impl Zipf {
-    /// Creates a Zipf distribution of `count` ranks. There must be at least one.
+    /// Creates a Zipf distribution over `count` ranks. `count` must be at least 1.
     pub(super) fn new(count: usize) -> Self {
         let mut sum = 0.0;
         let mut cumulated: Vec<f64> = (1..=count)

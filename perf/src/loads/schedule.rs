@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Schedule {
     begin: Instant,
-    /// Time between two operations, in ns.
+    /// Interval between operations, in nanoseconds.
     interval_ns: f64,
     /// Total number of operations.
     count: u64,
@@ -29,12 +29,12 @@ impl Schedule {
         self.count
     }
 
-    /// Returns when an operation is due. `index` starts at 0.
+    /// Returns the scheduled time of the operation with the given zero-based index.
     pub(super) fn due_time(&self, index: u64) -> Instant {
         self.begin + Duration::from_secs_f64(index as f64 * self.interval_ns / 1e9)
     }
 
-    /// Returns how many operations are due at `now`, including earlier ones.
+    /// Returns the number of operations scheduled at or before `now`.
     pub(super) fn due(&self, now: Instant) -> u64 {
         let Some(elapsed) = now.checked_duration_since(self.begin) else {
             return 0;

@@ -26,17 +26,17 @@ use crate::wire::{self, Connection, SMALL_READ_BYTES, SendBuffer};
 /// Number of test connections that constantly replace their subscriptions.
 const CONNECTIONS: usize = 50;
 
-/// Number of subscriptions of each test connection.
+/// Number of subscriptions per test connection.
 const SUBSCRIPTIONS_EACH: usize = 10;
 
-/// Number of writes with SUB and UNSUB per second, on all connections together. It is a prime
-/// number, so that the writes do not always coincide with requests.
+/// Total SUB/UNSUB writes per second across all connections. The rate is prime so that the writes
+/// do not fall into step with the requests.
 const WRITES_PER_SECOND: f64 = 4219.0;
 
-/// Number of requests per second whose latency is measured.
+/// Number of requests sent per second to measure latency.
 const REQUESTS_PER_SECOND: f64 = 1000.0;
 
-/// Runs the `subchurn` load with `per_second` SUB and as many UNSUB operations per second.
+/// Runs the `subchurn` workload, which sends `per_second` SUB/UNSUB pairs per second.
 pub(super) fn run(scenario: &Scenario, per_second: f64, load: &Load) -> Result<Outcome> {
     cpu::raise_descriptor_limit(CONNECTIONS as u64 + OTHER_DESCRIPTORS)?;
     let conversation = Conversation::connect(
@@ -61,7 +61,7 @@ struct Churn {
     members: Vec<ChurnConnection>,
     /// Number of subscriptions that are replaced per second.
     per_second: f64,
-    /// Number of subscriptions that have been replaced.
+    /// Number of subscriptions replaced so far.
     changes: u64,
     subject: String,
     buffer: Vec<u8>,
@@ -71,7 +71,7 @@ struct Churn {
 struct ChurnConnection {
     connection: Connection,
     outgoing: SendBuffer,
-    /// Sids of the current subscriptions, oldest first.
+    /// IDs of the active subscriptions, oldest first.
     sids: VecDeque<u64>,
     next_sid: u64,
 }
@@ -155,8 +155,7 @@ impl Churn {
         Ok(requests.into_parts())
     }
 
-    /// Replaces `changes` subscriptions of one connection with a single write. The connections take
-    /// turns.
+    /// Replaces `changes` subscriptions in a single write, choosing the connection round-robin.
     fn write(&mut self, step: u64, changes: u64) -> Result<()> {
         let index = usize::try_from(step % CONNECTIONS as u64)?;
         for _ in 0..changes {

@@ -9,17 +9,17 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::thread;
 use std::time::Instant;
 
-/// Fault that the test server causes.
+/// Fault injected by the test server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     None,
-    /// The message with this number is not delivered.
+    /// Drops the Nth message.
     Lose(u64),
-    /// The message with this number is delivered twice.
+    /// Delivers the Nth message twice.
     Repeat(u64),
-    /// One payload bit of the message with this number is changed.
+    /// Flips one payload bit in the Nth message.
     Corrupt(u64),
-    /// The server pauses for this time when it receives the message with this number.
+    /// Pauses the server for the given duration when it receives the Nth message.
     Pause(u64, Duration),
 }
 
@@ -37,18 +37,18 @@ struct Subscription {
     sid: String,
 }
 
-/// Minimal NATS server with the features that the load shapes need.
+/// Minimal NATS server that implements just enough to run the workloads.
 struct TestServer {
     clients: Vec<Client>,
     subscriptions: Vec<Subscription>,
     delivered: u64,
     fault: Fault,
-    /// Number of messages to queue groups on each subject. It determines the next member.
+    /// Per-subject message counter, used to pick queue group members round-robin.
     turns: HashMap<String, usize>,
 }
 
-/// Starts a server and returns its address. `pause` contains the number of a message and the time
-/// for which the server pauses when it receives this message.
+/// Starts a test server and returns its address. If `pause` is `Some((n, duration))`, the server
+/// stalls for `duration` on message `n`.
 pub(super) fn test_server(pause: Option<(u64, Duration)>) -> String {
     serve(pause.map_or(Fault::None, |(count, time)| Fault::Pause(count, time)))
 }

@@ -7,24 +7,24 @@ use std::fmt;
 use super::{CONNECTIONS_MAX, RATE_MAX};
 use crate::Result;
 
-/// Messages at a fixed rate, whether or not the server keeps up.
+/// Workload that publishes at a fixed rate, whether or not the server keeps up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Paced {
     pub(crate) pattern: Pattern,
-    /// Number of published messages per second, of all publishers together.
+    /// Total messages published per second across all publishers.
     pub(crate) per_second: usize,
     /// Number of subscribers.
     pub(crate) subscribers: usize,
 }
 
-/// Distribution of the messages over time and over connections.
+/// How a fixed-rate workload spreads its messages over time and across connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pattern {
-    /// Publishers with their own subject and subscriber take turns at even intervals.
+    /// Publishers take turns sending at regular intervals. Each has its own subject and subscriber.
     Pairs,
-    /// Publishers with their own subject and subscriber take turns, and 50 of them send at once.
+    /// Publishers send in bursts, 50 publishers at a time. Each has its own subject and subscriber.
     Bursts,
-    /// One publisher sends at even intervals to all subscribers.
+    /// One publisher sends to all subscribers at regular intervals.
     FanOut,
 }
 
@@ -35,8 +35,8 @@ const NAMES: [(&str, Pattern); 3] = [
 ];
 
 impl Paced {
-    /// Parses a name that is divided into the word and its numbers. Returns `None` if the word is
-    /// not the name of a load with a fixed message rate.
+    /// Parses a workload name that has been split into a prefix and a numeric suffix, such as
+    /// `paced` and `20000x500`. Returns `None` if `word` does not name a fixed-rate workload.
     ///
     /// # Errors
     /// Returns an error if the numbers are missing or out of range.

@@ -2,25 +2,24 @@
 
 use std::rc::Rc;
 
-/// Lengths of the messages in a stream that repeats the same sequence of messages.
+/// Message lengths for a byte stream that repeats a fixed sequence of messages.
 ///
-/// A position in the stream is the number of bytes since its start.
+/// Positions are byte offsets from the start of the stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MessageLengths {
-    /// End positions of the messages in the repeated sequence, in ascending order. If all messages
-    /// have the same length, there is one entry.
+    /// End offset of each message in the repeating sequence, in ascending order. Holds a single
+    /// entry if all messages are the same length.
     ends: Rc<[u64]>,
 }
 
 impl MessageLengths {
-    /// Creates the lengths of a stream in which all messages have `bytes` bytes. `bytes` must not
-    /// be 0.
+    /// Describes a stream in which every message is `bytes` long. `bytes` must be nonzero.
     pub(crate) fn uniform(bytes: usize) -> Self {
         Self::repeating([bytes])
     }
 
-    /// Creates the lengths of a stream that repeats these message lengths. There must be at least
-    /// one length, and none may be 0.
+    /// Describes a stream that cycles through the given message lengths. `lengths` must be
+    /// non-empty and must not contain 0.
     pub(crate) fn repeating(lengths: impl IntoIterator<Item = usize>) -> Self {
         let mut end = 0;
         let ends = lengths.into_iter().map(|bytes| {
@@ -42,7 +41,7 @@ impl MessageLengths {
         self.ends.last().copied().unwrap_or(1)
     }
 
-    /// Returns the length in bytes of the message with this index in the repeated sequence.
+    /// Returns the length in bytes of the message at index `place` in the repeating sequence.
     pub(crate) fn of(&self, place: usize) -> usize {
         let start = place.checked_sub(1).map_or(0, |before| self.ends[before]);
         usize::try_from(self.ends[place] - start).unwrap_or(usize::MAX)

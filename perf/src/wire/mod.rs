@@ -31,20 +31,20 @@ use crate::wire::scanner::{LINE_BYTES_MAX, Scanner};
 use crate::wire::target::Target;
 use crate::wire::tls::{Handshake, Session};
 
-/// Time without progress on a connection after which the load test fails.
+/// How long a connection may stall before the load test fails.
 pub(crate) const STALL_TIMEOUT: Timespec = Timespec {
     tv_sec: 20,
     tv_nsec: 0,
 };
 
-/// Maximum size of a read from a connection, in bytes.
+/// Maximum number of bytes per socket read.
 pub(crate) const READ_BYTES: usize = 256 * 1024;
 
-/// Maximum size of a read on connections with little input, in bytes. With TLS, it has room for
-/// more than three records.
+/// Maximum number of bytes per read on low-traffic connections. Large enough for more than three
+/// TLS records.
 pub(crate) const SMALL_READ_BYTES: usize = 64 * 1024;
 
-/// Response to a PING of the server.
+/// Reply to a server PING.
 pub(crate) const PONG: &[u8] = b"PONG\r\n";
 
 /// Non-blocking connection to a server.
@@ -55,7 +55,7 @@ pub(crate) struct Connection {
     tls: Option<Box<Session>>,
     /// Counter for the received messages.
     pub(crate) scanner: Scanner,
-    /// Whether the server is the relay of `perf floor`.
+    /// Whether the peer is the `perf floor` relay rather than a real NATS server.
     pub(crate) is_floor: bool,
 }
 
@@ -88,8 +88,8 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Subscribes with sid 1 and waits until the server has processed the subscription. `lengths`
-    /// contains the lengths of the expected messages. `None` means that no message may arrive.
+    /// Subscribes with subscription ID 1 and waits for the server to process it. `lengths` gives
+    /// the expected message lengths; with `None`, receiving any message is an error.
     ///
     /// # Errors
     /// Returns an error if the server refuses the subscription or the connection ends.
@@ -105,8 +105,8 @@ impl Connection {
         self.ping()
     }
 
-    /// Joins a queue group with sid 1 and waits until the server has processed the subscription.
-    /// `lengths` contains the lengths of the expected messages.
+    /// Joins a queue group with subscription ID 1 and waits for the server to process it. `lengths`
+    /// gives the expected message lengths.
     ///
     /// # Errors
     /// Returns an error if the server refuses the subscription or the connection ends.
@@ -121,8 +121,8 @@ impl Connection {
         self.ping()
     }
 
-    /// Sends a PING and waits for the PONG. The server has then processed everything that was sent
-    /// before.
+    /// Sends a PING and waits for the PONG, which confirms that the server has processed everything
+    /// sent so far.
     ///
     /// # Errors
     /// Returns an error if the connection ends or makes no progress for 20 s.
@@ -136,7 +136,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends all bytes, and waits if the socket does not accept them at once.
+    /// Sends all of `bytes`, blocking while the socket is full.
     ///
     /// # Errors
     /// Returns an error if the connection ends or makes no progress for 20 s.
@@ -151,11 +151,11 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends as many bytes as the socket accepts, and returns their number. With TLS, some of these
-    /// bytes may be buffered until the next call.
+    /// Sends as much as possible without blocking and returns the number of bytes accepted. With
+    /// TLS, some of them may stay buffered until the next call.
     ///
     /// # Errors
-    /// Returns an error if the connection has ended.
+    /// Returns an error if the connection is closed.
     pub(crate) fn try_send(&mut self, bytes: &[u8]) -> Result<usize> {
         let sent = match &mut self.tls {
             Some(tls) => tls.send(&self.stream, bytes),
@@ -168,8 +168,8 @@ impl Connection {
         }
     }
 
-    /// Returns whether bytes are buffered that the socket has not accepted. This only happens with
-    /// TLS. The next call to [`Connection::try_send`] sends them, even if it has no new bytes.
+    /// Returns whether buffered TLS data is still waiting to be written. Calling
+    /// [`Connection::try_send`] flushes it, even with an empty slice.
     pub(crate) fn has_unsent(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.has_unsent())
     }
@@ -185,10 +185,10 @@ impl Connection {
         self.answer_pings()
     }
 
-    /// Answers all received PINGs. The last sent message must be complete.
+    /// Answers all pending PINGs. Must not be called while a message is partially sent.
     ///
     /// # Errors
-    /// Returns an error if the connection has ended.
+    /// Returns an error if the connection is closed.
     pub(crate) fn answer_pings(&mut self) -> Result<()> {
         while self.scanner.pings > 0 {
             self.scanner.pings -= 1;
@@ -200,7 +200,7 @@ impl Connection {
     /// Reads once and counts the received messages. Does not wait for input.
     ///
     /// # Errors
-    /// Returns an error if the connection has ended or the server sent `-ERR`.
+    /// Returns an error if the connection is closed or the server sent `-ERR`.
     pub(crate) fn receive(&mut self, buffer: &mut [u8]) -> Result<()> {
         if let Some(tls) = &mut self.tls {
             return tls.receive(&self.stream, buffer, false, &mut self.scanner);
@@ -209,14 +209,13 @@ impl Connection {
         self.scanner.scan(&buffer[..count])
     }
 
-    /// Counts received messages, but only inspects the start of the next one. Does not wait for
-    /// input.
+    /// Counts incoming messages without blocking, inspecting only the start of the next message.
     ///
     /// The kernel discards the input that follows without copying it. With TLS, the input is copied
     /// but not decrypted. The count is the same as with [`Connection::receive`].
     ///
     /// # Errors
-    /// Returns an error if the connection has ended, or if the inspected input is not a message or
+    /// Returns an error if the connection is closed, or if the inspected input is not a message or
     /// control line.
     pub(crate) fn receive_skipping(&mut self, buffer: &mut [u8]) -> Result<()> {
         if let Some(tls) = &mut self.tls {
@@ -243,7 +242,7 @@ impl Connection {
         }
     }
 
-    /// Reads once into `buffer` and returns the number of bytes. Returns 0 if there is no input.
+    /// Reads once into `buffer`. Returns the number of bytes read, or 0 if no data is available.
     fn read(&mut self, buffer: &mut [u8]) -> Result<usize> {
         match self.stream.read(buffer) {
             Ok(0) => Err("the server closed the connection".into()),
@@ -257,8 +256,8 @@ impl Connection {
         wait_for(&[(self, flags)]).map(drop)
     }
 
-    /// Creates the error for a failed send. It includes an error message from the server if there
-    /// is one, because servers often send the reason before they close a connection.
+    /// Builds the error for a failed send, including any error message that the server sent.
+    /// Servers often give a reason before closing a connection.
     fn end_reason(&mut self, failure: &str) -> Box<dyn std::error::Error> {
         let mut buffer = vec![0; SMALL_READ_BYTES];
         match self.receive(&mut buffer) {
@@ -283,8 +282,8 @@ pub(crate) fn wait_for(connections: &[(&Connection, PollFlags)]) -> Result<Vec<P
     ready.ok_or_else(|| format!("no progress for {} s", STALL_TIMEOUT.tv_sec).into())
 }
 
-/// Waits until at least one connection is ready, for at most `limit`. Returns the events of each
-/// connection, or `None` after a timeout. If a signal interrupts the call, there are no events.
+/// Waits up to `limit` for any connection to become ready. Returns each connection's events, or
+/// `None` on timeout. The events are empty if a signal interrupts the wait.
 ///
 /// # Errors
 /// Returns an error if the system call fails.
@@ -304,7 +303,7 @@ pub(crate) fn wait_until(
     }
 }
 
-/// Buffer for bytes that a socket does not accept at once.
+/// Buffer for outgoing data that could not be written to the socket immediately.
 #[derive(Debug, Default)]
 pub(crate) struct SendBuffer {
     bytes: Vec<u8>,
@@ -317,7 +316,8 @@ impl SendBuffer {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// Returns whether the connection must be polled for writing, because there are bytes to send.
+    /// Returns whether there is unsent data, in which case the connection must be polled for
+    /// writability.
     pub(crate) fn wants_write(&self, connection: &Connection) -> bool {
         self.len() > 0 || connection.has_unsent()
     }
@@ -330,7 +330,7 @@ impl SendBuffer {
     /// Sends as many bytes as the socket accepts.
     ///
     /// # Errors
-    /// Returns an error if the connection has ended.
+    /// Returns an error if the connection is closed.
     pub(crate) fn flush(&mut self, connection: &mut Connection) -> Result<()> {
         if self.wants_write(connection) {
             self.sent += connection.try_send(&self.bytes[self.sent..])?;

@@ -12,7 +12,7 @@ use crate::Result;
 use crate::wire::lengths::MessageLengths;
 use crate::wire::verify::Checker;
 
-/// Maximum length of a control line from the server, in bytes. The longest one is INFO of a large
+/// Maximum length of a control line from the server, in bytes. Sized for the INFO line of a large
 /// cluster.
 pub(crate) const LINE_BYTES_MAX: usize = 64 * 1024;
 
@@ -22,25 +22,26 @@ const INSPECT_BYTES: usize = 512;
 
 const PING: &[u8] = b"PING\r\n";
 
-/// Possible beginnings of the input that follows a message.
+/// Prefixes of the protocol operations that may follow a message.
 const STARTS: [&[u8]; 5] = [b"MSG ", PING, b"PONG\r\n", b"INFO ", b"-ERR "];
 
 /// Counts the messages and control lines that arrive on a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Scanner {
-    /// Lengths of the expected messages. `None` means that no message may arrive.
+    /// Expected message lengths. If `None`, receiving any message is an error.
     lengths: Option<MessageLengths>,
-    /// Index of the current or next message in the repeated sequence of `lengths`.
+    /// Index into `lengths` of the message being received or expected next.
     cycle_index: usize,
-    /// Length of the current or next message, in bytes. 0 means that no message may arrive.
+    /// Length in bytes of the message being received or expected next, or 0 if no messages are
+    /// expected.
     message_bytes: usize,
-    /// Number of bytes of the current message that have not arrived yet.
+    /// Number of bytes still needed to complete the current message.
     ///
-    /// Invariant: the number is lower than `message_bytes`, or both are 0.
+    /// Invariant: less than `message_bytes`, unless both are 0.
     missing_bytes: usize,
     /// Whether bytes were skipped since the scanner last saw the start of a message.
     needs_realignment: bool,
-    /// Received part of an incomplete control line.
+    /// Buffer for a partially received control line.
     line: Vec<u8>,
     /// Parser that verifies all input, if verification is enabled.
     checker: Option<Box<Checker>>,
@@ -53,14 +54,13 @@ pub(crate) struct Scanner {
 }
 
 impl Scanner {
-    /// Sets the lengths of the expected messages. This must happen before the first message
-    /// arrives.
+    /// Sets the expected message lengths. Must be called before the first message arrives.
     pub(crate) fn expect_messages(&mut self, lengths: MessageLengths) {
         self.message_bytes = lengths.of(0);
         self.lengths = Some(lengths);
     }
 
-    /// Enables the verification of all messages that follow.
+    /// Enables verification of all subsequent messages.
     pub(crate) fn check_with(&mut self, checker: Checker) {
         self.checker = Some(Box::new(checker));
     }
@@ -72,8 +72,8 @@ impl Scanner {
             .then_some(self.missing_bytes + INSPECT_BYTES)
     }
 
-    /// Returns whether the last inspected input started where a message was expected. If so, the
-    /// bytes that follow can be skipped.
+    /// Returns whether the scanner is in sync with the message boundaries, so that input can safely
+    /// be skipped.
     pub(crate) fn is_aligned(&self) -> bool {
         self.can_skip() && !self.needs_realignment
     }
@@ -82,8 +82,8 @@ impl Scanner {
         self.lengths.is_some() && self.line.is_empty() && self.checker.is_none()
     }
 
-    /// Returns how many of the next `bytes_max` bytes can be skipped. They end at a message
-    /// boundary. Returns `None` if no byte can be skipped.
+    /// Returns how many bytes to skip to reach the last message boundary within `bytes_max`, or
+    /// `None` if nothing can be skipped.
     pub(crate) fn bytes_to_skip(&self, bytes_max: usize) -> Option<usize> {
         let lengths = self.lengths.as_ref()?;
         let position = self.position(lengths);
@@ -92,8 +92,8 @@ impl Scanner {
         (self.is_aligned() && bytes > 0).then_some(bytes)
     }
 
-    /// Counts bytes that were skipped without inspection. The next scanned bytes must match the new
-    /// position.
+    /// Advances the stream position by `count` bytes without inspecting them. The next scan
+    /// verifies the new position.
     pub(crate) fn skip(&mut self, count: usize) {
         if let Some(lengths) = self.lengths.clone() {
             self.move_to(self.position(&lengths) + count as u64, &lengths);
@@ -101,13 +101,13 @@ impl Scanner {
         }
     }
 
-    /// Returns how many bytes of messages have arrived.
+    /// Returns the total number of message bytes received.
     fn position(&self, lengths: &MessageLengths) -> u64 {
         let begun = (self.message_bytes - self.missing_bytes) % self.message_bytes;
         lengths.position_after(self.messages) + begun as u64
     }
 
-    /// Sets how many bytes of messages have arrived, and updates the message count.
+    /// Moves to byte offset `position` in the message stream and updates the message count.
     fn move_to(&mut self, position: u64, lengths: &MessageLengths) {
         self.messages = lengths.messages_until(position);
         self.cycle_index = usize::try_from(self.messages % lengths.len() as u64).unwrap_or(0);
@@ -115,7 +115,8 @@ impl Scanner {
         self.missing_bytes = missing_at(position, lengths);
     }
 
-    /// Checks that the skipped bytes were messages, with at most one PING between them.
+    /// Resynchronizes with the message boundaries after skipping input. Fails unless the skipped
+    /// bytes were messages plus at most one PING.
     fn realign(&mut self, bytes: &[u8], lengths: &MessageLengths) -> Result<()> {
         // Position in the stream if the skipped bytes contained a PING.
         let shifted = self.position(lengths).checked_sub(PING.len() as u64);
@@ -143,11 +144,11 @@ impl Scanner {
         Ok(())
     }
 
-    /// Counts the messages and control lines in the next bytes of the connection.
+    /// Counts the messages and control lines in the next chunk of input.
     ///
     /// # Errors
     /// Returns an error if the server sent `-ERR`, a message of unexpected length or an unknown
-    /// control line. If verification is enabled, its errors are returned, too.
+    /// control line. Also fails if verification is enabled and detects a problem.
     pub(crate) fn scan(&mut self, mut bytes: &[u8]) -> Result<()> {
         if let Some(checker) = &mut self.checker {
             let taken = checker.take(bytes)?;
@@ -193,7 +194,7 @@ impl Scanner {
         Ok(())
     }
 
-    /// Counts the current message and continues with the next one.
+    /// Counts the current message as received and advances to the next.
     fn finish_message(&mut self) {
         self.messages += 1;
         if let Some(lengths) = &self.lengths
@@ -219,14 +220,14 @@ impl Scanner {
     }
 }
 
-/// Returns the number of bytes from `position` to the end of the message, or 0 between two
-/// messages.
+/// Returns the number of bytes from `position` to the next message boundary, or 0 if it is on a
+/// boundary.
 fn missing_at(position: u64, lengths: &MessageLengths) -> usize {
     usize::try_from(lengths.boundary_at_or_after(position) - position).unwrap_or(usize::MAX)
 }
 
-/// Returns whether a message or control line starts after `missing_bytes` bytes. Returns `None` if
-/// that position has not been received yet.
+/// Returns whether a message or control line starts at offset `missing_bytes`, or `None` if `bytes`
+/// is too short to tell.
 fn starts_operation(bytes: &[u8], missing_bytes: usize) -> Option<bool> {
     let rest = bytes.get(missing_bytes..).filter(|rest| !rest.is_empty())?;
     let is_start = STARTS
@@ -293,7 +294,7 @@ mod tests {
         bytes
     }
 
-    /// Skips the first `skipped` bytes and scans the rest in pieces of `piece` bytes.
+    /// Skips the first `skipped` bytes and scans the rest in chunks of `piece` bytes.
     fn scan_after_skip(bytes: &[u8], skipped: usize, piece: usize) -> Result<Scanner> {
         let mut scanner = scanner(32);
         scanner.skip(skipped);
@@ -349,9 +350,10 @@ mod tests {
         assert_eq!(Scanner::default().bytes_to_skip(100), None);
     }
 
-    /// Returns eight messages with payloads of 14, 5 and 0 bytes in turn, followed by a PONG. A
-    /// PING is inserted after the first `ping_after` messages. Also returns the message lengths and
-    /// the number of messages.
+    /// Builds a test stream of eight messages followed by a PONG.
+    ///
+    /// Payload sizes cycle through 14, 5 and 0 bytes, and a PING is inserted after `ping_after`
+    /// messages. Returns the stream, the message lengths and the message count.
     fn mixed(ping_after: Option<usize>) -> (Vec<u8>, MessageLengths, u64) {
         let cycle = [14, 5, 0].map(|size| {
             let payload = "x".repeat(size);

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::Result;
 
-/// Name and password of a user.
+/// Username and password for logging in to a server.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Login {
     /// Name of the user.
@@ -23,14 +23,14 @@ impl fmt::Debug for Login {
     }
 }
 
-/// Server to connect to: its address, the login, and whether it must use TLS.
+/// Address, credentials and TLS requirement for connecting to a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Target {
     /// Server address in the form `host:port`.
     pub(crate) address: String,
-    /// Login that clients use. `None` means that they send no credentials.
+    /// Credentials that clients send, if any.
     pub(crate) login: Option<Login>,
-    /// Whether the server must use TLS. Otherwise TLS is used only if the server requires it.
+    /// Whether to insist on TLS. If `false`, TLS is used only when the server requires it.
     pub(crate) requires_tls: bool,
 }
 
@@ -51,7 +51,7 @@ impl fmt::Display for Target {
 }
 
 impl Target {
-    /// Returns whether a TLS handshake follows `info`, which is the first line from the server.
+    /// Returns whether the server's initial INFO line calls for a TLS handshake.
     ///
     /// # Errors
     /// Returns an error if the line is not INFO, or if the target requires TLS and the server does

@@ -23,15 +23,15 @@ use crate::wire::scanner::LINE_BYTES_MAX;
 /// verified.
 pub(crate) const STAMP_BYTES: usize = 16;
 
-/// Number of bits for the sequence number in a [`Stamp`]. The other bits contain the stream number.
+/// Width of the sequence number in a [`Stamp`], in bits. The remaining bits hold the stream ID.
 const SEQUENCE_BITS: u32 = 40;
 
-/// Verification data in a payload, which identifies the message.
+/// Message identifier embedded in a payload so that subscribers can verify delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
-    /// Number of the message stream, below 2^24. Messages of a stream must arrive in order.
+    /// Stream ID, less than 2^24. Messages within a stream must arrive in order.
     pub(crate) stream: u32,
-    /// Number of the message in its stream, starting at 0 and below 2^40.
+    /// Zero-based sequence number within the stream, less than 2^40.
     pub(crate) sequence: u64,
 }
 
@@ -58,9 +58,9 @@ impl Stamp {
     }
 }
 
-/// Computes a checksum that detects accidental changes. It does not protect against attacks.
+/// Computes a non-cryptographic checksum for detecting accidental corruption.
 ///
-/// A change of a single input bit changes about half of the bits in the result.
+/// Flipping one input bit flips about half of the output bits.
 fn checksum(word: u64, rest: &[u8]) -> u64 {
     let mix = |sum: u64, word: u64| {
         let sum = (sum ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -76,12 +76,12 @@ fn checksum(word: u64, rest: &[u8]) -> u64 {
     mix(sum, u64::from_le_bytes(last))
 }
 
-/// Sequence numbers that the members of a queue group have received together.
+/// Tracks the sequence numbers received by any member of a queue group.
 #[derive(Debug, Default)]
 pub(crate) struct QueueGroup {
     /// Lowest sequence number that has not been received.
     next: u64,
-    /// Received sequence numbers above `next`.
+    /// Sequence numbers received out of order, ahead of `next`.
     received_ahead: BTreeSet<u64>,
 }
 
@@ -98,38 +98,38 @@ impl QueueGroup {
     }
 }
 
-/// Rule for the messages that a connection must receive.
+/// Delivery guarantee to verify on a connection.
 #[derive(Debug)]
 enum Rule {
-    /// Each subscription receives all messages of its streams, once and in order.
+    /// Each subscription receives every message in its streams exactly once and in order.
     Complete,
-    /// The members of a queue group receive each message once, and each member receives its
-    /// messages in order.
+    /// Each message reaches exactly one queue group member, and each member sees its messages in
+    /// order.
     Shared(Rc<RefCell<QueueGroup>>),
 }
 
-/// Number of messages, PINGs and PONGs in a piece of input.
+/// Number of messages, PINGs and PONGs in a chunk of input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct InputCounts {
-    /// Number of complete and correct messages.
+    /// Number of complete messages that passed verification.
     pub(crate) messages: u64,
     pub(crate) pings: u64,
     pub(crate) pongs: u64,
 }
 
-/// Parses and verifies all input of a connection.
+/// Parses and verifies everything received on a connection.
 #[derive(Debug)]
 pub(crate) struct Checker {
     rule: Rule,
-    /// Next expected sequence number for each pair of a subscription and a stream.
+    /// Next expected sequence number, keyed by subscription ID and stream ID.
     due: HashMap<(u64, u32), u64>,
-    /// Received part of an incomplete protocol operation.
+    /// Buffer for a partially received protocol operation.
     partial: Vec<u8>,
 }
 
 impl Checker {
-    /// Creates a checker for a connection whose subscriptions receive all messages of their
-    /// streams.
+    /// Creates a checker that expects each subscription to receive every message exactly once and
+    /// in order.
     pub(crate) fn complete() -> Self {
         Self::of(Rule::Complete)
     }
@@ -147,7 +147,7 @@ impl Checker {
         }
     }
 
-    /// Parses and verifies the next bytes of the connection.
+    /// Parses and verifies the next chunk of input.
     ///
     /// # Errors
     /// Returns an error if a message is missing, repeated, changed or out of order. It also returns

@@ -5,7 +5,7 @@ use crate::args::{self, Command as Typed};
 use crate::compare::cells::tests::cell;
 use crate::compare::peers::Peer;
 
-/// Parses a command line of `perf compare`.
+/// Parses a `perf compare` command line.
 pub(crate) fn plan(line: &str) -> Plan {
     match args::parse(line.split_whitespace().map(str::to_owned)) {
         Ok(Typed::Compare(plan)) => *plan,
@@ -13,8 +13,8 @@ pub(crate) fn plan(line: &str) -> Plan {
     }
 }
 
-/// Creates the test results of a comparison with one scenario. Each server has a name and a list of
-/// CPU costs, see [`cell`].
+/// Builds fake results for a single-scenario comparison. `costs` pairs each server name with its
+/// CPU costs; see [`cell`].
 pub(crate) fn record<'a>(plan: &'a Plan, costs: &[(&str, &[i64])]) -> Record<'a> {
     let server = |name: &str| {
         TestedServer::new(

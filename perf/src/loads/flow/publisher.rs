@@ -11,23 +11,21 @@ use crate::wire::{Connection, PONG};
 pub(in crate::loads) struct Publisher {
     pub(super) connection: Connection,
     batch: Batch,
-    /// Number of message bytes sent since the start. Invariant: not greater than `end_bytes`.
+    /// Total message bytes sent so far. Never exceeds `end_bytes`.
     sent_bytes: u64,
-    /// Value of `sent_bytes` at the end of the current phase. It is `u64::MAX` if the end is not
-    /// known yet.
+    /// Value of `sent_bytes` at which the current phase ends, or `u64::MAX` if not yet known.
     end_bytes: u64,
-    /// Remaining bytes of a PONG that is being sent.
+    /// Unsent bytes of a pending PONG.
     reply: &'static [u8],
     stamps: Option<Stamps>,
 }
 
-/// State for writing verification data, such as sequence numbers, into the messages of a batch. It
-/// is updated each time the batch is sent.
+/// State for writing fresh sequence numbers and other verification data into a batch each time it
+/// is sent.
 struct Stamps {
-    /// Number of the message stream that each message in the batch belongs to. Messages of a stream
-    /// must arrive in order.
+    /// Stream ID of each message in the batch. Messages within a stream must arrive in order.
     streams: Vec<u32>,
-    /// Next sequence number of each message stream.
+    /// Next sequence number for each stream ID.
     next: HashMap<u32, u64>,
     /// Value of `sent_bytes` when verification data was last written to the batch.
     done_at: Option<u64>,
@@ -46,8 +44,8 @@ impl Publisher {
         }
     }
 
-    /// Enables verification data in the payloads. `streams` has the number of the message stream
-    /// for each message in the batch.
+    /// Enables verification data in payloads. `streams` gives the stream ID of each message in the
+    /// batch.
     pub(in crate::loads) fn stamp_with(&mut self, streams: Vec<u32>) {
         self.stamps = Some(Stamps {
             streams,
@@ -66,7 +64,7 @@ impl Publisher {
         self.batch.lengths.mean()
     }
 
-    /// Starts a load phase in which `messages` messages are sent. `None` means no limit.
+    /// Starts a load test phase that sends the given number of messages. `None` means no limit.
     pub(super) fn begin_phase(&mut self, messages: Option<u64>) {
         self.end_bytes = messages.map_or(u64::MAX, |messages| {
             self.batch
@@ -75,12 +73,12 @@ impl Publisher {
         });
     }
 
-    /// Ends the load phase after the current message.
+    /// Stops publishing once the current message has been fully sent.
     pub(super) fn end(&mut self) {
         self.end_bytes = self.end_bytes.min(self.next_boundary());
     }
 
-    /// Returns whether all messages of the load phase have been sent.
+    /// Returns whether all messages for the current phase have been sent.
     pub(super) fn is_done(&self) -> bool {
         self.sent_bytes == self.end_bytes
     }
@@ -90,8 +88,8 @@ impl Publisher {
         self.batch.lengths.boundary_at_or_after(self.sent_bytes)
     }
 
-    /// Writes once to the socket, with up to `budget_bytes` of messages. PINGs of the server are
-    /// answered between two messages.
+    /// Writes up to `budget_bytes` of message data to the socket in one call. Server PINGs are
+    /// answered at message boundaries.
     pub(super) fn write(&mut self, budget_bytes: u64) -> Result<()> {
         let is_between = self.sent_bytes == self.next_boundary();
         if is_between && self.reply.is_empty() && self.connection.scanner.pings > 0 {
@@ -141,7 +139,8 @@ impl Publisher {
     }
 }
 
-/// Converts a byte position within a batch to an index. A batch is much smaller than 4 GiB.
+/// Converts a byte offset within a batch to `usize`. It always fits, because batches are far
+/// smaller than 4 GiB.
 fn index(position: u64) -> usize {
     usize::try_from(position).unwrap_or(usize::MAX)
 }

@@ -13,10 +13,10 @@ use crate::wire::Connection;
 use crate::wire::lengths::MessageLengths;
 use crate::wire::verify::{Checker, QueueGroup};
 
-/// Name of the queue group that the subscribers of the `queue` load join.
+/// Queue group name used by the `queue` workload.
 const QUEUE: &str = "workers";
 
-/// Opens the connections of a load test, subscribes, and prepares the messages.
+/// Sets up the connections, subscriptions and messages for a load test.
 pub(super) fn open(scenario: &Scenario, load: &Load) -> Result<Flow> {
     let (publishers, subscribers, delivery) = match scenario.shape {
         Shape::FanOut(count) => (1, count, Delivery::Each),

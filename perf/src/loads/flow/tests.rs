@@ -5,8 +5,8 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::thread::{self, JoinHandle};
 
-/// Number of bytes that the test server reads between two PINGs. It is not a multiple of the
-/// message length.
+/// Number of bytes the test server reads between PINGs. Deliberately not a multiple of the message
+/// length.
 const PING_EVERY_BYTES: usize = 10_007;
 
 /// Number of messages that the tests publish in the measured phase.

@@ -26,7 +26,7 @@ use crate::Result;
 /// Maximum size of a TLS record with its header, in bytes. Source: RFC 8446, section 5.2.
 pub(crate) const RECORD_BYTES_MAX: usize = 5 + 16 * 1024 + 256;
 
-/// Server name in the handshake. Certificates are not compared with it.
+/// Server name sent in the TLS handshake. It is not checked against the certificate.
 const SERVER_NAME: &str = "localhost";
 
 /// TLS configuration that all connections share.
@@ -89,17 +89,18 @@ impl ServerCertVerifier for AcceptAnyCertificate {
     }
 }
 
-/// Running TLS handshake. The caller transfers the data between it and the socket.
+/// TLS handshake in progress. The caller is responsible for all socket I/O.
 pub(crate) struct Handshake {
     connection: UnbufferedClientConnection,
     /// Received handshake data that has not been processed yet.
     incoming: Vec<u8>,
-    /// Handshake data for the server. The caller must remove the data that it has sent.
+    /// Handshake data waiting to be sent to the server. The caller must remove bytes once they are
+    /// sent.
     pub(crate) outgoing: Vec<u8>,
 }
 
 impl Handshake {
-    /// Starts a TLS handshake. Its first message is then in `outgoing`.
+    /// Starts a TLS handshake and queues its first message in `outgoing`.
     ///
     /// # Errors
     /// Returns an error if rustls does not support the configuration.
@@ -115,8 +116,8 @@ impl Handshake {
         Ok(handshake)
     }
 
-    /// Processes handshake data from the server. Returns whether the handshake is complete, apart
-    /// from the data in `outgoing`.
+    /// Processes handshake data from the server. Returns `true` once the handshake is complete,
+    /// although `outgoing` may still need to be sent.
     ///
     /// # Errors
     /// Returns an error if the server refuses the handshake or sends other data.

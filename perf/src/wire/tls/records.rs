@@ -16,17 +16,16 @@ use super::RECORD_BYTES_MAX;
 use crate::Result;
 use crate::wire::scanner::Scanner;
 
-/// Length of a TLS record header, in bytes. It contains the type, the version and the length.
+/// Size of a TLS record header (type, version and length), in bytes.
 const HEADER_BYTES: usize = 5;
 
-/// Length of the data that follows the content of a TLS record, in bytes. It consists of the
-/// content type and the authentication tag.
+/// Size of a TLS record trailer (content type and authentication tag), in bytes.
 const TRAILER_BYTES: usize = 1 + 16;
 
-/// Maximum length of the content of a TLS record, in bytes.
+/// Maximum plaintext size of a TLS record, in bytes.
 const CONTENT_BYTES_MAX: usize = 16 * 1024;
 
-/// Maximum length of the data that is encrypted for one write, in bytes.
+/// Maximum number of plaintext bytes encrypted per write.
 const SEND_BYTES_MAX: usize = 128 * 1024;
 
 const CHANGE_CIPHER_SPEC: u8 = 20;
@@ -40,7 +39,7 @@ const NEW_SESSION_TICKET: u8 = 4;
 /// TLS alert that announces the end of the connection.
 const CLOSE_NOTIFY: [u8; 2] = [1, 0];
 
-/// Encryption key for one direction of a TLS connection, and the number of the next record.
+/// Encryption key and record sequence number for one direction of a TLS connection.
 struct Direction {
     key: LessSafeKey,
     iv: [u8; 12],
@@ -60,8 +59,8 @@ impl Direction {
         })
     }
 
-    /// Returns the nonce for the next TLS record. Its last eight bytes are combined with the record
-    /// number. Source: RFC 8446, section 5.3.
+    /// Returns the nonce for the next TLS record: the IV with the sequence number XORed into its
+    /// last eight bytes. Source: RFC 8446, section 5.3.
     fn next_nonce(&mut self) -> Nonce {
         let mut nonce = self.iv;
         for (byte, of_sequence) in nonce[4..].iter_mut().zip(self.sequence.to_be_bytes()) {
@@ -72,14 +71,14 @@ impl Direction {
     }
 }
 
-/// TLS connection after the handshake.
+/// Established TLS session.
 pub(crate) struct Session {
     sealing: Direction,
     opening: Direction,
-    /// Encrypted TLS records. The first `sent` bytes have been sent.
+    /// Outgoing encrypted records, of which the first `sent` bytes have already been written.
     outgoing: Vec<u8>,
     sent: usize,
-    /// Received part of an incomplete TLS record.
+    /// Buffer for a partially received TLS record.
     partial: Vec<u8>,
 }
 
@@ -91,8 +90,8 @@ impl std::fmt::Debug for Session {
 }
 
 impl Session {
-    /// Creates a TLS session from the keys of a handshake. `incoming` is data that was received
-    /// after it.
+    /// Creates a TLS session from the negotiated keys. `incoming` holds any data already received
+    /// after the handshake.
     pub(super) fn new(secrets: &ExtractedSecrets, incoming: Vec<u8>) -> Result<Self> {
         Ok(Self {
             sealing: Direction::new(&secrets.tx)?,
@@ -103,13 +102,13 @@ impl Session {
         })
     }
 
-    /// Returns whether encrypted data is waiting for the socket.
+    /// Returns whether encrypted data is waiting to be written to the socket.
     pub(crate) fn has_unsent(&self) -> bool {
         self.sent < self.outgoing.len()
     }
 
-    /// Encrypts and sends data. Returns how many bytes were encrypted, or 0 if earlier data is
-    /// still waiting.
+    /// Encrypts and sends data. Returns the number of bytes consumed, or 0 if earlier data has not
+    /// been flushed yet.
     ///
     /// Data that the socket does not accept is buffered, see [`Session::has_unsent`].
     ///
@@ -130,14 +129,14 @@ impl Session {
         Ok(bytes.len())
     }
 
-    /// Sends a closing alert if the socket accepts it without waiting.
+    /// Sends a TLS `close_notify` alert, if that is possible without blocking.
     pub(crate) fn close(&mut self, socket: &TcpStream) {
         // The connection ends in any case, so errors do not matter.
         let _ = self.seal(ALERT, &CLOSE_NOTIFY);
         let _ = self.flush(socket);
     }
 
-    /// Writes encrypted data to the socket once, as much as it accepts.
+    /// Writes as much buffered ciphertext as the socket accepts in one call.
     fn flush(&mut self, mut socket: &TcpStream) -> std::io::Result<()> {
         match socket.write(&self.outgoing[self.sent..]) {
             Ok(count) => self.sent += count,
@@ -176,7 +175,7 @@ impl Session {
     /// `buffer` is temporary and must have room for several records.
     ///
     /// # Errors
-    /// Returns an error if the connection has ended, a record is invalid, or the scanner fails.
+    /// Returns an error if the connection is closed, a record is invalid, or the scanner fails.
     pub(crate) fn receive(
         &mut self,
         mut socket: &TcpStream,
@@ -201,7 +200,7 @@ impl Session {
         self.take(&mut buffer[..held + count], is_skipping, scanner)
     }
 
-    /// Processes the complete TLS records in `bytes`, and keeps the rest.
+    /// Processes the complete TLS records in `bytes` and buffers any trailing partial record.
     fn take(&mut self, bytes: &mut [u8], is_skipping: bool, scanner: &mut Scanner) -> Result<()> {
         let mut rest = bytes;
         // Whether a record of this read has been inspected and was at the expected position.

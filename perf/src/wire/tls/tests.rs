@@ -13,10 +13,10 @@ use crate::wire::scanner::Scanner;
 
 const MESSAGE: &[u8] = b"MSG foo 1 16\r\nxxxxxxxxxxxxxxxx\r\n";
 
-/// Sizes of the writes by the test server, in bytes. They determine the sizes of the TLS records.
+/// Write sizes used by the test server, in bytes. They determine the TLS record sizes.
 const WRITE_SIZES: [usize; 4] = [1, 37, 5000, 1 << 20];
 
-/// TLS connection of the test server.
+/// Server side of a TLS test connection.
 pub(crate) type TlsStream = StreamOwned<ServerConnection, TcpStream>;
 
 /// Creates the TLS configuration of the test server, with a self-signed certificate and default
@@ -34,8 +34,8 @@ fn server_config() -> Arc<ServerConfig> {
     Arc::new(config)
 }
 
-/// Starts a server and returns its address. It sends `line` on each connection, and then runs
-/// `handler` with TLS.
+/// Starts a test server and returns its address. For each connection, the server sends `line` and
+/// then runs `handler` over TLS.
 pub(crate) fn serve_each(
     line: &'static [u8],
     handler: impl Fn(&mut TlsStream) + Clone + Send + 'static,
@@ -56,8 +56,8 @@ pub(crate) fn serve_each(
     address
 }
 
-/// Starts a server that accepts one connection and runs `handler` with TLS. Returns the client's
-/// socket and the thread of the server.
+/// Starts a test server that accepts one connection and runs `handler` over TLS. Returns the client
+/// socket and the server's thread handle.
 fn serve<T: Send + 'static>(
     handler: impl FnOnce(&mut TlsStream) -> T + Send + 'static,
 ) -> (TcpStream, JoinHandle<T>) {
