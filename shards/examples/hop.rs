@@ -15,14 +15,14 @@ use std::sync::mpsc::channel;
 use frame::{Case, Measured, measure};
 use gnatsd_shards::{Config, DriverChoice, Io, LaneConfig, Lanes, Next, Service, ShardId, start};
 
-/// Maximum number of entries in a lane, as in the server.
+/// Capacity of each inter-shard queue, in entries. Matches the server's setting.
 const ENTRIES: usize = 8;
-/// Number of lanes from each shard to each other shard. The server has one for interest and one for
-/// messages.
+/// Number of queues from one shard to another. The server uses two: one for subscription changes
+/// and one for messages.
 const KINDS: usize = 2;
-/// Index of the lane for messages.
+/// Index of the inter-shard queue that carries messages.
 const DATA: usize = 1;
-/// Capacity of a batch in bytes. The content is not used.
+/// Capacity of each batch buffer, in bytes. The contents do not matter to the benchmark.
 const BATCH_BYTES: usize = 32 * 1024;
 
 const CASES: [Case; 4] = [
@@ -56,7 +56,7 @@ fn main() {
     frame::run(&CASES);
 }
 
-/// Service that stops in its first turn.
+/// Service that stops its shard immediately.
 struct StopAtOnce;
 
 impl Service for StopAtOnce {
@@ -70,7 +70,7 @@ impl Service for StopAtOnce {
     }
 }
 
-/// Starts `shards` shards and returns their lanes, ordered by shard number.
+/// Starts the given number of shards and returns each one's queue endpoints, ordered by shard ID.
 fn lanes(shards: usize) -> Vec<Lanes<Vec<u8>>> {
     let (to, made) = channel();
     let kind = LaneConfig {
@@ -97,8 +97,7 @@ fn lanes(shards: usize) -> Vec<Lanes<Vec<u8>>> {
     all.into_iter().map(|(_, lanes)| lanes).collect()
 }
 
-/// Measures the turns of two shards, in which the first one sends `batches` batches to the last
-/// one.
+/// Measures the cost of sending `batches` batches per iteration from the first shard to the last.
 fn hop(repeats: u32, shards: usize, batches: usize) -> Measured {
     let mut lanes = lanes(shards);
     let mut receiver = lanes.pop().expect("two shards");

@@ -15,16 +15,16 @@ use gnatsd_shards::{
     Config, DriverChoice, Io, LaneConfig, Lanes, LoopStats, Next, Service, ShardId, start,
 };
 
-/// Approximate number of items in a round.
+/// Approximate number of items sent per stress test round.
 const ROUND: u64 = 10_000_000;
 
-/// Maximum duration of a round.
+/// Timeout for one stress test round.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Lanes between the shards.
+/// Configuration of the two inter-shard queues under test.
 ///
-/// The first wakes its receiver when it is half full, the second at every entry. The second size is
-/// odd on purpose, because most code uses powers of two.
+/// The first wakes its receiver when half full, the second on every entry. The second has an odd
+/// capacity on purpose, because most code uses powers of two.
 const KINDS: [LaneConfig; 2] = [
     LaneConfig {
         entries: 64,
@@ -36,7 +36,7 @@ const KINDS: [LaneConfig; 2] = [
     },
 ];
 
-/// Entry of a lane: a number and a check value that depends on it. Both are 0 in an empty slot.
+/// Test item sent between shards: a number and its checksum. Both are 0 in an empty slot.
 #[derive(Default, Clone, Copy, PartialEq, Eq, Debug)]
 struct Item {
     number: u64,
@@ -54,11 +54,11 @@ impl Item {
 struct Stress {
     me: ShardId,
     lanes: Lanes<Item>,
-    /// Number of items to send through each lane, and to receive.
+    /// Number of items to send and receive on each inter-shard queue.
     count: u64,
     sent: Vec<[u64; 2]>,
     received: Vec<[u64; 2]>,
-    /// State of the random generator, which selects the batch sizes and the pauses.
+    /// State of the random number generator that picks batch sizes and pauses.
     random: u64,
     end: Sender<(u64, LoopStats)>,
 }
@@ -152,7 +152,7 @@ impl Service for Stress {
     }
 }
 
-/// Runs one round. Returns the numbers of received items, sleeps and rescues.
+/// Runs one stress test round. Returns the counts of items received, sleeps and missed wake-ups.
 fn round(shards: usize, driver: DriverChoice, seed: u64) -> Result<[u64; 3], Box<dyn Error>> {
     let config = Config {
         shards,

@@ -4,13 +4,13 @@ use std::error::Error;
 use std::fmt;
 use std::str::FromStr;
 
-/// I/O driver that the caller requests: io_uring, epoll, or the best one available.
+/// Requested I/O driver: io_uring, epoll, or the best one available.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DriverChoice {
-    /// Use the io_uring driver if the kernel allows it. Otherwise use epoll and return a warning.
+    /// Use io_uring if the kernel allows it, otherwise fall back to epoll with a warning.
     #[default]
     Auto,
-    /// Use the io_uring driver. The start fails if io_uring is not available.
+    /// Use io_uring, and fail to start if it is unavailable.
     Uring,
     /// Use the epoll driver without checking for io_uring.
     Epoll,
@@ -29,7 +29,7 @@ impl FromStr for DriverChoice {
     }
 }
 
-/// Error for an unknown I/O driver name. It contains the name.
+/// Error returned when parsing an unknown I/O driver name. Holds the rejected name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnknownDriver(pub String);
 
@@ -44,9 +44,9 @@ impl Error for UnknownDriver {}
 /// I/O driver that the shards use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DriverKind {
-    /// The driver uses io_uring, through the library glommio.
+    /// The io_uring driver, running on a glommio executor.
     Uring,
-    /// The driver uses epoll.
+    /// The epoll driver.
     Epoll,
 }
 
@@ -62,15 +62,14 @@ impl fmt::Display for DriverKind {
 /// Configuration of a lane, which is a queue between two shards. See [`Lanes`](crate::Lanes).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LaneConfig {
-    /// Maximum number of entries in the queue between two shards, at least 1. A power of two wastes
-    /// no memory.
+    /// Capacity of the inter-shard queue, in entries. Must be at least 1. Use a power of two to
+    /// avoid wasting memory.
     pub entries: usize,
-    /// Number of entries at which a sleeping receiver is woken up. Valid values are 1 to `entries /
-    /// 2 + 1`.
+    /// Queue length at which a sleeping receiver is woken. Must be between 1 and `entries / 2 + 1`.
     pub wakes_at: usize,
 }
 
-/// Configuration of the shards, for [`start`](crate::start).
+/// Runtime configuration, passed to [`start`](crate::start).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// Number of shards (threads), at least 1. If it exceeds the number of CPUs, no shard is
@@ -80,9 +79,10 @@ pub struct Config {
     pub driver: DriverChoice,
     /// Whether to pin each shard to its own CPU, if the system permits it.
     pub pin: bool,
-    /// Prefix of the thread names, which are `<thread_name>-<n>`. Linux shows the first 15 bytes.
+    /// Thread name prefix. Threads are named `<thread_name>-<n>`, which Linux truncates to 15
+    /// bytes.
     pub thread_name: String,
-    /// Queues (lanes) to create from each shard to each other shard. The default is none.
+    /// Queues to create in each direction between every pair of shards. Empty by default.
     pub lanes: Vec<LaneConfig>,
 }
 

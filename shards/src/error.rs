@@ -6,18 +6,18 @@ use std::io;
 
 use crate::ShardId;
 
-/// Error returned by [`start`](crate::start). No shard is running after it.
+/// Error returned by [`start`](crate::start). No shards are left running.
 #[derive(Debug)]
 pub enum StartError {
     /// The configured number of shards is 0 or greater than `u16::MAX`.
     ShardCount(usize),
-    /// The configuration requires io_uring, which is not available. The text contains the reason.
+    /// io_uring is required but unavailable, for the given reason.
     Uring(String),
     /// The epoll driver could not be created.
     Epoll {
         /// Shard whose driver failed.
         shard: ShardId,
-        /// Error text of the operating system.
+        /// Error message from the operating system.
         message: String,
     },
     /// A thread or an eventfd could not be created.
@@ -68,9 +68,9 @@ impl Error for StartError {
 /// failed shard are lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardFailure {
-    /// Number of the failed shard.
+    /// ID of the shard that failed.
     pub shard: ShardId,
-    /// Panic message or error text of the driver.
+    /// Panic message or driver error message.
     pub message: String,
 }
 

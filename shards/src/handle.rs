@@ -32,15 +32,14 @@ impl<C> Handle<C> {
         Self { id, control, wake }
     }
 
-    /// Returns the number of the shard.
+    /// Returns the shard's ID.
     pub fn id(&self) -> ShardId {
         self.id
     }
 
-    /// Queues a message for the shard and wakes up the shard if it sleeps. This method never
-    /// blocks.
+    /// Queues a message for the shard, waking it if it is asleep. Never blocks.
     ///
-    /// The queue has no limit. A caller that forwards data from the network must limit it.
+    /// The queue is unbounded, so callers that forward network data must apply their own limit.
     ///
     /// # Errors
     /// Returns [`ShardEnded`] and drops the message if the shard has stopped.
@@ -50,16 +49,15 @@ impl<C> Handle<C> {
         Ok(())
     }
 
-    /// Wakes up the shard if it sleeps.
+    /// Wakes the shard if it is asleep.
     ///
-    /// Call this after adding work that the service finds by
-    /// [`has_inbound`](crate::Service::has_inbound). The work must be visible first. This method
-    /// executes the required `SeqCst` fence.
+    /// Call this after making new work visible to [`has_inbound`](crate::Service::has_inbound).
+    /// This method issues the required `SeqCst` fence.
     pub fn wake(&self) {
         self.wake.wake();
     }
 
-    /// Wakes up the shard if it sleeps, without the `SeqCst` fence of [`wake`](Self::wake).
+    /// Like [`wake`](Self::wake), but wakes the shard without issuing a `SeqCst` fence.
     ///
     /// The caller must have executed the fence after making its work visible. One fence is enough
     /// for several shards.
@@ -68,7 +66,7 @@ impl<C> Handle<C> {
     }
 }
 
-/// Error of [`Handle::send`]: the shard has stopped.
+/// Error returned by [`Handle::send`] when the shard has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardEnded;
 

@@ -45,13 +45,14 @@ use crate::sync::{Arc, AtomicU64, Ordering, Padded, fence};
 use crate::wake::Wake;
 use crate::{LaneConfig, ShardId};
 
-/// Number of free slots in a lane below which [`Lanes::room`] reads the receiver's position again.
+/// Free-slot threshold below which [`Lanes::room`] refreshes its cached copy of the receiver's
+/// position.
 ///
-/// Reading it rarely keeps the cost low. The value is large enough for a caller that needs a few
-/// slots at once.
+/// It is low enough to keep refreshes rare, yet high enough for callers that need a few slots at
+/// once.
 const ROOM_LOW: usize = 4;
 
-/// Sending and receiving ends of the queues (lanes) between one shard and all others.
+/// One shard's endpoints for the queues (lanes) that connect it to every other shard.
 ///
 /// Methods identify a lane by the number of the other shard and the index of the lane in
 /// [`Config::lanes`](crate::Config).
@@ -64,39 +65,40 @@ const ROOM_LOW: usize = 4;
 /// All methods panic if the lane does not exist. There is no lane from a shard to itself.
 pub struct Lanes<T> {
     shards: u16,
-    /// Lanes to the other shards, indexed by shard number. The entry of this shard is `None`.
+    /// Queues to and from each peer shard, indexed by shard ID. The local shard's entry is `None`.
     peers: Vec<Option<Peer<T>>>,
-    /// Number of times that this shard has made new entries visible. The other shards read it.
+    /// Counter that this shard increments to make new queue entries visible to other shards.
     epoch: Arc<Padded<AtomicU64>>,
     /// Local copy of `epoch`, which is cheaper to read.
     published_epoch: u64,
-    /// Lanes with entries that the other shards cannot see yet. Each lane is listed once.
+    /// Outgoing queues with entries that have not been published yet. Contains no duplicates.
     pushed: Vec<LaneId>,
-    /// Lanes from which this shard has taken entries since it last published. Each lane is listed
-    /// once.
+    /// Incoming queues that this shard has read from since the last `publish` call. Contains no
+    /// duplicates.
     taken: Vec<LaneId>,
-    /// Full lanes for which this shard has requested a wake-up when there is room. Each lane is
-    /// listed once.
+    /// Full outgoing queues that should wake this shard when space frees up. Contains no
+    /// duplicates.
     awaiting_room: Vec<LaneId>,
 }
 
-/// Identifies a lane by the number of the other shard and the index of the lane in
+/// Identifies an inter-shard queue by the peer's shard ID and an index into
 /// [`Config::lanes`](crate::Config).
 type LaneId = (usize, usize);
 
-/// Lanes between this shard and one other shard.
+/// Queues to and from one peer shard.
 struct Peer<T> {
     wake: Arc<Wake>,
-    /// Number of times that the other shard has made new entries visible.
+    /// Counter that the peer shard increments to make new queue entries visible.
     epoch: Arc<Padded<AtomicU64>>,
-    /// Last known number of times that the other shard has published entries. The actual value may
-    /// be higher.
+    /// Cached copy of the peer shard's publish counter (`epoch`). It may lag behind the real value.
     known_epoch: u64,
-    /// Epoch of the other shard when its lane 0 was last found empty.
+    /// Value of the peer shard's publish counter when its first queue (lane 0) was last found
+    /// empty.
     drained_epoch: u64,
-    /// Last epoch of the other shard that gave no reason to keep this shard awake.
+    /// Value of the peer shard's publish counter when its queues were last found to be below their
+    /// wake-up thresholds.
     ///
-    /// Taking entries does not add a reason, so this remains valid until the epoch changes.
+    /// Receiving only shortens the queues, so they need no further check until the counter changes.
     idle_epoch: Cell<u64>,
     outbound: Box<[Outbound<T>]>,
     inbound: Box<[Inbound<T>]>,
@@ -115,15 +117,15 @@ struct Inbound<T> {
     is_taken: bool,
 }
 
-/// Slot of a lane, with the value that is sent.
+/// Slot in an inter-shard queue, holding one item.
 #[derive(Default)]
 struct Entry<T> {
-    /// Number of times that the sender must have published before the entry is visible.
+    /// Value that the sender's publish counter must reach before this entry becomes visible.
     epoch: u64,
     item: T,
 }
 
-/// Creates the queues (lanes) between all shards and returns the ends that belong to each shard.
+/// Creates the queues between all pairs of shards and returns each shard's endpoints.
 ///
 /// `wakes` has one entry per shard.
 ///
@@ -196,18 +198,17 @@ impl<T> Lanes<T> {
         self.shards
     }
 
-    /// Returns the number of entries in the lane that the shard `to` has not taken, published or
-    /// not.
+    /// Returns the number of entries waiting in a queue to shard `to`, including unpublished ones.
     ///
-    /// This reads a cache line of the receiver.
+    /// This reads a cache line owned by the receiver.
     pub fn depth(&self, to: ShardId, lane: usize) -> usize {
         self.peer(to.index()).outbound[lane].ring.depth()
     }
 
     /// Returns whether another shard may have sent new entries.
     ///
-    /// This becomes `false` after [`take`](Self::take) has found lane 0 of every shard empty. It
-    /// takes one load for each other shard.
+    /// Resets to `false` once [`take`](Self::take) has found every peer's first queue (lane 0)
+    /// empty. Costs one atomic load per peer.
     #[inline]
     pub fn has_news(&self) -> bool {
         // `Acquire`, so that a caller that takes nothing can still rely on earlier publications.
@@ -215,11 +216,11 @@ impl<T> Lanes<T> {
             .any(|peer| peer.epoch.0.load(Ordering::Acquire) != peer.drained_epoch)
     }
 
-    /// Returns whether this shard has a reason not to sleep.
+    /// Returns whether any inter-shard queue needs this shard to stay awake.
     ///
-    /// Use it to implement [`Service::has_inbound`](crate::Service::has_inbound). A reason is a
-    /// lane with at least `wakes_at` visible entries, or a lane that has room again after this
-    /// shard asked for it.
+    /// That is the case if an incoming queue has at least `wakes_at` visible entries, or if an
+    /// outgoing queue that this shard was waiting on has space again. Use this to implement
+    /// [`Service::has_inbound`](crate::Service::has_inbound).
     pub fn has_inbound(&self) -> bool {
         self.others().any(Peer::has_inbound)
             || self.awaiting_room.iter().any(|&(to, lane)| {
@@ -244,9 +245,9 @@ impl<T> Lanes<T> {
 }
 
 impl<T: Default + Send> Lanes<T> {
-    /// Returns the number of entries that can be pushed to the lane now.
+    /// Returns the number of free slots in a queue to shard `to`.
     ///
-    /// Results below 4 are exact. Larger ones can be lower than the actual room, and never higher.
+    /// Results below 4 are exact. Larger results are a lower bound.
     #[inline]
     pub fn room(&mut self, to: ShardId, lane: usize) -> usize {
         let outbound = &mut self.peer_mut(to.index()).outbound[lane];
@@ -257,7 +258,7 @@ impl<T: Default + Send> Lanes<T> {
         room
     }
 
-    /// Adds `item` to a lane and exchanges it for an empty value that was used earlier.
+    /// Pushes `item` onto a queue to shard `to`, leaving an empty, recycled value in its place.
     ///
     /// The receiver sees the entry after the next [`publish`](Self::publish).
     ///
@@ -276,13 +277,13 @@ impl<T: Default + Send> Lanes<T> {
         }
     }
 
-    /// Makes all pushed entries visible to the other shards, and wakes up those that wait for them.
+    /// Makes all pushed entries visible to the other shards.
     ///
-    /// It wakes up sleeping receivers that have enough entries. It also wakes up senders that wait
-    /// for room in a lane from which this shard has taken entries. If nothing was pushed or taken,
-    /// this method does nothing and executes no fence.
+    /// Wakes receivers whose queues have reached their wake-up threshold, and senders waiting for
+    /// space that this shard has freed. Does nothing, not even a fence, if no entries were pushed
+    /// or taken.
     ///
-    /// Call it at the end of every turn and before writing to a socket.
+    /// Call this at the end of every event loop iteration and before writing to a socket.
     pub fn publish(&mut self) {
         if self.pushed.is_empty() && self.taken.is_empty() {
             return;
@@ -318,11 +319,10 @@ impl<T: Default + Send> Lanes<T> {
         self.taken = taken;
     }
 
-    /// Exchanges `item` for the oldest visible entry that `from` has sent through a lane. Returns
-    /// `false` if there is none.
+    /// Receives the oldest visible entry in a queue from shard `from` by swapping it with `item`.
     ///
-    /// `item` should be empty, because the sender gets it back. It is unchanged if the result is
-    /// `false`.
+    /// `item` should be empty, because it is handed back to the sender for reuse. Returns `false`
+    /// and leaves `item` unchanged if there is no entry.
     #[inline]
     pub fn take(&mut self, from: ShardId, lane: usize, item: &mut T) -> bool {
         let peer = self.peer_mut(from.index());
@@ -345,8 +345,8 @@ impl<T: Default + Send> Lanes<T> {
         true
     }
 
-    /// Asks to be woken up when the lane has room again. Returns the number of entries that fit
-    /// now.
+    /// Requests a wake-up when a queue to shard `to` has space. Returns the current number of free
+    /// slots.
     ///
     /// If there is no room, the request stays active until this method or [`room`](Self::room)
     /// finds some.
@@ -364,7 +364,8 @@ impl<T: Default + Send> Lanes<T> {
         room
     }
 
-    /// Calls `f` on each value in the free slots of the sending lanes, for example to free memory.
+    /// Calls `f` on the recycled value in each free slot of the outgoing queues, for example to
+    /// release memory.
     pub fn trim(&mut self, mut f: impl FnMut(&mut T)) {
         for outbound in self
             .peers

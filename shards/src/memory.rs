@@ -1,14 +1,11 @@
 //! Controls when the system allocator returns memory to the operating system.
 
-/// Makes the allocator return blocks of at least `bytes` bytes to the operating system when they
-/// are freed.
+/// Makes the allocator return freed blocks of `bytes` or more to the operating system.
 ///
-/// By default, glibc does this from 128 KiB on, but only until the first such block is freed. After
-/// that it takes such blocks from its heap, where one block that is still in use keeps all memory
-/// below it.
+/// By default, glibc does this for blocks of 128 KiB and up, but only until the first one is freed.
+/// Later blocks come from the heap, where a single live block pins all memory below it.
 ///
-/// Call this before starting other threads. It has no effect with other C libraries, which do not
-/// need it.
+/// Call this before spawning threads. It is a no-op with other C libraries, which do not need it.
 pub fn set_mmap_threshold(bytes: usize) {
     #[cfg(target_env = "gnu")]
     if let Ok(bytes) = libc::c_int::try_from(bytes) {
@@ -20,10 +17,10 @@ pub fn set_mmap_threshold(bytes: usize) {
     let _ = bytes;
 }
 
-/// Returns free memory of the allocator to the operating system.
+/// Returns the allocator's unused memory to the operating system.
 ///
-/// glibc otherwise keeps the memory of small blocks. This takes a few milliseconds if there is much
-/// to return. Other threads that allocate memory wait for it.
+/// glibc otherwise holds on to memory freed in small blocks. Releasing a large amount takes a few
+/// milliseconds and blocks other threads that allocate.
 pub fn release_free_memory() {
     #[cfg(target_env = "gnu")]
     // SAFETY: `malloc_trim` takes the allocator's own locks and touches only memory that is not

@@ -32,7 +32,7 @@ fn model(preemptions: usize, body: impl Fn() + Send + Sync + 'static) {
     builder.check(body);
 }
 
-/// Shards of a loom model, with one lane from each to each other.
+/// Set of shards in a loom model, with one queue in each direction between every pair.
 struct Mesh {
     wakes: Vec<Arc<Wake>>,
     lanes: std::vec::IntoIter<Lanes<u32>>,
@@ -47,7 +47,7 @@ impl Mesh {
         Self { wakes, lanes }
     }
 
-    /// Returns the next shard of the model, so that a thread can own it.
+    /// Takes the next shard out of the model so that it can be moved to a thread.
     fn next(&mut self) -> Shard {
         let lanes = self.lanes.next().unwrap();
         let wake = self.wakes.remove(0);
@@ -128,9 +128,10 @@ fn values_cross_a_ring_of_two() {
     values_cross_a_ring(2, 4);
 }
 
-/// Checks that a receiver sees everything that was published at the same time. Shard A publishes
-/// one entry to each of two other shards. One of them sees its entry and notifies the other, which
-/// must then see its own entry, too.
+/// Checks that entries published together become visible to all receivers at once.
+///
+/// One shard publishes an entry to both `notifier` and `notified`. On seeing its entry, `notifier`
+/// signals `notified`, which must then see its own.
 fn a_notified_receiver_sees_the_whole_epoch(notifier: ShardId, notified: ShardId) {
     model(3, move || {
         let mut world = Mesh::new(3, 1, 1);
@@ -196,7 +197,7 @@ fn no_wake_up_is_lost() {
     });
 }
 
-/// Tests a lane that wakes up its receiver when it has two entries.
+/// Tests that no wake-up is lost when a queue's wake-up threshold is two entries.
 #[test]
 fn no_wake_up_is_lost_that_takes_two_entries() {
     model(3, || {
@@ -216,7 +217,8 @@ fn no_wake_up_is_lost_that_takes_two_entries() {
     });
 }
 
-/// Tests the wake-up for work that is not in a lane, such as a control message.
+/// Tests that no wake-up is lost for work that bypasses the inter-shard queues, such as a control
+/// message.
 #[test]
 fn no_wake_up_is_lost_that_comes_by_a_handle() {
     model(3, || {
@@ -236,9 +238,10 @@ fn no_wake_up_is_lost_that_comes_by_a_handle() {
     });
 }
 
-/// Checks that no wake-up for room is lost if three entries are sent through a lane with one slot.
-/// The sender has to sleep until there is room, possibly again while the receiver still handles the
-/// first request for room.
+/// Checks that a sender blocked on a full queue is always woken.
+///
+/// Three entries pass through a one-slot queue, so the sender may block again while the receiver is
+/// still handling its first wake-up request.
 fn no_wake_up_for_room_is_lost(receiver_sleeps: bool) {
     model(2, move || {
         let mut world = Mesh::new(2, 1, 1);

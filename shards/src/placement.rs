@@ -7,7 +7,7 @@ use std::io;
 
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
-/// Returns the numbers of the CPUs that this thread may use, in ascending order.
+/// Returns the IDs of the CPUs that this thread may run on, in ascending order.
 ///
 /// The list is empty if the system does not report them. Containers and `taskset` can leave fewer
 /// CPUs than the machine has.
@@ -20,17 +20,17 @@ pub(crate) fn allowed_cpus() -> Vec<usize> {
         .collect()
 }
 
-/// CPU assignment of the shards (threads).
+/// Assignment of shard threads to CPUs.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// CPU of each shard (thread). Either all shards have one, or none has.
+    /// CPU to pin each shard to. Either all shards are pinned or none are.
     pub(crate) cpus: Vec<Option<usize>>,
     /// Warning for the operator if the shards cannot be pinned to CPUs.
     pub(crate) warning: Option<String>,
 }
 
 impl Plan {
-    /// Assigns each shard (thread) its own CPU if there are enough.
+    /// Assigns each shard its own CPU, provided there are enough CPUs.
     ///
     /// Otherwise no shard is pinned. Pinning only some of them could put two shards on one CPU
     /// while another is idle.
@@ -73,7 +73,7 @@ pub(crate) fn pin_this_thread(cpu: usize) -> io::Result<()> {
     Ok(sched_setaffinity(None, &set)?)
 }
 
-/// Returns the warning for the operator after the system has refused to pin a shard to its CPU.
+/// Formats the warning shown when a shard cannot be pinned to its CPU.
 ///
 /// One warning is enough, because the reason is the same for all shards.
 pub(crate) fn refused_warning(error: &io::Error) -> String {

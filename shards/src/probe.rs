@@ -11,49 +11,49 @@ use std::thread;
 use io_uring::IoUring;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-/// Lowest limit of locked memory (RLIMIT_MEMLOCK) with which io_uring can be used, in bytes.
-/// Source: glommio-ng 0.12, `sys/uring.rs`, MIN_MEMLOCK_LIMIT.
+/// Minimum locked-memory limit (`RLIMIT_MEMLOCK`) required for io_uring, in bytes. Source:
+/// glommio-ng 0.12, `sys/uring.rs`, `MIN_MEMLOCK_LIMIT`.
 const MEMLOCK_BYTES_MIN: u64 = 512 * 1024;
 
-/// First Linux version with the flags that [`create_ring`] sets.
+/// Oldest Linux version that supports the io_uring flags used by [`create_ring`].
 const KERNEL_MIN: (u32, u32) = (6, 1);
 
 /// Reason why io_uring is not available. The `Display` text also says how to enable it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// The system setting `kernel.io_uring_disabled` has this value and disables io_uring.
+    /// io_uring is disabled by the `kernel.io_uring_disabled` sysctl, which has the given value.
     Sysctl(u32),
-    /// A seccomp profile or a security module refuses a system call of io_uring.
+    /// A seccomp profile or security module blocked an io_uring system call.
     Seccomp {
-        /// Name of the refused system call.
+        /// Name of the blocked system call.
         call: &'static str,
-        /// Error number that the call returned.
+        /// Error code returned by the system call.
         errno: i32,
     },
-    /// The kernel does not support io_uring or the flags of [`create_ring`], or a seccomp profile
-    /// hides io_uring.
+    /// The kernel lacks io_uring or the flags that [`create_ring`] needs, or a seccomp profile
+    /// makes io_uring appear unsupported.
     Missing {
         /// Version of the running kernel, as printed by `uname -r`.
         kernel: String,
     },
-    /// The limit of locked memory is too low for io_uring.
+    /// The locked-memory limit is too low for io_uring.
     Memlock {
-        /// Limit of locked memory (RLIMIT_MEMLOCK) in bytes, after raising it as far as permitted.
+        /// Locked-memory limit (`RLIMIT_MEMLOCK`) in bytes, after raising it as far as permitted.
         bytes: u64,
     },
-    /// A system call of io_uring failed for another reason.
+    /// An io_uring system call failed for some other reason.
     Other {
         /// Name of the failed system call.
         call: &'static str,
-        /// Error number that the call returned.
+        /// Error code returned by the system call.
         errno: i32,
     },
-    /// The check of io_uring succeeded, but an executor of glommio could not be created.
+    /// The io_uring probe succeeded, but a glommio executor could not be created.
     Executor {
-        /// Error text of the first glommio executor that could not be created.
+        /// Error message from the first failed attempt to create a glommio executor.
         message: String,
-        /// Limit of locked memory (RLIMIT_MEMLOCK) in bytes. If it is low, some executors start and
-        /// a later one fails.
+        /// Locked-memory limit (`RLIMIT_MEMLOCK`) in bytes. A low limit may be exhausted before all
+        /// executors have started.
         memlock_bytes: u64,
     },
 }
@@ -118,7 +118,7 @@ impl fmt::Display for Refusal {
 
 /// Checks whether io_uring works by creating and entering a small ring.
 ///
-/// The function first raises the limit of locked memory (RLIMIT_MEMLOCK) as far as an unprivileged
+/// The function first raises the locked-memory limit (RLIMIT_MEMLOCK) as far as an unprivileged
 /// process may.
 ///
 /// # Errors
@@ -152,7 +152,7 @@ fn try_ring() -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Returns the reason for not using io_uring if a glommio executor could not be created.
+/// Converts a glommio executor creation error into a reason why io_uring is unavailable.
 pub(crate) fn executor_refusal(message: String) -> Refusal {
     Refusal::Executor {
         message,
@@ -162,9 +162,8 @@ pub(crate) fn executor_refusal(message: String) -> Refusal {
 
 /// Creates an io_uring instance for the calling thread. No other thread may use it.
 ///
-/// The arguments are the numbers of requests and completions that its queues have room for. The
-/// flags make the kernel prepare completions only while the thread is in a system call of the
-/// instance.
+/// The arguments are the capacities of the submission and completion queues. The flags make the
+/// kernel prepare completions only while the thread is in `io_uring_enter`.
 ///
 /// # Errors
 /// Returns `EINVAL` if the kernel does not know one of the flags.
@@ -200,8 +199,8 @@ fn refusal(call: &'static str, errno: i32) -> Refusal {
     }
 }
 
-/// Returns the setting `kernel.io_uring_disabled`, or `None` if the kernel does not have it. It
-/// exists since Linux 6.6.
+/// Reads the `kernel.io_uring_disabled` sysctl (added in Linux 6.6). Returns `None` if it does not
+/// exist.
 fn disabled_by_sysctl() -> Option<u32> {
     fs::read_to_string("/proc/sys/kernel/io_uring_disabled")
         .ok()?
@@ -222,7 +221,7 @@ fn kernel_version(release: &str) -> Option<(u32, u32)> {
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
-/// Returns the soft limit of locked memory in bytes, or `u64::MAX` if there is no limit.
+/// Returns the soft limit on locked memory in bytes, or `u64::MAX` if unlimited.
 fn memlock_bytes() -> u64 {
     getrlimit(Resource::Memlock).current.unwrap_or(u64::MAX)
 }

@@ -20,8 +20,8 @@ use std::fmt;
 
 use crate::sync::{Arc, AtomicBool, AtomicUsize, Ordering, Padded, UnsafeCell};
 
-/// Creates a bounded queue between two threads, with room for `entries` values. All slots are
-/// initialized by `Default`.
+/// Creates a single-producer, single-consumer queue with capacity `entries`. Every slot starts out
+/// as `T::default()`.
 ///
 /// # Panics
 /// Panics if `entries` is 0 or greater than `usize::MAX / 2`.
@@ -55,23 +55,23 @@ pub(crate) fn ring<T: Default>(entries: usize) -> (Sender<T>, Receiver<T>) {
     (sender, receiver)
 }
 
-/// State of a queue that the sender and the receiver share.
+/// Queue state shared by the sender and the receiver.
 struct Ring<T> {
     /// Position up to which the sender has published entries.
     tail: Padded<AtomicUsize>,
     head: Padded<Head>,
     entries: usize,
-    /// Slots of the queue. Their number is `entries`, rounded up to a power of two.
+    /// Ring buffer storage. Its length is `entries` rounded up to a power of two.
     ///
-    /// Invariant: the slots from `head` to the published tail belong to the receiver, and all
-    /// others to the sender. A side passes slots on only by a `Release` store of its position.
+    /// Invariant: the receiver owns the slots from `head` to the published tail, and the sender
+    /// owns the rest. Ownership is transferred only by a `Release` store of the owner's position.
     slots: Box<[UnsafeCell<T>]>,
 }
 
-/// Position of the receiver in the queue, and the sender's request for room.
+/// The receiver's read position, plus a flag that the sender sets while waiting for space.
 struct Head {
     position: AtomicUsize,
-    /// Whether the sender wants to be woken up when there is room.
+    /// Whether the sender wants to be woken when the queue has space.
     ///
     /// The flag shares a cache line with the position, because the receiver reads it after each
     /// update of the position.
@@ -94,16 +94,17 @@ impl<T> Ring<T> {
 /// Sending end of a queue. There is exactly one per queue.
 pub(crate) struct Sender<T> {
     ring: Arc<Ring<T>>,
-    /// Next position in the queue to fill. Invariant: `tail - head <= entries`.
+    /// Next write position in the queue. Invariant: `tail - head <= entries`.
     tail: usize,
-    /// Last known position of the receiver in the queue. The actual position may be higher.
+    /// Cached copy of the receiver's read position. It may lag behind the real value.
     head: usize,
 }
 
 impl<T> Sender<T> {
-    /// Returns the number of free slots in the queue, or a lower number that is at least `wanted`.
+    /// Returns a lower bound on the number of free slots. The result is exact if it is less than
+    /// `wanted`.
     ///
-    /// The receiver's position is read only if fewer than `wanted` slots are known to be free.
+    /// The receiver's position is reloaded only if fewer than `wanted` slots are known to be free.
     #[inline]
     pub(crate) fn room(&mut self, wanted: usize) -> usize {
         let room = self.ring.entries - self.tail.wrapping_sub(self.head);
@@ -119,8 +120,7 @@ impl<T> Sender<T> {
         self.depth() <= self.ring.entries / 2
     }
 
-    /// Returns the number of entries in the queue that the receiver has not taken, published or
-    /// not.
+    /// Returns the number of entries in the queue, including unpublished ones.
     pub(crate) fn depth(&self) -> usize {
         self.tail.wrapping_sub(self.load_head())
     }
@@ -151,7 +151,7 @@ impl<T> Sender<T> {
         self.ring.tail.0.store(self.tail, Ordering::Release);
     }
 
-    /// Sets or clears the sender's request to be woken up when there is room.
+    /// Sets whether the sender wants to be woken when the queue has space.
     ///
     /// After setting it, the caller must execute a fence and check for room again.
     pub(crate) fn set_needs_room(&self, needs_room: bool) {
@@ -179,17 +179,16 @@ impl<T> Sender<T> {
 /// Receiving end of a queue. There is exactly one per queue.
 pub(crate) struct Receiver<T> {
     ring: Arc<Ring<T>>,
-    /// Next position in the queue to empty. Invariant: `head <= tail`, and every position below
-    /// `head` was published.
+    /// Next read position in the queue. Invariant: `head <= tail`, and every position below `head`
+    /// has been published.
     head: usize,
-    /// Last known position up to which the sender has published entries. The actual position may be
-    /// higher.
+    /// Cached copy of the sender's published write position. It may lag behind the real value.
     tail: usize,
 }
 
 impl<T> Receiver<T> {
-    /// Reads how far the sender has published entries, so that [`take_if`](Self::take_if) can
-    /// return them.
+    /// Reloads the sender's position so that [`take_if`](Self::take_if) sees newly published
+    /// entries.
     #[inline]
     pub(crate) fn refresh(&mut self) {
         self.tail = self.load_tail();
@@ -219,8 +218,8 @@ impl<T> Receiver<T> {
         is_emptied
     }
 
-    /// Returns whether the queue has at least `count` published entries and `test` accepts entry
-    /// number `count`.
+    /// Returns whether the queue has at least `count` published entries and the `count`-th one
+    /// satisfies `test`.
     pub(crate) fn has_at_least(&self, count: usize, test: impl FnOnce(&T) -> bool) -> bool {
         let tail = self.load_tail();
         if tail.wrapping_sub(self.head) < count {
@@ -233,11 +232,11 @@ impl<T> Receiver<T> {
         slot.with(|value| test(unsafe { &*value }))
     }
 
-    /// Returns whether the sender waits for room in the queue.
+    /// Returns whether the sender is waiting for space in the queue.
     ///
-    /// Call this after emptying slots and executing a fence. Only the sender clears the request,
-    /// after it has seen room. If the receiver cleared it, it could clear a newer request by
-    /// mistake: the sender may have found the room, filled it and asked again in the meantime.
+    /// Call this after freeing slots and issuing a fence. Only the sender clears the flag, once it
+    /// has seen free space. Otherwise the receiver could erase a newer request from a sender that
+    /// has already refilled the queue.
     #[inline]
     pub(crate) fn needs_room(&self) -> bool {
         self.ring.head.0.needs_room.load(Ordering::Relaxed)

@@ -17,40 +17,39 @@ use crate::spin::{self, WaitEstimate};
 use crate::wake::Wake;
 use crate::{Io, LONG_TURN, LoopStats, Next, Ready, Service, SocketWrite, TURN_LIMITS, Token};
 
-/// Maximum number of control messages that a shard handles before each turn.
+/// Maximum number of control messages handled per event loop iteration.
 ///
-/// The limit keeps a flood of messages from delaying the sockets.
+/// This keeps a flood of control messages from starving socket I/O.
 const CONTROL_PER_TURN: usize = 64;
 
-/// Maximum duration of a shard's sleep.
+/// Longest time a shard sleeps before checking for work.
 ///
-/// Correct wake-ups do not depend on it. Work that is found only because this time has passed is
-/// counted in [`LoopStats::rescues`].
+/// This is only a safety net. Work discovered through this timeout is counted as a missed wake-up
+/// in [`LoopStats::rescues`].
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// Time that a shard waits for a late wake-up before it reports a lost one.
+/// How long a shard waits for a late wake-up before reporting it as lost.
 ///
-/// The scheduler may have stopped the sender after it added the work and before it woke up the
-/// shard.
+/// The sender may have been preempted between queuing the work and waking the shard.
 const WAKE_GRACE: Duration = Duration::from_millis(100);
 
-/// Interval at which a shard polls its driver while it waits for work without sleeping.
+/// How often a busy-waiting shard polls its I/O driver.
 ///
-/// Other work is visible without a system call and is checked all the time.
+/// Other sources of work need no system call and are checked continuously.
 const DRIVER_POLL_INTERVAL: Duration = Duration::from_micros(5);
 
-/// Number of checks for work between two reads of the clock, while a shard waits without sleeping.
+/// Number of times a busy-waiting shard checks for work between clock reads.
 const CHECKS_PER_CLOCK_READ: u32 = 16;
 
-/// Receiving side of a [`Handle`](crate::Handle): the control messages and the sleep state of a
-/// shard.
+/// Receiving side of a [`Handle`](crate::Handle). Holds a shard's control message queue and sleep
+/// state.
 #[derive(Debug)]
 pub(crate) struct Inbox<C> {
     pub(crate) control: Receiver<C>,
     pub(crate) wake: Arc<Wake>,
 }
 
-/// Sockets and clock of a shard, as the service accesses them. It also holds the loop's statistics.
+/// Gives a service access to its shard's sockets, clock and event loop statistics.
 #[derive(Debug)]
 struct ShardIo<D> {
     driver: D,
@@ -97,8 +96,8 @@ impl<D: Driver> Io for ShardIo<D> {
 }
 
 impl<D> ShardIo<D> {
-    /// Updates the loop statistics at the end of a turn, and reports the turn to `service` if it
-    /// was unusually long. Returns the current time.
+    /// Updates the statistics after an event loop iteration and notifies `service` if it was
+    /// unusually slow. Returns the current time.
     #[inline]
     fn count_turn(&mut self, service: &mut impl Service) -> Instant {
         let now = Instant::now();
@@ -130,7 +129,7 @@ impl LoopStats {
 
 /// Runs the main loop of a shard until `service` returns [`Next::Stop`].
 ///
-/// With `may_spin`, the shard may wait for work without sleeping.
+/// With `may_spin`, the shard may busy-wait before sleeping.
 ///
 /// # Errors
 /// Returns the driver's error if the driver fails.
@@ -163,16 +162,16 @@ pub(crate) fn run_loop<S: Service, D: Driver>(
     io.driver.close()
 }
 
-/// Collects ready sockets without waiting. Returns the current time.
+/// Polls for socket readiness without blocking, then returns the current time.
 fn poll(driver: &mut impl Driver) -> io::Result<Instant> {
     driver.turn()?;
     Ok(Instant::now())
 }
 
-/// Waits until there is work or `until` has passed. Returns immediately if there is work already.
+/// Blocks until work is available or the deadline `until` passes, then returns the current time.
 ///
-/// The shard may check repeatedly for a short time (spin) before it sleeps. The result is the time
-/// at the end of the wait.
+/// Returns immediately if work is already pending. The shard may spin briefly before going to
+/// sleep.
 fn park<S: Service, D: Driver>(
     service: &S,
     io: &mut ShardIo<D>,
@@ -219,15 +218,15 @@ fn park<S: Service, D: Driver>(
     Ok(up)
 }
 
-/// Result of waiting for work without sleeping, see [`spin_for_work`].
+/// Result of busy-waiting for work in [`spin_for_work`].
 struct SpinOutcome {
     /// Whether the shard has found work.
     found_work: bool,
-    /// Time at which the wait ended.
+    /// When the shard stopped busy-waiting.
     until: Instant,
 }
 
-/// Checks for work repeatedly, without sleeping, for at most [`spin::SPIN_MAX`].
+/// Busy-waits for work for up to [`spin::SPIN_MAX`].
 fn spin_for_work<D: Driver>(
     driver: &mut D,
     has_work: impl Fn() -> bool,

@@ -19,10 +19,10 @@ use crate::{
     Config, DriverChoice, DriverKind, Handle, Lanes, Service, ShardFailure, ShardId, StartError,
 };
 
-/// Timeout for each startup step of the shards.
+/// Timeout for each step of shard startup.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Running shards, as returned by [`start`].
+/// Handle to the running shards, returned by [`start`].
 #[derive(Debug)]
 pub struct Runtime<C> {
     driver: DriverKind,
@@ -35,7 +35,7 @@ pub struct Runtime<C> {
 
 /// Starts `config.shards` threads. Each creates a driver and calls `make` to build its service.
 ///
-/// `make` receives the number of the shard and its lanes to the other shards.
+/// `make` receives the shard's ID and its queues to the other shards.
 ///
 /// # Errors
 /// Returns a [`StartError`] if any shard cannot start. All others are stopped in that case.
@@ -72,10 +72,10 @@ where
     }
 }
 
-/// Tries to start the shards on the io_uring driver.
+/// Tries to start the shards with the io_uring driver.
 ///
-/// The inner error means that io_uring is not available and that epoll can be tried. The outer
-/// error is final.
+/// An inner error means that io_uring is unavailable and the caller may fall back to epoll. An
+/// outer error is fatal.
 fn try_uring<S, F>(
     config: &Config,
     make: &Arc<F>,
@@ -95,7 +95,7 @@ where
     }
 }
 
-/// Starts the shards on the given driver. Stops them again if one of them fails.
+/// Starts the shards with the given I/O driver. If any shard fails to start, all are stopped.
 fn launch<S, F>(
     config: &Config,
     kind: DriverKind,
@@ -115,12 +115,12 @@ where
     }
 }
 
-/// Error while starting the shards on one driver.
+/// Error from an attempt to start the shards with a particular I/O driver.
 #[derive(Debug)]
 enum LaunchError {
-    /// The driver of this shard could not be created. The other kind of driver may work.
+    /// A shard could not create its I/O driver. Falling back to a different driver may succeed.
     Driver { shard: ShardId, message: String },
-    /// The start failed for a reason that does not depend on the driver.
+    /// Startup failed for a reason unrelated to the I/O driver.
     Final(StartError),
 }
 
@@ -130,12 +130,12 @@ impl From<StartError> for LaunchError {
     }
 }
 
-/// Shards that are starting.
+/// Tracks the shard threads during startup.
 struct Launch<C> {
     runtime: Runtime<C>,
-    /// Channels that permit each shard to start its next startup step.
+    /// Channels used to tell each shard to proceed to its next startup step.
     ///
-    /// Dropping them stops all shards that wait for a permit.
+    /// Dropping them stops any shards that are still waiting.
     permits: Vec<Sender<()>>,
 }
 
@@ -254,7 +254,7 @@ impl<C: Send + 'static> Launch<C> {
         }
     }
 
-    /// Waits until `accepts` has returned `true` for a report from every shard.
+    /// Waits until every shard has sent a startup report that satisfies `accepts`.
     fn await_reports(
         &mut self,
         mut accepts: impl FnMut(ShardId, Report) -> bool,
@@ -285,7 +285,7 @@ impl<C> Runtime<C> {
         self.driver
     }
 
-    /// Returns the warnings from the start of the shards, one line each.
+    /// Returns the warnings produced during startup, one line each.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
@@ -295,15 +295,14 @@ impl<C> Runtime<C> {
         &self.handles
     }
 
-    /// Returns the channel that reports shards that have failed.
+    /// Returns the channel on which shard failures are reported.
     ///
-    /// The owner of the process should wait on it and end the process after a failure.
+    /// The application should watch this channel and exit if a shard fails.
     pub fn failures(&self) -> &Receiver<ShardFailure> {
         &self.failures
     }
 
-    /// Waits until every shard has stopped, but at most for `timeout`. Returns whether all of them
-    /// have.
+    /// Waits up to `timeout` for all shards to stop. Returns `false` on timeout.
     pub fn wait_for_stop(&self, timeout: Duration) -> bool {
         let deadline = Instant::now() + timeout;
         let mut running = self.threads.len();

@@ -3,8 +3,8 @@
 use std::net::TcpStream;
 use std::os::fd::AsRawFd;
 
-/// Returns the number of sent bytes that the peer's system has not acknowledged. The end of the
-/// stream counts as one byte.
+/// Returns the number of bytes written to the socket that the peer has not yet acknowledged. A FIN
+/// counts as one byte.
 ///
 /// The peer receives acknowledged data even if the connection is reset afterwards. Returns 0 if the
 /// system does not report the number.

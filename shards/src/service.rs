@@ -6,12 +6,12 @@ use std::net::TcpStream;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Duration above which a turn of a shard counts as too long.
+/// Threshold above which an event loop iteration counts as too slow.
 ///
-/// All other connections of the shard have to wait during a turn.
+/// A slow iteration delays every other connection on the shard.
 pub const LONG_TURN: Duration = Duration::from_millis(50);
 
-/// Duration thresholds for counting the long turns of a shard, see [`LoopStats::turns_over`].
+/// Histogram thresholds for the duration of event loop iterations. See [`LoopStats::turns_over`].
 pub const TURN_LIMITS: [Duration; 6] = [
     Duration::from_millis(1),
     Duration::from_millis(2),
@@ -21,12 +21,12 @@ pub const TURN_LIMITS: [Duration; 6] = [
     Duration::from_millis(32),
 ];
 
-/// Number of a shard (thread), starting at 0.
+/// Zero-based ID of a shard (worker thread).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShardId(pub u16);
 
 impl ShardId {
-    /// Returns the shard number as an index for arrays.
+    /// Returns the shard ID as an array index.
     pub fn index(self) -> usize {
         usize::from(self.0)
     }
@@ -46,14 +46,14 @@ impl fmt::Display for ShardId {
 pub struct Token(pub(crate) u32);
 
 impl Token {
-    /// Returns the token as an index for arrays. Indexes stay small because free tokens are reused
+    /// Returns the token as an array index. Indices stay small because freed tokens are reused
     /// first.
     pub fn index(self) -> usize {
         self.0 as usize
     }
 }
 
-/// Notification that an armed socket is ready.
+/// Notification that a socket is ready for reading or writing.
 ///
 /// It is also sent if the peer has closed the connection or the socket has failed. The next read or
 /// write returns the reason.
@@ -61,26 +61,25 @@ impl Token {
 pub struct Ready {
     /// The socket that is ready.
     pub token: Token,
-    /// Whether the socket can be read. A read may still return `WouldBlock`.
+    /// Whether the socket is readable. A read may still return `WouldBlock`.
     pub readable: bool,
-    /// Whether the socket can be written. A write may still return `WouldBlock`.
+    /// Whether the socket is writable. A write may still return `WouldBlock`.
     pub writable: bool,
 }
 
-/// Data to write to one of several sockets, see [`Io::write_each`].
+/// A single socket write in a batch passed to [`Io::write_each`].
 #[derive(Debug)]
 pub struct SocketWrite<'a> {
     /// Non-blocking socket to write to.
     pub stream: &'a TcpStream,
-    /// Data to write, in this order.
+    /// Buffers to write, in order.
     pub slices: &'a [IoSlice<'a>],
-    /// Number of bytes that the socket has accepted, or an error. A full socket returns
-    /// `WouldBlock`.
+    /// Number of bytes written, or an error. The error is `WouldBlock` if the send buffer is full.
     pub result: io::Result<usize>,
 }
 
 impl<'a> SocketWrite<'a> {
-    /// Creates a write that has not been executed yet.
+    /// Prepares a write of `slices` to `stream` without performing it.
     pub fn new(stream: &'a TcpStream, slices: &'a [IoSlice<'a>]) -> Self {
         Self {
             stream,
@@ -89,9 +88,9 @@ impl<'a> SocketWrite<'a> {
         }
     }
 
-    /// Writes to the socket with a system call of its own, and stores the result.
+    /// Performs the write with its own system call and stores the result.
     ///
-    /// A single slice is passed to `send(2)`, which skips the checks of the kernel for files.
+    /// A single buffer is written with `send(2)`, which bypasses the kernel's file-layer checks.
     #[inline]
     pub fn execute(&mut self) {
         self.result = loop {
@@ -109,15 +108,16 @@ impl<'a> SocketWrite<'a> {
     }
 }
 
-/// Access to the sockets and the clock of a shard. The service receives it in each call.
+/// Interface through which a service accesses its shard's sockets and clock.
 ///
 /// Notifications are one-shot: each `arm` call requests one. Arming a socket that is already ready
 /// notifies immediately, so no event is lost between a `WouldBlock` and the `arm` call.
 pub trait Io {
-    /// Returns the start time of the shard's current turn. This does not read the clock.
+    /// Returns the cached time at which the current event loop iteration started.
     fn now(&self) -> Instant;
 
-    /// Registers a non-blocking stream with the shard. No notification is requested yet.
+    /// Registers a non-blocking stream with the shard, without requesting any readiness
+    /// notifications yet.
     ///
     /// The driver keeps its clone of the `Rc` until [`detach`](Self::detach). This keeps the
     /// descriptor open, so its number cannot be reused while the kernel watches it.
@@ -133,12 +133,12 @@ pub trait Io {
     /// the kernel has processed its cancellation, so the peer would otherwise see the close late.
     fn detach(&mut self, token: Token);
 
-    /// Requests one notification when the socket can be read.
+    /// Requests a one-shot notification when the socket becomes readable.
     ///
     /// Further calls have no effect until the notification arrives.
     fn arm_read(&mut self, token: Token);
 
-    /// Requests one notification when the socket can be written.
+    /// Requests a one-shot notification when the socket becomes writable.
     ///
     /// Further calls have no effect until the notification arrives.
     fn arm_write(&mut self, token: Token);
@@ -148,52 +148,52 @@ pub trait Io {
     /// A socket that is both readable and writable may appear once or twice.
     fn take_ready(&mut self, out: &mut Vec<Ready>);
 
-    /// Writes to several sockets without waiting, and stores each result in its entry of `writes`.
-    /// On io_uring this takes one system call.
+    /// Writes to several sockets without blocking and stores each result in `writes`. With
+    /// io_uring, this takes a single system call.
     ///
-    /// The sockets need not be attached. A socket must not occur twice.
+    /// The sockets need not be attached, but each may appear only once.
     fn write_each(&mut self, writes: &mut [SocketWrite<'_>]);
 
-    /// Returns the statistics of the shard's loop, without the current turn.
+    /// Returns the shard's event loop statistics, excluding the current iteration.
     fn stats(&self) -> LoopStats;
 }
 
-/// Statistics of a shard's main loop since its start.
+/// Cumulative statistics for a shard's event loop.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LoopStats {
-    /// Number of turns, which are calls of [`Service::turn`].
+    /// Number of event loop iterations, that is, calls to [`Service::turn`].
     pub turns: u64,
-    /// Number of times that the shard slept.
+    /// Number of times the shard went to sleep.
     pub parks: u64,
-    /// Total time that the shard slept.
+    /// Total time the shard has spent asleep.
     pub parked: Duration,
-    /// Duration of the shard's longest turn, including the control messages handled before it.
+    /// Duration of the longest event loop iteration, including control message handling.
     pub longest_turn: Duration,
-    /// Number of turns that took longer than each of the [`TURN_LIMITS`].
+    /// For each threshold in [`TURN_LIMITS`], the number of event loop iterations that exceeded it.
     pub turns_over: [u64; TURN_LIMITS.len()],
-    /// Number of turns that took longer than [`LONG_TURN`].
+    /// Number of event loop iterations that took longer than [`LONG_TURN`].
     pub long_turns: u64,
-    /// Number of times that a sleeping shard had work but was not woken up. Any value except 0
-    /// indicates a bug.
+    /// Number of missed wake-ups, where the shard stayed asleep despite having work. A nonzero
+    /// value indicates a bug.
     ///
-    /// The shard finds such work itself, because no sleep lasts longer than one second.
+    /// The shard recovers on its own because it never sleeps for more than one second.
     pub rescues: u64,
 }
 
-/// Result of [`Service::turn`]: what the shard does next.
+/// Tells the shard what to do after [`Service::turn`] returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Poll the sockets without waiting, then run another turn.
+    /// Poll the sockets without blocking, then call the service again.
     Again,
-    /// Sleep until a notification, a wake-up or the given time. If the time has already passed,
-    /// this is the same as [`Again`](Self::Again).
+    /// Sleep until a socket is ready, the shard is woken or the optional deadline passes. A
+    /// deadline in the past behaves like [`Again`](Self::Again).
     Park(Option<Instant>),
     /// Stop the shard. The service is dropped on its thread.
     Stop,
 }
 
-/// Application code that runs on a shard. It is built on the thread of the shard and never leaves
-/// it.
+/// Application code that runs on a shard. A service is created on the shard's thread and never
+/// leaves it.
 pub trait Service: 'static {
     /// Type of the messages that other threads send through a [`Handle`](crate::Handle).
     type Control: Send + 'static;
@@ -206,11 +206,11 @@ pub trait Service: 'static {
     /// order.
     fn control(&mut self, io: &mut impl Io, message: Self::Control);
 
-    /// Does a bounded amount of work and returns what the shard does next. One such call is a
-    /// **turn**.
+    /// Performs a bounded amount of work and tells the shard what to do next. Each call is known as
+    /// a **turn**.
     fn turn(&mut self, io: &mut impl Io) -> Next;
 
-    /// Returns whether other threads have provided work besides control messages.
+    /// Returns whether work from other threads is pending, not counting control messages.
     ///
     /// A service with lanes returns [`Lanes::has_inbound`](crate::Lanes::has_inbound). The shard
     /// calls this before it sleeps, and repeatedly while it spins. Other sources of work must first
@@ -219,13 +219,12 @@ pub trait Service: 'static {
         false
     }
 
-    /// Called after a turn that took longer than all turns before it, for example to store the
-    /// cause.
+    /// Called when an event loop iteration was the slowest so far, for example to record the cause.
     fn longest_turn(&mut self, took: Duration) {
         let _ = took;
     }
 
-    /// Called after a turn that took longer than [`LONG_TURN`], for example to log it.
+    /// Called when an event loop iteration took longer than [`LONG_TURN`], for example to log it.
     fn long_turn(&mut self, took: Duration) {
         let _ = took;
     }

@@ -26,7 +26,7 @@ use crate::{DriverKind, Lanes, Service, ShardFailure, ShardId};
 /// Progress report from a shard to the thread that started it.
 #[derive(Debug)]
 pub(crate) enum Report {
-    /// The shard has created its driver and pinned its thread, or has failed to do so.
+    /// Reports whether the shard succeeded in pinning its thread and creating its I/O driver.
     DriverBuilt {
         driver: Result<(), String>,
         pin: io::Result<()>,
@@ -37,7 +37,7 @@ pub(crate) enum Report {
     Ended(Result<(), ShardFailure>),
 }
 
-/// Everything that the thread of a new shard needs to start.
+/// Everything a new shard thread needs to start.
 pub(crate) struct ShardThread<S: Service, F> {
     pub(crate) id: ShardId,
     pub(crate) kind: DriverKind,
@@ -47,8 +47,8 @@ pub(crate) struct ShardThread<S: Service, F> {
     pub(crate) lanes: Lanes<S::Batch>,
     pub(crate) make: Arc<F>,
     pub(crate) reports: Sender<(ShardId, Report)>,
-    /// Receives a permit before each of the last two startup steps of the shard. A closed channel
-    /// aborts the start.
+    /// Channel that tells the shard when to build its service and when to start its event loop.
+    /// Closing it aborts startup.
     pub(crate) permits: Receiver<()>,
     pub(crate) failures: Sender<ShardFailure>,
 }
@@ -58,7 +58,7 @@ where
     S: Service,
     F: Fn(ShardId, Lanes<S::Batch>) -> S,
 {
-    /// Runs the shard until it stops. This is the main function of its thread.
+    /// Entry point of the shard's thread. Runs until the shard stops.
     pub(crate) fn run(self) {
         let id = self.id;
         let reports = self.reports.clone();
@@ -95,9 +95,10 @@ where
         }
     }
 
-    /// Reports whether the driver was created, and waits for the permit to continue.
+    /// Reports the result of creating the I/O driver, then waits for permission to continue
+    /// startup.
     ///
-    /// Returns `None` if the driver failed or the start was aborted.
+    /// Returns `None` if the driver failed or startup was aborted.
     fn report_built<D>(&self, pin: io::Result<()>, built: Result<D, String>) -> Option<D> {
         let (driver, built) = match built {
             Ok(driver) => (Some(driver), Ok(())),
@@ -109,7 +110,8 @@ where
         driver
     }
 
-    /// Builds the service and runs the shard's loop. Returns a panic as an error.
+    /// Builds the service and runs the shard's event loop. Panics are caught and returned as
+    /// errors.
     fn run_service<D: Driver>(self, driver: D) -> Result<(), String> {
         let run = || {
             let service = (self.make)(self.id, self.lanes);

@@ -8,18 +8,19 @@
 
 use std::time::Duration;
 
-/// Maximum time that a shard waits for work without sleeping (spins).
+/// Maximum time a shard busy-waits for work before sleeping.
 pub(crate) const SPIN_MAX: Duration = Duration::from_micros(50);
 
-/// Approximate time that a sleeping shard needs to wake up.
+/// Approximate time it takes a sleeping shard to wake up.
 const WAKE_UP_TIME: Duration = Duration::from_micros(50);
 
-/// Upper limit for a single measured wait in [`WaitEstimate`].
+/// Cap on each wait time recorded in [`WaitEstimate`].
 ///
-/// After one such wait, it takes nine short ones until the shard spins again.
+/// After a wait this long, it takes nine short waits before the shard resumes spinning.
 const SAMPLE_MAX: Duration = Duration::from_micros(600);
 
-/// Weight of the newest wait in [`WaitEstimate`], as a divisor: 4 means one quarter.
+/// Smoothing factor for the moving average in [`WaitEstimate`]. Each new sample has a weight of `1
+/// / SMOOTHING`.
 const SMOOTHING: u32 = 4;
 
 /// Estimates how soon new work arrives at a shard, based on recent waits.
@@ -30,10 +31,10 @@ pub(crate) struct WaitEstimate {
 }
 
 impl WaitEstimate {
-    /// Creates an estimate that assumes a long wait for new work.
+    /// Creates an estimator that initially assumes long waits for work.
     ///
-    /// `is_allowed` must be `false` if there is no spare CPU, because the sender of the work may
-    /// need the CPU of the spinning shard.
+    /// `is_allowed` enables spinning. It must be `false` if there is no spare CPU, because a
+    /// spinning shard could starve the thread that sends it work.
     pub(crate) fn new(is_allowed: bool) -> Self {
         Self {
             wait: SAMPLE_MAX,
@@ -41,8 +42,8 @@ impl WaitEstimate {
         }
     }
 
-    /// Returns whether a shard should wait for work without sleeping (spin) first. `rest` is the
-    /// time until its next deadline.
+    /// Returns whether the shard should busy-wait before sleeping. `rest` is the time until its
+    /// next deadline.
     ///
     /// A shard does not spin if the deadline is within [`SPIN_MAX`], because it knows when to wake
     /// up.
@@ -50,14 +51,13 @@ impl WaitEstimate {
         self.is_allowed && self.wait < SPIN_MAX && rest > SPIN_MAX
     }
 
-    /// Records that work arrived while the shard waited without sleeping. `after` is the duration
-    /// of the wait.
+    /// Records that work arrived while the shard was busy-waiting. `after` is how long it waited.
     pub(crate) fn record_spin(&mut self, after: Duration) {
         self.add_sample(after);
     }
 
-    /// Records that work ended a sleep of the shard. `after` includes the time that it waited
-    /// without sleeping before.
+    /// Records that work arrived while the shard was asleep. `after` is the total wait, including
+    /// any time spent spinning.
     pub(crate) fn record_sleep(&mut self, after: Duration) {
         self.add_sample(after.saturating_sub(WAKE_UP_TIME));
     }

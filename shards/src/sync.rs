@@ -14,7 +14,7 @@ pub(crate) use std::sync::Arc;
 #[cfg(not(loom))]
 pub(crate) use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence};
 
-/// `std::cell::UnsafeCell` with the interface of loom's cell.
+/// Wrapper around `std::cell::UnsafeCell` that mirrors loom's API.
 ///
 /// The pointer is passed to a closure, so that loom can track how long it is used.
 #[cfg(not(loom))]
@@ -48,7 +48,7 @@ pub(crate) fn take_flag(flag: &AtomicBool) -> bool {
         .is_ok()
 }
 
-/// Value with its own cache lines, so that threads do not slow each other down.
+/// Pads a value to its own cache lines to prevent false sharing.
 ///
 /// The alignment covers two lines, because processors fetch them in pairs.
 #[derive(Debug)]

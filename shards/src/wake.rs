@@ -22,7 +22,7 @@ pub(crate) use self::model::Signal;
 pub(crate) use self::system::Signal;
 use crate::sync::{AtomicBool, Ordering, fence, take_flag};
 
-/// Sleep state of a shard, shared with all senders.
+/// A shard's sleep state, shared with every thread that may wake it.
 ///
 /// It has its own cache lines, because every sender reads the flag.
 #[derive(Debug)]
@@ -33,10 +33,10 @@ pub(crate) struct Wake {
 }
 
 impl Wake {
-    /// Creates the sleep state of a shard that is awake.
+    /// Creates a shard's sleep state, initially awake.
     ///
     /// # Errors
-    /// Returns an error if the process has no free file descriptor.
+    /// Returns an error if the process is out of file descriptors.
     pub(crate) fn new() -> io::Result<Self> {
         Ok(Self {
             asleep: AtomicBool::new(false),
@@ -55,25 +55,26 @@ impl Wake {
         fence(Ordering::SeqCst);
     }
 
-    /// Announces that the shard is awake.
+    /// Marks the shard as awake.
     pub(crate) fn end_sleep(&self) {
         self.asleep.store(false, Ordering::Relaxed);
     }
 
-    /// Returns whether the shard sleeps and no sender has woken it up yet.
+    /// Returns whether the shard is asleep with no wake-up pending.
     #[inline]
     pub(crate) fn is_asleep(&self) -> bool {
         self.asleep.load(Ordering::Relaxed)
     }
 
-    /// Wakes up the shard if it sleeps. The sender must make its work visible first.
+    /// Wakes the shard if it is asleep. The caller must first make the new work visible to the
+    /// shard.
     pub(crate) fn wake(&self) {
         fence(Ordering::SeqCst);
         self.wake_after_fence();
     }
 
-    /// Wakes up the shard if it sleeps. The sender must have executed a `SeqCst` fence after making
-    /// its work visible.
+    /// Wakes the shard if it is asleep. The caller must already have made the new work visible and
+    /// then issued a `SeqCst` fence.
     pub(crate) fn wake_after_fence(&self) {
         // Load first. An unconditional write would invalidate the cache line for all senders.
         if self.is_asleep() && take_flag(&self.asleep) {
@@ -89,7 +90,7 @@ mod system {
 
     use rustix::event::{EventfdFlags, eventfd};
 
-    /// Eventfd that wakes up a sleeping shard. The drivers watch it.
+    /// Eventfd that the I/O driver polls so that other threads can wake a sleeping shard.
     #[derive(Debug)]
     pub(crate) struct Signal(OwnedFd);
 
@@ -126,7 +127,7 @@ mod model {
 
     use loom::sync::Notify;
 
-    /// Loom model of the eventfd and of the driver that waits for it.
+    /// Stand-in for the wake-up eventfd and its I/O driver in loom tests.
     #[derive(Debug)]
     pub(crate) struct Signal(Notify);
 

@@ -74,8 +74,8 @@ fn echoes_over_200_connections(driver: DriverChoice) {
     runtime.join().unwrap();
 }
 
-/// Tests that no request is lost, with one request at a time on a few connections. A lost
-/// notification makes the test hang.
+/// Tests that every request is answered when a few connections send one request at a time. The test
+/// hangs if a readiness event is lost.
 fn requests_are_all_answered(driver: DriverChoice) {
     let rounds = std::env::var("SHARDS_SOAK_ROUNDS").map_or(2_000, |text| text.parse().unwrap());
     let runtime = start(config(2, driver), |_, _| Echo::default()).unwrap();
@@ -149,8 +149,8 @@ fn a_burst_of_4000_loses_none(driver: DriverChoice) {
     stop(runtime);
 }
 
-/// Maximum number of attempts to measure a short duration. Other programs can disturb an attempt by
-/// using all CPUs.
+/// Maximum number of attempts at a timing measurement, since CPU load from other programs can skew
+/// any one attempt.
 const MEASUREMENTS: usize = 10;
 
 fn parks_end_on_time(driver: DriverChoice) {
@@ -163,7 +163,7 @@ fn parks_end_on_time(driver: DriverChoice) {
     assert!(is_on_time);
 }
 
-/// Test service that sleeps for a list of durations and measures how late it wakes up.
+/// Test service that sleeps for each duration in a list and measures how late it wakes up.
 struct Sleeper {
     pauses: Vec<Duration>,
     due: Option<Instant>,
@@ -240,7 +240,8 @@ fn many_senders_need_no_rescue(driver: DriverChoice) {
     stop(runtime);
 }
 
-/// Tests a control message that arrives during a turn, after the loop has checked for messages.
+/// Tests that a control message is not missed if it arrives after the event loop has checked for
+/// messages.
 fn a_message_that_comes_during_the_turn_is_seen(driver: DriverChoice) {
     let runtime = script(1, driver);
     let shard = &runtime.handles()[0];
@@ -261,8 +262,8 @@ fn a_message_that_comes_during_the_turn_is_seen(driver: DriverChoice) {
     stop(runtime);
 }
 
-/// Test service that gets work without being woken up. It stops after the loop has counted a
-/// rescue.
+/// Test service that simulates a missed wake-up. It stops once the event loop has detected the
+/// miss.
 struct Forgetful {
     inbound: Arc<AtomicBool>,
     rescues: Arc<AtomicU64>,
@@ -536,8 +537,8 @@ fn several_sockets_are_written_at_once(driver: DriverChoice) {
     stop(runtime);
 }
 
-/// Tests that polls are neither lost nor mixed up if a turn arms, cancels and replaces more of them
-/// than fit into the queue to the kernel.
+/// Tests that no polls are lost or mixed up when one loop iteration arms, cancels and replaces more
+/// polls than the submission queue can hold.
 fn more_polls_than_the_ring_holds(driver: DriverChoice) {
     const COUNT: usize = 700;
     if support::raise_nofile() < 6_000 {

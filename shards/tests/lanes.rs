@@ -19,10 +19,10 @@ support::on_both_drivers!(
     lanes_of_one_entry_flood,
 );
 
-/// Configuration of the test lanes. The first wakes up its receiver when it is half full, the
-/// second at every entry.
+/// Configuration of the two test queues. The first wakes its receiver when half full, the second on
+/// every entry.
 ///
-/// They are small, so that they are often full.
+/// Both are small so that they fill up often.
 const KINDS: [LaneConfig; 2] = [
     LaneConfig {
         entries: 4,
@@ -42,35 +42,36 @@ type Batch = Vec<Record>;
 /// Record in a batch that a test shard sends to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Record {
-    /// Round number, counted by the sender.
+    /// The sender's current round number.
     Round(u64),
-    /// Token that moves from shard to shard, with the number of its hops.
+    /// Token passed from shard to shard, carrying its hop count.
     Token(u64),
 }
 
 /// Amount of work that each test shard does before it stops.
 #[derive(Clone, Copy)]
 struct Plan {
-    /// Number of batches to send to each other shard, and to receive from it.
+    /// Number of batches to send to and receive from each peer shard.
     rounds: u64,
-    /// Number of times that the token visits each shard.
+    /// Number of times the circulating token must visit each shard.
     visits: u64,
 }
 
-/// Test service that exchanges numbered batches with all other shards and passes a token on.
+/// Test service that exchanges numbered batches with all other shards and circulates a token among
+/// them.
 struct Flooder {
     me: ShardId,
     lanes: Lanes<Batch>,
     plan: Plan,
     /// Number of batches sent to each shard.
     sent: Vec<u64>,
-    /// Number of batches received from each shard through each lane.
+    /// Number of batches received, indexed by sending shard and queue.
     received: Vec<[u64; 2]>,
-    /// Number of hops of the token, if it is on this shard.
+    /// Hop count of the circulating token, if this shard currently holds it.
     token: Option<u64>,
     visits: u64,
     buffer: Batch,
-    /// Channel to which the shard sends its statistics at the end.
+    /// Channel on which the shard reports its statistics when it finishes.
     end: mpsc::Sender<LoopStats>,
 }
 
@@ -82,7 +83,8 @@ impl Flooder {
             .filter(move |&id| id != me)
     }
 
-    /// Takes a few entries from each lane and checks them. Returns whether there were any.
+    /// Receives and verifies a few entries from each incoming queue. Returns whether there were
+    /// any.
     fn receive(&mut self) -> bool {
         let mut has_received = false;
         for from in self.others() {
@@ -117,8 +119,8 @@ impl Flooder {
         taken > 0
     }
 
-    /// Sends one entry through each lane to another shard. Returns `false` if there is no room for
-    /// both or nothing left to send.
+    /// Sends one entry on each of the two queues to shard `to`. Returns `false` if either is full
+    /// or there is nothing left to send.
     fn send_round(&mut self, to: ShardId) -> bool {
         let number = self.sent[to.index()];
         if number == self.plan.rounds
@@ -197,7 +199,7 @@ impl Service for Flooder {
     }
 }
 
-/// Runs test shards until they have done their work. Returns the statistics of their loops.
+/// Runs the test shards to completion and returns their event loop statistics.
 fn flood(config: Config, plan: Plan) -> Vec<LoopStats> {
     let shards = config.shards;
     let (end, stats) = mpsc::channel();

@@ -29,15 +29,14 @@ support::on_both_drivers!(
     figures_of_turns_and_wakes,
 );
 
-/// Waits until no other test of this binary runs. The caller holds the returned guard during its
-/// test.
+/// Acquires the lock that serializes the tests in this binary. Hold the guard for the duration of
+/// the test.
 fn run_alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::new(());
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Returns the CPU time that this process uses in the given number of seconds, in percent of one
-/// CPU.
+/// Measures this process's CPU usage over the given number of seconds, as a percentage of one CPU.
 fn idle_percent(seconds: u64) -> f64 {
     let begin = (Instant::now(), support::cpu_time());
     thread::sleep(Duration::from_secs(seconds));
@@ -65,8 +64,8 @@ fn idle_shards_use_no_cpu(driver: DriverChoice) {
     stop(runtime);
 }
 
-/// Tests that a shard stops waiting actively for work (spinning) when it becomes idle. It spins
-/// after many short sleeps.
+/// Tests that a shard stops busy-waiting once it becomes idle. The test first triggers busy-waiting
+/// with many short sleeps.
 fn an_idle_shard_that_was_busy_uses_no_cpu(driver: DriverChoice) {
     let _alone = run_alone();
     let runtime = script(1, driver);
@@ -120,8 +119,8 @@ fn readable_unarmed_sockets_use_no_cpu(driver: DriverChoice) {
     stop(runtime);
 }
 
-/// Tests that a socket with unread urgent data causes no CPU usage. On io_uring it is readable, but
-/// a read skips the urgent byte.
+/// Tests that unread TCP urgent data does not cause a busy loop. io_uring reports such a socket as
+/// readable even though reads skip the urgent byte.
 fn an_urgent_byte_uses_no_cpu(driver: DriverChoice) {
     let _alone = run_alone();
     let runtime = start(config(1, driver), |_, _| Echo::default()).unwrap();
@@ -177,8 +176,8 @@ impl Service for Sender {
     }
 }
 
-/// Tests a client that sends nothing more and does not read for a while. On io_uring, its full
-/// socket counts as ready, although nothing can be written.
+/// Tests that a half-closed client that stops reading does not cause a busy loop. io_uring reports
+/// such a socket as ready even though its send buffer is full.
 fn a_full_socket_without_sender_uses_no_cpu(driver: DriverChoice) {
     let _alone = run_alone();
     const BYTES: usize = 64 * 1024 * 1024;
@@ -199,8 +198,8 @@ fn a_full_socket_without_sender_uses_no_cpu(driver: DriverChoice) {
     runtime.join().unwrap();
 }
 
-/// Tests that the data and the end of a short connection are both seen, even if they arrive
-/// together, and that the shard then releases the socket.
+/// Tests that short-lived connections do not leak file descriptors. The shard must see both the
+/// data and the EOF, even if they arrive together.
 fn short_connections_leave_no_descriptor(driver: DriverChoice) {
     let _alone = run_alone();
     let rounds = std::env::var("SHARDS_SOAK_CONNECTIONS").map_or(50, |t| t.parse().unwrap());
@@ -304,7 +303,7 @@ fn an_idle_socket_is_small(driver: DriverChoice) {
     stop(runtime);
 }
 
-/// Prints the measured times of turns and wake-ups for the README, and checks nothing.
+/// Prints event loop and wake-up timings for the README. Makes no assertions.
 fn figures_of_turns_and_wakes(driver: DriverChoice) {
     let _alone = run_alone();
     // Use the first CPU for the shard and the last one for this thread. Otherwise the scheduler
@@ -357,7 +356,7 @@ fn figures_of_turns_and_wakes(driver: DriverChoice) {
     sched_setaffinity(None, &before).unwrap();
 }
 
-/// Pins this thread to the last CPU. Returns the CPUs that it could use before.
+/// Pins this thread to the last CPU and returns its previous affinity mask.
 fn pin_to_last_cpu() -> CpuSet {
     let before = sched_getaffinity(None).unwrap();
     let last = (0..CpuSet::MAX_CPU).rev().find(|&cpu| before.is_set(cpu));

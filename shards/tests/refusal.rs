@@ -52,8 +52,8 @@ fn launch(config: Config) -> Result<Runtime<Step>, StartError> {
     start(config, |_: ShardId, _| Script::default())
 }
 
-/// Tests the start of shards with the drivers `auto` and `uring` while the system call `call` fails
-/// with `errno`.
+/// Tests startup with the `auto` and `uring` drivers when the system call `call` fails with
+/// `errno`.
 fn start_refused(call: libc::c_long, errno: i32, expected: &'static str) {
     thread::spawn(move || {
         refuse(call, errno);
@@ -63,8 +63,8 @@ fn start_refused(call: libc::c_long, errno: i32, expected: &'static str) {
     .unwrap();
 }
 
-/// Checks that `auto` selects epoll with a warning and that `uring` fails. Both messages must
-/// contain `expected`.
+/// Checks that the `auto` driver falls back to epoll with a warning and that `uring` fails. The
+/// warning and the error must both contain `expected`.
 fn falls_back(expected: &str) {
     falls_back_with(2, expected);
 }
@@ -91,8 +91,9 @@ fn falls_back_with(shards: usize, expected: &str) {
     assert!(error.to_string().contains(expected), "{error}");
 }
 
-/// Tests the start with enough file descriptors for four shards on epoll (8) and not on io_uring
-/// (24). The check for io_uring succeeds in this case, and an executor fails later.
+/// Tests startup when the io_uring probe succeeds but an executor then runs out of file
+/// descriptors. The limit is enough for four shards with epoll (8 descriptors) but not with
+/// io_uring (24).
 fn too_few_descriptors_for_executors() {
     let before = getrlimit(Resource::Nofile);
     let mut limit = before;

@@ -14,7 +14,8 @@ support::on_both_drivers!(
     turns_and_sleeps_are_counted,
 );
 
-/// Test service with one turn that is too long. Its second turn reports the statistics.
+/// Test service that stalls in its first event loop iteration and reports the statistics in its
+/// second.
 struct Slow {
     reported: Vec<Duration>,
     end: mpsc::Sender<(Vec<Duration>, LoopStats)>,

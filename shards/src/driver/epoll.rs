@@ -28,28 +28,28 @@ use super::{Direction, Driver, WakeReason, name_call, write_one_by_one};
 use crate::wake::Wake;
 use crate::{Ready, SocketWrite, Token};
 
-/// Epoll key of the eventfd that wakes up the shard. Tokens have 32 bits, so no socket has this
-/// key.
+/// Epoll key for the shard's wake-up eventfd. It cannot collide with a socket's key, because socket
+/// tokens are 32-bit.
 const SIGNAL_KEY: u64 = u64::MAX;
 
-/// Maximum number of events that one call of `epoll_wait` returns.
+/// Maximum number of events returned per `epoll_wait` call.
 const EVENTS_PER_WAIT: usize = 1024;
 
-/// Epoll events after which a socket counts as readable.
+/// Epoll events that mark a socket as readable.
 ///
 /// The kernel always reports `HUP` and `ERR`. Urgent data is not included, because no service reads
 /// it.
 const READ_FLAGS: EventFlags = EventFlags::IN.union(EventFlags::HUP).union(EventFlags::ERR);
 
-/// Epoll events after which a socket counts as writable.
+/// Epoll events that mark a socket as writable.
 const WRITE_FLAGS: EventFlags = EventFlags::OUT
     .union(EventFlags::HUP)
     .union(EventFlags::ERR);
 
-/// Number of consecutive unwanted events after which a socket is removed from epoll.
+/// Number of consecutive unrequested events after which a socket is deregistered from epoll.
 const UNWANTED_EVENTS_MAX: u8 = 16;
 
-/// Directions in which a socket is watched: reading, writing, both or none.
+/// Whether a socket is watched for reading, writing, both or neither.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Interest {
     read: bool,
@@ -82,17 +82,16 @@ impl Interest {
 struct Slot {
     stream: Rc<TcpStream>,
     armed: Interest,
-    /// Directions for which the socket is registered with the kernel.
+    /// Read and write events that the socket is currently registered for with epoll.
     ///
-    /// A socket without any direction is removed from epoll, because epoll would still report a
-    /// hang-up.
+    /// If neither is wanted, the socket is deregistered, because epoll would still report hang-ups.
     registered: Interest,
-    /// Number of consecutive events that arrived although the service had not asked for any.
+    /// Number of consecutive epoll events for this socket that the service did not request.
     unwanted_events: u8,
 }
 
 impl Slot {
-    /// Changes the directions in which the kernel watches the socket.
+    /// Updates the socket's epoll registration to match `wanted`.
     fn register(&mut self, epoll: &OwnedFd, token: Token, wanted: Interest) -> io::Result<()> {
         if wanted == self.registered {
             return Ok(());
@@ -110,14 +109,15 @@ impl Slot {
     }
 }
 
-/// I/O driver of a shard that uses epoll.
+/// Epoll-based I/O driver for a shard.
 pub(crate) struct EpollDriver {
     slots: Slab<Slot>,
-    /// Notifications that the service has not fetched yet, each with the generation of its slot.
+    /// Pending readiness events, each tagged with its socket's slot generation to detect stale
+    /// events.
     ready: Vec<(Ready, u32)>,
     wake: Arc<Wake>,
     epoll: OwnedFd,
-    /// Buffer for events from epoll. It is kept to avoid allocations.
+    /// Buffer for epoll events, reused to avoid allocations.
     events: Vec<Event>,
 }
 
@@ -125,7 +125,7 @@ impl EpollDriver {
     /// Creates an epoll instance that watches the shard's eventfd for wake-ups.
     ///
     /// # Errors
-    /// Returns an error if the process has no free file descriptor.
+    /// Returns an error if the process is out of file descriptors.
     pub(crate) fn new(wake: Arc<Wake>) -> io::Result<Self> {
         let epoll = epoll::create(CreateFlags::CLOEXEC)?;
         let data = EventData::new_u64(SIGNAL_KEY);
@@ -167,8 +167,8 @@ impl EpollDriver {
         }
     }
 
-    /// Waits for epoll events and adds notifications for the sockets that need one. Does not wait
-    /// if `until` is `None`.
+    /// Waits for epoll events and queues the requested readiness notifications. Does not block if
+    /// `until` is `None`.
     ///
     /// Returns whether another thread has woken up the shard.
     fn wait_for_events(&mut self, until: Option<Instant>) -> io::Result<bool> {
@@ -208,10 +208,10 @@ impl EpollDriver {
     }
 }
 
-/// Returns the time left until `until`, rounded up to a millisecond, as the timeout for
-/// `epoll_wait`.
+/// Converts a deadline to an `epoll_wait` timeout.
 ///
-/// `epoll_wait` counts in milliseconds, and waking up early would cost an unnecessary turn.
+/// Rounds up to whole milliseconds, the resolution of `epoll_wait`, because waking early would
+/// waste a loop iteration.
 fn timeout(until: Instant) -> Timespec {
     let rest = until.saturating_duration_since(Instant::now());
     let milliseconds = rest.as_nanos().div_ceil(1_000_000);
@@ -224,10 +224,10 @@ fn timeout(until: Instant) -> Timespec {
     }
 }
 
-/// Converts an epoll event to a notification. Returns `None` if the service did not ask for it.
+/// Converts an epoll event to a readiness notification, or returns `None` if none was requested.
 ///
-/// Unwanted events can also remove the registration, so that they do not keep the shard awake. If
-/// the kernel refuses that, the next unwanted event tries it again.
+/// An unrequested event may deregister the socket so that it does not keep the shard awake. If
+/// deregistering fails, it is retried on the next such event.
 fn handle_event(
     epoll: &OwnedFd,
     slot: &mut Slot,

@@ -23,36 +23,37 @@ use crate::wake::Wake;
 /// This is the minimum that glommio accepts. The memory is for file I/O, which is not used here.
 const IO_MEMORY_BYTES: usize = 64 * 1024;
 
-/// Queue capacity of the glommio executor, in requests. Shards barely use these queues.
+/// Depth of the glommio executor's io_uring queues. It is small because shards barely use them.
 const RING_DEPTH: usize = 16;
 
 /// Time after which glommio asks a running task to yield. The value is so large that the timer
 /// never fires.
 const PREEMPT_TIMER: Duration = Duration::from_secs(24 * 3600);
 
-/// Prepares the process for a fast start of shards. Call this before other threads exist.
+/// Performs process-wide setup that speeds up shard startup. Call this before spawning any threads.
 ///
-/// glommio registers the process for cheap memory barriers. This takes some microseconds in a
+/// glommio registers the process for cheap memory barriers. This takes a few microseconds in a
 /// process with one thread, and 10 to 80 ms otherwise. [`start`](crate::start) also works without
 /// this call.
 pub fn prepare_process() {
     glommio::early_init();
 }
 
-/// glommio executor that has not started yet, and the ring for its driver.
+/// A glommio executor that has not started yet, plus the io_uring instance for the shard's driver.
 pub(crate) struct Executor {
     executor: LocalExecutor,
     ring: KernelRing,
 }
 
 impl Executor {
-    /// Creates the glommio executor of this thread, and all kernel resources of the driver.
+    /// Creates this thread's glommio executor and the kernel resources that the driver needs.
     ///
     /// The placement is `Unbound` because the shard has already pinned its thread. The stall
     /// detector is disabled because it would use SIGUSR1.
     ///
     /// # Errors
-    /// Returns a text if a resource is missing. Another driver can still be used in this case.
+    /// Returns an error message if a resource is unavailable. Another driver can still be used in
+    /// this case.
     pub(crate) fn new() -> Result<Self, String> {
         let executor = LocalExecutorBuilder::new(Placement::Unbound)
             .io_memory(IO_MEMORY_BYTES)
@@ -64,10 +65,10 @@ impl Executor {
         Ok(Self { executor, ring })
     }
 
-    /// Creates the io_uring driver and runs `body` with it, as the only task of the executor.
+    /// Creates the io_uring driver and passes it to `body`, which runs as the executor's only task.
     ///
     /// # Panics
-    /// If there was another task.
+    /// Panics if another task was spawned on the executor.
     pub(crate) fn run<R>(self, wake: Arc<Wake>, body: impl FnOnce(UringDriver) -> R) -> R {
         let driver = UringDriver::new(wake, self.ring);
         self.executor.run(async move {

@@ -23,63 +23,61 @@ use super::{Direction, name_call};
 use crate::SocketWrite;
 use crate::probe::create_ring;
 
-/// Maximum number of requests that one system call submits. More requests need more calls.
+/// Capacity of the io_uring submission queue. Larger batches take multiple system calls.
 const REQUESTS: u32 = 256;
 
-/// Number of completions that fit in the queue. The kernel keeps further ones in a list.
+/// Capacity of the io_uring completion queue. The kernel keeps any excess in an overflow list.
 ///
-/// The queues count as locked memory. With this size they need 64 KiB, with 4096 completions up to
-/// 256 KiB.
+/// The queues count as locked memory: 64 KiB at this size, versus up to 256 KiB with 4096 entries.
 const COMPLETIONS: u32 = 1024;
 
 /// Delay before a shard retries a request that the kernel refused for lack of memory or queue
 /// space.
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
 
-/// Time after which the kernel's lack of memory or queue space is treated as permanent.
+/// How long to keep retrying while the kernel rejects requests for lack of memory or queue space.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Events of `poll(2)` after which a full socket can be written again.
+/// `poll(2)` events that mark a socket as writable.
 ///
-/// The kernel also reports `POLLRDHUP`, although it was not asked for. It means that the peer has
-/// stopped sending.
+/// Excludes `POLLRDHUP`, which the kernel reports unasked when the peer has stopped sending.
 const WRITABLE_EVENTS: i32 = (libc::POLLOUT | libc::POLLERR | libc::POLLHUP) as i32;
 
-/// Completion of a request.
+/// Completion of an io_uring request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Completion {
     pub(super) request: RequestId,
-    /// Result of the request, like that of the system call. Errors are negative.
+    /// Return value of the io_uring operation. Negative values are error codes.
     pub(super) result: i32,
 }
 
 impl Completion {
-    /// Returns whether a poll for writing has ended although the socket is still full.
+    /// Returns whether a write poll completed only because the peer half-closed the connection.
     ///
-    /// This happens if the peer has stopped sending and still receives.
+    /// In that case the peer can still receive, but the send buffer is still full.
     pub(super) fn is_half_closed(self) -> bool {
         self.result > 0 && self.result & WRITABLE_EVENTS == 0
     }
 }
 
-/// io_uring instance of a shard.
+/// A shard's io_uring instance.
 pub(super) struct KernelRing {
     ring: IoUring,
     wait_flags: EnterFlags,
-    /// Descriptions of writes with several slices. They are used only in
-    /// [`write_each`](Self::write_each) and kept to avoid allocations.
+    /// Message headers for vectored writes, reused across [`write_each`](Self::write_each) calls to
+    /// avoid allocations.
     headers: Vec<libc::msghdr>,
-    /// Error that left requests with stale addresses in the queue. Once this is set, the queue must
-    /// not be submitted.
+    /// Error from a failed write that left dangling pointers in the submission queue. Once it is
+    /// set, the queue must never be submitted again.
     write_error: Option<String>,
-    /// Time since which the kernel has accepted no request, for lack of memory or room.
+    /// When the kernel began rejecting all requests for lack of memory or queue space.
     refused_since: Option<Instant>,
-    /// Number of dropped completions that [`take_dropped`](Self::take_dropped) has reported.
+    /// Number of dropped completions already reported by [`take_dropped`](Self::take_dropped).
     dropped: u32,
 }
 
 impl KernelRing {
-    /// Creates the queues. The calling thread is the only one that may use them.
+    /// Creates an io_uring instance that only the calling thread may use.
     ///
     /// # Errors
     /// Returns `EINVAL` if the kernel is older than Linux 6.1, and another error if the system does
@@ -102,10 +100,10 @@ impl KernelRing {
         })
     }
 
-    /// Queues a request that completes once, when the descriptor can be read or written.
+    /// Queues a one-shot poll that completes when the descriptor becomes readable or writable.
     ///
     /// The descriptor must stay open until the request has been submitted. Otherwise the kernel may
-    /// watch another file that has got the same number.
+    /// watch another file that reuses the descriptor number.
     ///
     /// # Errors
     /// Returns an error if the queue is full and the kernel has no memory to accept requests.
@@ -124,8 +122,7 @@ impl KernelRing {
         unsafe { self.push(&entry.user_data(request.encode())) }
     }
 
-    /// Queues the cancellation of a poll. If the cancellation comes too late, the poll completes as
-    /// usual.
+    /// Queues a request to cancel a poll. If it arrives too late, the poll completes normally.
     ///
     /// # Errors
     /// Like [`poll`](Self::poll).
@@ -141,8 +138,8 @@ impl KernelRing {
         self.ring.submission().is_empty()
     }
 
-    /// Returns whether the kernel has completions that are not in the queue yet.
-    /// [`submit`](Self::submit) puts them there. This method needs no system call.
+    /// Checks, without a system call, whether the kernel is holding completions that it has not
+    /// posted yet. Call [`submit`](Self::submit) to move them to the completion queue.
     pub(super) fn has_news(&mut self) -> bool {
         let queue = self.ring.submission();
         queue.taskrun() || queue.cq_overflow()
@@ -154,8 +151,8 @@ impl KernelRing {
         self.ring.submission().cq_overflow()
     }
 
-    /// Returns whether the kernel has dropped completions since the last call. It does so if the
-    /// queue is full and there is no memory for its list. This method needs no system call.
+    /// Checks, without a system call, whether the kernel has dropped completions since the last
+    /// call. This happens when the completion queue overflows and the kernel is out of memory.
     #[inline]
     pub(super) fn take_dropped(&mut self) -> bool {
         let dropped = self.ring.completion().overflow();
@@ -165,7 +162,7 @@ impl KernelRing {
     /// Submits all queued requests and fetches new completions, without waiting.
     ///
     /// # Errors
-    /// Returns the error of the system call. Requests that were not accepted stay in the queue. A
+    /// Returns the system call's error. Requests that were not accepted stay in the queue. A
     /// temporary lack of memory or room is not an error. It delays the caller by [`RETRY_PAUSE`].
     pub(super) fn submit(&mut self) -> io::Result<()> {
         self.check()?;
@@ -173,7 +170,7 @@ impl KernelRing {
         self.ignore_temporary(result)
     }
 
-    /// Submits all queued requests and waits until there is a completion, at most for `timeout`.
+    /// Submits all queued requests and waits up to `timeout` for a completion.
     ///
     /// May return earlier, for example because of a signal.
     ///
@@ -188,7 +185,7 @@ impl KernelRing {
         self.ignore_temporary(result)
     }
 
-    /// Removes the completions that are in the queue now, and returns them.
+    /// Drains the completion queue.
     pub(super) fn completions(&mut self) -> impl Iterator<Item = Completion> {
         self.ring.completion().map(|entry| Completion {
             request: RequestId::decode(entry.user_data()),
@@ -196,14 +193,14 @@ impl KernelRing {
         })
     }
 
-    /// Writes to several sockets. The kernel accepts as much as fits, and does not wait.
+    /// Writes as much as possible to each of several sockets without blocking.
     ///
     /// A write that was cut short has a completion with the number of accepted bytes, or with an
-    /// error. Its request is [`RequestId::Write`] with the position in `writes`. The others have no
-    /// completion.
+    /// error. Its request is [`RequestId::Write`] with the position in `writes`. Complete writes
+    /// produce no completion.
     ///
     /// # Errors
-    /// Returns the error of the system call. The ring cannot be used any more in this case.
+    /// Returns the system call's error. The ring cannot be used any more in this case.
     pub(super) fn write_each(&mut self, writes: &[SocketWrite<'_>]) -> io::Result<()> {
         self.headers.clear();
         // The requests contain the addresses of the headers, so the list must not move.
@@ -226,7 +223,7 @@ impl KernelRing {
         self.submit_writes()
     }
 
-    /// Submits the queue until it is empty.
+    /// Submits requests to the kernel until the submission queue is empty.
     fn submit_writes(&mut self) -> io::Result<()> {
         while !self.is_submitted() {
             if let Err(error) = self.submit() {
@@ -244,8 +241,8 @@ impl KernelRing {
         }
     }
 
-    /// Converts the result of `io_uring_enter`, ignoring temporary errors so that the caller
-    /// retries. A short pause keeps the retries from using all CPU time.
+    /// Filters transient errors out of an `io_uring_enter` result so that the caller can retry.
+    /// Pauses briefly to keep retries from hogging the CPU.
     fn ignore_temporary(&mut self, result: io::Result<usize>) -> io::Result<()> {
         let outcome = result.map_or_else(|error| Outcome::of(&error), |_| Outcome::Entered);
         match outcome {
@@ -265,7 +262,7 @@ impl KernelRing {
         }
     }
 
-    /// Adds a request to the queue. Submits the queue first if it is full.
+    /// Adds a request to the submission queue, flushing the queue first if it is full.
     ///
     /// # Safety
     /// Everything that the request refers to by address must stay valid until the request has
@@ -285,11 +282,11 @@ impl KernelRing {
 /// Result of an `io_uring_enter` system call.
 #[derive(Debug)]
 enum Outcome {
-    /// The kernel has accepted requests, or a signal or the timeout has ended the wait.
+    /// The kernel accepted the requests, or the wait ended with a signal or timeout.
     Entered,
-    /// The kernel had no memory for requests, or no room for their completions. This can change.
+    /// The kernel is temporarily out of memory or completion queue space.
     Refused(io::Error),
-    /// The ring cannot be used any more.
+    /// A fatal error has made the io_uring instance unusable.
     Failed(io::Error),
 }
 
@@ -308,8 +305,8 @@ impl Outcome {
     }
 }
 
-/// Returns a request that writes to a socket. If it has several slices, their description is added
-/// to `headers`.
+/// Builds the io_uring request for a socket write. A vectored write also appends its `msghdr` to
+/// `headers`.
 fn write_request(write: &SocketWrite<'_>, headers: &mut Vec<libc::msghdr>) -> squeue::Entry {
     // `MSG_WAITALL` makes the kernel report a short write as a failure, which has a completion.
     const FLAGS: libc::c_int = libc::MSG_DONTWAIT | libc::MSG_WAITALL | libc::MSG_NOSIGNAL;
@@ -335,7 +332,8 @@ fn write_request(write: &SocketWrite<'_>, headers: &mut Vec<libc::msghdr>) -> sq
 mod tests {
     use super::*;
 
-    /// Tests which errors are retried. The errors come from the manual page of `io_uring_enter`.
+    /// Tests that only transient errors are retried, using the errors listed in
+    /// `io_uring_enter(2)`.
     #[test]
     fn only_temporary_errors_are_tried_again() {
         for (errno, expected) in [

@@ -17,7 +17,7 @@ use std::time::Instant;
 
 use crate::{Ready, SocketWrite, Token};
 
-/// Reason why a shard's wait in [`Driver::park`] ended.
+/// Reason why [`Driver::park`] returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WakeReason {
     /// A socket is ready.
@@ -28,10 +28,10 @@ pub(crate) enum WakeReason {
     Deadline,
 }
 
-/// I/O driver, which reports the sockets of a shard that are ready.
+/// I/O driver that reports which of a shard's sockets are ready.
 ///
-/// The first six methods are those of [`Io`](crate::Io). A driver waits in system calls, so the
-/// methods are not asynchronous.
+/// The first six methods mirror [`Io`](crate::Io). None are async, because drivers block in system
+/// calls.
 pub(crate) trait Driver {
     fn attach(&mut self, stream: Rc<TcpStream>) -> io::Result<Token>;
     fn detach(&mut self, token: Token);
@@ -40,11 +40,10 @@ pub(crate) trait Driver {
     fn take_ready(&mut self, out: &mut Vec<Ready>);
     fn write_each(&mut self, writes: &mut [SocketWrite<'_>]);
 
-    /// Returns whether there are notifications that the service has not fetched yet. This does not
-    /// need a system call.
+    /// Returns whether any readiness events are pending, without making a system call.
     fn has_ready(&self) -> bool;
 
-    /// Collects notifications about ready sockets, without waiting.
+    /// Polls for socket readiness without blocking.
     fn turn(&mut self) -> io::Result<()>;
 
     /// Waits until a socket is ready, another thread wakes up the shard, or `until` has passed.
@@ -55,19 +54,19 @@ pub(crate) trait Driver {
     fn close(self) -> io::Result<()>;
 }
 
-/// Adds the name of the failed system call to the text of an error.
+/// Adds the name of the failed system call to an error message.
 fn name_call(call: &str, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{call}: {error}"))
 }
 
-/// Writes to each socket with a system call of its own.
+/// Performs the writes one at a time, with one system call per socket.
 fn write_one_by_one(writes: &mut [SocketWrite<'_>]) {
     for write in writes {
         write.execute();
     }
 }
 
-/// Direction of data on a socket.
+/// I/O direction on a socket: read or write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Direction {
     Read,

@@ -10,29 +10,28 @@
 use super::Direction;
 use crate::Token;
 
-/// Slot index of the requests that do not belong to an attached socket. This index is never
-/// assigned to a socket.
+/// Reserved slot index for io_uring requests that are not tied to a registered socket.
 const NO_SLOT: u32 = u32::MAX >> 1;
 
-/// Purpose of a request to io_uring.
+/// Identifies an io_uring request and its purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RequestId {
-    /// Waits until an attached socket can be read or written.
+    /// Poll request that waits for a registered socket to become readable or writable.
     Poll {
         token: Token,
         generation: u32,
         direction: Direction,
     },
-    /// Waits until another thread wakes up the shard.
+    /// Poll request that waits for a wake-up from another thread.
     WakeUp,
-    /// Cancels a request. Its result is not needed.
+    /// Cancellation of another request. Its result is ignored.
     Cancel,
-    /// Writes to a socket. The number is the position of the write in its batch.
+    /// Socket write, identified by its index in the batch of writes.
     Write(u32),
 }
 
 impl RequestId {
-    /// Encodes the request as the number that io_uring returns with its completion.
+    /// Encodes the request ID as an io_uring `user_data` value.
     pub(super) fn encode(self) -> u64 {
         let (high, index, is_write) = match self {
             Self::Poll {
@@ -50,7 +49,7 @@ impl RequestId {
         u64::from(high) << 32 | u64::from(index) << 1 | u64::from(is_write)
     }
 
-    /// Returns the request that has this number.
+    /// Decodes a request ID from an io_uring `user_data` value.
     pub(super) fn decode(id: u64) -> Self {
         // The shifts and the mask leave at most 32 bits.
         let (high, low) = ((id >> 32) as u32, (id & u64::from(u32::MAX)) as u32);

@@ -12,7 +12,7 @@ struct Slot<T> {
     value: Option<T>,
 }
 
-/// Table that assigns a token to each value.
+/// Slab that stores values in reusable slots, addressed by token.
 #[derive(Debug)]
 pub(super) struct Slab<T> {
     slots: Vec<Slot<T>>,
@@ -27,18 +27,17 @@ impl<T> Slab<T> {
         }
     }
 
-    /// Returns all values, each with its token and the generation of its slot.
+    /// Iterates mutably over all values, along with their tokens and slot generations.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (Token, u32, &mut T)> {
         (0..)
             .zip(&mut self.slots)
             .filter_map(|(index, slot)| Some((Token(index), slot.generation, slot.value.as_mut()?)))
     }
 
-    /// Inserts the value that `make` creates for a new token. `make` also receives the generation
-    /// of the slot.
+    /// Allocates a slot and fills it by calling `make` with the slot's token and generation.
     ///
     /// # Errors
-    /// Returns the error of `make` and leaves the table unchanged.
+    /// Propagates any error from `make` and leaves the table unchanged.
     pub(super) fn try_insert<E>(
         &mut self,
         make: impl FnOnce(Token, u32) -> Result<T, E>,
@@ -58,7 +57,7 @@ impl<T> Slab<T> {
         Ok(token)
     }
 
-    /// Removes a value from the table and returns it. Pending notifications for it become invalid.
+    /// Removes and returns the value for `token`, invalidating its pending readiness events.
     pub(super) fn remove(&mut self, token: Token) -> Option<T> {
         let slot = self.slots.get_mut(token.index())?;
         let value = slot.value.take()?;
@@ -79,8 +78,8 @@ impl<T> Slab<T> {
         self.slots.get_mut(token.index())?.value.as_mut()
     }
 
-    /// Returns a mutable reference to the value of a slot, unless the slot was reused after this
-    /// generation.
+    /// Returns a mutable reference to the value for `token`, or `None` if its slot is empty or has
+    /// been reused since `generation`.
     pub(super) fn get_current(&mut self, token: Token, generation: u32) -> Option<&mut T> {
         let slot = self.slots.get_mut(token.index())?;
         if slot.generation != generation {

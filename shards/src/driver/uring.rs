@@ -34,13 +34,13 @@ use super::{Direction, Driver, WakeReason, write_one_by_one};
 use crate::wake::Wake;
 use crate::{Ready, SocketWrite, Token};
 
-/// Number of notifications after which the driver lets the service handle them before it fetches
-/// more.
+/// Number of pending readiness events at which the driver stops fetching more, so that the service
+/// can handle them.
 const READY_MAX: usize = 1024;
 
-/// Time between two attempts to write to a full socket whose peer has stopped sending.
+/// Retry interval for writing to a half-closed socket whose send buffer is full.
 ///
-/// A poll for writing ends immediately on such a socket, so the driver cannot wait for it.
+/// A timer is needed because a write poll on such a socket completes immediately.
 const HALF_CLOSED_RETRY: Duration = Duration::from_millis(5);
 
 #[derive(Debug)]
@@ -59,28 +59,29 @@ impl Slot {
     }
 }
 
-/// I/O driver of a shard that uses io_uring.
+/// io_uring-based I/O driver for a shard.
 pub(crate) struct UringDriver {
     ring: KernelRing,
     slots: Slab<Slot>,
-    /// Notifications that the service has not fetched yet, each with the generation of its slot.
+    /// Pending readiness events, each tagged with its socket's slot generation to detect stale
+    /// events.
     ready: Vec<(Ready, u32)>,
     wake: Arc<Wake>,
-    /// Whether the ring watches the eventfd that wakes up the shard.
+    /// Whether io_uring is currently polling the shard's wake-up eventfd.
     is_wake_up_armed: bool,
-    /// Whether another thread has woken up the shard since the start of its last sleep.
+    /// Whether another thread has woken the shard since it last went to sleep.
     is_woken: bool,
-    /// Detached sockets with requests that have not been submitted yet. The requests contain their
-    /// descriptors, which must not be reused until the requests are submitted.
+    /// Detached sockets, kept open until their queued requests are submitted so that their file
+    /// descriptors cannot be reused.
     detached: Vec<Rc<TcpStream>>,
-    /// Full sockets whose peers have stopped sending, with the generations of their slots.
+    /// Token and slot generation of each half-closed socket whose send buffer is full.
     half_closed: Vec<(Token, u32)>,
-    /// Time at which the service tries to write to the sockets in `half_closed` again.
+    /// When to retry writing to the sockets in `half_closed`.
     retry_at: Option<Instant>,
 }
 
 impl UringDriver {
-    /// Creates a driver on the thread that has created `ring`.
+    /// Creates an io_uring driver. Must be called on the thread that created `ring`.
     pub(super) fn new(wake: Arc<Wake>, ring: KernelRing) -> Self {
         Self {
             ring,
@@ -95,8 +96,8 @@ impl UringDriver {
         }
     }
 
-    /// Makes sure that the ring watches the eventfd that wakes up the shard. Returns `false` if the
-    /// kernel has no memory for it.
+    /// Ensures that io_uring is polling the shard's wake-up eventfd. Returns `false` if the kernel
+    /// is out of memory.
     fn arm_wake_up(&mut self) -> bool {
         if !self.is_wake_up_armed {
             let fd = self.wake.signal().fd();
@@ -133,8 +134,8 @@ impl UringDriver {
         }
     }
 
-    /// Handles the completions that are in the queue now, and returns whether there were any.
-    /// `writes` are those of the current call of [`write_each`](Self::write_each).
+    /// Processes all entries in the completion queue and returns whether there were any. Write
+    /// results are stored in `writes`, the current [`write_each`](Self::write_each) batch.
     fn take_completions(&mut self, writes: &mut [SocketWrite<'_>]) -> bool {
         let mut has_some = false;
         for completion in self.ring.completions() {
@@ -173,7 +174,8 @@ impl UringDriver {
         has_some
     }
 
-    /// Handles all completions, including those that the kernel has not put into the queue yet.
+    /// Processes all completions, including those the kernel has not yet posted to the completion
+    /// queue.
     fn take_all_completions(&mut self) -> io::Result<()> {
         self.take_completions(&mut []);
         while self.ring.has_news() && self.ready.len() < READY_MAX {
@@ -193,8 +195,8 @@ impl UringDriver {
         Ok(())
     }
 
-    /// Reports the sockets in `half_closed` as writable if their retry is due. Otherwise returns
-    /// the time of the retry.
+    /// Reports half-closed sockets as writable if their retry timer has expired. Otherwise returns
+    /// when it will expire.
     fn retry_half_closed(&mut self, now: Instant) -> Option<Instant> {
         if self.half_closed.is_empty() {
             return None;
@@ -214,7 +216,7 @@ impl UringDriver {
         None
     }
 
-    /// Writes with one system call for all sockets.
+    /// Writes to all the given sockets with a single system call.
     fn write_at_once(&mut self, writes: &mut [SocketWrite<'_>]) -> io::Result<()> {
         for write in &mut *writes {
             // Complete writes are not reported.
@@ -232,10 +234,11 @@ impl UringDriver {
         Ok(())
     }
 
-    /// Recovers after the kernel has dropped an unknown set of completions.
+    /// Recovers after the kernel has dropped completions.
     ///
-    /// All armed sockets count as ready, and the shard as woken. The sockets in `writes` are shut
-    /// down, because their peers could otherwise receive a stream with a gap.
+    /// There is no way to tell which were lost, so all armed sockets are treated as ready and the
+    /// shard as woken. The sockets in `writes` are shut down, because their peers could otherwise
+    /// see a gap in the data.
     #[cold]
     fn replace_dropped_completions(&mut self, writes: &mut [SocketWrite<'_>]) {
         for (token, generation, slot) in self.slots.iter_mut() {
@@ -370,8 +373,8 @@ impl Driver for UringDriver {
     }
 }
 
-/// Returns whether both directions of a socket have ended. The kernel has then reported this to all
-/// polls.
+/// Returns whether a socket is shut down in both directions. If so, the kernel has already notified
+/// every poll on it.
 fn is_shut_down(stream: &TcpStream) -> bool {
     let mut watched = [PollFd::new(stream, PollFlags::empty())];
     let result = poll(&mut watched, Some(&Timespec::default()));

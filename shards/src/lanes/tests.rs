@@ -7,8 +7,8 @@ const A: ShardId = ShardId(0);
 const B: ShardId = ShardId(1);
 const C: ShardId = ShardId(2);
 
-/// Configuration of the test lanes. The first wakes up its receiver when it is half full, the
-/// second at every entry.
+/// Configuration of the two test queues. The first wakes its receiver when half full, the second on
+/// every entry.
 const KINDS: [LaneConfig; 2] = [
     LaneConfig {
         entries: 4,
@@ -49,7 +49,7 @@ impl Mesh {
         self.at(to).take(from, lane, &mut value).then_some(value)
     }
 
-    /// Returns whether the shard was woken up since it announced its sleep.
+    /// Returns whether the shard has been woken since it marked itself as asleep.
     fn is_woken(&self, shard: ShardId) -> bool {
         let wake = &self.wakes[shard.index()];
         assert_eq!(wake.is_asleep(), !wake.signal().drain());
@@ -328,7 +328,7 @@ fn lanes_may_go_to_their_thread() {
     is_send(&Mesh::new(2).lanes);
 }
 
-/// Prints the measured times of the lanes for the README, and checks nothing.
+/// Prints inter-shard queue timings for the README. Makes no assertions.
 #[test]
 fn figures_of_a_crossing() {
     let wakes: Vec<_> = (0..4).map(|_| Arc::new(Wake::new().unwrap())).collect();
@@ -357,7 +357,7 @@ fn figures_of_a_crossing() {
     eprintln!("beside three shards: has_news {looks:?}, has_inbound {parks:?}");
 }
 
-/// Returns the average duration of one call of `run`, from the fastest of 20 series.
+/// Returns the mean time per call to `run`, taking the best of 20 trials.
 fn time(mut run: impl FnMut()) -> std::time::Duration {
     const RUNS: u32 = 10_000;
     let lots = (0..20).map(|_| {

@@ -39,19 +39,19 @@ pub(crate) use on_both_drivers;
 /// Timeout for all operations in these tests.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// State of a test service that the closures of a [`Script`] can use.
+/// State available to the closures run by a [`Script`] test service.
 #[derive(Default)]
 pub(crate) struct State {
     /// Streams that are attached to the shard, by token index.
     pub(crate) streams: Vec<Option<(Token, Rc<TcpStream>)>>,
     /// All socket notifications received so far.
     pub(crate) ready: Vec<Ready>,
-    /// Whether the service does not fetch its socket notifications.
+    /// Whether the test service leaves readiness events uncollected.
     pub(crate) ignores_ready: bool,
-    /// What the shard does after each turn. `None` means to sleep without a deadline.
+    /// What the shard does after each event loop iteration. If `None`, it sleeps with no deadline.
     pub(crate) next: Option<Next>,
-    /// Closure that runs once in the shard's next turn, after control messages and before the shard
-    /// sleeps.
+    /// Closure to run once in the next event loop iteration, after control messages are handled and
+    /// before the shard sleeps.
     pub(crate) in_turn: Option<Box<dyn FnOnce() + Send>>,
     pub(crate) turns: u64,
 }
@@ -158,12 +158,12 @@ pub(crate) fn config(shards: usize, driver: DriverChoice) -> Config {
     }
 }
 
-/// Starts shards that run the closures of a test.
+/// Starts shards that run closures sent by the test.
 pub(crate) fn script(shards: usize, driver: DriverChoice) -> Runtime<Step> {
     start(config(shards, driver), |_: ShardId, _| Script::default()).unwrap()
 }
 
-/// Stops the shards of a test and waits for them.
+/// Stops the test shards and waits for them to exit.
 pub(crate) fn stop(runtime: Runtime<Step>) {
     assert!(!runtime.wait_for_stop(Duration::ZERO), "the shards run");
     for handle in runtime.handles() {
@@ -210,8 +210,8 @@ pub(crate) fn pair() -> (TcpStream, TcpStream) {
     pairs(1).remove(0)
 }
 
-/// Writes to a non-blocking socket until it and the buffer of the other side are full. Returns the
-/// number of accepted bytes.
+/// Writes to a non-blocking socket until its send buffer and the peer's receive buffer are full.
+/// Returns the number of bytes written.
 pub(crate) fn fill(mut stream: &TcpStream) -> usize {
     let block = vec![7; 64 * 1024];
     let mut total = 0;
@@ -225,7 +225,7 @@ pub(crate) fn fill(mut stream: &TcpStream) -> usize {
     total
 }
 
-/// Raises the limit of open files as far as permitted and returns it.
+/// Raises the open-file limit as far as permitted and returns the new limit.
 pub(crate) fn raise_nofile() -> u64 {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
@@ -282,7 +282,8 @@ pub(crate) enum EchoControl {
 }
 
 impl Echo {
-    /// Reads from the connection and writes to it once. Returns `false` if it has ended.
+    /// Performs one read and one write on a connection. Returns `false` if the connection is
+    /// closed.
     fn serve(&self, io: &mut impl Io, token: Token) -> bool {
         use std::io::{ErrorKind, Read};
         let Some(connection) = &self.connections[token.index()] else {
