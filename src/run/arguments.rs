@@ -12,7 +12,7 @@ use std::os::unix::fs::FileExt;
 
 use crate::config::secret_values;
 
-/// Overwrites the secrets in the arguments of this process with `x`.
+/// Masks passwords and tokens in this process's command line by overwriting them with `x`.
 ///
 /// # Errors
 ///
@@ -35,8 +35,8 @@ pub(super) fn hide_secrets() -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the memory address of the arguments, which is field 48 of `/proc/PID/stat` (see
-/// proc(5)). `None` means that the text has no such field.
+/// Parses the memory address of the command-line arguments from `/proc/PID/stat` (field 48, see
+/// proc(5)). Returns `None` if the field is missing.
 fn arguments_address(stat: &str) -> Option<u64> {
     let (_, behind_name) = stat.rsplit_once(')')?;
     behind_name
@@ -46,8 +46,8 @@ fn arguments_address(stat: &str) -> Option<u64> {
         .ok()
 }
 
-/// Returns the positions of all secrets in a command line whose arguments end with NUL bytes. The
-/// first argument is the name of the program.
+/// Returns the byte ranges of all secrets in a command line. `line` holds NUL-terminated arguments,
+/// starting with the program name.
 fn secrets_in(line: &[u8]) -> Vec<Range<usize>> {
     let line = line.strip_suffix(b"\0").unwrap_or(line);
     let arguments = || line.split(|&byte| byte == 0);
@@ -71,8 +71,7 @@ fn secrets_in(line: &[u8]) -> Vec<Range<usize>> {
     secrets
 }
 
-/// Returns the positions of the passwords in the URLs of a text. A password is between `://user:`
-/// and `@`.
+/// Returns the byte range of each URL password in `text`: the part between `://user:` and `@`.
 fn passwords_in(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
     let mut at = 0;
     std::iter::from_fn(move || {

@@ -25,20 +25,21 @@ use crate::text::{error_text, host_port};
 /// Route protocol version that this server announces to other servers. See [`RouteInfo::proto`].
 const ROUTE_PROTO: i64 = 2;
 
-/// Port for other servers. It does not accept connections before the server is ready.
+/// Socket for incoming route connections from cluster peers. It accepts none until the server is
+/// ready.
 #[derive(Debug)]
 pub(super) struct RoutePort {
-    /// Address as configured, for the log.
+    /// Configured listen host, used in log messages.
     host: String,
     configured_port: i32,
-    /// Socket, or the reason why there is none.
+    /// The bound socket, or an error message if binding failed.
     bound: Result<BoundSocket, String>,
 }
 
 impl RoutePort {
-    /// Binds the port if a cluster is configured.
+    /// Binds the configured cluster port.
     ///
-    /// An error is reported later by [`RoutePort::start`], as in gnatsd 1.2.0.
+    /// Bind errors are deferred until [`RoutePort::start`], as in gnatsd 1.2.0.
     pub(super) fn bind(cluster: &ClusterOptions) -> Self {
         let host = listen_host(cluster);
         RoutePort {
@@ -48,19 +49,17 @@ impl RoutePort {
         }
     }
 
-    /// Returns the port that the server listens on for other servers. The result is 0 if binding
-    /// the port failed.
+    /// Returns the port number for incoming route connections, or 0 if binding failed.
     pub(super) fn port(&self) -> u16 {
         self.bound.as_ref().map_or(0, BoundSocket::port)
     }
 
-    /// Returns the address that the server listens on for other servers. Returns `None` if binding
-    /// the port failed.
+    /// Returns the local address for incoming route connections, or `None` if binding failed.
     pub(super) fn address(&self) -> Option<SocketAddr> {
         self.bound.as_ref().ok().map(BoundSocket::address)
     }
 
-    /// Returns the options for the routes, see [`cluster_config`].
+    /// Builds the cluster configuration using the bound port. See [`cluster_config`].
     pub(super) fn config(
         &self,
         cluster: &ClusterOptions,
@@ -70,11 +69,11 @@ impl RoutePort {
         cluster_config(cluster, self.port(), client, client_urls)
     }
 
-    /// Accepts connections of other servers, and connects to the configured ones. `shard` owns the
-    /// routes.
+    /// Starts accepting route connections and connecting to the configured peers. All routes are
+    /// handled by `shard`.
     ///
     /// # Errors
-    /// Returns the text of the fatal error to log.
+    /// Returns a fatal error message for the caller to log.
     pub(super) fn start(
         self,
         shard: &Handle<Control>,
@@ -116,19 +115,19 @@ impl RoutePort {
     }
 }
 
-/// Other servers of the cluster, as far as clients are told about them.
+/// Tracks the URLs of cluster peers so that they can be advertised to clients.
 #[derive(Debug)]
 pub(super) struct OtherServers {
     /// Address on which this server listens for routes.
     pub(super) own_address: Option<SocketAddr>,
-    /// Receives the client URLs of all other servers whenever these URLs change.
+    /// Receives the cluster peers' client URLs whenever they change.
     pub(super) changes: Receiver<Vec<String>>,
-    /// Addresses that were received last. `None` if there has been no other server.
+    /// Latest client URLs of the cluster peers, or `None` if no peer has joined yet.
     client_urls: Option<Vec<String>>,
 }
 
 impl OtherServers {
-    /// Creates the state of a server that runs alone.
+    /// Creates the state for a standalone server with no cluster peers.
     pub(super) fn none() -> Self {
         OtherServers {
             own_address: None,
@@ -139,7 +138,7 @@ impl OtherServers {
 }
 
 impl Server {
-    /// Tells the clients about the changed addresses of other servers.
+    /// Stores the cluster peers' updated client URLs and advertises them to connected clients.
     pub(super) fn announce_client_urls(&mut self, others: Vec<String>) {
         self.other_servers.client_urls = Some(others);
         if let Some(urls) = self.all_client_urls() {
@@ -152,8 +151,8 @@ impl Server {
         }
     }
 
-    /// Returns the addresses that clients are told: first those of this server, and then those of
-    /// the others. Returns `None` if there has been no other server, or with `no_advertise`.
+    /// Returns the URLs to advertise to clients: the local server's first, then its peers'. Returns
+    /// `None` if no peer has joined yet or `no_advertise` is set.
     pub(super) fn all_client_urls(&self) -> Option<Vec<String>> {
         let cluster = self.options.cluster.as_ref();
         let is_hidden = cluster.is_none_or(|cluster| cluster.no_advertise);
@@ -163,7 +162,7 @@ impl Server {
     }
 }
 
-/// Returns the address that the server listens on for routes.
+/// Returns the host to listen on for route connections, defaulting to `0.0.0.0`.
 fn listen_host(cluster: &ClusterOptions) -> &str {
     match cluster.host.as_str() {
         "" => "0.0.0.0",
@@ -171,10 +170,10 @@ fn listen_host(cluster: &ClusterOptions) -> &str {
     }
 }
 
-/// Returns the options for the routes.
+/// Builds the runtime configuration for cluster routes.
 ///
-/// `port` is the listening port for routes. `client` is the INFO for clients. `client_urls` are the
-/// addresses of this server that other servers advertise to their clients.
+/// `port` is the route listener's port, and `client` is the INFO sent to clients. `client_urls` are
+/// the local server's addresses, which peers advertise to their clients.
 pub(super) fn cluster_config(
     cluster: &ClusterOptions,
     port: u16,
@@ -227,7 +226,7 @@ pub(super) fn cluster_config(
     }
 }
 
-/// Returns permissions to subscribe to these subjects.
+/// Builds subscribe permissions from the given allow and deny lists.
 fn subscriptions(lists: &AccessLists) -> Arc<Permissions> {
     Arc::new(Permissions::new(Rules {
         subscribe: lists.clone(),
@@ -246,8 +245,8 @@ fn route_url(url: &crate::config::Url) -> RouteUrl {
     }
 }
 
-/// Returns this server's addresses for other servers to advertise to their clients, in the form
-/// `host:port`.
+/// Returns the local server's `host:port` addresses, which cluster peers advertise to their
+/// clients.
 pub(super) fn own_client_urls(
     options: &Options,
     cluster: &ClusterOptions,

@@ -19,34 +19,36 @@ use crate::monitor::ActiveConfig;
 use crate::shard::control::Control;
 use crate::shard::roll_out;
 
-/// Maximum time that a shard has to list its clients.
+/// How long to wait for the shards to list their clients.
 const LIST_TIMEOUT: Duration = Duration::from_secs(1);
-/// Shortest time between two steps. With many clients, each step closes several.
+/// Minimum interval between disconnects in lame duck mode. With many clients, several are closed at
+/// a time.
 const STEP_MIN: Duration = Duration::from_millis(5);
 
-/// Progress of the lame duck mode.
+/// State of lame duck mode, in which the server gradually disconnects its clients before exiting.
 #[derive(Debug)]
 pub(super) struct LameDuck {
-    /// Receives a message when [`Server::close_due_clients`] must be called.
+    /// Timer that fires when it is time to call [`Server::close_due_clients`].
     pub(super) next_step: Receiver<Instant>,
-    /// Set when the lame duck mode has begun.
+    /// Schedule for disconnecting clients, or `None` until lame duck mode begins.
     closes: Option<Closes>,
 }
 
-/// Clients to close, and when.
+/// Schedule for disconnecting clients in lame duck mode.
 #[derive(Debug)]
 struct Closes {
     start: Instant,
-    /// Time in which all clients are closed.
+    /// Period over which the client disconnects are spread.
     duration: Duration,
-    /// Shard and id of each client. `None` until the grace period is over.
+    /// Shard index and connection ID of each client to disconnect. `None` until the grace period
+    /// ends.
     clients: Option<Vec<(usize, u64)>>,
-    /// Number of clients that have been closed.
+    /// Number of clients disconnected so far.
     closed: usize,
 }
 
 impl LameDuck {
-    /// Creates the state of a server that is not in lame duck mode.
+    /// Creates the initial state, with lame duck mode inactive.
     pub(super) fn new() -> Self {
         LameDuck {
             next_step: never(),
@@ -61,7 +63,7 @@ impl LameDuck {
 }
 
 impl Server {
-    /// Starts the lame duck mode. Does nothing if it has begun before.
+    /// Enters lame duck mode. Does nothing if it is already active.
     pub(super) fn enter_lame_duck(&mut self) {
         if self.lame_duck.is_active() {
             return;
@@ -98,8 +100,8 @@ impl Server {
         };
     }
 
-    /// Closes the clients that are due to be closed in lame duck mode. Returns `false` if none is
-    /// left, so that the server must end.
+    /// Disconnects the next scheduled clients in lame duck mode. Returns `false` when no clients
+    /// remain and the server should exit.
     pub(super) fn close_due_clients(&mut self) -> bool {
         let Some(closes) = &mut self.lame_duck.closes else {
             return true;
@@ -117,8 +119,8 @@ impl Server {
 }
 
 impl Closes {
-    /// Closes the clients that are due to be closed in lame duck mode. Returns the time of the next
-    /// step, or `None` after the last client.
+    /// Disconnects the clients scheduled to be closed by `now`. Returns when to call this again, or
+    /// `None` if no clients remain.
     fn close_due(&mut self, shards: &[Handle<Control>], now: Instant) -> Option<Instant> {
         let clients = self.clients.get_or_insert_with(|| list_clients(shards));
         let is_due = |at: usize| now >= close_time(self.start, self.duration, at, clients.len());
@@ -139,13 +141,14 @@ impl Closes {
     }
 }
 
-/// Returns the time at which the client with index `at` of `count` is closed.
+/// Returns when to disconnect the client at index `at`, spreading `count` clients evenly over
+/// `duration`.
 fn close_time(start: Instant, duration: Duration, at: usize, count: usize) -> Instant {
     let part = at as f64 / count.max(1) as f64;
     start + duration.mul_f64(part)
 }
 
-/// Returns the shard and the id of each client, in random order.
+/// Returns the shard index and connection ID of every client, in random order.
 fn list_clients(shards: &[Handle<Control>]) -> Vec<(usize, u64)> {
     let deadline = Instant::now() + LIST_TIMEOUT;
     let ask = |shard: &Handle<Control>| {

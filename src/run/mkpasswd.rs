@@ -9,30 +9,31 @@ use crate::auth::{hash_password, random_password};
 use crate::config::cli::{self, FlagValue, ValueKind};
 use crate::text::error_text;
 
-/// Usage text, including the blank at its end.
+/// Usage text for `mkpasswd`. The trailing space is intentional.
 const USAGE: &str = "Usage: mkpasswd [-p <stdin password>] [-c COST] ";
 
-/// Cost of the hash if the command line sets none. Source: gnatsd 1.2.0.
+/// Default bcrypt cost. Source: gnatsd 1.2.0.
 const COST_DEFAULT: i64 = 11;
 
-/// Error text if the input ends before the password.
+/// Error message for when standard input ends before a password is read.
 const MISSING: &str = "Error, no password on standard input";
 
-/// Flag of the command.
+/// Command-line flag accepted by `mkpasswd`.
 enum Flag {
     /// Read the password from standard input.
     Password,
-    /// Cost of the hash.
+    /// Set the bcrypt cost.
     Cost,
     /// Print the usage text.
     Help,
 }
 
-/// Runs the command. Prints a random password and its hash, or only the hash of the given password.
+/// Runs `mkpasswd`. Prints a random password and its bcrypt hash, or just the hash if the user
+/// supplies a password.
 ///
 /// # Errors
 ///
-/// Returns the text for standard error, without a newline at its end.
+/// Returns a message to print to standard error, without a trailing newline.
 pub fn run(arguments: impl Iterator<Item = OsString>) -> Result<(), String> {
     let (reads_password, cost) = parse(arguments)?;
     let password = if reads_password {
@@ -47,7 +48,8 @@ pub fn run(arguments: impl Iterator<Item = OsString>) -> Result<(), String> {
     print(&format!("bcrypt hash: {hash}\n"))
 }
 
-/// Returns whether to read the password, and the cost. Words behind the flags are ignored.
+/// Parses the `mkpasswd` flags, ignoring any trailing arguments. Returns whether to read the
+/// password from standard input, and the bcrypt cost.
 fn parse(arguments: impl Iterator<Item = OsString>) -> Result<(bool, i64), String> {
     let arguments = arguments.map(|argument| argument.to_string_lossy().into_owned());
     let find = |name: &str| match name {
@@ -70,8 +72,7 @@ fn parse(arguments: impl Iterator<Item = OsString>) -> Result<(bool, i64), Strin
     Ok((reads_password, cost))
 }
 
-/// Reads the password from standard input. On a terminal, the user types it twice, and it is not
-/// shown.
+/// Reads a password from standard input. On a terminal, prompts twice with echo disabled.
 fn read_password() -> Result<String, String> {
     let mut input = io::stdin().lock();
     let Some(_hidden) = HiddenInput::start() else {
@@ -88,8 +89,7 @@ fn read_password() -> Result<String, String> {
     confirmed(password, &ask("Reenter Password: ")?)
 }
 
-/// Returns the password from a file or pipe. It is in the first line, and may be repeated in the
-/// second one.
+/// Reads a password from the first line of a file or pipe. An optional second line confirms it.
 fn password_in(input: &mut impl BufRead) -> Result<String, String> {
     let first = read_line(input)?.ok_or(MISSING)?;
     match read_line(input)? {
@@ -98,7 +98,7 @@ fn password_in(input: &mut impl BufRead) -> Result<String, String> {
     }
 }
 
-/// Returns the password if it was repeated correctly.
+/// Returns `password` if it matches the confirmation in `repeated`.
 fn confirmed(password: String, repeated: &str) -> Result<String, String> {
     if password == repeated {
         Ok(password)
@@ -107,7 +107,7 @@ fn confirmed(password: String, repeated: &str) -> Result<String, String> {
     }
 }
 
-/// Reads a line and removes its line end. Returns `None` at the end of the input.
+/// Reads a line and strips its line ending. Returns `None` at EOF.
 fn read_line(input: &mut impl BufRead) -> Result<Option<String>, String> {
     let mut line = String::new();
     let length = input
@@ -118,7 +118,7 @@ fn read_line(input: &mut impl BufRead) -> Result<Option<String>, String> {
     Ok((length > 0).then(|| line.to_owned()))
 }
 
-/// Writes a text to standard output, where a prompt is visible immediately.
+/// Writes `text` to standard output and flushes it so that prompts appear immediately.
 fn print(text: &str) -> Result<(), String> {
     let mut stdout = io::stdout().lock();
     let written = stdout.write_all(text.as_bytes());
@@ -127,13 +127,13 @@ fn print(text: &str) -> Result<(), String> {
         .map_err(|e| format!("Error writing to standard output: {}", error_text(&e)))
 }
 
-/// Guard that keeps the terminal from showing what is typed.
+/// Guard that disables terminal echo until it is dropped.
 struct HiddenInput {
     before: Termios,
 }
 
 impl HiddenInput {
-    /// Hides what is typed. Returns `None` if standard input is not a terminal.
+    /// Disables terminal echo. Returns `None` if standard input is not a terminal.
     fn start() -> Option<Self> {
         let before = tcgetattr(io::stdin()).ok()?;
         let mut hidden = before.clone();

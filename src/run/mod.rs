@@ -50,9 +50,9 @@ use shards::{ShardCounts, random_id, start_shards};
 pub use signals::EarlySignals;
 use signals::Signal;
 
-/// Runs the server until a signal or an error ends it. Returns the exit code of the process.
+/// Runs the server until a signal or an error stops it, and returns the process exit code.
 ///
-/// `source` is where `prepared` comes from. A reload reads it again.
+/// `prepared` is the initial configuration, loaded from `source`. Each reload reads `source` again.
 pub fn run(prepared: &Prepared, source: Arc<ConfigSource>, early_signals: &EarlySignals) -> u8 {
     // Memory of a large backlog must return to the system once the backlog is sent or dropped.
     gnatsd_shards::set_mmap_threshold(BACKLOG_CHUNK_BYTES);
@@ -86,8 +86,8 @@ pub fn run(prepared: &Prepared, source: Arc<ConfigSource>, early_signals: &Early
     code
 }
 
-/// Returns the settings of the log. A file has precedence over a syslog server, and a remote one
-/// over the local daemon.
+/// Returns the logging options. A log file takes precedence over remote syslog, which takes
+/// precedence over local syslog.
 fn log_options(prepared: &Prepared) -> LogOptions {
     let options = &prepared.options;
     let destination = match (&options.log_file, &prepared.remote_syslog) {
@@ -109,20 +109,20 @@ fn log_options(prepared: &Prepared) -> LogOptions {
     }
 }
 
-/// Server that accepts connections.
+/// State of the running server, owned by the main thread.
 struct Server {
     runtime: Runtime<Control>,
     signals: Receiver<Signal>,
     reloads: Reloads,
-    /// Options in use.
+    /// Server options currently in effect.
     options: Arc<Options>,
-    /// Options in use, as the shards see them.
+    /// Current configuration shared with the shards.
     config: Arc<ShardConfig>,
     monitor: Monitor,
     /// Number of open client connections, and their limit.
     counts: Arc<OpenCounts>,
     clock: Clock,
-    /// Port for clients.
+    /// Port on which the server accepts client connections.
     port: u16,
     /// Other servers in the cluster.
     other_servers: OtherServers,
@@ -131,17 +131,17 @@ struct Server {
     listener: Arc<TcpListener>,
     ids: Arc<ConnectionIds>,
     ports_file: Option<PortsFile>,
-    /// Thread that watches the certificates of the current configuration.
+    /// Thread that watches the configured TLS certificates for changes and expiry.
     certificates: Option<WatchThread>,
     lame_duck: LameDuck,
     service_manager: ServiceManager,
 }
 
 impl Server {
-    /// Starts all parts of the server, in the order in which gnatsd logs them.
+    /// Starts all server components, in the order in which gnatsd logs them.
     ///
     /// # Errors
-    /// Returns the text of the fatal error to log.
+    /// Returns a fatal error message for the caller to log.
     fn start(
         prepared: &Prepared,
         signals: Receiver<Signal>,
@@ -212,7 +212,7 @@ impl Server {
         })
     }
 
-    /// Handles signals until the server ends. Returns the exit code of the process.
+    /// Handles signals until the server shuts down, and returns the process exit code.
     fn serve(mut self, log: &Log) -> u8 {
         self.service_manager
             .notify("READY=1\nSTATUS=Serving clients");
@@ -281,8 +281,8 @@ impl Server {
     }
 }
 
-/// Starts the thread that loads changed certificates and warns before they expire. It ends when the
-/// result is dropped. Returns `None` if it cannot be started.
+/// Spawns a thread that reloads changed certificates and warns before they expire. Dropping the
+/// returned handle stops the thread. Returns `None` if spawning fails.
 fn watch_certificates(prepared: &Prepared, shards: &[Handle<Control>]) -> Option<WatchThread> {
     let shards = shards.to_vec();
     let check_clients = move || {
@@ -297,8 +297,8 @@ fn watch_certificates(prepared: &Prepared, shards: &[Handle<Control>]) -> Option
         .ok()
 }
 
-/// Writes the file with the process id. All ports must be bound, because a start that fails must
-/// not replace the file of a running server.
+/// Writes the PID file. Call this only after binding all ports, so that a failed startup cannot
+/// overwrite a running server's PID file.
 fn write_process_id(options: &Options, route_port: Option<&RoutePort>) -> Result<(), String> {
     // The server ends soon if the port for routes is in use.
     let has_all_ports = route_port.is_none_or(|port| port.port() != 0);
@@ -339,8 +339,7 @@ fn log_client_port(address: &str, config: &ShardConfig) {
     debug!("Server id is {}", info.server_id);
 }
 
-/// Adds the options for routes to `config`, and binds the port for other servers. `port` is the
-/// port for clients.
+/// Binds the cluster port and adds the route settings to `config`. `port` is the client port.
 fn prepare_routes(
     prepared: &Prepared,
     config: ShardConfig,

@@ -18,15 +18,16 @@ use crate::shard::clock::Clock;
 use crate::shard::control::Control;
 use crate::text::{error_text, host_port};
 
-/// Monitor of a running server.
+/// Manages the server's HTTP monitoring endpoint.
 pub(super) struct Monitor {
-    /// Options in use.
+    /// Current server configuration, shared with the monitoring threads.
     pub(super) config: Arc<Published<ActiveConfig>>,
     clock: Clock,
     shards: Vec<Handle<Control>>,
-    /// Port in use. `None` if there is none.
+    /// Listener for the monitoring port, or `None` if monitoring is disabled.
     pub(super) port: Option<Arc<TcpListener>>,
-    /// Sends new listeners to the monitoring threads. `None` until these threads are first needed.
+    /// Channel for handing new listeners to the monitoring threads. `None` until those threads are
+    /// started on first use.
     to_threads: Option<Sender<TcpListener>>,
 }
 
@@ -46,10 +47,11 @@ impl Monitor {
         self.port.as_ref()?.local_addr().ok()
     }
 
-    /// Serves the monitoring pages on another port, or on none. Open connections stay.
+    /// Switches monitoring to a new listener, or stops listening if `port` is `None`. Existing
+    /// connections stay open.
     ///
     /// # Errors
-    /// Returns an error text if there are too few threads or descriptors.
+    /// Returns an error message if the process runs out of threads or file descriptors.
     pub(super) fn set_port(&mut self, port: Option<TcpListener>) -> Result<(), String> {
         if let Some(old) = self.port.take() {
             // This fails only if the socket is already shut down.
@@ -74,8 +76,8 @@ impl Monitor {
     }
 }
 
-/// Returns whether two sets of options have the same monitoring port. The port can then stay open,
-/// even if it changes between HTTP and HTTPS.
+/// Returns whether `old` and `new` use the same monitoring address. If so, a reload can keep the
+/// listener, even when switching between HTTP and HTTPS.
 pub(super) fn has_same_port(old: &Options, new: &Options) -> bool {
     let port = |options: &Options| match options.http_port {
         0 => options.https_port,
@@ -84,9 +86,10 @@ pub(super) fn has_same_port(old: &Options, new: &Options) -> bool {
     port(old) == port(new) && (port(new) == 0 || old.http_host == new.http_host)
 }
 
-/// Opens the monitoring port if one is configured. `old` is the port that it replaces.
+/// Opens the monitoring port, if one is configured. `old` is the listener being replaced.
 ///
-/// It already listens, so that a client port with the same number is refused.
+/// The socket starts listening immediately, so that binding the client port to the same number
+/// fails.
 pub(super) fn open_monitoring_port(
     options: &Options,
     old: Option<&TcpListener>,
@@ -113,8 +116,8 @@ pub(super) fn log_monitoring_port(options: &Options, port: Option<&TcpListener>)
     }
 }
 
-/// Returns the configuration for the monitor, without the port for routes. `loaded` is the time at
-/// which it was loaded.
+/// Builds the configuration snapshot for the monitoring endpoints, leaving the route port unset.
+/// `loaded` is when the configuration was loaded.
 pub(super) fn active_config(prepared: &Prepared, info: &ServerInfo, loaded: Time) -> ActiveConfig {
     ActiveConfig {
         options: Arc::clone(&prepared.options),

@@ -20,15 +20,15 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::shard::control::Control;
 
-/// Connection to the service manager.
+/// Connection to a service manager such as systemd.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ServiceManager {
-    /// Socket for notifications. `None` if no service manager asks for them.
+    /// Socket for `sd_notify` messages, or `None` if no service manager requested them.
     socket: Option<Arc<UnixDatagram>>,
 }
 
 impl ServiceManager {
-    /// Connects to the service manager if the environment names one.
+    /// Connects to the service manager if `NOTIFY_SOCKET` is set.
     pub(super) fn from_env() -> Self {
         let Some(address) = env::var_os("NOTIFY_SOCKET").filter(|address| !address.is_empty())
         else {
@@ -54,16 +54,17 @@ impl ServiceManager {
         }
     }
 
-    /// Reports the start of a reload. `READY=1` must follow at its end.
+    /// Tells the service manager that a reload has started. The caller must send `READY=1` when it
+    /// finishes.
     pub(super) fn notify_reloading(&self) {
         let now = clock_gettime(ClockId::Monotonic);
         let micros = now.tv_sec * 1_000_000 + now.tv_nsec / 1000;
         self.notify(&format!("RELOADING=1\nMONOTONIC_USEC={micros}"));
     }
 
-    /// Starts a thread that reports regularly that the server works, if the service manager wants
-    /// this. It reports nothing while a shard makes no progress, so that the service manager
-    /// restarts the server.
+    /// Spawns a thread that sends watchdog keep-alives, if the service manager expects them.
+    ///
+    /// Keep-alives stop while any shard is stuck, so that the service manager restarts the server.
     pub(super) fn start_watchdog(&self, shards: &[Handle<Control>]) {
         let Some(timeout) = watchdog_timeout(|name| env::var(name).ok()) else {
             return;
@@ -103,8 +104,8 @@ fn connect(address: &OsStr) -> io::Result<UnixDatagram> {
     Ok(socket)
 }
 
-/// Returns the time after which the service manager considers this process dead. `variable` reads
-/// an environment variable.
+/// Returns the service manager's watchdog timeout for this process, if any. `variable` looks up an
+/// environment variable.
 fn watchdog_timeout(variable: impl Fn(&str) -> Option<String>) -> Option<Duration> {
     let micros: u64 = variable("WATCHDOG_USEC")?.parse().ok()?;
     let pid = variable("WATCHDOG_PID");
@@ -112,7 +113,7 @@ fn watchdog_timeout(variable: impl Fn(&str) -> Option<String>) -> Option<Duratio
     (micros > 0 && is_for_us).then(|| Duration::from_micros(micros))
 }
 
-/// Returns whether all shards answer a request before `deadline`.
+/// Returns whether all shards respond to a liveness check before `deadline`.
 fn are_working(shards: &[Handle<Control>], deadline: Instant) -> bool {
     let (to, answers) = bounded(shards.len());
     for shard in shards {
@@ -131,7 +132,7 @@ mod tests {
 
     use crate::shard::control::ShardReport;
 
-    /// Shard that answers only if it is not stuck.
+    /// Test shard that can simulate a hang by not responding.
     struct TestShard {
         is_stuck: bool,
         is_stopping: bool,

@@ -5,14 +5,14 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::config::Options;
 
-/// Open-file limit that is high enough to need no warning, even if `max_connections` is higher. The
-/// default of `max_connections` exceeds the open-file limit on some machines.
+/// Open-file limit considered high enough to skip the startup warning, even if it is below
+/// `max_connections`. On some machines, even the default `max_connections` exceeds the limit.
 const CLIENTS_ENOUGH: u64 = 4096;
 
-/// Raises the soft limit of open files to the hard limit, as the Go runtime does.
+/// Raises the soft open-file limit to the hard limit, as the Go runtime does.
 ///
-/// systemd and most shells start programs with a soft limit of 1024, for programs that use
-/// `select`. The hard limit is the one that an operator sets.
+/// systemd and most shells default to a soft limit of 1024 for compatibility with `select`. The
+/// hard limit is the one that operators configure.
 pub(super) fn raise_open_files_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {
@@ -22,7 +22,7 @@ pub(super) fn raise_open_files_limit() {
     }
 }
 
-/// Logs the limit of open files, with a warning if it allows only few clients.
+/// Logs the open-file limit, with a warning if it leaves room for too few clients.
 pub(super) fn log_open_files_limit(options: &Options) {
     let Some(limit) = getrlimit(Resource::Nofile).current else {
         return debug!("The number of open files is not limited");

@@ -7,17 +7,17 @@ use std::path::Path;
 use crate::files;
 use crate::text::error_text;
 
-/// Permissions of a new file, from which the system subtracts the umask. Other users may read it.
+/// Mode of a new PID file (world-readable), before the umask is applied.
 const FILE_MODE: u32 = 0o644;
-/// Maximum size of a file that is compared with the process id, in bytes.
+/// Maximum number of bytes to read from an existing PID file.
 const FILE_BYTES_MAX: usize = 64;
 
-/// Writes the process id to a file. The text has no line end, as in gnatsd 1.2.0.
+/// Writes the process ID to `path` without a trailing newline, as gnatsd 1.2.0 does.
 ///
 /// # Errors
 ///
-/// Returns the text to log. A file with other content is not replaced, because it could be the
-/// configuration.
+/// Returns an error message to log. A file that holds anything but a PID is never overwritten,
+/// because it could be the configuration file.
 pub(super) fn write_pid_file(path: &Path) -> Result<(), String> {
     let write = || {
         if has_other_content(path) {
@@ -34,8 +34,8 @@ pub(super) fn write_pid_file(path: &Path) -> Result<(), String> {
     })
 }
 
-/// Returns whether a file contains anything other than a number. After a crash of the machine, the
-/// file can also contain NUL bytes.
+/// Returns whether the file contains anything other than a process ID. NUL bytes are ignored,
+/// because a system crash can leave them behind.
 fn has_other_content(path: &Path) -> bool {
     let is_number = |byte: &u8| matches!(byte, b'0'..=b'9' | 0) || byte.is_ascii_whitespace();
     match fs::metadata(path) {
@@ -47,7 +47,7 @@ fn has_other_content(path: &Path) -> bool {
     }
 }
 
-/// Removes the file with the process id, unless another process has replaced its content.
+/// Removes the PID file, unless another process has overwritten it.
 pub(super) fn remove_pid_file(path: &Path) {
     // A link stays, and the file that it leads to is removed.
     let Ok(path) = fs::canonicalize(path) else {

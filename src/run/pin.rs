@@ -6,18 +6,17 @@ use std::path::Path;
 use crate::config::Pin;
 use crate::scheduling;
 
-/// File that lists the control groups of this process.
+/// File that lists the cgroups this process belongs to.
 const CONTROL_GROUPS: &str = "/proc/self/cgroup";
 
-/// Folder in which Linux shows the settings of control groups.
+/// Mount point of the cgroup filesystem.
 const CONTROL_GROUP_SETTINGS: &str = "/sys/fs/cgroup";
 
-/// Returns whether to pin each of the `shards` to a CPU of its own.
+/// Returns whether to pin each shard to its own CPU.
 ///
-/// All servers on a machine would be pinned to its first CPUs. [`Pin::Auto`] therefore pins the
-/// shards only if they use all CPUs that the process may use, and if its CPU time is not limited.
-/// With a limit, other processes are expected to run on the same CPUs. The system must also allow
-/// the process to change its CPUs.
+/// [`Pin::Auto`] pins only if there is one shard per available CPU, since multiple servers would
+/// otherwise crowd onto the first CPUs. It also requires permission to change CPU affinity, and no
+/// CPU quota, since a quota suggests that the CPUs are shared.
 pub fn pins_shards(pin: Pin, shards: usize) -> bool {
     match pin {
         Pin::On => true,
@@ -32,10 +31,10 @@ pub fn pins_shards(pin: Pin, shards: usize) -> bool {
     }
 }
 
-/// Returns whether a control group limits the CPU time of a process.
+/// Returns whether a process is subject to a cgroup CPU quota.
 ///
-/// `groups` is the content of `/proc/PID/cgroup`. Each line has the form `ID:CONTROLLERS:PATH`. The
-/// list of controllers is empty in version 2 of control groups.
+/// `groups` holds the contents of `/proc/PID/cgroup`, whose lines have the form
+/// `ID:CONTROLLERS:PATH`. The controller list is empty in cgroup v2.
 fn has_cpu_quota(groups: &str, settings: &Path) -> bool {
     groups.lines().any(|line| {
         let mut fields = line.splitn(3, ':').skip(1);

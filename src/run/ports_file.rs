@@ -16,18 +16,18 @@ use crate::config::{self, ClusterOptions, Options};
 use crate::files;
 use crate::text::error_text;
 
-/// Permissions of a new file, from which the system subtracts the umask. Other users may read it.
+/// Mode of a new ports file (world-readable), before the umask is applied.
 const FILE_MODE: u32 = 0o644;
 
-/// Content of the file: the URLs of each open port. Source: nats-server 2.15.
+/// Contents of the ports file: the URLs that the server listens on. Source: nats-server 2.15.
 #[derive(Debug, Serialize)]
 struct Ports {
-    /// URLs for clients.
+    /// URLs that accept client connections.
     nats: Vec<String>,
     /// URLs of the monitoring port.
     #[serde(skip_serializing_if = "Option::is_none")]
     monitoring: Option<Vec<String>>,
-    /// URLs for other servers.
+    /// URLs that accept route connections from cluster peers.
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<Vec<String>>,
 }
@@ -37,7 +37,7 @@ struct Ports {
 pub(super) struct OpenPorts<'a> {
     clients: &'a TcpListener,
     monitoring: Option<SocketAddr>,
-    /// Address for other servers of the cluster.
+    /// Listen address for route connections from cluster peers.
     routes: Option<SocketAddr>,
 }
 
@@ -55,16 +55,16 @@ impl<'a> OpenPorts<'a> {
     }
 }
 
-/// File with the addresses of the server. Dropping it removes the file.
+/// Guard for the file that lists the server's listen addresses. The file is removed on drop.
 #[derive(Debug)]
 pub(super) struct PortsFile {
     path: PathBuf,
 }
 
 impl PortsFile {
-    /// Writes the file `<program>_<process id>.ports` if a folder for it is configured.
+    /// Writes `<program>_<process id>.ports` to the ports file directory, if one is configured.
     ///
-    /// An error is only logged, because the server can run without the file.
+    /// Errors are only logged, because the server can run without the file.
     pub(super) fn write(
         options: &Options,
         info: &ServerInfo,
@@ -104,8 +104,8 @@ impl PortsFile {
         Some(PortsFile { path })
     }
 
-    /// Writes the file again after a reload. `old` is removed, unless the new file has its path.
-    /// The other arguments are those of [`write`](Self::write).
+    /// Rewrites the ports file after a reload, removing `old` if the path has changed. See
+    /// [`write`](Self::write) for the other arguments.
     pub(super) fn rewrite(
         old: Option<PortsFile>,
         options: &Options,
@@ -128,7 +128,7 @@ impl Drop for PortsFile {
     }
 }
 
-/// Returns the URLs for a port. A server that listens on all addresses has one URL for each of
+/// Returns the URLs for a listen address. A wildcard address yields one URL per entry in
 /// `interfaces`.
 fn urls(scheme: &str, address: SocketAddr, interfaces: &[IpAddr]) -> Vec<String> {
     let url = |ip: &IpAddr| format!("{scheme}://{}", SocketAddr::new(*ip, address.port()));

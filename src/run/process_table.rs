@@ -3,24 +3,24 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// Folder in which Linux lists all processes.
+/// Mount point of procfs, where Linux lists all processes.
 pub(super) const PROC: &str = "/proc";
 
-/// Entry of the process table.
+/// Information about one process, read from `/proc`.
 struct Process {
-    /// Name of the program file. Linux shortens it to 15 bytes.
+    /// Executable name, which Linux truncates to 15 bytes.
     name: String,
-    /// Whether the process has ended, although its parent has not asked for the exit code yet.
+    /// Whether the process is a zombie: it has exited but has not been reaped yet.
     has_ended: bool,
-    /// Ids of the process, one for each PID namespace that it belongs to. There is at least one.
-    /// The first one is the id in the namespace of the process table.
+    /// The process's ID in each PID namespace it belongs to, starting with the namespace of the
+    /// `/proc` mount. Never empty.
     ids: Vec<i32>,
-    /// Identifier of the PID namespace. `None` if this process may not read it.
+    /// Identifier of the process's PID namespace, or `None` if permission to read it is denied.
     namespace: Option<PathBuf>,
 }
 
 impl Process {
-    /// Reads the folder of a process. Returns `None` if the process has disappeared.
+    /// Reads a `/proc/PID` directory. Returns `None` if the process no longer exists.
     fn read(folder: &Path) -> Option<Process> {
         let status = fs::read(folder.join("status")).ok()?;
         let status = String::from_utf8_lossy(&status);
@@ -42,8 +42,7 @@ impl Process {
     }
 }
 
-/// Returns the ids of all running processes whose name contains `name`, except this process. They
-/// are in ascending order.
+/// Returns the PIDs of all other running processes whose name contains `name`, in ascending order.
 ///
 /// `proc` is the path of the process table, usually [`PROC`]. It may list processes outside of the
 /// PID namespace of this process, for example after `unshare --pid` without `--mount-proc`. These
@@ -85,8 +84,8 @@ pub(super) mod tests {
 
     use tempfile::TempDir;
 
-    /// Creates a process table. Each process has a folder, a name, a state, its ids and its PID
-    /// namespace. The folder of this process is `self`.
+    /// Creates a fake `/proc` directory. Each tuple gives a process's directory, name, state, PIDs
+    /// and PID namespace. The directory `self` stands for the current process.
     pub(in crate::run) fn table(processes: &[(&str, &str, &str, &str, &str)]) -> TempDir {
         let proc = tempfile::tempdir().unwrap();
         for (folder, name, state, ids, namespace) in processes {

@@ -29,30 +29,30 @@ use crate::monitor::ActiveConfig;
 use crate::shard::{ShardConfig, roll_out};
 use crate::text::host_port;
 
-/// Maximum time for reading all files of a new configuration. A file on a network disk that hangs,
-/// or a pipe without a writer, would otherwise prevent all further reloads.
+/// Timeout for reading the configuration files during a reload. Without it, a hung network mount or
+/// a pipe with no writer would block all future reloads.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Reloads of the configuration. They run one after the other.
+/// Coordinates configuration reloads so that only one runs at a time.
 #[derive(Debug)]
 pub(super) struct Reloads {
     source: Arc<ConfigSource>,
     log: Log,
-    /// A reload is in progress.
+    /// Whether a configuration reload is in progress.
     pub(super) is_running: bool,
-    /// The port for clients has been replaced, and nobody accepts its connections yet.
+    /// Whether a reload has replaced the client listener and no thread is accepting on it yet.
     has_new_client_port: bool,
-    /// Another reload was requested since the current one started to read the file.
+    /// Whether another reload was requested while the current one was in progress.
     is_requested_again: bool,
-    /// Receives the new configuration, or the errors, when it has been read.
+    /// Receives the new configuration once it has been loaded, or the errors if loading failed.
     pub(super) prepared: Receiver<Result<Reload, Vec<String>>>,
-    /// Receives a message if reading takes too long.
+    /// Timer that fires if loading the configuration takes too long.
     pub(super) timeout: Receiver<Instant>,
-    /// Channel that disconnects once all shards use the new options.
+    /// Channel that disconnects once all shards have applied the new configuration.
     pub(super) applied: Receiver<Infallible>,
 }
 
-/// Options and ports that a reload replaces.
+/// The server's current options and listeners, which a reload may replace.
 pub(super) struct InUse {
     options: Arc<Options>,
     client_port: Arc<TcpListener>,
@@ -64,10 +64,9 @@ pub(super) struct InUse {
 pub(super) struct Reload {
     prepared: Prepared,
     log: PreparedLog,
-    /// New port for clients. `None` if the port does not change.
+    /// New listener for client connections, or `None` if the port is unchanged.
     client_port: Option<TcpListener>,
-    /// New monitoring port, or `None` for no port. The outer `Option` is `None` if the port does
-    /// not change.
+    /// New monitoring listener. `None` keeps the current one, and `Some(None)` disables monitoring.
     monitoring_port: Option<Option<TcpListener>>,
     /// Log line for each changed option.
     changes: Vec<String>,
@@ -87,10 +86,9 @@ impl Reloads {
         }
     }
 
-    /// Starts to read the configuration, on a new thread.
+    /// Starts reloading the configuration on a background thread.
     ///
-    /// If a reload is already in progress, the next one starts after it. All requests in the
-    /// meantime share that one.
+    /// Requests made while a reload is in progress are coalesced into a single follow-up reload.
     pub(super) fn request(&mut self, current: InUse) {
         if self.is_running {
             self.is_requested_again = true;
@@ -112,13 +110,13 @@ impl Reloads {
         }
     }
 
-    /// Drops the reload that is being read, and a further one that has been requested.
+    /// Cancels any reload that is still reading its files, along with any queued reload.
     pub(super) fn cancel(&mut self) {
         (self.prepared, self.timeout) = (never(), never());
         (self.is_requested_again, self.has_new_client_port) = (false, false);
     }
 
-    /// Records the end of a reload, and starts the next one if it has been requested.
+    /// Marks the current reload as finished and starts the next one, if one is queued.
     fn finish(&mut self, current: InUse) {
         self.applied = never();
         self.is_running = false;
@@ -129,7 +127,7 @@ impl Reloads {
 }
 
 impl Reload {
-    /// Takes all steps of a reload that can fail. None of them has an effect on the running server.
+    /// Performs all fallible steps of a reload without affecting the running server.
     fn read(source: &ConfigSource, log: &Log, in_use: &InUse) -> Result<Self, Vec<String>> {
         let current = &*in_use.options;
         let prepared = source.read(&|name| env::var(name).ok())?;
@@ -167,7 +165,7 @@ impl Reload {
 }
 
 impl Server {
-    /// Returns the current options and ports, which a reload replaces.
+    /// Returns the current options and listeners as the starting point for a reload.
     pub(super) fn in_use(&self) -> InUse {
         InUse {
             options: Arc::clone(&self.options),
@@ -176,8 +174,8 @@ impl Server {
         }
     }
 
-    /// Shuts down the listener for clients and stores `listener` in its place. Existing connections
-    /// stay open.
+    /// Shuts down the client listener and replaces it with `listener`. Existing connections stay
+    /// open.
     fn replace_client_port(&mut self, listener: TcpListener) {
         self.port = listener.local_addr().map_or(self.port, |at| at.port());
         let old = mem::replace(&mut self.listener, Arc::new(listener));
@@ -186,7 +184,7 @@ impl Server {
         self.reloads.has_new_client_port = true;
     }
 
-    /// Applies a new configuration to all parts of the server, or logs why there is none.
+    /// Applies a reloaded configuration to the whole server, or logs the errors if loading failed.
     pub(super) fn apply_reload(&mut self, result: Result<Reload, Vec<String>>) {
         self.reloads.prepared = never();
         self.reloads.timeout = never();
@@ -246,7 +244,7 @@ impl Server {
         };
     }
 
-    /// Gives up a reload whose files cannot be read. A result that comes later is ignored.
+    /// Abandons a reload that timed out while reading its files. Any late result is ignored.
     pub(super) fn abandon_reload(&mut self) {
         let seconds = READ_TIMEOUT.as_secs();
         self.apply_reload(Err(vec![format!(
@@ -254,7 +252,7 @@ impl Server {
         )]));
     }
 
-    /// Ends a reload after all shards have applied it.
+    /// Completes a reload once all shards have applied the new configuration.
     pub(super) fn finish_reload(&mut self) {
         // A more public address may come with stricter logins, so its clients must never be served
         // with the old options.
@@ -273,7 +271,7 @@ impl Server {
         self.reloads.finish(self.in_use());
     }
 
-    /// Returns new options for the shards. The identity of the server stays.
+    /// Builds the new shard configuration for a reload, preserving the server's identity.
     fn replaced_config(&mut self, prepared: &Prepared) -> ShardConfig {
         let server_id = &self.config.engine.info.server_id;
         let config = ShardConfig::new(prepared, server_id, self.port);

@@ -19,18 +19,20 @@ use crate::shard::{ShardConfig, ShardIo, lanes};
 /// 1.2.0.
 const CLOSED_MAX: usize = 10_000;
 
-/// Numbers of shards by their purpose.
+/// How the shards are split between client connections and cluster routes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ShardCounts {
-    /// Number of shards with clients.
+    /// Number of shards that serve clients.
     pub(super) clients: usize,
-    /// Whether there is one more shard, which owns the routes to other servers.
+    /// Whether an additional shard is reserved for cluster routes.
     has_routes: bool,
 }
 
 impl ShardCounts {
-    /// Divides the configured number of shards. The shard with the routes counts as one of them,
-    /// unless there would be none left for clients.
+    /// Decides how many shards serve clients and whether one is reserved for cluster routes.
+    ///
+    /// The route shard counts toward the configured total, unless that would leave no shard for
+    /// clients.
     pub(super) fn new(options: &Options) -> Self {
         let configured = options.cores.unwrap_or_else(default_shards);
         let has_routes = options.cluster.is_some();
@@ -40,19 +42,19 @@ impl ShardCounts {
         }
     }
 
-    /// Returns the number of all shards.
+    /// Returns the total number of shards.
     pub(super) fn total(self) -> usize {
         self.clients + usize::from(self.has_routes)
     }
 
-    /// Returns the index of the shard with the routes.
+    /// Returns the index of the shard reserved for cluster routes, if any.
     fn cluster_shard(self) -> Option<u16> {
         let shard = u16::try_from(self.clients).ok();
         shard.filter(|_| self.has_routes)
     }
 }
 
-/// Starts the shards and waits until all of them run.
+/// Starts the shards and waits until all of them are running.
 pub(super) fn start_shards(
     options: &Options,
     counts_of_shards: ShardCounts,
@@ -102,27 +104,27 @@ pub(super) fn start_shards(
     start.map_err(|e| format!("Can't start shards: {e}"))
 }
 
-/// Returns the default number of shards: one for each CPU that the process may use. CPU affinity
-/// and the quota of the control group are taken into account.
+/// Returns the default number of shards: one per available CPU, taking CPU affinity and cgroup
+/// quotas into account.
 fn default_shards() -> usize {
     thread::available_parallelism()
         .map_or(1, usize::from)
         .min(usize::from(SHARDS_MAX))
 }
 
-/// Returns the number of closed connections that a shard remembers. The shards share [`CLOSED_MAX`]
-/// evenly.
+/// Returns how many closed connections a shard keeps for monitoring. [`CLOSED_MAX`] is split evenly
+/// among the shards.
 fn closed_max(shard: usize, shards: usize) -> usize {
     CLOSED_MAX / shards + usize::from(shard < CLOSED_MAX % shards)
 }
 
-/// Returns a random number that clients cannot guess. It is based on the hash keys of the standard
-/// library, which come from the system.
+/// Returns a random number that clients cannot predict, derived from the standard library's
+/// OS-seeded hash keys.
 fn random_number() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 
-/// Returns a random server id of 22 letters and digits.
+/// Returns a random 22-character alphanumeric server ID.
 pub(super) fn random_id() -> String {
     const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     let mut id = String::with_capacity(22);

@@ -8,7 +8,7 @@ use super::process_table::{self, PROC};
 use crate::files;
 use crate::text::error_text;
 
-/// Maximum size of a file with a process id, in bytes.
+/// Maximum size of a PID file, in bytes.
 const PID_FILE_BYTES_MAX: usize = 4096;
 
 /// Sends a signal to a running server.
@@ -26,7 +26,7 @@ const PID_FILE_BYTES_MAX: usize = 4096;
 ///
 /// # Errors
 ///
-/// Returns the error text.
+/// Returns a message describing the failure.
 pub fn send(request: &str, program: &str) -> Result<(), String> {
     let (signal, pids) = resolve(request, program, Path::new(PROC))?;
     let errors = pids
@@ -40,8 +40,8 @@ pub fn send(request: &str, program: &str) -> Result<(), String> {
     }
 }
 
-/// Returns the signal to send, and the processes that receive it. `proc` is the path of the process
-/// table.
+/// Resolves a `-sl` argument to a signal and its target processes. `proc` is the procfs mount
+/// point.
 fn resolve(request: &str, program: &str, proc: &Path) -> Result<(Signal, Vec<Pid>), String> {
     let mut parts = request.split('=');
     let command = parts.next().unwrap_or_default();
@@ -61,7 +61,7 @@ fn resolve(request: &str, program: &str, proc: &Path) -> Result<(Signal, Vec<Pid
     Ok((signal, pids))
 }
 
-/// Returns the signal of a command.
+/// Maps a command name such as `reload` to its signal.
 fn signal(command: &str) -> Option<Signal> {
     Some(match command {
         "stop" => Signal::KILL,
@@ -74,7 +74,7 @@ fn signal(command: &str) -> Option<Signal> {
     })
 }
 
-/// Returns the process id in the text, or in the file with this path.
+/// Parses `target` as a process ID, or else reads the ID from the file at that path.
 fn pid(target: &str) -> Option<Pid> {
     // 0 and negative numbers are process groups for the system.
     let parse = |text: &str| {
@@ -89,7 +89,7 @@ fn pid(target: &str) -> Option<Pid> {
     })
 }
 
-/// Returns the running server.
+/// Returns the PID of the running server. Fails unless exactly one server is running.
 fn only_server(program: &str, proc: &Path) -> Result<Pid, String> {
     let pids = servers(program, proc, "")?;
     if let [pid] = pids[..] {
@@ -103,7 +103,8 @@ fn only_server(program: &str, proc: &Path) -> Result<Pid, String> {
     ))
 }
 
-/// Returns all running servers whose process ids start with these digits. There is at least one.
+/// Returns the PIDs of running servers, keeping only those that start with `digits`. Fails if none
+/// match.
 fn servers(program: &str, proc: &Path, digits: &str) -> Result<Vec<Pid>, String> {
     let name = server_name(program);
     let found =
@@ -119,7 +120,7 @@ fn servers(program: &str, proc: &Path, digits: &str) -> Result<Vec<Pid>, String>
     Ok(pids)
 }
 
-/// Returns the text that the names of server processes contain.
+/// Returns the substring used to recognize server processes by name.
 fn server_name(program: &str) -> &'static str {
     if program.contains("nats-server") {
         "nats-server"
@@ -137,8 +138,8 @@ mod tests {
 
     // These tests send no signals, and they use a process table of their own.
 
-    /// Resolves a request on a machine with these servers. Returns the number of the signal and the
-    /// process ids.
+    /// Resolves a `-sl` argument against a fake process table containing `servers`. Returns the
+    /// signal number and the target PIDs.
     fn resolved(request: &str, program: &str, servers: &[&str]) -> Result<(i32, Vec<i32>), String> {
         let mut processes = vec![("self", "gnatsd", "R (running)", "7", "pid:[1]")];
         processes.extend(

@@ -23,11 +23,11 @@ pub(super) enum Signal {
     Interrupt,
     /// SIGTERM, which stops the server.
     Terminate,
-    /// SIGHUP, which asks for a reload of the configuration.
+    /// SIGHUP, which reloads the configuration.
     Hangup,
     /// SIGUSR1, which reopens the log file.
     User1,
-    /// SIGUSR2, which starts the lame duck mode.
+    /// SIGUSR2, which puts the server into lame duck mode.
     User2,
 }
 
@@ -55,12 +55,13 @@ impl Signal {
     }
 }
 
-/// Signals that have arrived while the configuration was read. By default, they end a process.
+/// Records signals that arrive while the initial configuration is loading, which would otherwise
+/// kill the process.
 #[derive(Debug)]
 pub struct EarlySignals([(i32, Arc<AtomicBool>); 2]);
 
 impl EarlySignals {
-    /// Starts to record SIGHUP and SIGUSR1. This starts no thread.
+    /// Starts recording SIGHUP and SIGUSR1, without spawning a thread.
     pub fn catch() -> Self {
         EarlySignals([SIGHUP, SIGUSR1].map(|number| {
             let has_arrived = Arc::default();
@@ -79,7 +80,8 @@ impl EarlySignals {
     }
 }
 
-/// Starts a thread that forwards signals to the returned channel, beginning with the early ones.
+/// Spawns a thread that forwards signals to the returned channel, starting with any recorded in
+/// `early`.
 ///
 /// # Errors
 /// Returns an error if the signal handlers or the thread cannot be set up.
@@ -105,8 +107,8 @@ pub(super) fn listen(early: &EarlySignals) -> io::Result<Receiver<Signal>> {
     Ok(from_thread)
 }
 
-/// Waits until a signal handler has written to the other end of `pipe`. Returns `true`, which means
-/// that there may be signals.
+/// Blocks until a signal handler writes to `pipe`. Always returns `true` to indicate that signals
+/// may be pending.
 fn wait(pipe: &mut UnixStream) -> io::Result<bool> {
     match pipe.read(&mut [0]) {
         Err(error) if error.kind() != ErrorKind::Interrupted => thread::sleep(RETRY_PAUSE),

@@ -11,12 +11,12 @@ use socket2::SockRef;
 use super::{Server, remove_pid_file};
 use crate::shard::control::Control;
 
-/// Maximum time that the process waits for its shards when it ends. A shard that is not stuck needs
-/// at most [`STOP_MAX`].
+/// How long to wait for the shards to stop during shutdown. A healthy shard takes at most
+/// [`STOP_MAX`].
 const STOP_TIMEOUT: Duration = STOP_MAX.saturating_add(Duration::from_millis(500));
 
 impl Server {
-    /// Stops the server. Returns the exit code of the process.
+    /// Stops the server and returns the process exit code.
     pub(super) fn exit(self) -> u8 {
         info!("Server Exiting..");
         self.service_manager.notify("STOPPING=1\nSTATUS=Stopping");
@@ -28,9 +28,9 @@ impl Server {
         0
     }
 
-    /// Stops accepting connections, then stops the shards and waits for them.
+    /// Stops accepting connections, then stops the shards and waits for them to exit.
     ///
-    /// The clients receive everything that is on its way to them, unless they read too slowly. See
+    /// Pending messages are still delivered, except to clients that read too slowly. See
     /// [`Engine::stop`](gnatsd_core::engine::Engine::stop).
     fn stop(self) {
         drop(self.ports_file);

@@ -10,13 +10,14 @@ use log::info;
 
 use crate::shard::control::Control;
 
-/// Maximum time that the shards have to list their connections.
+/// How long to wait for the shards to list their connections.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Waits for `rollout` on a new thread, and then closes the newest connections until at most `max`
-/// are left.
+/// Enforces a lowered connection limit by closing the newest connections until at most `max`
+/// remain.
 ///
-/// The returned channel is disconnected after that.
+/// Runs on a new thread once `rollout` signals that the shards have the new configuration. The
+/// returned channel disconnects when the thread is done.
 pub(super) fn close_after(
     rollout: Receiver<Infallible>,
     shards: &[Handle<Control>],

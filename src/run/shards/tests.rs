@@ -39,7 +39,7 @@ fn config(options: Options) -> Arc<ShardConfig> {
     Arc::new(ShardConfig::new(&prepared, "S", 4222))
 }
 
-/// Client of one shard.
+/// Test client connected to a specific shard.
 struct Client(BufReader<TcpStream>);
 
 impl Client {
