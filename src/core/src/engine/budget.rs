@@ -11,14 +11,13 @@ const WRITES_PER_WORK: usize = 2;
 pub(super) struct Budget {
     total: usize,
     spent: usize,
-    /// Value of `spent` at which the connection that is being served has to wait. Never above
-    /// `total`.
+    /// Value of `spent` at which the current connection must yield. Never exceeds `total`.
     input_max: usize,
     writes_left: usize,
 }
 
 impl Budget {
-    /// Creates the budget for a turn that may do `total` work.
+    /// Creates a budget that allows `total` units of work per turn.
     #[inline]
     pub(super) fn new(total: usize) -> Self {
         debug_assert!(total > 0, "a turn without a budget makes no progress");
@@ -30,40 +29,40 @@ impl Budget {
         }
     }
 
-    /// Starts a turn that may do `total` work.
+    /// Resets the budget to `total` at the start of a turn.
     #[inline]
     pub(super) fn begin_turn(&mut self, total: usize) {
         debug_assert_eq!(self.input_max, self.total, "a limit has outlived its turn");
         *self = Budget::new(total);
     }
 
-    /// Returns the work that the whole turn may do.
+    /// Returns the total work budget for the current turn.
     #[inline]
     pub(super) fn total(&self) -> usize {
         self.total
     }
 
-    /// Returns the work of the turn so far. It can exceed [`total`](Self::total), because some
-    /// parts of a turn have a share of their own.
+    /// Returns the work done so far in this turn. This can exceed [`total`](Self::total), because
+    /// some phases of a turn have their own allowance.
     #[inline]
     pub(super) fn spent(&self) -> usize {
         self.spent
     }
 
-    /// Adds to the work of the turn.
+    /// Charges `work` to the current turn's budget.
     #[inline]
     pub(super) fn charge(&mut self, work: usize) {
         self.spent += work;
     }
 
-    /// Returns the value that [`spent`](Self::spent) will have after another `1 / divisor` of the
-    /// budget is used. This is the limit for a part of the turn that starts now.
+    /// Returns the limit on [`spent`](Self::spent) for a phase that starts now and may use `1 /
+    /// divisor` of the total budget.
     #[inline]
     pub(super) fn end_of_share(&self, divisor: usize) -> usize {
         self.spent + self.total / divisor
     }
 
-    /// Limits the connection that is served next to `work`, until
+    /// Caps the budget for the next connection's input at `work`, until
     /// [`end_input_limit`](Self::end_input_limit) is called.
     #[inline]
     pub(super) fn limit_input(&mut self, work: usize) {
@@ -71,31 +70,31 @@ impl Budget {
         self.input_max = self.total.min(self.spent + work);
     }
 
-    /// Lets connections use the whole budget again.
+    /// Lifts the per-connection cap on the work budget.
     #[inline]
     pub(super) fn end_input_limit(&mut self) {
         self.input_max = self.total;
     }
 
-    /// Returns whether the work budget is used up, or the part of it for the connection that is
-    /// being served.
+    /// Returns whether the turn's work budget, or the current connection's share of it, is
+    /// exhausted.
     #[inline]
     pub(super) fn is_used_up(&self) -> bool {
         self.spent >= self.input_max
     }
 
-    /// Returns the remaining budget for writes to sockets.
+    /// Returns the remaining socket write budget.
     #[inline]
     pub(super) fn writes_left(&self) -> usize {
         self.writes_left
     }
 
-    /// Returns the used part of the budget for writes to sockets.
+    /// Returns how much of the socket write budget has been spent.
     pub(super) fn written(&self) -> usize {
         self.total * WRITES_PER_WORK - self.writes_left
     }
 
-    /// Subtracts the work of a write from the budget for writes to sockets.
+    /// Charges `work` to the socket write budget.
     #[inline]
     pub(super) fn charge_write(&mut self, work: usize) {
         self.writes_left = self.writes_left.saturating_sub(work);

@@ -19,43 +19,43 @@ use crate::interest::ConnKey;
 use crate::proto::{Op, encode};
 use crate::shard_set::ShardSet;
 
-/// Maximum number of pending checkpoints. At this limit, the newest checkpoint is moved instead of
-/// adding another, so its connections wait slightly longer.
+/// Maximum number of pending checkpoints. Once it is reached, the newest checkpoint is pushed back
+/// and reused, so connections waiting on it wait slightly longer.
 const CHECKPOINTS_MAX: usize = 8;
-/// Divisor of a turn's work budget that gives the share for earlier messages before the PING of a
-/// client without subscriptions.
+/// Fraction (`1 / n`) of the work budget that may go to messages from other shards before answering
+/// a PING from a client with no subscriptions.
 const EARLY_PONG_DIVISOR: usize = 8;
 
-/// Whether a connection has to wait for earlier messages of the other shards.
+/// Whether a connection must wait for in-flight messages from other shards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum CatchUp {
-    /// Some messages that were sent before the last read from the socket may not be delivered yet.
+    /// Messages that other shards sent before the last socket read may still be undelivered.
     #[default]
     Behind,
-    /// The connection waits for a checkpoint. Its input is paused.
+    /// Input is paused until earlier messages from other shards have been delivered.
     Waiting,
-    /// All messages that were sent before the last read from the socket have been delivered.
+    /// All messages that other shards sent before the last socket read have been delivered.
     Done,
     /// All messages that were sent before the client closed its side have been delivered. The
     /// connection must be closed.
     Ended,
 }
 
-/// Connection that waits for a checkpoint.
+/// Connection that is paused until earlier messages from other shards have been delivered.
 #[derive(Clone, Copy, Debug)]
 struct Waiting {
     key: ConnKey,
-    /// Connection id, because the key can be reused.
+    /// Connection id, used to detect whether `key` has been reused.
     cid: u64,
-    /// State of the connection after the checkpoint.
+    /// State the connection enters when the wait ends.
     then: CatchUp,
 }
 
-/// Position in the message lanes from other shards. A checkpoint is passed once all messages that
-/// were visible when it was set have been delivered.
+/// Marker in the incoming message queues from other shards. A checkpoint is passed once every
+/// message queued ahead of it has been delivered.
 #[derive(Debug)]
 struct Checkpoint {
-    /// Shards whose messages have not all been delivered.
+    /// Shards that still have undelivered messages ahead of this checkpoint.
     missing: ShardSet,
     /// Values that [`Checkpoints::delivered`] must reach to pass this checkpoint, indexed by
     /// sending shard.
@@ -63,10 +63,10 @@ struct Checkpoint {
     waiting: Vec<Waiting>,
 }
 
-/// Checkpoints that connections wait for.
+/// Tracks the connections that are waiting for in-flight messages from other shards.
 #[derive(Debug)]
 pub(super) struct Checkpoints {
-    /// Number of batches that have been delivered completely, indexed by sending shard.
+    /// Number of fully delivered batches, indexed by sending shard.
     delivered: Vec<u64>,
     /// Checkpoints that have not been passed, oldest first.
     open: VecDeque<Checkpoint>,
@@ -95,7 +95,7 @@ impl Checkpoints {
         }
     }
 
-    /// Records that the lane from shard `from` is empty.
+    /// Records that no more batches from shard `from` are queued.
     ///
     /// # Cost
     /// Visits at most [`CHECKPOINTS_MAX`] checkpoints.
@@ -106,8 +106,8 @@ impl Checkpoints {
         }
     }
 
-    /// Lets a connection wait until the messages that the shards in `unread` have sent so far have
-    /// been delivered. `entries` is the capacity of a lane in batches.
+    /// Makes a connection wait for delivery of all messages sent so far by the shards in `unread`.
+    /// `entries` is the capacity of an inter-shard queue, in batches.
     ///
     /// # Cost
     /// Linear in the number of shards.
@@ -152,10 +152,10 @@ impl Checkpoints {
 }
 
 impl Engine {
-    /// Delivers earlier messages of the other shards before an operation, if rule K3 requires it.
-    /// Returns `false` if this exceeds the work budget of the turn. The operation then has to wait.
+    /// Delivers in-flight messages from other shards before a PING, SUB or UNSUB, to preserve
+    /// ordering (rule K3). Returns `false` if the work budget runs out and the operation must wait.
     ///
-    /// `is_last` tells whether the input of the connection ends with the operation.
+    /// `is_last` is `true` if no input follows the operation.
     #[inline]
     pub(super) fn catch_up_before(
         &mut self,
@@ -176,8 +176,10 @@ impl Engine {
             || self.catch_up(edge, key, CatchUp::Done)
     }
 
-    /// Returns whether a client has no subscriptions, so that its PING can be answered at once. In
-    /// this case, delivers the earlier messages only if they need little work.
+    /// Returns whether a client's PING can be answered immediately because it has no subscriptions.
+    ///
+    /// If so, only a small share of the budget is spent on in-flight messages from other shards
+    /// first.
     fn allow_early_pong(&mut self, edge: &mut impl Edge, key: ConnKey) -> bool {
         if !self
             .connections
@@ -194,8 +196,10 @@ impl Engine {
         true
     }
 
-    /// Delivers the earlier messages for which the last PONG of a connection did not wait. Returns
-    /// whether the new `input` can be handled now. Otherwise it is stored in the connection.
+    /// Delivers the messages from other shards that were still in flight when the client's last
+    /// PING was answered.
+    ///
+    /// Returns `true` if `input` can be processed now; otherwise buffers it in the connection.
     #[cold]
     pub(super) fn catch_up_after_early_pong(
         &mut self,
@@ -218,9 +222,10 @@ impl Engine {
         is_done
     }
 
-    /// Delivers the messages that the other shards had sent before the last read from a connection.
-    /// Returns `false` if this exceeds the work budget of the turn. The connection then waits, and
-    /// `then` is its state afterwards.
+    /// Delivers the messages that other shards sent before the connection's last read.
+    ///
+    /// Returns `false` if the work budget runs out. The connection is paused in that case, and
+    /// later resumes in state `then`.
     #[inline]
     pub(super) fn catch_up(&mut self, edge: &mut impl Edge, key: ConnKey, then: CatchUp) -> bool {
         self.crossing.others.is_empty() || self.catch_up_with_others(edge, key, then)
@@ -251,8 +256,8 @@ impl Engine {
         false
     }
 
-    /// Resumes the connections whose checkpoint has been passed. They are served like connections
-    /// with new input.
+    /// Resumes the connections that have finished waiting for messages from other shards. They are
+    /// scheduled as if they had new input.
     ///
     /// # Cost
     /// Linear in the number of resumed connections. Each was charged for the read before its pause.
@@ -315,7 +320,7 @@ mod tests {
         assert_eq!(passed(&mut checkpoints), [9]);
     }
 
-    /// New connections do not delay the older ones forever.
+    /// A steady stream of new waiters must not starve older ones.
     #[test]
     fn number_of_checkpoints_is_limited() {
         let entries = 4 * CHECKPOINTS_MAX;

@@ -17,8 +17,8 @@ use crate::interest::ConnKey;
 use crate::proto::{ProtocolError, encode};
 use crate::time::Time;
 
-/// Maximum time for discarding input after a connection has ended. Closing the socket with unread
-/// input could destroy the last data sent.
+/// How long to keep draining input after a connection has ended. Closing a socket with unread input
+/// could make the peer lose the last data sent to it.
 pub(super) const LINGER_MAX: Duration = Duration::from_secs(1);
 
 impl Engine {
@@ -49,7 +49,7 @@ impl Engine {
         open.map(|c| c.peer.cid).collect()
     }
 
-    /// Closes the client connections with these ids because the server has too many.
+    /// Closes the given client connections because the server is over its connection limit.
     ///
     /// # Cost
     /// Visits all connections in one turn. Only an operator can cause this call.
@@ -64,8 +64,8 @@ impl Engine {
         }
     }
 
-    /// Closes the client connections with these ids. The clients still receive the messages that
-    /// were confirmed to their publishers before.
+    /// Closes the given client connections, after delivering any messages already acknowledged to
+    /// their publishers.
     ///
     /// # Cost
     /// Visits all connections in one turn. Only an operator can cause this call.
@@ -82,7 +82,7 @@ impl Engine {
         }
     }
 
-    /// Closes a client whose TLS certificate is no longer trusted, and tells the client.
+    /// Sends an error to a client whose TLS certificate is no longer trusted, and disconnects it.
     pub fn close_untrusted(&mut self, edge: &mut impl Edge, key: ConnKey, now: Time) {
         self.now = now;
         if self.connections.find(key).is_some_and(|c| c.is_open()) {
@@ -91,7 +91,7 @@ impl Engine {
         }
     }
 
-    /// Closes a connection because the server has too many, and tells the client.
+    /// Disconnects a client with an error because the connection limit is exceeded.
     pub(super) fn refuse_surplus(&mut self, edge: &mut impl Edge, key: ConnKey) {
         let text = ProtocolError::MaxConnections.wire_text();
         if let Some(connection) = self.connections.find(key) {
@@ -125,13 +125,13 @@ impl Engine {
         self.end_gracefully(edge, key, reason, true, time);
     }
 
-    /// Closes a connection whose client sends no more. Pending data is written.
+    /// Flushes and closes a connection whose client has finished sending.
     pub(super) fn end(&mut self, edge: &mut impl Edge, key: ConnKey, reason: CloseReason) {
         let time = self.config.limits.write_deadline;
         self.end_gracefully(edge, key, reason, false, time);
     }
 
-    /// Closes a connection. Its pending data is written for at most `time`.
+    /// Closes a connection, allowing up to `time` to flush its pending data.
     fn end_gracefully(
         &mut self,
         edge: &mut impl Edge,
@@ -163,8 +163,8 @@ impl Engine {
         self.close_socket(edge, key);
     }
 
-    /// Marks a connection as ended, so that it no longer counts as open and receives no more
-    /// messages. Returns `false` if it had ended before.
+    /// Marks a connection as ended, so that it no longer counts as open or receives messages.
+    /// Returns `false` if it had already ended.
     fn mark_ended(
         &mut self,
         edge: &mut impl Edge,

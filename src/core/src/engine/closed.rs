@@ -12,22 +12,23 @@ use crate::client::CloseReason;
 use crate::interest::ConnKey;
 use crate::meter::RECEIVER_WORK;
 
-/// Maximum memory of the list in bytes. It is enough for 10 000 connections with short names.
+/// Memory limit for the closed connection history, in bytes. This is enough for 10 000 connections
+/// with short names.
 const CLOSED_BYTES_MAX: usize = 3584 * 1024;
-/// Maximum length in bytes of the subjects of one closed connection. Further subjects are not
-/// listed.
+/// Maximum total length of the subjects recorded per closed connection, in bytes. Any further
+/// subjects are omitted.
 const SUBJECT_BYTES_MAX: usize = 16 * 1024;
-/// Maximum number of entries by which the list grows at a time.
+/// Maximum number of entries to allocate at once when the closed connection history grows.
 const GROWTH_MAX: usize = 1024;
-/// Character between two subjects of a closed connection. No subject contains it.
+/// Delimiter between the stored subjects of a closed connection. It cannot occur in a subject.
 const SEPARATOR: u8 = b' ';
 
-/// Closed connection in the list.
+/// Record of a closed connection, kept for the `/connz` endpoint.
 #[derive(Debug)]
 struct ClosedConnection {
-    /// State at the end of the connection, without its subjects.
+    /// Final state of the connection, excluding its subject list.
     snapshot: ConnSnapshot,
-    /// Subjects of its subscriptions, each followed by [`SEPARATOR`].
+    /// Subjects the connection was subscribed to, each terminated by [`SEPARATOR`].
     subjects: Box<[u8]>,
 }
 
@@ -55,7 +56,7 @@ pub(super) struct ClosedConnections {
     entries: VecDeque<ClosedConnection>,
     /// Maximum number of entries.
     len_max: usize,
-    /// Memory of the texts of all entries in bytes.
+    /// Total memory used by the strings in all entries, in bytes.
     text_bytes: usize,
     /// Number of entries at the start of the list whose subjects were dropped to free memory.
     trimmed: usize,
@@ -71,12 +72,12 @@ impl ClosedConnections {
         }
     }
 
-    /// Adds a connection without subjects.
+    /// Records a closed connection with an empty subject list.
     pub(super) fn push(&mut self, snapshot: ConnSnapshot) {
         self.push_with_subjects(snapshot, Box::default());
     }
 
-    /// Adds a connection, and frees memory of the oldest ones if the list is full.
+    /// Records a closed connection, trimming or evicting the oldest entries to make room.
     ///
     /// # Cost
     /// Frees only as much memory as the new entry needs.
@@ -102,7 +103,7 @@ impl ClosedConnections {
         }
     }
 
-    /// Returns the memory of the list in bytes.
+    /// Returns the memory used by the closed connection history, in bytes.
     fn bytes(&self) -> usize {
         self.entries.len() * size_of::<ClosedConnection>() + self.text_bytes
     }
@@ -131,7 +132,7 @@ impl ClosedConnections {
         self.entries.len()
     }
 
-    /// Returns a copy of the entry with index `at`, if `is_wanted` selects its connection id.
+    /// Returns a copy of the entry at index `at` if its connection id satisfies `is_wanted`.
     ///
     /// # Cost
     /// Copies at most [`SUBJECT_BYTES_MAX`] bytes of subjects.

@@ -4,9 +4,9 @@ use super::{ClusterConfig, Limits};
 use crate::auth::AuthRules;
 use crate::proto::info::ServerInfo;
 
-/// Options of the server that its engines use.
+/// Server options used by each shard's engine.
 ///
-/// All shards share one instance. It is never modified, but replaced as a whole.
+/// All shards share one immutable instance, which is replaced when the options change.
 #[derive(Clone, Debug, Default)]
 pub struct EngineConfig {
     /// Limits that apply to every connection.
@@ -17,11 +17,10 @@ pub struct EngineConfig {
     pub auth: AuthRules,
     /// Options for the routes to other servers. `None` if the server is not in a cluster.
     pub cluster: Option<ClusterConfig>,
-    /// Whether to create log lines of level [`Level::Debug`](super::Level::Debug).
+    /// Whether [`Level::Debug`](super::Level::Debug) logging is enabled.
     pub debug: bool,
-    /// Whether to create log lines of level [`Level::Trace`](super::Level::Trace), which show the
-    /// protocol lines.
+    /// Whether protocol lines are logged at [`Level::Trace`](super::Level::Trace).
     pub trace: bool,
-    /// Maximum number of bytes of a message that its log line shows. 0 means no limit.
+    /// Maximum number of message bytes shown in a trace log line. 0 means no limit.
     pub traced_bytes_max: usize,
 }

@@ -24,8 +24,8 @@ pub(crate) enum LoginGate {
     /// The credentials are being checked. The connection is closed if there is no result by the
     /// given time.
     Checking { until: Time },
-    /// The client has logged in, and its credentials are being checked again because the options
-    /// have changed. The connection is closed if there is no result by the given time.
+    /// A logged-in client's credentials are being rechecked after a configuration change. The
+    /// connection is closed if the check has not finished by `until`.
     CheckingAgain { until: Time },
 }
 
@@ -34,8 +34,8 @@ pub(crate) enum LoginGate {
 pub(crate) enum ConnectionState {
     /// The client can send operations and receive messages.
     Open,
-    /// The connection has ended, and its pending data is written until the given time. If `lingers`
-    /// is set, the next state is [`ConnectionState::Lingering`].
+    /// The connection has ended and is flushing its pending data, with `until` as the deadline. If
+    /// `lingers` is set, the next state is [`ConnectionState::Lingering`].
     Flushing { until: Time, lingers: bool },
     /// The write side is closed, and input is discarded until the given time. Closing a socket with
     /// unread input would reset the connection and lose the last `-ERR`.
@@ -44,33 +44,34 @@ pub(crate) enum ConnectionState {
     Gone,
 }
 
-/// Why the input of a connection is paused. A paused connection is not read and does not become
+/// Reason a connection's input is paused. A paused connection is neither read from nor closed as
 /// stale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pause {
-    /// The client publishes to a subscriber that lags. The pause ends when the subscriber has
-    /// caught up, or at the given time. In the second case, the client may then publish
-    /// `credit_bytes` before its next pause.
+    /// The client is publishing to a lagging subscriber.
+    ///
+    /// The pause ends when the subscriber catches up, or times out at `until`. After a timeout, the
+    /// client may publish `credit_bytes` before it is paused again.
     Throttled { until: Time, credit_bytes: u32 },
-    /// The next operation needs room in a lane to another shard.
+    /// The next operation is waiting for space in the queue to another shard.
     Room { since: Time },
-    /// The credentials of the client are being checked.
+    /// The client's credentials are being verified.
     Login,
-    /// The permissions of the client have changed, and its subscriptions are being checked. `left`
-    /// is the number of subscriptions that have not been checked yet.
+    /// The client's subscriptions are being rechecked after a permission change. `left` is the
+    /// number still to check.
     Review { left: usize },
 }
 
-/// Publisher that waits for a lagging subscriber. It may be on another shard.
+/// Publisher, on any shard, that is waiting for a lagging subscriber to catch up.
 pub(crate) type WaitingPublisher = super::records::Origin;
 
-/// Whether the socket has been read again after a timeout. The expected PONG or CONNECT may have
-/// arrived in time without being read.
+/// State of the last-chance read before a connection times out. The read picks up a PONG or CONNECT
+/// that arrived in time but is still in the socket buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FinalRead {
     NotNeeded,
     Requested,
-    /// The socket was first read at the given time. It may have more data.
+    /// The first read after the timeout happened at `since`. The socket may still hold more data.
     Done {
         since: Time,
     },
@@ -93,11 +94,11 @@ impl Peer {
     }
 }
 
-/// Kind of program at the other end of a connection.
+/// Whether the remote end of a connection is a client or a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PeerKind {
     Client,
-    /// Another server of the cluster.
+    /// A peer server in the cluster.
     Route,
 }
 
@@ -118,7 +119,7 @@ impl fmt::Display for Peer {
     }
 }
 
-/// Numbers of messages and payload bytes received from a client and delivered to it.
+/// Message and payload byte counters for a client, in both directions.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Traffic {
     pub(crate) in_msgs: u64,
@@ -133,18 +134,18 @@ pub(crate) struct Connection {
     pub(crate) outbox: Outbox,
     pub(crate) state: ConnectionState,
     pub(crate) queued: QueueMarks,
-    /// Whether the socket is full. The edge reports when it has room again.
+    /// Whether the socket is full and writes must wait until it is reported writable.
     pub(crate) is_blocked: bool,
     /// Whether the last write was incomplete because the socket was full.
     pub(crate) is_stuck: bool,
-    /// Whether the protocol lines of the connection are logged. This is fixed when the connection
-    /// is opened, as in gnatsd 1.2.0.
+    /// Whether protocol tracing is enabled for this connection. As in gnatsd 1.2.0, this is decided
+    /// when the connection is opened.
     pub(crate) is_traced: bool,
-    /// Whether each message to this client needs further handling, because it is logged or permits
-    /// a reply.
+    /// Whether deliveries to this client need extra handling: trace logging or granting reply
+    /// permissions.
     pub(crate) is_watched: bool,
     pub(crate) gate: LoginGate,
-    /// Revision of the options that apply to the connection, see
+    /// Configuration revision last applied to this connection. See
     /// [`reconfigure`](super::reconfigure).
     pub(crate) revision: u32,
     /// Whether INFO has changed since the client received it. The client gets the new one after its
@@ -160,7 +161,8 @@ pub(crate) struct Connection {
     /// Time of the last attempt to write to a socket that was known to be full.
     pub(crate) last_write_attempt: Time,
 
-    /// Sequence number of the last check for duplicate receivers that found this connection.
+    /// Sequence number of the last duplicate check to visit this connection. Used to count a
+    /// message only once when it matches several of the connection's subscriptions.
     pub(crate) duplicate_check: u64,
     pub(crate) hint: MatchHint,
     pub(crate) subs: ConnSubs,
@@ -173,43 +175,43 @@ pub(crate) struct Connection {
     /// Whether the subject of the incomplete publish at the start of `input` has been checked.
     pub(crate) is_subject_checked: bool,
     pub(crate) pause: Option<Pause>,
-    /// Whether a delivery or a search for receivers is in progress over several turns for this
-    /// publisher. Input stays paused until that work ends, regardless of `pause`.
+    /// Whether a message from this publisher is still being matched or delivered over multiple
+    /// turns. While set, input is paused regardless of `pause`.
     pub(crate) is_delivering: bool,
-    /// Whether the next operation has to wait for earlier messages of the other shards. The input
-    /// is paused meanwhile, in addition to `pause`.
+    /// Whether the next operation must wait for in-flight messages from other shards. Waiting
+    /// pauses input independently of `pause`.
     pub(crate) catch_up: CatchUp,
-    /// Whether a PING was answered before the earlier messages of the other shards were delivered.
-    /// The next other operation then waits for them.
+    /// Whether a PING was answered while messages from other shards were still in flight. If so,
+    /// the next non-PING operation waits for those messages.
     pub(crate) had_early_pong: bool,
     /// Number of bytes that the client may publish before it is throttled again.
     pub(crate) throttle_credit_bytes: u32,
-    /// Publishers that wait until this connection has caught up.
+    /// Publishers waiting for this connection to catch up.
     pub(crate) waiting_publishers: BTreeSet<WaitingPublisher>,
-    /// Time until which a subscriber on another shard counts as lagging behind this publisher.
+    /// Time until which this publisher is throttled for a lagging subscriber on another shard.
     pub(crate) lagging_until: Time,
-    /// Ticket number for waiting for room in a queue to another shard. 0 if the connection has
-    /// never waited.
+    /// The connection's place in line when the queue to another shard is full. 0 if it has never
+    /// had to wait.
     pub(crate) ticket: u64,
     pub(crate) stalls: u64,
 
     pub(crate) peer: Peer,
     /// User that the client has logged in as. `None` without a login.
     pub(crate) user: Option<Arc<User>>,
-    /// Nonce that was sent in INFO, for the signature of an nkey login.
+    /// Nonce sent in INFO, which the client signs for nkey authentication.
     pub(crate) nonce: Option<Box<Nonce>>,
     pub(crate) start: Time,
     pub(crate) ping: PingTimer,
     pub(crate) final_read: FinalRead,
-    /// Time of the next timer of the connection, except for its PING timer.
+    /// When the connection's next timer fires, not counting the PING timer.
     pub(crate) timer_at: Option<Time>,
     /// Number of input bytes discarded since the write side was closed.
     pub(crate) discarded_bytes: u32,
     pub(crate) ended: Option<CloseReason>,
 }
 
-/// Maximum size of a connection in bytes. Together with the header that the system allocator adds,
-/// it then fits into a block of 512 bytes.
+/// Size limit for the `Connection` struct, chosen so that it fits in a 512-byte block together with
+/// the system allocator's header.
 const CONNECTION_BYTES_MAX: usize = 504;
 const _: () = assert!(size_of::<Connection>() <= CONNECTION_BYTES_MAX);
 
@@ -269,11 +271,11 @@ impl Connection {
         }
     }
 
-    /// Returns whether a message of this client may permit its receivers to publish to the subject
+    /// Returns whether this client's requests may grant subscribers permission to publish to
     /// `reply` (`allow_responses`).
     ///
-    /// The client must be able to receive messages there. Otherwise it could give others a
-    /// permission that none of them has.
+    /// The client itself must be allowed to receive on that subject. Otherwise it could grant
+    /// access that neither side has.
     pub(crate) fn may_permit_reply(&self, reply: Option<&[u8]>) -> bool {
         match (reply, &self.rights) {
             (Some(reply), Some(rights)) => rights.permissions().may_receive(reply),
@@ -300,8 +302,7 @@ impl Connection {
     }
 }
 
-/// Table of the connections of a shard. Each connection is boxed, so that the table can grow and
-/// have unused slots at little cost.
+/// A shard's connection table. Connections are boxed to keep resizing and empty slots cheap.
 #[derive(Debug, Default)]
 pub(crate) struct Connections {
     // A connection needs several hundred bytes, so the table only stores boxes.
@@ -322,7 +323,7 @@ impl Connections {
     /// Removes a connection, and shrinks the table if most of it is unused.
     ///
     /// # Cost
-    /// Constant on average, because each unused slot is dropped only once.
+    /// Amortized constant time, because each unused slot is dropped only once.
     pub(crate) fn remove(&mut self, key: ConnKey) {
         if let Some(slot) = self.slots.get_mut(key.0 as usize) {
             *slot = None;

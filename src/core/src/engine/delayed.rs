@@ -16,20 +16,20 @@ use super::records::{self, Record};
 use super::{Edge, Engine};
 use crate::shard_set::ShardSet;
 
-/// Size in bytes of the waiting records above which a shard is congested. The congestion ends at
-/// half of this size.
+/// Size in bytes of the outgoing record backlog above which a shard reports congestion. Congestion
+/// clears once the backlog falls to half this size.
 pub(super) const DELAYED_BYTES_MAX: usize = 1024 * 1024;
-/// Approximate memory of a waiting record in addition to its bytes.
+/// Approximate memory overhead per delayed record, in bytes.
 const RECORD_OVERHEAD_BYTES: usize = size_of::<Vec<u8>>() + 16;
 
-/// Records for other shards that wait until a lane has room.
+/// Outgoing records held back because the queue to their destination shard is full.
 #[derive(Debug)]
 pub(super) struct DelayedRecords {
-    /// Waiting records, oldest first, indexed by the shard that receives them.
+    /// One FIFO queue of delayed records per destination shard.
     queues: Vec<VecDeque<Vec<u8>>>,
-    /// Shards for which records are waiting.
+    /// Destination shards that have delayed records.
     shards: ShardSet,
-    /// Memory of all waiting records in bytes.
+    /// Memory used by all delayed records, in bytes.
     bytes: usize,
     /// Shards that have been notified of this shard's congestion.
     notified: ShardSet,
@@ -49,12 +49,12 @@ impl DelayedRecords {
         self.shards.is_empty()
     }
 
-    /// Returns the memory of all waiting records in bytes.
+    /// Returns the memory used by all delayed records, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Adds a record for shard `to`, whose lane is full.
+    /// Holds back a record until the queue to shard `to` has room.
     pub(super) fn push(&mut self, to: u16, record: Vec<u8>) {
         self.bytes += record.capacity() + RECORD_OVERHEAD_BYTES;
         self.queues[usize::from(to)].push_back(record);
@@ -72,7 +72,7 @@ impl DelayedRecords {
         Some(record)
     }
 
-    /// Returns the shards that must be told that this shard is congested, or no longer is.
+    /// Returns the shards that have not yet been told this shard's current congestion state.
     fn outdated(&self, others: ShardSet) -> ShardSet {
         if self.bytes > DELAYED_BYTES_MAX {
             others.without(self.notified)
@@ -83,16 +83,15 @@ impl DelayedRecords {
         }
     }
 
-    /// Returns the shards whose lanes must have room before all waiting records and notices can be
-    /// sent.
+    /// Returns the shards to which delayed records or congestion notices still need to be sent.
     pub(super) fn awaited(&self, others: ShardSet) -> ShardSet {
         self.shards | self.outdated(others)
     }
 }
 
 impl Engine {
-    /// Sends waiting records to the shards that have room again, and tells the other shards if this
-    /// one has become congested or no longer is.
+    /// Sends delayed records to shards that have room again, and announces any change in this
+    /// shard's congestion state.
     pub(super) fn send_delayed(&mut self, edge: &mut impl Edge) {
         let awaited = self.crossing.delayed.awaited(self.crossing.others);
         if awaited.is_empty() {

@@ -23,23 +23,21 @@ use crate::quote::Printable;
 
 /// Result of delivering one or more messages with the same subject.
 pub(super) struct Delivered<'a> {
-    /// Length in bytes of all handled operations except the first.
+    /// Number of input bytes consumed after the first publish operation.
     pub(super) run_len: usize,
-    /// Number of handled messages.
+    /// Number of messages processed.
     pub(super) messages: u64,
     /// Total size in bytes of the header blocks and payloads.
     pub(super) body_bytes: u64,
     /// Whether the delivery needs no follow-up work.
     pub(super) is_plain: bool,
-    /// Subscriber that lags but still accepts data. The publisher should wait for it.
+    /// Subscriber that is falling behind but still reading. The publisher should wait for it.
     lagging_subscriber: Option<ConnKey>,
-    /// Reply subject of the last message. Only set if nobody received the message and the publisher
-    /// must be notified.
+    /// Reply subject of the last message, if its publisher must be sent a "no responders" status.
     unanswered: Option<&'a [u8]>,
-    /// Size in bytes of the header block and payload of the last message.
+    /// Size of the last message's headers and payload, in bytes.
     last_len: usize,
-    /// Number of further messages whose delivery should take several turns. They have not been
-    /// handled.
+    /// Number of subsequent messages left unprocessed because they need a multi-turn delivery.
     pub(super) long_run: usize,
 }
 
@@ -59,7 +57,8 @@ impl<'a> Delivered<'a> {
         }
     }
 
-    /// Adds further messages with their total lengths in bytes.
+    /// Records `messages` more messages, totaling `len` bytes of input and `body_bytes` bytes of
+    /// headers and payload.
     #[inline]
     fn add(&mut self, len: usize, messages: usize, body_bytes: usize) {
         self.run_len += len;
@@ -68,17 +67,17 @@ impl<'a> Delivered<'a> {
     }
 }
 
-/// Messages of a publisher that are delivered together, and how to handle them.
+/// Consecutive messages from one publisher, along with the options for delivering them.
 struct Source<'a, 'b> {
-    /// First message.
+    /// First message to deliver.
     publish: &'b Publish<'a>,
     input: Input<'a>,
     limits: &'b ParseLimits,
-    /// Whether the publisher must be notified of requests that nobody receives.
+    /// Whether the publisher wants a "no responders" status for requests that reach no subscriber.
     wants_no_responders: bool,
-    /// Whether the reply subjects must be checked, see [`Connection::may_permit_reply`].
+    /// Whether reply subjects must be checked with [`Connection::may_permit_reply`].
     checks_replies: bool,
-    /// Work after which no further message is delivered.
+    /// Work limit at which to stop delivering messages.
     work_max: usize,
 }
 
@@ -93,7 +92,7 @@ pub(super) struct Input<'a> {
 impl Input<'_> {
     /// Returns whether the next operation publishes to the same subject.
     ///
-    /// Both messages then need only one search for receivers.
+    /// If so, the two messages can share one subscriber lookup.
     #[inline]
     pub(super) fn next_has_same_subject(&self, publish: &Publish<'_>) -> bool {
         // Length of `PUB `, the subject and a blank. For other forms of the line, the compared
@@ -122,8 +121,8 @@ impl Engine {
         self.copy_to_only_receiver(Some(key), found, tail, publish.body.len())
     }
 
-    /// Does the work of [`Engine::deliver_to_one`] for a message without headers. `publisher` is
-    /// `None` if the message comes from another shard.
+    /// Copies a message without headers to its only subscriber, as described in
+    /// [`Engine::deliver_to_one`]. `publisher` is `None` if the message came from another shard.
     #[inline(always)]
     pub(super) fn copy_to_only_receiver(
         &mut self,
@@ -241,8 +240,8 @@ impl Engine {
         self.throttle(key, publish.subject, run.last_len, run.lagging_subscriber)
     }
 
-    /// Pauses a publisher after a message if a subscriber lags. `len` is the size of its header
-    /// block and payload.
+    /// Pauses a publisher if one of its subscribers is lagging. `len` is the size of the message
+    /// just published, counting headers and payload.
     pub(super) fn throttle(
         &mut self,
         key: ConnKey,
@@ -265,15 +264,14 @@ impl Engine {
         }
     }
 
-    /// Logs the deliveries of a message and permits responses to it.
+    /// Traces a message's deliveries and grants its receivers permission to reply.
     ///
     /// This only affects receivers with trace logging and receivers that need a permission for each
     /// response. A log line looks like `<<- [MSG foo 1 5]`.
     ///
-    /// `publisher` is the connection that has sent the message, if it belongs to this shard. A
-    /// publisher gains no reply permission from its own messages, because it could then publish to
-    /// any subject. `permits_reply` is the result of [`Connection::may_permit_reply`] for the
-    /// publisher.
+    /// `publisher` is the sending connection, if it is on this shard. It gains no reply permission
+    /// from its own messages, as that would let it publish to any subject. `permits_reply` is the
+    /// result of [`Connection::may_permit_reply`] for the publisher.
     pub(super) fn handle_watched_deliveries(
         &mut self,
         publish: &Publish<'_>,
@@ -331,8 +329,8 @@ impl Engine {
             .is_some_and(|publisher| publisher.lagging_until > self.now)
     }
 
-    /// Reduces the number of bytes that a throttled publisher may send before its next pause.
-    /// Returns whether none are left.
+    /// Deducts `bytes` from what a throttled publisher may send before its next pause. Returns
+    /// `true` if that allowance is exhausted.
     fn spend_credit(&mut self, key: ConnKey, bytes: usize) -> bool {
         let Some(publisher) = self.connections.find_mut(key) else {
             return false;
@@ -394,7 +392,7 @@ impl Engine {
 }
 
 impl Fanout<'_> {
-    /// Prepares the delivery of a message with this reply subject.
+    /// Sets up "no responders" handling and reply permissions for the next message.
     #[inline]
     fn prepare_request(&mut self, source: &Source<'_, '_>, reply: Option<&[u8]>) {
         self.wants_no_responders = source.wants_no_responders && reply.is_some();
@@ -403,7 +401,7 @@ impl Fanout<'_> {
         }
     }
 
-    /// Checks whether the next message permits its receivers on other shards to reply.
+    /// Determines whether the next message grants reply permission to subscribers on other shards.
     #[inline(never)]
     fn check_reply(&mut self, reply: Option<&[u8]>) {
         let publisher = self.connections.find(self.publisher);
@@ -416,8 +414,8 @@ impl Fanout<'_> {
         !self.wants_no_responders && self.permits_reply
     }
 
-    /// Returns whether the delivery of the next messages should take several turns. Their number is
-    /// then stored in `run`.
+    /// Returns whether the upcoming messages need a multi-turn delivery. If so, stores their count
+    /// in `run`.
     #[inline]
     fn needs_long_run(
         &mut self,
@@ -435,7 +433,7 @@ impl Fanout<'_> {
     /// Delivers the messages after the first one, as long as they have the same subject and need no
     /// special handling.
     ///
-    /// `edge` is `None` if no socket may be written to.
+    /// Pass `None` for `edge` to prevent socket writes.
     #[inline(always)]
     fn send_following<'a>(
         &mut self,

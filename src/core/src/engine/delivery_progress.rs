@@ -8,47 +8,50 @@ use bytes::Bytes;
 use super::records::{GroupList, Origin};
 use crate::interest::{ConnKey, HeldMatch, SearchId};
 
-/// Progress of delivering a message, or a run of messages, to its receivers on this shard.
+/// Progress of an incremental delivery of one or more messages to this shard's subscribers.
 #[derive(Debug)]
 pub(super) struct DeliverySteps {
     pub(super) source: Source,
     pub(super) receivers: HeldMatch,
-    /// Number of receivers outside queue groups.
+    /// Number of non-queue subscribers.
     pub(super) plain_count: usize,
-    /// Index of the next receiver outside queue groups.
+    /// Index of the next non-queue subscriber to deliver to.
     pub(super) next_plain: usize,
-    /// Hashes of the names of the queue groups in which one member gets the message.
+    /// Name hashes of the queue groups to deliver to.
     pub(super) groups: Vec<u64>,
     /// Index in `groups` of the next queue group.
     pub(super) next_group: usize,
-    /// Members of the next queue group that have not been tried. Indexes beyond the last member
-    /// continue with the first. Empty if no member has been chosen yet.
+    /// Indexes of the members still to try in the current queue group, wrapping around at the end.
+    /// Empty until the first member is chosen.
     pub(super) untried: Range<usize>,
     /// Queue groups in which no member could receive the message.
     pub(super) unserved: Vec<u64>,
-    /// Search for the current members of the unserved queue groups, if it takes several turns.
+    /// Suspended lookup of new members for the queue groups in `unserved`, if any.
     pub(super) search: Option<SearchId>,
-    /// Whether the current members of the unserved queue groups have been looked up.
+    /// Whether this is the final attempt, made with freshly looked-up members of the queue groups
+    /// that missed the message.
     pub(super) is_last_try: bool,
-    /// Revision of the options that applied when the delivery started.
+    /// Configuration revision in effect when the delivery started.
     pub(super) revision: u32,
     /// Number of messages delivered so far.
     pub(super) copies: u64,
-    /// Subscriber that lags but still accepts data.
+    /// Subscriber that is falling behind but still reading, if any.
     pub(super) lagging_subscriber: Option<ConnKey>,
-    /// Run of messages as encoded for the previous receiver. The following receivers can often
-    /// reuse these bytes.
+    /// Messages as encoded for the previous subscriber, cached because the next one can often reuse
+    /// them.
     pub(super) block: Vec<u8>,
-    /// End of the HMSG operation, if the client did not send it in this form.
+    /// Re-encoded part of the HMSG operation after the sid. Only used if the publisher's bytes
+    /// cannot be copied verbatim.
     pub(super) hmsg_tail: Vec<u8>,
-    /// End of the MSG operation for clients without support for headers. Written on first use.
+    /// Part of the MSG operation after the sid, for clients without header support. Encoded on
+    /// first use.
     pub(super) plain_tail: Vec<u8>,
     pub(super) is_plain_written: bool,
-    /// Part of a large message after its subject, which the receivers share. Copied on first use.
+    /// Shared buffer holding everything after the subject of a large message. Filled on first use.
     pub(super) shared_tail: Option<Bytes>,
 }
 
-/// Publisher of a message that is delivered in steps.
+/// Information about the publisher that an incremental delivery needs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Source {
     pub(super) origin: Origin,
@@ -72,7 +75,7 @@ impl DeliverySteps {
         self.copies
     }
 
-    /// Returns a subscriber that lags but still accepts data, if there is one.
+    /// Returns a subscriber that is falling behind but still reading, if any.
     pub(super) fn lagging_subscriber(&self) -> Option<ConnKey> {
         self.lagging_subscriber
     }

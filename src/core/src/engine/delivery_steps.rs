@@ -20,16 +20,18 @@ use crate::interest::{MatchHint, MatchRef, Target};
 use crate::meter::{CHOICE_WORK, Meter, SKIP_WORK, count_steps};
 use crate::proto::{Publish, Run};
 
-/// Maximum number of receivers that are served before the budget is checked.
+/// Maximum number of subscribers to deliver to between work budget checks.
 const RECEIVERS_PER_STEP: usize = 64;
-/// Size in bytes from which the receivers of a message share its memory. For smaller messages,
-/// counting references is no faster than copying.
+/// Minimum message size in bytes for sharing one buffer among subscribers. Below this size,
+/// reference counting is no faster than copying.
 const SHARED_BYTES_MIN: usize = 64 * 1024;
 
 impl Engine {
-    /// Returns whether a message must be delivered in steps, usually because the delivery exceeds
-    /// the remaining work of this turn by far. The message has `len` bytes, and is for `plain`
-    /// subscriptions and `groups` queue groups of the match result.
+    /// Returns whether a message must be delivered incrementally, usually because it would far
+    /// exceed the remaining work budget.
+    ///
+    /// `len` is the message size in bytes. `plain` and `groups` are the numbers of non-queue
+    /// subscriptions and queue groups to deliver to.
     #[inline]
     pub(super) fn needs_steps(
         &mut self,
@@ -51,8 +53,10 @@ impl Engine {
         work.saturating_sub(self.budget.total() / 8) > work_left || set.has_short_prefixes()
     }
 
-    /// Prepares the delivery of a message to the receivers in `found`. These are the subscriptions
-    /// outside queue groups if `to_plain` is set, and one member of each of the `groups`.
+    /// Starts an incremental delivery to the subscribers in `found`.
+    ///
+    /// The message goes to one member of each queue group in `groups` and, if `to_plain` is set, to
+    /// all non-queue subscribers.
     pub(super) fn begin_delivery(
         &mut self,
         found: MatchRef,
@@ -92,16 +96,17 @@ impl Engine {
         }
     }
 
-    /// Ends a delivery. Every delivery must be passed to this function.
+    /// Releases the match result held by an incremental delivery. Must be called at the end of
+    /// every such delivery.
     pub(super) fn end_delivery(&mut self, steps: DeliverySteps) {
         debug_assert!(steps.search.is_none(), "a search is not finished");
         self.interest.release(steps.receivers);
     }
 
-    /// Delivers a message to further receivers, until the work of this turn reaches `work_max`.
-    /// There is at least one step. Returns whether all receivers have been served.
+    /// Continues an incremental delivery until the turn's work reaches `work_max`, always making
+    /// some progress. Returns `true` once the delivery is complete.
     ///
-    /// If `run` is given, its messages are delivered, and `publish` is the first of them.
+    /// If `run` is `Some`, all of its messages are delivered, and `publish` must be the first.
     pub(super) fn continue_delivery(
         &mut self,
         edge: &mut impl Edge,
@@ -177,7 +182,8 @@ impl Engine {
         steps.next_plain += some.len();
     }
 
-    /// Returns whether a receiver can still get the message. Applies new options to it first.
+    /// Returns whether a subscriber is still eligible for the message, after applying any
+    /// configuration change to it.
     fn is_still_receiver(
         &mut self,
         edge: &mut impl Edge,
@@ -199,7 +205,7 @@ impl Engine {
         is_there(self)
     }
 
-    /// Delivers a message to some receivers. Returns whether any of them could receive it.
+    /// Delivers a message to `targets`. Returns whether at least one of them received it.
     fn send_step(
         &mut self,
         steps: &mut DeliverySteps,
@@ -250,8 +256,7 @@ impl Engine {
         tally.copies > 0
     }
 
-    /// Delivers a run of messages to some receivers. The messages are written to the sockets
-    /// immediately.
+    /// Delivers consecutive messages to `targets`, writing directly to their sockets.
     fn send_run_step(
         &mut self,
         edge: &mut impl Edge,
@@ -285,8 +290,8 @@ impl Engine {
         steps.lagging_subscriber = tally.lagging_subscriber.or(steps.lagging_subscriber);
     }
 
-    /// Continues the delivery to one member of each queue group, and tries at most `count` members.
-    /// A member that cannot receive the message is replaced by the next one of its group.
+    /// Continues delivering a message to one member of each queue group, trying at most `count`
+    /// members. If a member cannot receive it, the next one in the group is tried.
     fn send_to_next_groups(
         &mut self,
         edge: &mut impl Edge,
@@ -331,12 +336,11 @@ impl Engine {
         steps.untried.next().map(|at| group.members[at % count])
     }
 
-    /// Looks up the current members of the queue groups that have lost all members since the start
-    /// of the delivery. Returns `false` if there are no such groups, or if they have already been
-    /// looked up.
+    /// Looks up new members for queue groups whose original members all left during the delivery.
+    /// Returns `false` if there are no such groups or the lookup has already been done.
     ///
-    /// The search stops when the work of this turn reaches `work_max`, and the next call continues
-    /// it.
+    /// The lookup is suspended when the turn's work reaches `work_max`, and resumes on the next
+    /// call.
     fn try_current_members(
         &mut self,
         steps: &mut DeliverySteps,
@@ -372,7 +376,7 @@ impl Engine {
 }
 
 impl Fanout<'_> {
-    /// Returns whether all of these receivers get a message as its publisher has encoded it.
+    /// Returns whether a message can be sent to all `targets` without re-encoding.
     fn accept_unchanged(&mut self, targets: &[Target], publish: &Publish<'_>) -> bool {
         self.tally.meter.charge(targets.len() * SKIP_WORK);
         let mut receivers = targets.iter().filter_map(|t| self.connections.find(t.conn));

@@ -30,7 +30,7 @@ pub enum Received {
 /// Result of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sent {
-    /// Number of bytes accepted. If it is less than offered, the socket is full.
+    /// Number of bytes written. A short write means the socket is full.
     Bytes(usize),
     /// The socket is full.
     Blocked,
@@ -38,21 +38,21 @@ pub enum Sent {
     Failed,
 }
 
-/// Data to write to one of several connections, see [`Edge::send_each`].
+/// A single write in a batch passed to [`Edge::send_each`].
 #[derive(Clone, Copy, Debug)]
 pub struct Transmit<'a> {
-    /// Key of the connection.
+    /// Connection to write to.
     pub key: ConnKey,
-    /// Data to write, in this order.
+    /// Buffers to write, in order.
     pub slices: &'a [IoSlice<'a>],
     /// Result of the write.
     pub sent: Sent,
 }
 
-/// Notification that a connection can be read or written.
+/// Notification that a connection is readable or writable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ready {
-    /// Key of the connection.
+    /// Connection that became ready.
     pub key: ConnKey,
     /// Whether there may be data to read.
     pub readable: bool,
@@ -60,18 +60,19 @@ pub struct Ready {
     pub writable: bool,
 }
 
-/// Access to the sockets of a shard and to its lanes.
+/// The engine's I/O interface: a shard's sockets and its queues to other shards.
 ///
 /// Connections are identified by the key that was passed to `Engine::open`.
 pub trait Edge: Lanes {
-    /// Reads once from a connection.
+    /// Performs a single read from a connection.
     fn receive(&mut self, key: ConnKey, into: &mut [u8]) -> Received;
-    /// Writes once to a connection.
+    /// Performs a single vectored write to a connection.
     fn send(&mut self, key: ConnKey, slices: &[IoSlice<'_>]) -> Sent;
-    /// Writes once to each of several connections, and stores the results in `transmits`. Each
-    /// connection occurs only once.
+    /// Performs one write per entry in `transmits` and stores the result in that entry. No
+    /// connection appears more than once.
     ///
-    /// An edge can do this with fewer system calls than [`send`](Self::send).
+    /// Implementations may need fewer system calls for this than for repeated calls to
+    /// [`send`](Self::send).
     ///
     /// # Cost
     /// One write for each connection. The engine charges each of them to its write budget.
@@ -80,31 +81,29 @@ pub trait Edge: Lanes {
             transmit.sent = self.send(transmit.key, transmit.slices);
         }
     }
-    /// Returns the additional work of all reads since the last call, for example for decryption.
-    /// The unit is the work of copying one byte.
+    /// Returns the extra cost of reads since the last call, such as decryption. One unit equals the
+    /// cost of copying one byte.
     fn take_read_overhead(&mut self) -> usize;
-    /// Returns the total number of bytes that the edge has sent from its own buffer for a
-    /// connection. Returns 0 if the edge does not buffer data.
+    /// Returns the total number of bytes sent from the I/O layer's internal buffer for a
+    /// connection, or 0 if writes are unbuffered.
     fn buffered_bytes_sent(&self, key: ConnKey) -> u64;
-    /// Checks the credentials of a client. `nonce` is the one that was sent in INFO.
+    /// Verifies a client's credentials. `nonce` is the nonce sent to the client in INFO.
     ///
     /// If the result is [`Login::Pending`], the final result must be passed to
     /// `Engine::handle_login_result`.
     fn log_in(&mut self, key: ConnKey, credentials: &Credentials, nonce: Option<&Nonce>) -> Login;
-    /// Returns the new options if the engine must switch to them now.
+    /// Returns a new configuration if the engine must switch to it now.
     ///
-    /// The engine asks at the start of each turn, after each read and after each batch from another
-    /// shard, and repeats the call until it returns `None`. All shards must get the new options
-    /// from the same moment on. A client that has seen the effect of the new options on one shard
-    /// then never sees the old ones on another.
+    /// The engine polls this until it returns `None`: at the start of each turn, after each read
+    /// and after each batch from another shard. A configuration must become available to all shards
+    /// simultaneously, so that a client never observes the old one after the new one.
     #[inline]
     fn take_config(&mut self) -> Option<Arc<EngineConfig>> {
         None
     }
-    /// Checks the credentials of a client again after the options have changed. The client is
-    /// logged in as `user`.
+    /// Re-authenticates a client logged in as `user` after a configuration change.
     ///
-    /// An edge can avoid the work of a new login if the password of the user has not changed.
+    /// Implementations may skip the full check if the user's password is unchanged.
     fn log_in_again(
         &mut self,
         key: ConnKey,
@@ -115,38 +114,38 @@ pub trait Edge: Lanes {
         let _ = user;
         self.log_in(key, credentials, nonce)
     }
-    /// Requests one notification when the connection has data to read.
+    /// Requests a one-shot notification when the connection becomes readable.
     fn arm_read(&mut self, key: ConnKey);
-    /// Requests one notification when the connection has room for writing.
+    /// Requests a one-shot notification when the connection becomes writable.
     fn arm_write(&mut self, key: ConnKey);
     /// Reports that a connection has ended. Its socket may still be used to send pending data.
     fn ended(&mut self, key: ConnKey, reason: CloseReason);
-    /// Returns whether the edge still buffers data that [`Self::send`] accepted.
+    /// Returns whether any data accepted by [`Self::send`] is still buffered.
     ///
     /// If so, the engine is notified when the data has been sent, or when there is room for more of
     /// it.
     fn has_unsent(&self, key: ConnKey) -> bool;
-    /// Returns the number of bytes that were sent and that the client's system has not
-    /// acknowledged. Data that the edge still buffers is included.
+    /// Returns the number of bytes written to a connection but not yet acknowledged by the peer's
+    /// TCP stack, including locally buffered data.
     ///
     /// Returns 0 if the number is unknown.
     fn unacknowledged_bytes(&self, key: ConnKey) -> usize {
         let _ = key;
         0
     }
-    /// Closes the write side of a connection. Data that was sent before still arrives.
+    /// Shuts down the write side of a connection. Data already written is still delivered.
     fn shutdown_write(&mut self, key: ConnKey);
     /// Closes both sides of a connection immediately.
     fn cut(&mut self, key: ConnKey);
-    /// Takes log lines out of `lines`. The engine calls this before it writes the responses that
-    /// the lines explain.
+    /// Drains `lines` into the log. The engine calls this before sending the related responses to
+    /// clients.
     ///
-    /// `Engine::poll_log` returns the lines that are not taken.
+    /// Any lines left in the vector are returned by `Engine::poll_log`.
     fn log(&mut self, lines: &mut Vec<LogLine>) {
         let _ = lines;
     }
-    /// Reports the memory that the connections of this shard use, in bytes. Returns the memory that
-    /// the connections of all shards use.
+    /// Reports this shard's client memory usage and returns the total across all shards, both in
+    /// bytes.
     fn report_client_memory(&mut self, bytes: usize) -> usize {
         bytes
     }
@@ -157,11 +156,11 @@ pub trait Edge: Lanes {
     fn dial(&mut self, dial: Dial) {
         let _ = dial;
     }
-    /// Reports the addresses for clients of all other servers in the cluster. Clients of this
-    /// server must learn them through INFO.
+    /// Reports the client URLs of the other servers in the cluster. They must be advertised to
+    /// local clients in INFO.
     fn announce_client_urls(&mut self, urls: &[String]) {
         let _ = urls;
     }
-    /// Releases a connection. Its key may be used for another one afterwards.
+    /// Releases a connection, allowing its key to be reused.
     fn release(&mut self, key: ConnKey);
 }

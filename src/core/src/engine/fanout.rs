@@ -22,18 +22,17 @@ use crate::time::Time;
 pub(super) enum Outgoing<'a> {
     /// All receivers get the message as the publisher encoded it.
     Verbatim { tail: &'a [u8], payload_len: usize },
-    /// The message must be encoded again for some or all receivers.
+    /// The message must be re-encoded for some or all subscribers.
     Reencoded(Reencoded<'a>),
 }
 
-/// Message that must be encoded again for some or all receivers.
+/// Message that must be re-encoded for some or all subscribers.
 ///
 /// This is necessary if the protocol line is not in canonical form, or if the message has headers
 /// and a receiver does not support them.
 pub(super) struct Reencoded<'a> {
     pub(super) publish: &'a Publish<'a>,
-    /// End of an HMSG operation, which follows the subject and the sid. Empty if the message has no
-    /// headers.
+    /// Part of the HMSG operation after the subject and sid. Empty if the message has no headers.
     pub(super) hmsg_tail: &'a [u8],
     /// Part of the message after the subject, for clients that do not support headers. Written on
     /// first use.
@@ -66,9 +65,9 @@ pub(super) struct Fanout<'a> {
     pub(super) publisher: ConnKey,
     /// Publisher that must not receive its own messages.
     no_echo_to: Option<ConnKey>,
-    /// Whether the publisher must be notified if nobody receives the message.
+    /// Whether to send the publisher a "no responders" status if the message reaches no subscriber.
     pub(super) wants_no_responders: bool,
-    /// Whether the message permits its receivers on other shards to reply.
+    /// Whether the message grants reply permission to subscribers on other shards.
     pub(super) permits_reply: bool,
     /// Whether queue groups ignore the publisher's own subscriptions when its `echo` option is off.
     /// Always true except in simulations.
@@ -80,22 +79,22 @@ pub(super) struct Fanout<'a> {
     pub(super) is_repeat: bool,
     /// Whether a batch for another shard is large enough to be sent immediately.
     pub(super) is_batch_full: bool,
-    /// Whether the receivers outside queue groups can get several messages at once. `None` until
-    /// this has been checked.
+    /// Whether messages can be delivered in bulk to the non-queue subscribers. `None` if not yet
+    /// determined.
     pub(super) are_runs_accepted: Option<bool>,
-    /// Maximum number of bytes that one receiver gets before the next receiver is served.
+    /// Maximum number of bytes to copy to one subscriber before moving on to the next.
     pub(super) run_bytes_max: usize,
     pub(super) tally: Tally,
 }
 
-/// Counters of the deliveries in a [`Fanout`].
+/// Delivery counters collected by a [`Fanout`].
 #[derive(Debug, Default)]
 pub(super) struct Tally {
-    /// Subscriber that lags but still accepts data. The publisher should wait for it.
+    /// Subscriber that is falling behind but still reading. The publisher should wait for it.
     pub(super) lagging_subscriber: Option<ConnKey>,
     pub(super) copies: u64,
     payload_bytes: u64,
-    /// Work done for the deliveries.
+    /// Work spent on deliveries so far.
     pub(super) meter: Meter,
     /// Number of messages that were added to batches for other shards.
     pub(super) crossed: u64,
@@ -186,8 +185,7 @@ impl Fanout<'_> {
         !self.writes.large.is_empty() | self.is_batch_full
     }
 
-    /// Delivers a message to all subscriptions outside queue groups and to one member of each queue
-    /// group.
+    /// Delivers a message to all non-queue subscribers and to one member of each queue group.
     #[inline(always)]
     pub(super) fn send(&mut self, outgoing: &mut Outgoing<'_>) {
         let set = self.set;
@@ -212,7 +210,7 @@ impl Fanout<'_> {
         }
     }
 
-    /// Delivers a message to the local subscriptions outside queue groups.
+    /// Delivers a message to the non-queue subscribers on this shard.
     #[inline(always)]
     pub(super) fn send_to_plain(&mut self, outgoing: &mut Outgoing<'_>) {
         let set = self.set;
@@ -221,7 +219,7 @@ impl Fanout<'_> {
         }
     }
 
-    /// Delivers a message to some local subscriptions.
+    /// Delivers a message to the given local subscriptions.
     pub(super) fn send_to_targets(&mut self, targets: &[Target], outgoing: &mut Outgoing<'_>) {
         self.tally.meter.charge(targets.len() * VISIT_WORK);
         for target in targets {
@@ -492,14 +490,14 @@ impl Fanout<'_> {
         true
     }
 
-    /// Marks a connection that must be closed as a slow consumer. It gets no more messages.
+    /// Marks a connection to be closed as a slow consumer. It receives no further messages.
     #[cold]
     fn mark_overfull(&mut self, key: ConnKey) {
         self.writes.overfull.push(key);
     }
 
-    /// Handles a connection with much pending data. The data is flushed soon, or the connection
-    /// counts as lagging or as a slow consumer.
+    /// Handles a connection with a large write backlog by scheduling an early flush, or by marking
+    /// it as lagging or as a slow consumer.
     #[inline(never)]
     fn handle_large_outbox(&mut self, key: ConnKey, pending: usize) {
         let Some(connection) = self.connections.find_mut(key) else {
@@ -539,8 +537,8 @@ impl Reencoded<'_> {
     }
 }
 
-/// Returns the index of a random queue group member that does not belong to connection `own`. All
-/// of these members have the same probability.
+/// Picks a queue group member uniformly at random, excluding those on connection `own`, and returns
+/// its index.
 pub(super) fn pick_other_member(
     group: &Group,
     own: ConnKey,

@@ -2,31 +2,31 @@
 
 use super::Lane;
 
-/// How to continue with the input of a connection after an operation.
+/// What to do with a connection's remaining input after an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flow {
     /// Handle the next operation.
     Continue,
     /// Keep the remaining input until the connection is resumed.
     Pause,
-    /// The operation has had no effect. Handle it again when the connection is resumed.
+    /// The operation was not executed and must be retried when the connection resumes.
     Wait(Wait),
     /// Ignore the remaining input, because the connection has been closed.
     Closed,
 }
 
-/// What an operation waits for.
+/// Reason an operation has to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wait {
-    /// A lane to another shard is full.
+    /// The queue to another shard is full.
     Room {
-        /// Shard to which the lane leads.
+        /// Destination shard of the full queue.
         shard: u16,
-        /// Kind of the lane.
+        /// Which of the destination shard's queues is full.
         lane: Lane,
     },
-    /// The receivers of the message have not all been found.
+    /// The subscriber lookup for the message is still in progress.
     Match,
-    /// Too many other messages are being delivered over several turns.
+    /// Too many multi-turn deliveries are already in progress.
     Deliveries,
 }

@@ -20,14 +20,13 @@ use crate::client::outbox::SLICES_MAX;
 use crate::interest::ConnKey;
 use crate::meter::RECEIVER_WORK;
 
-/// Maximum number of bytes written to a connection before other connections are written.
+/// Maximum number of bytes to write to one connection before moving on to others.
 const FLUSH_BYTES_MAX: usize = 512 * 1024;
-/// Maximum number of connections that are written at once.
+/// Maximum number of connections to flush in one batch.
 const BATCH_MAX: usize = 64;
 
 impl Engine {
-    /// Writes the pending data of connections, oldest first, until the write budget of the turn is
-    /// used up.
+    /// Flushes connections in FIFO order until the turn's write budget is exhausted.
     ///
     /// Without a budget, a turn could take too long. A fan-out to a thousand connections needs a
     /// thousand system calls, and a subscriber that has caught up may accept a large backlog at
@@ -57,8 +56,8 @@ impl Engine {
         }
     }
 
-    /// Removes the first key from the queue for writes, and returns it with the number of pending
-    /// bytes. Returns `None` if the key was queued for a connection that has been released.
+    /// Pops the next connection from the write queue and returns its key and pending byte count.
+    /// Returns `None` if that connection has since been released.
     #[inline]
     fn pop_dirty(&mut self) -> Option<(ConnKey, usize)> {
         let key = self.writes.pop()?;
@@ -93,9 +92,10 @@ impl Engine {
         }
     }
 
-    /// Writes once to each of these connections.
+    /// Performs a single write to each connection in `keys`.
     ///
-    /// [`flush`](Self::flush) must follow for each of them. It writes the rest and handles errors.
+    /// The caller must then call [`flush`](Self::flush) on each to write any remainder and handle
+    /// errors.
     ///
     /// # Cost
     /// Each write is charged by [`record_write`](Self::record_write).
@@ -149,7 +149,7 @@ impl Engine {
         }
     }
 
-    /// Writes to the connections that wait for a PONG.
+    /// Flushes the connections that are waiting for a PONG.
     ///
     /// # Cost
     /// Each write was charged when its PING was handled.
@@ -164,8 +164,8 @@ impl Engine {
         }
     }
 
-    /// Hands the collected log lines to the edge, before the responses that they explain are
-    /// written.
+    /// Passes buffered log lines to the logger, so that they appear before clients see the related
+    /// responses.
     pub(super) fn flush_log(&mut self, edge: &mut impl Edge) {
         if !self.log.lines.is_empty() && !self.log.is_busy {
             edge.log(&mut self.log.lines);
@@ -203,8 +203,8 @@ impl Engine {
     /// Writes the pending data of a connection until nothing is left, the socket is full or
     /// [`FLUSH_BYTES_MAX`] is reached.
     ///
-    /// Messages and interest changes for other shards are sent first (rule K2), because the client
-    /// may react to the data on another shard.
+    /// Messages and subscription changes for other shards are sent first (ordering rule K2),
+    /// because the client may react through a connection on another shard.
     ///
     /// # Cost
     /// Each write is charged by [`record_write`](Self::record_write).
@@ -243,7 +243,8 @@ impl Engine {
         self.finish_close(edge, key);
     }
 
-    /// Sends messages and interest changes to other shards, if there are any (rule K2).
+    /// Sends buffered messages and subscription changes to other shards, as required before any
+    /// socket write (ordering rule K2).
     #[inline]
     fn publish_before_write(&mut self, edge: &mut impl Edge) {
         if self.has_unsent_batches() && !self.is_mutant(Mutant::WriteFirst) {
@@ -251,7 +252,8 @@ impl Engine {
         }
     }
 
-    /// Updates a connection after its socket was offered some data and has accepted a part of it.
+    /// Updates a connection's state after a write in which the socket took `accepted` of `offered`
+    /// bytes.
     #[inline]
     fn record_write(
         &mut self,
@@ -278,7 +280,7 @@ impl Engine {
         }
     }
 
-    /// Resumes the publishers that wait for a subscriber, if it no longer lags.
+    /// Resumes the publishers waiting on a subscriber if it has caught up.
     pub(super) fn resume_if_caught_up(&mut self, edge: &mut impl Edge, key: ConnKey) {
         let Some(connection) = self.connections.find_mut(key) else {
             return;
@@ -347,7 +349,7 @@ impl Engine {
     }
 }
 
-/// Returns whether data can still be written to the socket of a connection, unless it is full.
+/// Returns whether a connection's socket is still open for writing.
 fn has_open_socket(connection: &Connection) -> bool {
     !matches!(
         connection.state,
@@ -355,7 +357,8 @@ fn has_open_socket(connection: &Connection) -> bool {
     )
 }
 
-/// Returns whether a connection has nothing to write, and nothing waits for the end of its writes.
+/// Returns whether flushing a connection would be a no-op: it is open, has no pending data and has
+/// no publishers waiting on it.
 #[inline]
 fn is_flushed(connection: &Connection) -> bool {
     connection.outbox.pending_bytes() == 0

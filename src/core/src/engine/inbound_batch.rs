@@ -12,13 +12,14 @@ pub(super) struct InboundBatch {
     pub(super) bytes: Vec<u8>,
     /// Offset in `bytes` of the next record.
     pub(super) at: usize,
-    /// Search for the receivers of the next message, if it takes several turns.
+    /// Suspended subscriber lookup for the next message, if any.
     pub(super) search: Option<SearchId>,
-    /// Message before the next record, if it is delivered over several turns.
+    /// Multi-turn delivery that must finish before the next record is read, if any.
     pub(super) fanout: Option<Box<InboundFanout>>,
-    /// Undelivered messages of the last record, if there are any.
+    /// Messages still to deliver from the most recently read record, if any.
     pub(super) run: Option<RemainingRun>,
-    /// Position in `bytes` of the last subject. Messages with the same subject omit it.
+    /// Range of the most recent subject in `bytes`. Needed because consecutive messages do not
+    /// repeat their subject.
     pub(super) subject: Range<usize>,
     /// Publisher of the current message. The key is valid on the sending shard.
     pub(super) publisher: ConnKey,
@@ -57,7 +58,7 @@ impl InboundBatch {
 /// Message from another shard that is delivered over several turns.
 #[derive(Debug)]
 pub(super) struct InboundFanout {
-    /// The message as a record with its subject, and without its queue groups.
+    /// Encoded message, including its subject but not its queue groups.
     pub(super) record: Vec<u8>,
     pub(super) steps: DeliverySteps,
 }

@@ -12,8 +12,8 @@ use super::{Edge, Engine};
 use crate::interest::{ConnKey, MatchRef, SearchId};
 
 impl Engine {
-    /// Returns the work after which a search for the receivers of a message from another shard is
-    /// suspended. `work_max` is the limit for the work of this turn.
+    /// Returns the work limit for looking up the subscribers of a message from another shard.
+    /// `work_max` is the limit for the whole turn.
     #[inline]
     fn inbound_search_work_max(&self, work_max: usize) -> usize {
         // If everything must be delivered at once, the rest is practically unlimited.
@@ -42,8 +42,8 @@ impl Engine {
         }
     }
 
-    /// Continues the search for the receivers of the next message in a batch, if it takes several
-    /// turns. Returns `false` if it is not finished.
+    /// Resumes a batch's suspended subscriber lookup, if any. Returns `false` if the lookup is
+    /// still unfinished.
     pub(super) fn continue_inbound_search(
         &mut self,
         from: u16,
@@ -78,7 +78,7 @@ impl Engine {
         self.needs_steps(found, receivers, message.tail.len(), work_left)
     }
 
-    /// Starts the delivery of a message that takes several turns.
+    /// Starts a multi-turn delivery of a message from another shard.
     #[cold]
     pub(super) fn start_inbound_fanout(
         &mut self,
@@ -108,7 +108,8 @@ impl Engine {
         Box::new(InboundFanout { record, steps })
     }
 
-    /// Returns the publisher of a message that was forwarded back to the shard of its publisher.
+    /// Returns the publisher's connection if the message originated on this shard and was forwarded
+    /// back to it.
     pub(super) fn own_publisher(&self, message: &Message<'_>) -> Option<ConnKey> {
         let origin = message.rechosen.map(|rechosen| rechosen.origin);
         origin
@@ -116,8 +117,8 @@ impl Engine {
             .map(|origin| origin.key)
     }
 
-    /// Continues the delivery of a message that takes several turns. Returns the unfinished
-    /// delivery if receivers remain.
+    /// Continues a multi-turn delivery of a message from another shard. Returns the delivery state
+    /// if it is still unfinished.
     #[cold]
     #[inline(never)]
     pub(super) fn continue_inbound_fanout(

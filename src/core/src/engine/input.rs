@@ -11,24 +11,24 @@ use super::{Edge, Engine};
 use crate::interest::ConnKey;
 use crate::proto::{self, Op, ParseError, ParseLimits, Parsed, Publish};
 
-/// Part of the input of a connection that has not been handled.
+/// Unprocessed remainder of a connection's input.
 pub(super) struct Rest {
-    /// Offset in the input of the first operation that has not been handled.
+    /// Offset of the first unprocessed operation in the input.
     pub(super) at: usize,
-    /// Length in bytes that the rest must reach before it is parsed again.
+    /// Number of bytes that must be buffered before parsing is retried.
     pub(super) needed: usize,
-    /// Whether the rest may contain complete operations.
+    /// Whether the unprocessed input may contain complete operations.
     pub(super) has_backlog: bool,
 }
 
-/// Result of handling an operation of any kind.
+/// Outcome of parsing and handling one protocol operation.
 enum Handled {
-    /// The operation was complete. The values are its length in bytes and how to continue.
+    /// The operation was complete. Holds its length in bytes and what to do next.
     Complete(usize, Flow),
-    /// The operation is incomplete. The value is the length in bytes that it must reach before it
-    /// is parsed again.
+    /// The operation is incomplete. Holds the total number of bytes needed before parsing is
+    /// retried.
     Incomplete(usize),
-    /// The operation has to wait for earlier messages of the other shards.
+    /// The operation must wait for in-flight messages from other shards.
     Postponed,
     /// The operation was invalid, and the connection has been closed.
     Invalid,
@@ -153,7 +153,8 @@ impl Engine {
         })
     }
 
-    /// Handles the operation at offset `at` of `input`, of any kind and in any form.
+    /// Parses and handles the operation at offset `at` in `input`, using the general-purpose
+    /// parser.
     #[inline]
     fn handle_general(
         &mut self,
@@ -194,7 +195,7 @@ impl Engine {
     }
 
     /// Handles the publish in the first `len` bytes of `input`, and any that follow with the same
-    /// subject. Returns the length of all handled publishes in bytes, and how to continue.
+    /// subject. Returns the number of bytes consumed and what to do next.
     #[inline]
     fn publish_at(
         &mut self,
@@ -210,8 +211,8 @@ impl Engine {
         (len + run_len, flow)
     }
 
-    /// Checks the subject of a publish whose payload has an invalid end. The client then gets the
-    /// same errors, no matter how its data is split into packets.
+    /// Validates the subject of a publish whose payload is incorrectly terminated. This ensures
+    /// that the client gets the same errors however its data is split into packets.
     ///
     /// # Cost
     /// Linear in the length of the protocol line.
@@ -234,9 +235,10 @@ impl Engine {
     }
 }
 
-/// Returns whether `held` of `needed` bytes are enough to try parsing an operation again.
+/// Returns whether enough bytes are buffered to retry parsing an operation of length `needed`.
 ///
-/// The last byte may be missing, because an invalid payload end is already visible then.
+/// Parsing is retried one byte early, since a bad payload terminator can already be detected at
+/// that point.
 #[inline]
 pub(super) fn may_be_complete(held: usize, needed: usize) -> bool {
     held + 1 >= needed

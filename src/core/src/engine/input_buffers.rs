@@ -9,24 +9,22 @@ use std::ops::Deref;
 
 use super::amounts::{READ_BYTES, READ_BYTES_ALONE};
 
-/// Maximum size of an incomplete operation that is copied into the shared receive buffer before the
-/// next read, in bytes. The rest of a larger one is appended to the connection's own buffer.
+/// Maximum size in bytes of a partial operation that is copied to the shared receive buffer before
+/// the next read. Larger operations are assembled in the connection's own buffer.
 pub(super) const PARTIAL_INPUT_COPIED_BYTES_MAX: usize = 64 * 1024;
 /// Size of the shared receive buffer in bytes.
 const RECEIVE_BUFFER_BYTES: usize = PARTIAL_INPUT_COPIED_BYTES_MAX + READ_BYTES_ALONE;
 /// Maximum size of the buffer that is kept for the next large operation, in bytes.
 const SPARE_LARGE_INPUT_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Divisor of the spare buffer's size. A large operation gets the buffer only when its received
-/// bytes fill this fraction of it. Otherwise clients could collect spare buffers just by announcing
-/// large messages.
+/// Fraction (`1 / n`) of the spare buffer that a partially received operation must fill before it
+/// may take the buffer. This stops clients from hoarding buffers just by announcing large messages.
 const SPARE_LARGE_INPUT_SHARE: usize = 16;
 /// Maximum size of the buffer that is kept for the next incomplete operation, in bytes. It is
 /// small, because the buffer may end up in an idle connection.
 const SPARE_SMALL_INPUT_BYTES_MAX: usize = 1024;
-/// Total size in bytes of the unhandled input of all connections above which the shard reads in
-/// small pieces.
+/// Limit on a shard's total buffered input, in bytes. Above it, the shard switches to small reads.
 const HELD_INPUT_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Number of bytes to read at a time while the connections hold too much input.
+/// Read size in bytes used while too much input is buffered.
 const READ_BYTES_MIN: usize = 4 * 1024;
 
 const _: () = assert!(READ_BYTES <= PARTIAL_INPUT_COPIED_BYTES_MAX);
@@ -37,7 +35,7 @@ const _: () = assert!(READ_BYTES <= PARTIAL_INPUT_COPIED_BYTES_MAX);
 pub(crate) struct HeldInput(Vec<u8>);
 
 impl HeldInput {
-    /// Returns the memory of the input in bytes.
+    /// Returns the buffer's capacity in bytes.
     #[inline]
     pub(super) fn capacity(&self) -> usize {
         self.0.capacity()
@@ -56,11 +54,11 @@ impl Deref for HeldInput {
 /// Buffers for the input of all connections of a shard.
 #[derive(Debug)]
 pub(super) struct InputBuffers {
-    /// Receive buffer that all connections share. Empty while it is lent.
+    /// Receive buffer shared by all connections. Empty while it is lent out.
     shared: Vec<u8>,
-    /// Memory of all [`HeldInput`] in bytes.
+    /// Total capacity of all [`HeldInput`] buffers, in bytes.
     held_bytes: usize,
-    /// Number of all [`HeldInput`] that use memory.
+    /// Number of [`HeldInput`] buffers that hold an allocation.
     held_count: usize,
     /// Spare buffer for an incomplete operation at the end of a read. Under full load, almost every
     /// read ends with one.
@@ -83,7 +81,7 @@ impl InputBuffers {
         }
     }
 
-    /// Returns the memory of all unhandled input in bytes.
+    /// Returns the memory used by all buffered input, in bytes.
     #[inline]
     pub(super) fn held_bytes(&self) -> usize {
         self.held_bytes
@@ -110,15 +108,15 @@ impl InputBuffers {
         &mut self.shared[..len]
     }
 
-    /// Removes the shared receive buffer, so that the engine can handle the operations in it. Pass
-    /// it to [`return_shared`](Self::return_shared) afterwards.
+    /// Lends out the shared receive buffer so that the engine can process its contents. Hand it
+    /// back with [`return_shared`](Self::return_shared).
     #[inline]
     pub(super) fn lend_shared(&mut self) -> Vec<u8> {
         debug_assert!(!self.shared.is_empty(), "the receive buffer is lent twice");
         mem::take(&mut self.shared)
     }
 
-    /// Stores the receive buffer that all connections share, so that the next read can use it.
+    /// Puts the shared receive buffer back, ready for the next read.
     #[inline]
     pub(super) fn return_shared(&mut self, buffer: Vec<u8>) {
         debug_assert_eq!(

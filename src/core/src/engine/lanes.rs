@@ -7,9 +7,9 @@
 /// Kind of lane. A lane is a bounded queue of batches from one shard to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Lane {
-    /// Lane for changes of the subscriptions of a shard.
+    /// Carries a shard's subscription changes.
     Interest,
-    /// Lane for messages.
+    /// Carries published messages.
     Data,
 }
 
@@ -17,7 +17,7 @@ impl Lane {
     /// All kinds of lanes, in the order in which a turn fills them.
     pub const ALL: [Lane; 2] = [Lane::Interest, Lane::Data];
 
-    /// Returns the position in [`Lane::ALL`].
+    /// Returns this variant's index in [`Lane::ALL`].
     pub fn index(self) -> usize {
         match self {
             Lane::Interest => 0,
@@ -26,17 +26,17 @@ impl Lane {
     }
 }
 
-/// Lanes between one shard and all others. Shards are identified by their index.
+/// Bounded queues ("lanes") between one shard and all the others. Shards are identified by index.
 ///
 /// Full buffers are exchanged for empty ones, both when a batch is pushed and when it is taken.
 /// Each shard therefore allocates and frees only the memory that it fills itself.
 ///
-/// The default methods are those of a server with a single shard, which has no lanes.
+/// The default implementations suit a single-shard server, which has no lanes.
 pub trait Lanes {
-    /// Returns the capacity of each lane in batches.
+    /// Returns the capacity of each inter-shard queue, in batches.
     ///
-    /// A wrapper must forward this method. Otherwise the shard would receive nothing before it acts
-    /// (rule K3). The method therefore has no default implementation.
+    /// There is deliberately no default implementation. If a wrapper failed to forward this method,
+    /// the shard would act on input before receiving earlier messages (breaking ordering rule K3).
     fn entries(&self) -> usize;
 
     /// Returns how many batches can be pushed to shard `to`. Only [`Self::push`] lowers this
@@ -46,8 +46,8 @@ pub trait Lanes {
         0
     }
 
-    /// Puts a batch into a lane that has room, and replaces `batch` by an empty buffer. The
-    /// receiver sees the batch after the next [`Self::publish`]. A batch can be empty.
+    /// Queues `batch` for shard `to`, leaving an empty buffer in its place. The receiver sees it
+    /// after the next [`Self::publish`]. Empty batches are allowed.
     ///
     /// # Panics
     /// May panic if the lane is full. Operations must check for room before they have any effect
@@ -64,24 +64,24 @@ pub trait Lanes {
     /// shard has taken batches.
     fn publish(&mut self) {}
 
-    /// Returns whether another shard has published since its interest lane was last found empty.
-    /// This costs one load per shard.
+    /// Returns whether another shard has sent anything since its queue of subscription changes was
+    /// last found empty. Costs one memory load per shard.
     fn has_news(&self) -> bool {
         false
     }
 
-    /// Takes the oldest visible batch from shard `from`. It is exchanged for `batch`, which must be
-    /// empty. Returns `false` if there is none.
+    /// Swaps the oldest available batch from shard `from` into `batch`, which must be empty.
+    /// Returns `false` if there is none.
     fn take(&mut self, from: u16, lane: Lane, batch: &mut Vec<u8>) -> bool {
         let _ = (from, lane, batch);
         false
     }
 
-    /// Requests to be woken when a lane has room (rule K5). Returns the room that there is after
-    /// the request.
+    /// Requests a wake-up when the queue to shard `to` has room. Returns the free space after
+    /// registering the request, so that no wake-up is lost (rule K5).
     ///
-    /// The request ends when this method or [`Self::room`] finds room. Until then, the shard does
-    /// not sleep while the lane has room.
+    /// The request stays active until this method or [`Self::room`] finds room. While it is active,
+    /// the shard does not sleep if the queue has room.
     fn ask_room(&mut self, to: u16, lane: Lane) -> usize {
         self.room(to, lane)
     }

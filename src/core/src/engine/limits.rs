@@ -5,39 +5,39 @@
 
 use std::time::Duration;
 
-/// Limits and timeouts of each connection, and the work budget of a turn.
+/// Connection limits and timeouts, plus the event loop's work budget.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Maximum length of the arguments of a control line, in bytes. The verb, the blanks before the
-    /// arguments and the CR do not count.
+    /// Maximum length of a control line's arguments, in bytes. Excludes the verb, leading
+    /// whitespace and the CR.
     pub control_line_bytes_max: usize,
     /// Maximum size of a payload in bytes, including headers. A negative value means no limit.
     pub payload_bytes_max: i64,
     /// Maximum number of bytes waiting to be sent to a client. A connection that exceeds it is
     /// closed as a slow consumer.
     pub pending_bytes_max: usize,
-    /// Maximum number of subscriptions of a connection. 0 means no limit.
+    /// Maximum number of subscriptions per connection. 0 means no limit.
     pub subscriptions_max: usize,
-    /// Maximum memory of the subscriptions of a connection in bytes. 0 means no limit.
+    /// Maximum subscription memory per connection, in bytes. 0 means no limit.
     ///
     /// A client that has reached it cannot add further subscriptions. See
     /// [`Sub::memory_bytes`](crate::interest::Sub::memory_bytes).
     pub subscription_bytes_max: usize,
-    /// Maximum memory that all connections of the server use together, in bytes. Above this limit,
-    /// the connections that use the most memory are closed. `usize::MAX` means no limit.
+    /// Server-wide limit on connection memory, in bytes. When it is exceeded, the connections using
+    /// the most memory are closed. `usize::MAX` means no limit.
     pub client_memory_max: usize,
     /// Time after which a connection is closed if the client accepts none of its pending data.
     pub write_deadline: Duration,
-    /// Interval of the PING timer.
+    /// Interval between PINGs sent by the server.
     pub ping_interval: Duration,
     /// Maximum number of unanswered PINGs.
     pub ping_max: u32,
-    /// Whether to throttle publishers for a subscriber that lags but still accepts data.
+    /// Whether to throttle publishers when a subscriber is falling behind but still reading.
     pub slow_fast_publishers: bool,
-    /// Approximate work budget of a turn for all connections together.
+    /// Approximate work budget per event loop turn, shared by all connections.
     ///
-    /// The unit is the work of delivering one byte, about 1 ns. A turn can exceed the budget,
-    /// because some of its parts have a share of their own.
+    /// One unit is the cost of delivering one byte, about 1 ns. A turn can exceed the budget,
+    /// because some of its phases have their own allowance.
     pub turn_work: usize,
 }
 

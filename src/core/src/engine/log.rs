@@ -17,9 +17,9 @@ pub enum Level {
     Warn,
     /// Information, shown as `[INF]`.
     Info,
-    /// Debug information, shown as `[DBG]`. Enabled by the flag `-D`.
+    /// Debug information, shown as `[DBG]`. Enabled by the `-D` flag.
     Debug,
-    /// Protocol trace, shown as `[TRC]`. Enabled by the flag `-V`.
+    /// Protocol trace, shown as `[TRC]`. Enabled by the `-V` flag.
     Trace,
 }
 
@@ -28,19 +28,19 @@ pub enum Level {
 pub struct LogLine {
     /// Severity of the log line.
     pub level: Level,
-    /// Text of the log line. If it concerns a connection, it starts with the address and id of the
-    /// client.
+    /// Log message. Messages about a connection are prefixed with the client's address and id.
     pub text: String,
 }
 
-/// Log lines that have not been taken yet.
+/// Buffer of log lines waiting to be written.
 #[derive(Debug)]
 pub(crate) struct Log {
     pub(crate) lines: Vec<LogLine>,
     /// Whether responses are sent to clients without waiting for the log. Set while changed options
     /// are being applied, which can produce thousands of log lines.
     pub(crate) is_busy: bool,
-    /// Options of the engine, which enable the levels [`Level::Debug`] and [`Level::Trace`].
+    /// Engine configuration, which determines whether [`Level::Debug`] and [`Level::Trace`] are
+    /// enabled.
     pub(crate) config: Arc<EngineConfig>,
 }
 
@@ -62,7 +62,7 @@ impl Log {
         }
     }
 
-    /// Adds a log line that does not concern a connection.
+    /// Adds a log line without a connection prefix.
     #[cold]
     pub(crate) fn add_plain(&mut self, level: Level, text: fmt::Arguments<'_>) {
         self.lines.push(LogLine {

@@ -30,9 +30,10 @@ pub(super) enum Admission {
     Refused,
 }
 
-/// Minimum timeout for checking credentials, used if the login timeout is shorter. The client has
-/// done its part, and the edge answers as soon as it can. This limit only ends a login without an
-/// answer.
+/// Minimum time allowed for verifying credentials, even if the login timeout is shorter.
+///
+/// By this point the client is waiting on the server, so the timeout only guards against a check
+/// that never completes.
 const CREDENTIAL_CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Engine {
@@ -138,8 +139,8 @@ impl Engine {
         self.finish_login(edge, key, login)
     }
 
-    /// Pauses a connection until the result of its login is known. The argument of `gate` is the
-    /// time by which there must be a result.
+    /// Pauses a connection until its credentials have been verified. `gate` builds the new login
+    /// state from the verification deadline.
     ///
     /// # Cost
     /// Finishes a pending check of the connection's subscriptions in this turn. Only a reload
@@ -218,8 +219,8 @@ impl Engine {
         false
     }
 
-    /// Completes a CONNECT after the login: checks its options and sends `+OK` if the client wants
-    /// it.
+    /// Completes an authenticated CONNECT by validating its options and, in verbose mode, sending
+    /// `+OK`.
     fn finish_connect(&mut self, edge: &mut impl Edge, key: ConnKey) -> Flow {
         let Some(connection) = self.connections.find_mut(key) else {
             return Flow::Closed;
@@ -263,7 +264,7 @@ impl Engine {
         self.set_permissions(key, permissions);
     }
 
-    /// Removes the user and the permissions of a connection, because no login is required.
+    /// Clears a connection's user and permissions when authentication is not required.
     pub(super) fn log_out(&mut self, key: ConnKey) {
         if let Some(connection) = self.connections.find_mut(key) {
             connection.gate = LoginGate::Open;

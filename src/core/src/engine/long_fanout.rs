@@ -30,15 +30,16 @@ use crate::interest::{ConnKey, MatchRef, Target};
 use crate::meter::Meter;
 use crate::proto::{Op, ParseLimits, Parsed, Publish, Run, encode, parse};
 
-/// Divisor of a turn's work budget that gives the share guaranteed to multi-turn deliveries. These
-/// deliveries also use any budget that other connections leave.
+/// Fraction (`1 / n`) of the work budget guaranteed to multi-turn deliveries. They also use any
+/// budget left over by other connections.
 const FANOUT_BUDGET_DIVISOR: usize = 4;
-/// Maximum number of runs that are delivered over several turns at the same time.
+/// Maximum number of concurrent multi-turn deliveries that carry more than one message.
 const RUNS_MAX: usize = 4;
-/// Memory in bytes of the match results of all deliveries above which no further one starts.
+/// Memory limit in bytes for the subscriber lists held by multi-turn deliveries. No new delivery
+/// starts while it is exceeded.
 const RECEIVER_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Delivery of a message that continues over several turns.
+/// Message delivery that is spread over multiple event loop turns.
 #[derive(Debug)]
 struct LongFanout {
     publisher: ConnKey,
@@ -53,21 +54,22 @@ struct LongFanout {
     /// Whether another shard has received the message.
     is_received: bool,
     steps: DeliverySteps,
-    /// Memory of the match result at the start of the delivery, in bytes.
+    /// Memory used by the subscriber list when the delivery started, in bytes.
     receiver_bytes: usize,
 }
 
-/// Messages whose delivery takes several turns. They are served in rotation.
+/// Multi-turn deliveries in progress, served round-robin.
 #[derive(Debug, Default)]
 pub(super) struct LongFanouts {
     jobs: VecDeque<LongFanout>,
-    /// [`DeliverySteps::block`] of the first delivery. All deliveries share its memory.
+    /// Buffer that is lent to the active delivery as its [`DeliverySteps::block`], so that all
+    /// deliveries share one allocation.
     block: Vec<u8>,
-    /// Number of jobs that deliver a run.
+    /// Number of jobs that deliver more than one message.
     runs: usize,
-    /// Sum of [`LongFanout::receiver_bytes`] of all jobs.
+    /// Sum of [`LongFanout::receiver_bytes`] over all jobs.
     receiver_bytes: usize,
-    /// Publishers that wait until their delivery may start, with their connection ids.
+    /// Key and connection id of each publisher waiting to start a delivery.
     waiting: VecDeque<(ConnKey, u64)>,
 }
 
@@ -77,13 +79,13 @@ impl LongFanouts {
         self.jobs.is_empty() && self.waiting.is_empty()
     }
 
-    /// Returns whether the match results of the deliveries use all memory that they may use.
+    /// Returns whether the subscriber lists of the ongoing deliveries exceed their memory limit.
     #[inline]
     pub(super) fn is_full(&self) -> bool {
         self.receiver_bytes > RECEIVER_BYTES_MAX
     }
 
-    /// Returns how many further runs may start.
+    /// Returns how many more multi-message deliveries may start.
     fn room(&self) -> usize {
         if self.is_full() {
             0
@@ -98,13 +100,13 @@ impl LongFanouts {
         self.jobs.push_back(job);
     }
 
-    /// Records the end of a job that has been removed from the rotation.
+    /// Updates the counters for a finished job that has been removed from the queue.
     fn end(&mut self, job: &LongFanout) {
         self.runs -= usize::from(job.count > 1);
         self.receiver_bytes -= job.receiver_bytes;
     }
 
-    /// Returns the size of the operations that are kept for the deliveries, in bytes.
+    /// Returns the memory used by the publish operations buffered for ongoing deliveries, in bytes.
     ///
     /// # Cost
     /// Visits all deliveries, so use it only for consistency checks.
@@ -114,7 +116,7 @@ impl LongFanouts {
 }
 
 impl Engine {
-    /// Returns whether the delivery of a message exceeds the work budget of this turn by far.
+    /// Returns whether delivering a message would far exceed the turn's remaining work budget.
     #[inline]
     pub(super) fn is_long_fanout(&mut self, found: MatchRef, op_len: usize) -> bool {
         let work_left = self.budget.total().saturating_sub(self.budget.spent());
@@ -123,10 +125,10 @@ impl Engine {
         self.needs_steps(found, receivers, op_len, work_left)
     }
 
-    /// Starts the delivery of a message that takes several turns. `op` is the complete operation.
+    /// Starts a multi-turn delivery of a message. `op` holds the complete publish operation.
     ///
-    /// Other shards get the message at once. A `+OK` is sent at the end. Returns the length of
-    /// further handled publishes, which is 0, and how to continue.
+    /// Other shards receive the message immediately, but any `+OK` is deferred until the delivery
+    /// ends. Returns the number of extra input bytes consumed (always 0) and what to do next.
     #[cold]
     pub(super) fn start_long_fanout(
         &mut self,
@@ -175,7 +177,7 @@ impl Engine {
         (0, self.pause_for_delivery(key))
     }
 
-    /// Returns what a delivery needs to know about the publisher of a message.
+    /// Collects the publisher details needed to deliver a message.
     fn source(&self, key: ConnKey, publish: &Publish<'_>) -> Source {
         let shard = self.shard;
         let publisher = self.connections.find(key);
@@ -188,8 +190,8 @@ impl Engine {
         }
     }
 
-    /// Sends a message to the other shards. Returns whether it was sent to any shard, and the queue
-    /// groups in which a member of this shard must get the message.
+    /// Sends a message to the other shards. Returns whether any shard was sent a copy, along with
+    /// the queue groups that must be served locally.
     fn send_to_shards(
         &mut self,
         found: MatchRef,
@@ -222,9 +224,11 @@ impl Engine {
         (tally.sent() > 0, mem::take(&mut self.deferred.groups))
     }
 
-    /// Starts the delivery of the run of publishes that follows those in `delivered`. All receivers
-    /// are on this shard. Returns the length in bytes of all publishes after the first one in
-    /// `input`, and how to continue.
+    /// Starts a multi-turn delivery of the publishes that follow those in `delivered`. All
+    /// subscribers must be on this shard.
+    ///
+    /// Returns the number of bytes consumed after the first publish in `input`, and what to do
+    /// next.
     #[cold]
     pub(super) fn start_long_run(
         &mut self,
@@ -266,7 +270,7 @@ impl Engine {
         (before + len * count, self.pause_for_delivery(key))
     }
 
-    /// Pauses a publisher until there is room for another long delivery.
+    /// Pauses a publisher until another multi-turn delivery may start.
     #[cold]
     pub(super) fn wait_for_other_deliveries(&mut self, key: ConnKey) {
         if let Some(publisher) = self.connections.find_mut(key) {
@@ -278,8 +282,8 @@ impl Engine {
         }
     }
 
-    /// Resumes the publishers that have waited longest for room. They are served like connections
-    /// with new input, so that busy publishers cannot take the room first.
+    /// Resumes the publishers that have waited longest to start a multi-turn delivery. They are
+    /// scheduled as if they had new input, so that busy publishers cannot jump ahead of them.
     ///
     /// # Cost
     /// Resumes at most [`RUNS_MAX`] publishers.
@@ -296,14 +300,15 @@ impl Engine {
         }
     }
 
-    /// Copies the operations of a delivery. They count as input that the shard holds.
+    /// Copies publish operations into a buffer that counts towards the shard's buffered input.
     fn hold_operations(&mut self, ops: &[u8]) -> HeldInput {
         let mut held = HeldInput::default();
         self.input.hold(&mut held, ops);
         held
     }
 
-    /// Returns how a publisher continues after the start of a long delivery.
+    /// Returns `Flow::Pause` for a publisher that has started a multi-turn delivery, unless a
+    /// simulation injects a fault.
     fn pause_for_delivery(&mut self, key: ConnKey) -> Flow {
         if self.is_mutant(Mutant::HastyPublisher)
             && let Some(publisher) = self.connections.find_mut(key)
@@ -314,7 +319,7 @@ impl Engine {
         Flow::Pause
     }
 
-    /// Continues long deliveries in rotation, until the work budget of this turn is used up.
+    /// Advances multi-turn deliveries round-robin until the work budget is exhausted.
     pub(super) fn continue_long_fanouts(&mut self, edge: &mut impl Edge) {
         if self.long_fanouts.is_empty() {
             return;
@@ -342,8 +347,8 @@ impl Engine {
         self.resume_waiting_publishers();
     }
 
-    /// Delivers a message to further receivers, until the work of this turn reaches `work_max`.
-    /// Returns whether all of them have been served.
+    /// Advances one multi-turn delivery until the turn's work reaches `work_max`. Returns `true`
+    /// once it is complete.
     fn continue_long_fanout(
         &mut self,
         edge: &mut impl Edge,
@@ -361,7 +366,7 @@ impl Engine {
         self.continue_delivery(edge, &mut job.steps, &publish, run.as_ref(), work_max)
     }
 
-    /// Ends a long delivery. Its publisher gets the responses to the operation and continues.
+    /// Completes a multi-turn delivery, sends any responses to the publisher and resumes it.
     fn finish_long_fanout(&mut self, edge: &mut impl Edge, mut job: LongFanout) {
         let key = job.publisher;
         let cid = job.cid;
@@ -396,8 +401,8 @@ impl Engine {
         }
     }
 
-    /// Forwards a message to other shards for the queue groups whose members have all left this
-    /// shard. If nobody is left and `is_unanswered` is set, the publisher is notified.
+    /// Forwards a message to other shards for queue groups with no local members left. If there are
+    /// none elsewhere and `is_unanswered` is set, sends the publisher a "no responders" status.
     fn forward_unserved(
         &mut self,
         edge: &mut impl Edge,

@@ -5,8 +5,8 @@ use super::fanout::{Fanout, Outgoing};
 use crate::interest::Target;
 
 impl Fanout<'_> {
-    /// Copies a message to the outbox of a receiver whose prefix may lack the subject. Returns
-    /// `false` if the subscription cannot receive the message.
+    /// Copies a message to a subscriber's outbox, adding the subject if the cached line prefix
+    /// omits it. Returns `false` if the subscription cannot receive the message.
     #[inline(always)]
     pub(super) fn enqueue_with_subject(
         &mut self,
@@ -22,8 +22,8 @@ impl Fanout<'_> {
         }
     }
 
-    /// Copies a message to the outbox of a receiver. `start` is `HMSG <subject> `, and the prefix
-    /// of the receiver is only `<sid> `.
+    /// Copies a message to the outbox of a subscriber whose cached line prefix is just `<sid> `.
+    /// `start` supplies the preceding `HMSG <subject> `.
     #[cold]
     fn enqueue_after(
         &mut self,

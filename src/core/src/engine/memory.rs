@@ -20,21 +20,21 @@ use crate::meter::RECEIVER_WORK;
 use crate::permissions::PermitMemory;
 use crate::time::Time;
 
-/// Change of a shard's memory after which it is reported to the other shards, in bytes.
+/// Minimum change in a shard's client memory usage that is reported to the other shards, in bytes.
 const REPORT_STEP_BYTES: usize = 1024 * 1024;
 /// Interval at which a shard that exceeds its share of client memory rechecks the server-wide
 /// total, even when idle.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Counters and timer for the limit of the memory of all clients.
+/// State for enforcing the server-wide client memory limit.
 #[derive(Debug, Default)]
 pub(super) struct MemoryCheck {
-    /// Memory that was last reported to the other shards, in bytes.
+    /// Memory usage last reported to the other shards, in bytes.
     reported: usize,
-    /// Time at which the client memory of all shards must be checked again. `None` if the shard
-    /// uses less than its share.
+    /// When to recheck server-wide client memory usage. `None` if this shard is within its share of
+    /// the limit.
     pub(super) next: Option<Time>,
-    /// Memory of the reply permits of all connections.
+    /// Memory used by reply permissions across all connections.
     pub(super) permits: PermitMemory,
 }
 
@@ -57,7 +57,8 @@ impl Engine {
         buffers + self.interest.charged_bytes() + self.memory.permits.bytes()
     }
 
-    /// Closes clients if all clients of the server use too much memory. Call this in every turn.
+    /// Disconnects clients if the server-wide client memory limit is exceeded. Call this once per
+    /// turn.
     #[inline]
     pub(super) fn limit_memory(&mut self, edge: &mut impl Edge) {
         let used = self.client_memory();
@@ -119,10 +120,10 @@ impl Engine {
         self.end_at_once(edge, key, CloseReason::MemoryExceeded);
     }
 
-    /// Checks the counters that [`Self::client_memory`] adds.
+    /// Verifies the counters that make up [`Self::client_memory`].
     ///
     /// # Panics
-    /// If one of them is wrong.
+    /// If a counter does not match actual usage.
     pub(super) fn check_memory_counts(&self) {
         let keys = self.connections.keys_from(0);
         let connections = keys.filter_map(|key| self.connections.find(key));

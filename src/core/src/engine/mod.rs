@@ -121,7 +121,7 @@ pub struct Setup {
     pub shards: u16,
     /// Shard that owns the routes to other servers. `None` if the server is not in a cluster.
     pub cluster_shard: Option<u16>,
-    /// Options of the server. All shards use the same options.
+    /// Server options, shared by all shards.
     pub config: Arc<EngineConfig>,
     /// Seed of the random number generator. Use a different random value for each shard, or a fixed
     /// one for a reproducible simulation.
@@ -152,13 +152,12 @@ pub struct NewConnection {
     pub misses_info: bool,
     /// Whether the new connection has already been logged.
     pub is_logged: bool,
-    /// Attempt to connect to another server that led to this connection. `None` if the connection
-    /// was accepted.
+    /// Outbound connection attempt that produced this connection. `None` for inbound connections.
     pub dial: Option<DialId>,
 }
 
 impl NewConnection {
-    /// Describes a connection without a nonce and with all flags unset.
+    /// Creates a `NewConnection` with no nonce and all flags cleared.
     pub fn new(cid: u64, ip: IpAddr, port: u16) -> Self {
         NewConnection {
             cid,
@@ -179,12 +178,12 @@ impl NewConnection {
 struct Deferred {
     /// Subscriptions to remove because the current message was their last one.
     expired: Vec<SubId>,
-    /// Subscriptions that received the current message and need further handling: a log line or a
-    /// reply permit.
+    /// Subscriptions that received the current message and still need a trace log line or a reply
+    /// permission.
     watched: Vec<SubId>,
     /// Sequence number of the last check for duplicate receivers.
     duplicate_check: u64,
-    /// Whether the members of queue groups on this shard get the current message later, see
+    /// Whether delivery of the current message to local queue group members is deferred. See
     /// [`long_fanout`].
     defers_groups: bool,
     /// Name hashes of the queue groups whose local delivery is deferred.
@@ -196,7 +195,7 @@ struct Deferred {
 pub struct Engine {
     shard: u16,
     config: Arc<EngineConfig>,
-    /// Seed for hashing data that clients choose, such as subjects.
+    /// Seed for hashing client-controlled data, such as subjects.
     hash_seed: u64,
     updates: Updates,
     now: Time,
@@ -205,33 +204,33 @@ pub struct Engine {
     rng: Rng,
     pool: ChunkPool,
     stats: ShardStats,
-    /// Highest number of open connections since their number last fell considerably.
+    /// Peak number of open connections. Reset after a large drop in connections.
     connections_peak: u64,
     closed: ClosedConnections,
     log: Log,
 
     ready: ReadyQueue,
-    /// Time until which busy clients are read in small pieces, see [`Engine::record_input`].
+    /// Time until which busy clients are limited to small reads. See [`Engine::record_input`].
     small_reads_until: Time,
     writes: WriteQueue,
     deferred: Deferred,
     long_fanouts: LongFanouts,
     pending_matches: PendingMatches,
     crossing: ShardTraffic,
-    /// Routes to other servers. `None` on the shards of clients.
+    /// Routes to other servers. `None` on shards that serve clients.
     routes: Option<Box<Routes>>,
-    /// For each shard, a cache slot for the last subject matched for its messages.
+    /// Match cache hint for the last subject received from each other shard.
     peer_hints: Vec<MatchHint>,
     removals: Removals,
     reviews: Reviews,
     /// PING timers, one for each open connection.
     ping_timers: Deadlines,
-    /// Timers of connections, except for the PING timers.
+    /// All connection timers other than PING timers.
     timers: Deadlines,
     /// Time at which to check for unused spare memory. `None` if there is no spare memory.
     trim_at: Option<Time>,
     memory: MemoryCheck,
-    /// Progress of stopping the shard. `None` if no shard of the server has begun to stop.
+    /// Shutdown progress. `None` until any shard begins shutting down.
     stopping: Option<Box<Stopping>>,
     budget: Budget,
     part_ends: PartEnds,
@@ -239,7 +238,7 @@ pub struct Engine {
     /// Reusable buffer for batches received from other shards.
     inbound: Vec<u8>,
     input: InputBuffers,
-    /// Reusable buffer for messages that must be encoded again for their receivers.
+    /// Scratch buffer for re-encoding messages.
     scratch: Vec<u8>,
     #[cfg(feature = "mutants")]
     mutant: Option<Mutant>,
@@ -252,13 +251,14 @@ pub struct Engine {
 const REMOVED_SUBSCRIPTIONS_MIN: usize = 65_536;
 /// Number of outbox bytes that must be freed before [`Engine::has_freed_much`] returns `true`.
 const FREED_BYTES_MIN: usize = 8 * 1024 * 1024;
-/// Smallest number of connections by which a shard must shrink before [`Engine::has_freed_much`]
-/// returns `true`. A connection with its socket uses 1 to 2 KiB.
+/// Minimum drop in open connections for [`Engine::has_freed_much`] to return `true`. Each
+/// connection uses 1 to 2 KiB, including its socket.
 const CLOSED_CONNECTIONS_MIN: u64 = 128;
 
 impl Engine {
-    /// Returns whether much memory has been freed in small blocks since this last returned `true`.
-    /// The caller should then ask the allocator to return memory to the system.
+    /// Returns whether a significant amount of memory has been freed in small blocks since this
+    /// last returned `true`. If so, the caller should ask the allocator to release memory to the
+    /// OS.
     ///
     /// Call this in every turn.
     #[inline]
@@ -349,13 +349,13 @@ impl Engine {
         }
     }
 
-    /// Enables a fault.
+    /// Injects a deliberate fault, for testing.
     #[cfg(feature = "mutants")]
     pub fn set_mutant(&mut self, rule: Mutant) {
         self.mutant = Some(rule);
     }
 
-    /// Returns whether a fault is enabled.
+    /// Returns whether the given test fault has been injected.
     #[inline]
     fn is_mutant(&self, rule: Mutant) -> bool {
         #[cfg(feature = "mutants")]

@@ -9,7 +9,7 @@ pub enum Mutant {
     /// An operation does not wait until earlier messages from other shards have been delivered, if
     /// this takes several turns (breaks rule K3).
     HastyCheckpoint,
-    /// Operations do not wait for room in the queues to other shards. Data that finds no room is
+    /// Operations do not wait for room in the queues to other shards, so data that does not fit is
     /// lost (breaks rule K1).
     NoCredits,
     /// A message is sent to the shards that have room, and later again to all shards (breaks rule
@@ -41,36 +41,34 @@ pub enum Mutant {
     /// A shard checks for new options only at the start of a turn, and not before it handles new
     /// input or messages (breaks rule K3).
     LateOptions,
-    /// A shard reports that it has received new options before it has delivered earlier messages.
+    /// A shard acknowledges a new configuration before delivering earlier messages.
     EarlyOptions,
-    /// Messages are delivered to connections that do not have the current options yet.
+    /// Messages are delivered to connections that are still on the old configuration.
     OutdatedReceivers,
-    /// A stopping shard does not wait for the messages of the other shards.
+    /// A shard shuts down without waiting for in-flight messages from other shards.
     HastyStop,
-    /// A delivery that takes several turns also serves subscriptions that have been removed.
+    /// A multi-turn delivery includes subscriptions that have been removed.
     ServesRemoved,
-    /// A delivery that takes several turns leaves out a receiver between two turns.
+    /// A multi-turn delivery skips a subscriber when it resumes.
     SkipsReceiver,
-    /// A delivery that takes several turns serves the last receiver of a turn again in the next.
+    /// A multi-turn delivery repeats the previous subscriber when it resumes.
     ServesTwice,
     /// A publisher continues before its last message has been delivered to all receivers.
     HastyPublisher,
-    /// Work is charged for deliveries, but not for subscriptions that are visited without one.
+    /// No work is charged for subscriptions that are visited but receive no message.
     FreeVisits,
-    /// A shard uses new options as soon as it has received them, although other shards still use
-    /// the old ones. The simulated shards implement this fault, because the engine does not know
-    /// the other shards.
+    /// A shard switches to a new configuration on receipt, without waiting for the other shards.
+    /// The simulator implements this fault, because the engine cannot see other shards.
     EarlySwitch,
     /// A shard does not check for new options before it opens a connection. The caller of the
     /// engine implements this fault.
     OldGreeting,
-    /// Input is handled before its connection has the current options.
+    /// A connection's input is processed before the new configuration has been applied to it.
     OutdatedInput,
-    /// A stopping shard still handles the input of its clients.
+    /// A shard keeps processing client input during shutdown.
     BusyStop,
-    /// Stopping shards wait for messages that other shards have sent, but not for those that are
-    /// forwarded from shard to shard. The tests of the engine detect this fault, because it needs a
-    /// rare order of events.
+    /// During shutdown, shards wait for messages sent directly by other shards, but not for
+    /// forwarded ones. This fault needs a rare event order, so the engine's own tests cover it.
     SingleRound,
     /// A stopping shard does not wait until its clients have received their pending data.
     HastyClose,

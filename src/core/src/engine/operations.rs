@@ -16,12 +16,13 @@ use crate::proto::{Op, ParseError, ParseLimits, ProtocolError, Publish, connect,
 use crate::quote::Printable;
 use crate::subject;
 
-/// Maximum number of bytes of a message that are formatted for the log. Log lines are shorter.
+/// Maximum number of message bytes to format for the trace log. This is more than fits in a log
+/// line.
 const TRACED_BYTES_MAX: usize = 64 * 1024;
 
 impl Engine {
-    /// Handles any operation except a publish. Earlier messages of the other shards have been
-    /// delivered if the operation requires it (rule K3).
+    /// Handles any operation except a publish. The caller must first deliver any messages from
+    /// other shards that have to precede it (ordering rule K3).
     #[inline(never)]
     pub(super) fn handle_op(&mut self, edge: &mut impl Edge, key: ConnKey, op: &Op<'_>) -> Flow {
         // One of these messages may have closed the connection.
@@ -89,8 +90,8 @@ impl Engine {
             .is_some_and(super::connection::Connection::is_open)
     }
 
-    /// Handles a publish, and any that follow with the same subject. Returns the length of the
-    /// additional publishes in bytes, and how to continue.
+    /// Handles a publish, and any that follow with the same subject. Returns the number of bytes
+    /// consumed after the first publish, and what to do next.
     #[inline]
     pub(super) fn handle_publish(
         &mut self,
@@ -154,8 +155,8 @@ impl Engine {
         self.deliver_in_this_turn(edge, key, found, publish, input, limits)
     }
 
-    /// Delivers an admitted publish, and any that follow with the same subject. The result is that
-    /// of [`handle_publish`](Self::handle_publish).
+    /// Delivers an accepted publish, and any that follow with the same subject. Returns the same
+    /// values as [`handle_publish`](Self::handle_publish).
     #[inline(always)]
     fn deliver_in_this_turn(
         &mut self,
@@ -182,7 +183,8 @@ impl Engine {
         (delivered.run_len, flow)
     }
 
-    /// Refuses a publish that the permissions do not allow. It still counts as received.
+    /// Rejects a publish that the client lacks permission for. The message still counts as
+    /// received.
     #[cold]
     fn drop_publish(&mut self, key: ConnKey, publish: &Publish<'_>) -> (usize, Flow) {
         self.handle_special_publish(key, publish, false, true);
@@ -191,7 +193,7 @@ impl Engine {
         (0, Flow::Continue)
     }
 
-    /// Charges the recent work of the interest table to the work budget of the turn.
+    /// Charges the work done by the subscription table since the last call to the turn's budget.
     #[inline]
     pub(super) fn charge_interest(&mut self) {
         let work = self.interest.take_work();
@@ -239,8 +241,8 @@ impl Engine {
         }
     }
 
-    /// Checks the subject of a publish whose payload has not arrived completely. An error is sent
-    /// immediately and is not repeated.
+    /// Validates the subject of a publish whose payload is still arriving. Any error is sent
+    /// immediately, and only once.
     pub(super) fn check_partial_publish(&mut self, key: ConnKey, subject: &[u8]) {
         let Some(connection) = self.connections.find_mut(key) else {
             return;

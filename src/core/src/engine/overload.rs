@@ -7,15 +7,16 @@
 use super::input_buffers::InputBuffers;
 use crate::client::ChunkPool;
 
-/// Number of connections with unhandled input from which a shard can be overloaded.
+/// Minimum number of connections with buffered input for a shard to count as overloaded.
 const WAITING_INPUTS_MIN: usize = 512;
-/// Memory of all outboxes in bytes from which a shard can be overloaded.
+/// Minimum total outbox memory, in bytes, for a shard to count as overloaded.
 const PENDING_BYTES_MIN: usize = 8 * 1024 * 1024;
-/// Number of pending bytes above which a subscriber of an overloaded shard lags.
+/// Number of pending bytes above which a subscriber counts as lagging while its shard is
+/// overloaded.
 const OVERLOAD_LAG_BYTES: usize = 128 * 1024;
 
-/// Returns the number of pending bytes above which a subscriber lags. This is `usual` unless the
-/// shard is overloaded.
+/// Returns the number of pending bytes above which a subscriber counts as lagging. This is `usual`
+/// unless the shard is overloaded.
 #[inline]
 pub(super) fn lag_bytes(usual: usize, input: &InputBuffers, pool: &ChunkPool) -> usize {
     if input.held_count() >= WAITING_INPUTS_MIN && pool.lent_bytes() >= PENDING_BYTES_MIN {

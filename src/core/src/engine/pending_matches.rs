@@ -16,31 +16,30 @@ use super::flow::{Flow, Wait};
 use super::{Edge, Engine};
 use crate::interest::{ConnKey, MatchHint, MatchRef, SearchId};
 
-/// Divisor of a turn's work budget that gives the work a search for receivers may do before it is
-/// suspended.
+/// Fraction (`1 / n`) of the work budget that a subscriber lookup may use before it is suspended.
 const SEARCH_BUDGET_DIVISOR: usize = 4;
-/// Maximum number of publishers with a suspended search. Further publishers start their searches
-/// later, because each change of a subscription is compared with the subjects of all suspended
-/// searches.
+/// Maximum number of suspended subscriber lookups; additional publishers must wait. The limit
+/// exists because every subscription change is checked against all suspended lookups.
 const SEARCHES_MAX: usize = 4;
 
-/// Publisher that waits for the receivers of its next message.
+/// Publisher that is paused until the subscriber lookup for its next message completes.
 #[derive(Debug)]
 struct PendingMatch {
     publisher: ConnKey,
     /// Connection id of the publisher. The key is not enough, because it can be reused after the
     /// connection closes.
     cid: u64,
-    /// Suspended search for the receivers, or `None` if the search has not started.
+    /// Suspended subscriber lookup, or `None` if it has not started yet.
     search: Option<SearchId>,
 }
 
-/// Publishers that wait until the receivers of their next message have been found.
+/// Publishers waiting for a subscriber lookup to complete.
 #[derive(Debug, Default)]
 pub(super) struct PendingMatches {
-    /// Publishers with a suspended search, oldest first. There are at most [`SEARCHES_MAX`].
+    /// Publishers with a suspended subscriber lookup, oldest first. Holds at most [`SEARCHES_MAX`]
+    /// entries.
     searching: VecDeque<PendingMatch>,
-    /// Publishers whose search has not started, oldest first.
+    /// Publishers whose subscriber lookup has not started yet, oldest first.
     waiting: VecDeque<PendingMatch>,
 }
 
@@ -50,7 +49,7 @@ impl PendingMatches {
         self.searching.is_empty() && self.waiting.is_empty()
     }
 
-    /// Returns whether another search may be suspended.
+    /// Returns whether there is room for another suspended subscriber lookup.
     fn may_suspend(&self) -> bool {
         self.searching.len() < SEARCHES_MAX
     }
@@ -73,14 +72,14 @@ impl PendingMatches {
 }
 
 impl Engine {
-    /// Returns the work after which a search for receivers is suspended.
+    /// Returns how much work a subscriber lookup may do before it is suspended.
     #[inline]
     pub(super) fn search_work_max(&self) -> usize {
         self.budget.total() / SEARCH_BUDGET_DIVISOR
     }
 
-    /// Finds the receivers of a message. If the search takes several turns, pauses the publisher
-    /// and returns how to continue.
+    /// Looks up a message's subscribers. If the lookup needs multiple turns, pauses the publisher
+    /// and returns `Err` with what to do next.
     #[inline]
     pub(super) fn find_receivers(
         &mut self,
@@ -100,7 +99,7 @@ impl Engine {
         }
     }
 
-    /// Pauses a publisher until a suspended search is finished.
+    /// Pauses a publisher until its suspended subscriber lookup completes.
     #[cold]
     fn wait_for_match(&mut self, key: ConnKey, search: SearchId) -> Flow {
         self.charge_interest();
@@ -124,8 +123,8 @@ impl Engine {
         Flow::Wait(Wait::Match)
     }
 
-    /// Continues the suspended searches, oldest first, until a part of the work budget of this turn
-    /// is used up. Serves the publishers whose search is finished.
+    /// Resumes suspended subscriber lookups, oldest first, until their share of the work budget is
+    /// spent. Each publisher is served as soon as its lookup completes.
     pub(super) fn continue_pending_matches(&mut self, edge: &mut impl Edge) {
         if self.pending_matches.is_empty() {
             return;

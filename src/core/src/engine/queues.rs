@@ -17,20 +17,20 @@ pub(crate) struct QueueMarks {
 }
 
 impl QueueMarks {
-    /// Returns whether the connection is queued for handling its input.
+    /// Returns whether the connection is queued for input processing.
     #[inline]
     pub(super) fn is_ready(&self) -> bool {
         self.is_ready
     }
 
-    /// Records that the key of the connection was taken from the [`ReadyQueue`].
+    /// Marks the connection as removed from the [`ReadyQueue`].
     #[inline]
     pub(super) fn leave_ready(&mut self) {
         self.is_ready = false;
     }
 
-    /// Records that the key of the connection was taken from the [`WriteQueue`]. Returns `false` if
-    /// the key was queued for an earlier connection.
+    /// Marks the connection as removed from the [`WriteQueue`]. Returns `false` if the queue entry
+    /// belonged to an earlier connection with the same key.
     #[inline]
     pub(super) fn leave_dirty(&mut self) -> bool {
         mem::take(&mut self.is_dirty)
@@ -40,14 +40,14 @@ impl QueueMarks {
 /// Connections with input to handle.
 #[derive(Debug, Default)]
 pub(super) struct ReadyQueue {
-    /// Connections that have received input since the last turn, and had none before.
+    /// Previously idle connections that have received input since the last turn.
     new: VecDeque<ConnKey>,
-    /// Connections that have been served and have more input. They are served in rotation.
+    /// Connections that still have input after being served. They are served round-robin.
     backlogged: VecDeque<ConnKey>,
 }
 
 impl ReadyQueue {
-    /// Queues a connection that had no input before. Does nothing if it is already queued.
+    /// Queues a previously idle connection. Does nothing if it is already queued.
     #[inline]
     pub(super) fn push_new(&mut self, key: ConnKey, marks: &mut QueueMarks) {
         if !mem::replace(&mut marks.is_ready, true) {
@@ -63,19 +63,22 @@ impl ReadyQueue {
         }
     }
 
-    /// Removes the first connection with new input. [`QueueMarks::leave_ready`] must follow.
+    /// Pops the next connection with new input. The caller must then call
+    /// [`QueueMarks::leave_ready`].
     #[inline]
     pub(super) fn pop_new(&mut self) -> Option<ConnKey> {
         self.new.pop_front()
     }
 
-    /// Removes the first connection with a backlog. [`QueueMarks::leave_ready`] must follow.
+    /// Pops the next connection with an input backlog. The caller must then call
+    /// [`QueueMarks::leave_ready`].
     #[inline]
     pub(super) fn pop_backlogged(&mut self) -> Option<ConnKey> {
         self.backlogged.pop_front()
     }
 
-    /// Removes all connections. [`QueueMarks::leave_ready`] must follow for each.
+    /// Drains the queue. The caller must call [`QueueMarks::leave_ready`] for each returned
+    /// connection.
     pub(super) fn take_all(&mut self) -> VecDeque<ConnKey> {
         self.backlogged.append(&mut self.new);
         mem::take(&mut self.backlogged)
@@ -93,7 +96,7 @@ impl ReadyQueue {
     }
 }
 
-/// List of connections that is filled and emptied many times, and keeps its memory.
+/// FIFO list of connection keys that keeps its allocation when emptied.
 #[derive(Debug, Default)]
 pub(super) struct KeyList {
     keys: VecDeque<ConnKey>,
@@ -125,12 +128,12 @@ impl KeyList {
 /// Connections with data to write.
 #[derive(Debug, Default)]
 pub(super) struct WriteQueue {
-    /// Connections that are written at the end of the turn, oldest first.
+    /// Connections to flush at the end of the turn, oldest first.
     dirty: VecDeque<ConnKey>,
-    /// Connections with a PONG to write. They are written before the others, so that a large
-    /// fan-out does not delay the PONG.
+    /// Connections with a pending PONG. They are flushed first, so that a large fan-out does not
+    /// delay the PONG.
     pub(super) urgent: KeyList,
-    /// Connections with so much pending data that it is written before the end of the turn.
+    /// Connections with enough pending data to be flushed early.
     pub(super) large: KeyList,
     /// Connections that exceed `max_pending` and must be closed as slow consumers.
     pub(super) overfull: KeyList,
@@ -146,34 +149,35 @@ impl WriteQueue {
         }
     }
 
-    /// Starts the writes at the end of a turn, which include the connections with much pending
-    /// data. Returns the number of queued connections.
+    /// Begins the end-of-turn flush, which supersedes any pending early flushes. Returns the number
+    /// of queued connections.
     #[inline]
     pub(super) fn begin_flush(&mut self) -> usize {
         self.large.keys.clear();
         self.dirty.len()
     }
 
-    /// Removes the connection that has waited longest. [`QueueMarks::leave_dirty`] must follow.
+    /// Pops the connection that has waited longest. The caller must then call
+    /// [`QueueMarks::leave_dirty`].
     #[inline]
     pub(super) fn pop(&mut self) -> Option<ConnKey> {
         self.dirty.pop_front()
     }
 
-    /// Returns whether a connection must be written or closed as a slow consumer.
+    /// Returns whether any connection needs to be flushed or closed as a slow consumer.
     #[inline]
     pub(super) fn has_work(&self) -> bool {
         !(self.dirty.is_empty() && self.urgent.is_empty() && self.overfull.is_empty())
     }
 
-    /// Returns whether no connection is queued for a write at the end of the turn.
+    /// Returns `true` if no connections are queued for the end-of-turn flush.
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.dirty.is_empty()
     }
 }
 
-/// Checks that each of the marked connections is in its queues.
+/// Asserts that every connection marked as queued is actually in the corresponding queue.
 ///
 /// # Panics
 /// If a connection is missing. The engine would never serve it again.

@@ -37,8 +37,8 @@ impl Engine {
         (received, budget)
     }
 
-    /// Reads a part of a large operation and appends it to the buffer of the connection. The read
-    /// stops at the end of the operation.
+    /// Reads more of a large operation into the connection's own buffer. Never reads past the end
+    /// of the operation.
     fn receive_large(
         &mut self,
         edge: &mut impl Edge,
@@ -67,8 +67,8 @@ impl Engine {
         (received, asked)
     }
 
-    /// Applies new options, and the interest changes of other shards, before new input is handled
-    /// (rule K3).
+    /// Applies configuration changes and subscription changes from other shards before new input is
+    /// processed (ordering rule K3).
     #[inline]
     fn catch_up_before_input(&mut self, edge: &mut impl Edge) {
         if !self.is_mutant(Mutant::LateOptions) {

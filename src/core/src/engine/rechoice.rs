@@ -27,12 +27,12 @@ use crate::interest::{ConnKey, MatchRef, SubId};
 use crate::meter::{CHOICE_WORK, Meter, VISIT_WORK};
 use crate::shard_set::ShardSet;
 
-/// Maximum number of times that a queue group message is forwarded between shards. The limit is
-/// reached only if a new member joins and leaves before the message arrives at each shard.
+/// Maximum number of times a queue group message is forwarded between shards. It is reached only if
+/// members keep joining and leaving just ahead of the message.
 const FORWARDS_MAX: u16 = 100;
 /// Maximum number of queue group members to examine when looking for ended subscriptions.
 const SEARCHED_MEMBERS_MAX: usize = 256;
-/// Maximum work of a search for the members to which a message can be forwarded.
+/// Work limit for looking up the queue group members to forward a message to.
 const SEARCH_WORK_MAX: usize = 512 * 1024;
 
 impl Engine {
@@ -122,8 +122,8 @@ impl Engine {
         self.interest.pending_changes() == 0
     }
 
-    /// Removes members of the queue groups in `unserved` that are waiting to be removed: those of
-    /// closed connections, and those that have received their last message.
+    /// Eagerly removes dead members from the queue groups in `unserved`. A member is dead if its
+    /// connection has closed or it has reached its auto-unsubscribe limit.
     fn remove_gone_members(&mut self, found: MatchRef, unserved: &GroupList) {
         let (set, _) = self.interest.matched(found);
         let mut meter = Meter::default();
@@ -151,8 +151,8 @@ impl Engine {
         self.charge_interest();
     }
 
-    /// Continues with a message that has waited for room in the lane to shard `to`. The members of
-    /// its queue groups may have moved in the meantime, also to this shard.
+    /// Retries forwarding a message that was held back because the queue to shard `to` was full.
+    /// Its queue group members may since have moved, possibly to this shard.
     pub(super) fn forward_delayed(&mut self, edge: &mut impl Edge, to: u16, message: &Message<'_>) {
         let Some(rechosen) = message.rechosen else {
             return;
@@ -170,9 +170,10 @@ impl Engine {
         }
     }
 
-    /// Sends a message to a random shard that may still be tried, or lets it wait for room in the
-    /// lane. A shard with more members of the first group is chosen more often. Returns `false` if
-    /// no shard is left.
+    /// Forwards a message to a random eligible shard, holding it back if that shard's queue is
+    /// full. Returns `false` if no eligible shard remains.
+    ///
+    /// Shards are weighted by how many members they have in the first queue group.
     fn forward_or_delay(&mut self, edge: &mut impl Edge, message: &Message<'_>) -> bool {
         let tried = message
             .rechosen
@@ -236,7 +237,7 @@ impl Engine {
         true
     }
 
-    /// Sends a forwarded message to a shard, or lets it wait for room in the lane.
+    /// Forwards a message to `shard`, holding it back if that shard's queue is full.
     fn send_or_delay(&mut self, edge: &mut impl Edge, shard: u16, message: &Message<'_>) {
         if !self.crossing.has_room(edge, shard) {
             let mut record = Vec::new();

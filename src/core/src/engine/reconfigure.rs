@@ -28,37 +28,37 @@ use crate::meter::Meter;
 use crate::proto::{Op, ParseLimits, Parsed, parse};
 use crate::time::Time;
 
-/// Work charged for updating a connection, in addition to the check of its subscriptions.
+/// Work charged for applying a new configuration to a connection, excluding the cost of rechecking
+/// its subscriptions.
 const UPDATE_WORK: usize = 2 * 1024;
-/// Divisor of a turn's work budget that gives the share for applying new options to connections
-/// without input.
+/// Fraction (`1 / n`) of the work budget spent on applying a new configuration to idle connections.
 const UPDATE_BUDGET_DIVISOR: usize = 4;
-/// Maximum number of subscription removals that each shard logs individually per change of the
-/// options. The log could not keep up with more.
+/// Maximum number of subscription removals that a shard logs individually per configuration change.
+/// More would overwhelm the log.
 const LOGGED_REMOVALS_MAX: u64 = 1000;
 
-/// Progress of applying changed options to the open connections.
+/// Progress of applying a new configuration to the open connections.
 #[derive(Debug, Default)]
 pub(super) struct Updates {
-    /// Number of times that the options have changed. Each connection stores the number to which it
-    /// was last updated.
+    /// Configuration revision, incremented on every change. Each connection stores the revision
+    /// last applied to it.
     pub(super) revision: u32,
-    /// Value of `revision` after the last change of INFO.
+    /// Configuration revision in which INFO last changed.
     info_revision: u32,
     /// Key of the next connection to update. `None` if all connections have been updated.
     next: Option<u32>,
-    /// Whether there are connections to update or subscriptions to check. It is a single flag,
-    /// because it is read very often.
+    /// Whether any connections still need updating or any subscriptions need rechecking. Cached in
+    /// one flag because it is read on the hot path.
     pub(super) is_active: bool,
     /// Number of subscriptions that were removed because the new options do not allow them.
     removals: u64,
 }
 
 impl Updates {
-    /// Logs that a subscription was removed because it is no longer allowed. `text` is the line.
+    /// Logs the removal of a subscription that is no longer permitted.
     ///
-    /// A change of the options can remove so many subscriptions that only the first ones have their
-    /// own lines.
+    /// A configuration change can remove a huge number of subscriptions, so only the first ones are
+    /// logged individually.
     pub(super) fn log_removal(&mut self, log: &mut Log, text: fmt::Arguments<'_>) {
         self.removals += u64::from(self.is_active);
         if self.removals <= LOGGED_REMOVALS_MAX {
@@ -68,14 +68,14 @@ impl Updates {
 }
 
 impl Engine {
-    /// Replaces the options. They apply to new connections at once, and to the open ones within the
-    /// next turns.
+    /// Replaces the configuration. It applies to new connections immediately, and to existing ones
+    /// over the next few turns.
     ///
-    /// Clients that accept INFO at any time receive the new one if it has changed. Other clients
-    /// with protocol version 1 get it after their first PONG.
+    /// If INFO has changed, it is sent to clients that accept asynchronous updates. Other protocol
+    /// version 1 clients receive it after their first PONG.
     ///
-    /// This function changes the options of a single shard. The shards of a server use
-    /// [`Edge::take_config`] to change them together.
+    /// This affects a single shard. A server uses [`Edge::take_config`] to switch all shards
+    /// together.
     pub fn reconfigure(&mut self, config: Arc<EngineConfig>, now: Time) {
         self.now = now;
         self.updates.revision += 1;
@@ -89,9 +89,9 @@ impl Engine {
         self.config = config;
     }
 
-    /// Returns whether some connections do not have the current options yet.
+    /// Returns whether a new configuration is still being applied to open connections.
     ///
-    /// Connections whose passwords are being compared do not count.
+    /// Connections that are waiting for password verification are not counted.
     #[inline]
     pub fn is_reconfiguring(&self) -> bool {
         self.updates.is_active
@@ -99,8 +99,8 @@ impl Engine {
 
     /// Delivers all messages that other shards have sent before this call.
     ///
-    /// Call this when new options are announced to the shard. The messages that were confirmed to
-    /// their publishers before the announcement are then delivered with the old permissions.
+    /// Call this when a new configuration is announced, so that messages already acknowledged to
+    /// their publishers are delivered under the old permissions.
     pub fn prepare_reconfiguration(&mut self, edge: &mut impl Edge, now: Time) {
         self.now = now;
         if !self.is_mutant(Mutant::EarlyOptions) {
@@ -108,10 +108,10 @@ impl Engine {
         }
     }
 
-    /// Switches to new options if [`Edge::take_config`] returns some.
+    /// Applies any new configuration returned by [`Edge::take_config`].
     ///
-    /// The engine does this itself before it handles input and messages. Call this before a new
-    /// connection is accepted, because its client may have been told about the new options.
+    /// The engine does this automatically before processing input and messages. Call it before
+    /// accepting a connection, since the client may already know about the change.
     ///
     /// # Cost
     /// Constant for each reload since the last call.
@@ -123,7 +123,7 @@ impl Engine {
         }
     }
 
-    /// Updates connections until a part of the work budget of this turn is used up.
+    /// Applies the new configuration to as many connections as its share of the work budget allows.
     #[cold]
     pub(super) fn update_some_connections(&mut self, edge: &mut impl Edge) {
         self.continue_reviews();
@@ -153,8 +153,10 @@ impl Engine {
         }
     }
 
-    /// Updates a connection before its input is handled. Returns `false` if the input cannot be
-    /// handled now. It is then kept, unless the connection has ended.
+    /// Applies the new configuration to a connection before processing its input.
+    ///
+    /// Returns `false` if `input` cannot be processed yet, and buffers it if the connection is
+    /// still open.
     #[cold]
     pub(super) fn update_before_input(
         &mut self,
@@ -177,10 +179,10 @@ impl Engine {
         false
     }
 
-    /// Applies the current options to a connection, unless this has been done.
+    /// Applies the current configuration to a connection if it is out of date.
     ///
-    /// If the login of the client is being checked, this does nothing. The result of the check then
-    /// leads to the update.
+    /// If the client's credentials are being verified, the update is deferred until the result
+    /// arrives.
     #[cold]
     pub(super) fn update_connection(&mut self, edge: &mut impl Edge, key: ConnKey) {
         let revision = self.updates.revision;
@@ -203,7 +205,7 @@ impl Engine {
         self.update_login(edge, key);
     }
 
-    /// Brings the timers of a connection forward if the new options have shorter intervals.
+    /// Reschedules a connection's timers if the new configuration shortens their intervals.
     fn update_timers(&mut self, key: ConnKey) {
         let limits = &self.config.limits;
         let Some(connection) = self.connections.find_mut(key) else {
@@ -263,9 +265,9 @@ impl Engine {
         }
     }
 
-    /// Updates the receivers of the publish operation at the start of `input`, if there is one.
-    /// Returns `false` if the operation must wait for the next turn, because the work budget is
-    /// used up.
+    /// Applies the new configuration to the subscribers of the publish at the start of `input`, if
+    /// any. Returns `false` if the work budget runs out and the publish must wait for the next
+    /// turn.
     #[cold]
     pub(super) fn update_receivers_of_input(
         &mut self,
@@ -281,8 +283,8 @@ impl Engine {
         }
     }
 
-    /// Updates the receivers of all messages in a batch from another shard. Returns `false` if the
-    /// batch must wait, because the work of this turn has reached `work_max`.
+    /// Applies the new configuration to the subscribers of every message in a batch from another
+    /// shard. Returns `false` if the turn's work reaches `work_max` and the batch must wait.
     #[cold]
     pub(super) fn update_receivers_of_batch(
         &mut self,
@@ -304,8 +306,8 @@ impl Engine {
         are_updated
     }
 
-    /// Applies the current options to all connections that receive messages published to `subject`.
-    /// Returns `false` if the work of this turn has reached `work_max` before the end.
+    /// Applies the current configuration to all connections subscribed to `subject`. Returns
+    /// `false` if the turn's work reaches `work_max` first.
     fn update_receivers(&mut self, edge: &mut impl Edge, subject: &[u8], work_max: usize) -> bool {
         if self.is_mutant(Mutant::OutdatedReceivers) {
             return true;

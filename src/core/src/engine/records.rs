@@ -47,12 +47,12 @@ const BATCH_SIZE: u8 = 8;
 const STOP_REPORT: u8 = 11;
 const CONGESTION: u8 = 12;
 
-/// Length in bytes of the fields that every message has.
+/// Length of a message record's fixed header, in bytes.
 const HEAD_BYTES: usize = 14;
-/// Length in bytes of the hash of a queue group name.
+/// Length of a queue group name hash, in bytes.
 const HASH_BYTES: usize = size_of::<u64>();
 
-/// Flag that marks a message for subscriptions outside queue groups.
+/// Flag that marks a message for delivery to non-queue subscribers.
 const TO_PLAIN: u8 = 1;
 /// Flag that marks a message with the same subject as the previous one.
 const SAME_SUBJECT: u8 = 2;
@@ -89,16 +89,18 @@ pub(super) enum Record<'a> {
         subject: &'a [u8],
         reply: &'a [u8],
     },
-    /// Start or end of a client's subscription. Only the shard that owns the routes gets it.
+    /// A client subscription was added or removed. Sent only to the shard that owns the cluster
+    /// routes.
     Client(ClientChange<'a>),
-    /// The sending shard is stopping. The value tells whether it has sent messages since its
-    /// previous report.
+    /// The sending shard is shutting down. Holds `true` if it has sent messages since its previous
+    /// stop report.
     StopReport(bool),
-    /// Whether the sending shard is congested, so that clients must not publish to it.
+    /// Whether the sending shard is congested. While it is, clients must wait before publishing to
+    /// it.
     Congestion(bool),
 }
 
-/// Identifies a publisher by its shard and its connection key there.
+/// Identifies a publisher by shard and connection key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Origin {
     pub(super) shard: u16,
@@ -136,7 +138,7 @@ pub(super) struct Message<'a> {
     pub(super) groups: Groups<'a>,
     pub(super) subject: &'a [u8],
     pub(super) tail: &'a [u8],
-    /// Length in bytes of the header block and the payload together.
+    /// Combined length of the headers and payload, in bytes.
     pub(super) body_len: usize,
 }
 
@@ -178,7 +180,7 @@ impl<'a> Groups<'a> {
         self.bytes.is_empty()
     }
 
-    /// Returns the hash of each name.
+    /// Returns an iterator over the queue group name hashes.
     pub(super) fn iter(self) -> impl ExactSizeIterator<Item = u64> + 'a {
         let (hashes, _) = self.bytes.as_chunks::<HASH_BYTES>();
         hashes.iter().map(|hash| u64::from_le_bytes(*hash))
@@ -288,7 +290,7 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// Creates a message for the subscriptions outside queue groups.
+    /// Creates a message addressed to non-queue subscribers.
     pub(super) fn plain(subject: &'a [u8], tail: &'a [u8], body_len: usize) -> Self {
         Message {
             to_plain: true,
@@ -510,7 +512,8 @@ fn take_len(batch: &mut &[u8]) -> Option<usize> {
     Some(u32::from_le_bytes(bytes.try_into().ok()?) as usize)
 }
 
-/// Returns whether the first record has further messages with the previous publisher and subject.
+/// Returns whether the first record in `records` reuses the previous message's publisher and
+/// subject.
 #[inline]
 pub(super) fn starts_with_repeat(records: &[u8]) -> bool {
     matches!(records.first(), Some(&(REPEAT | RUN)))

@@ -8,17 +8,17 @@ use super::{Edge, Engine};
 use crate::interest::{ConnKey, SubId};
 use crate::quote::Printable;
 
-/// Divisor of a turn's work budget that gives the share for removing the subscriptions of closed
-/// connections.
+/// Fraction (`1 / n`) of the work budget spent on removing the subscriptions of closed connections.
 const REMOVAL_BUDGET_DIVISOR: usize = 4;
 /// Maximum number of subscriptions to remove from one closed connection before moving on to the
 /// next connection.
 const REMOVALS_AT_ONCE: usize = 64;
 
-/// Subscriptions that have ended and are still in the interest table.
+/// Subscriptions that have ended but have not yet been removed from the subscription table.
 #[derive(Debug, Default)]
 pub(super) struct Removals {
-    /// Subscriptions that have received their maximum number of messages, with their connections.
+    /// Subscriptions that have reached their auto-unsubscribe limit, each paired with its
+    /// connection.
     expired: VecDeque<(ConnKey, SubId)>,
     /// Closed connections that still have subscriptions.
     closed: VecDeque<ConnKey>,
@@ -43,8 +43,8 @@ impl Removals {
 }
 
 impl Engine {
-    /// Removes the subscriptions that have just reached their maximum number of messages. If the
-    /// work budget of this turn is used up, the others are removed in later turns.
+    /// Removes the subscriptions that have just reached their auto-unsubscribe limit. If the work
+    /// budget runs out, the rest are removed in later turns.
     pub(super) fn remove_expired(&mut self, publisher: Option<ConnKey>) {
         let mut expired = std::mem::take(&mut self.deferred.expired);
         for id in expired.drain(..) {
@@ -67,8 +67,8 @@ impl Engine {
         self.deferred.expired = expired;
     }
 
-    /// Removes a subscription if it has reached its maximum number of messages. Does nothing if it
-    /// has been removed, even if its id belongs to another subscription now.
+    /// Removes a subscription if it has reached its auto-unsubscribe limit. Safe to call if it has
+    /// already been removed, even if its id has been reused.
     pub(super) fn remove_if_expired(&mut self, key: ConnKey, id: SubId) {
         let Some(sub) = self.interest.find_sub(id) else {
             return;
@@ -87,11 +87,11 @@ impl Engine {
         self.charge_interest();
     }
 
-    /// Removes expired subscriptions and those of closed connections, until a part of the work
-    /// budget of this turn is used up.
+    /// Removes expired subscriptions and subscriptions of closed connections, using a limited share
+    /// of the work budget.
     ///
-    /// The connections are served in rotation. A connection with a million subscriptions therefore
-    /// does not delay the release of the others.
+    /// Connections are processed round-robin, so that one with a million subscriptions does not
+    /// hold up the others.
     pub(super) fn remove_some_subscriptions(&mut self, edge: &mut impl Edge) {
         let work_max = self.budget.end_of_share(REMOVAL_BUDGET_DIVISOR);
         while let Some((key, id)) = self.removals.expired.pop_front() {

@@ -10,15 +10,15 @@ use crate::interest::ConnKey;
 use crate::proto::encode;
 use crate::time::Time;
 
-/// Time after which the round-trip time is also measured for a client that has sent no PING.
-/// Source: nats-server 2.15.
+/// How long to wait for a client's first PING before measuring its round-trip time anyway. Source:
+/// nats-server 2.15.
 const FIRST_PING_WAIT: Duration = Duration::from_secs(2);
 
-/// Maximum memory of the subjects in the snapshot of a connection, and the approximate maximum for
-/// a page of connections, in bytes. Copying them takes up to 0.3 ms.
+/// Memory limit for the subjects in a connection snapshot, in bytes. It also applies,
+/// approximately, to a whole page of snapshots. Copying this much takes up to 0.3 ms.
 pub(super) const SUBJECT_BYTES_MAX: usize = 64 * 1024;
 
-/// Returns the memory of the subjects in the snapshot of a connection, in bytes.
+/// Returns the memory used by the subjects in a connection snapshot, in bytes.
 ///
 /// # Cost
 /// Limited by [`SUBJECT_BYTES_MAX`].

@@ -18,10 +18,9 @@ use crate::subject::has_wildcard;
 /// Prefix of the subjects that only the server publishes to. Clients can subscribe to them. Source:
 /// gnatsd 1.2.0.
 const SYSTEM_PREFIX: &[u8] = b"_SYS.";
-/// Work after which the check of a connection's subscriptions against changed permissions continues
-/// in the next turn.
+/// Work limit per turn for rechecking a connection's subscriptions after a permission change.
 const REVIEW_WORK_MAX: usize = 512 * 1024;
-/// Work charged for each token of the denied subjects when a wildcard subscription is checked.
+/// Work charged per token in the deny list when checking a wildcard subscription.
 const DENIED_TOKEN_WORK: usize = 4;
 
 /// Connections whose subscriptions are being checked again because their permissions have changed.
@@ -99,8 +98,8 @@ impl Engine {
     /// Checks all subscriptions of a connection after its permissions changed.
     ///
     /// Subscriptions that are no longer allowed are removed, and the client gets an error for each.
-    /// The others get new delivery filters. If the work exceeds [`REVIEW_WORK_MAX`], the check
-    /// continues in later turns, and the connection is paused until its end.
+    /// The rest get new delivery filters. If the work exceeds [`REVIEW_WORK_MAX`], the connection
+    /// is paused while the check continues in later turns.
     pub(super) fn review_subscriptions(&mut self, key: ConnKey) {
         let Some(connection) = self.connections.find_mut(key) else {
             return;
@@ -137,8 +136,9 @@ impl Engine {
         }
     }
 
-    /// Checks the first `count` subscriptions of a connection, and moves those that stay to the end
-    /// of its list. Stops at [`REVIEW_WORK_MAX`], and returns how many are left.
+    /// Rechecks permissions for a connection's first `count` subscriptions, moving those still
+    /// allowed to the end of its list. Stops at [`REVIEW_WORK_MAX`] and returns the number left
+    /// unchecked.
     pub(super) fn review_some(&mut self, key: ConnKey, count: usize) -> usize {
         let work_max = self.budget.spent() + REVIEW_WORK_MAX;
         for done in 0..count {
@@ -210,7 +210,7 @@ impl Engine {
     }
 }
 
-/// Returns the work of [`subscription_filter`].
+/// Returns the work to charge for a call to [`subscription_filter`].
 #[inline]
 pub(super) fn check_work(rights: Option<&PublishChecker>, subject: &[u8]) -> usize {
     match rights {
@@ -220,7 +220,7 @@ pub(super) fn check_work(rights: Option<&PublishChecker>, subject: &[u8]) -> usi
     }
 }
 
-/// Returns the filter for denied subjects within a subscription.
+/// Returns the filter that keeps messages on denied subjects from reaching a subscription.
 ///
 /// The outer `Option` is `None` if `rights` do not allow the subscription at all. The inner one is
 /// `None` if no filter is needed.

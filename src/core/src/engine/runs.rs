@@ -21,26 +21,26 @@ use crate::interest::{ConnKey, Target};
 use crate::proto::{Publish, Repeat, Run, count_repeats};
 use crate::time::Time;
 
-/// Maximum number of bytes that are written directly to a socket at once.
+/// Maximum size in bytes of a direct socket write, which bypasses the outbox.
 ///
-/// The kernel sends up to 64 KiB in one piece, and a short last piece costs almost as much as a
-/// full one. With writes of about 64 KiB, a fan-out took almost twice the time.
+/// The kernel sends data in chunks of up to 64 KiB, and a short final chunk costs almost as much as
+/// a full one. With writes of about 64 KiB, a fan-out took almost twice as long.
 const DIRECT_BYTES_MAX: usize = 256 * 1024;
 /// Minimum number of bytes per receiver that justify a direct write to its socket.
 const DIRECT_BYTES_MIN: usize = 8 * 1024;
-/// Work charged for a direct write to a socket, in addition to its bytes. One unit is about 1 ns.
+/// Fixed work charged per direct socket write, on top of the per-byte cost. One unit is about 1 ns.
 const DIRECT_WORK: usize = 2 * 1024;
-/// Number of bytes in a direct write to a socket that are charged as one unit of work.
+/// Number of bytes per unit of work budget when writing directly to a socket.
 ///
 /// Other deliveries are charged one unit per byte, because they also copy the bytes into an outbox.
 const DIRECT_BYTES_PER_WORK: usize = 4;
 
-/// Returns the work of writing `len` bytes directly to a socket.
+/// Returns the work to charge for writing `len` bytes directly to a socket.
 pub(super) fn direct_work(len: usize) -> usize {
     DIRECT_WORK + len / DIRECT_BYTES_PER_WORK
 }
 
-/// Publish operation that the following operations may repeat with other payloads.
+/// The most recent publish, used to detect subsequent ones that differ only in payload.
 pub(super) struct LastPublish<'a> {
     pub(super) op: &'a [u8],
     pub(super) tail_len: usize,
@@ -49,7 +49,7 @@ pub(super) struct LastPublish<'a> {
 }
 
 impl<'a> LastPublish<'a> {
-    /// Describes any message in canonical form. `op` is the complete operation.
+    /// Creates a `LastPublish` from a publish in canonical form. `op` is the complete operation.
     #[inline]
     pub(super) fn of(op: &'a [u8], publish: &Publish<'_>) -> Self {
         LastPublish {
@@ -60,7 +60,7 @@ impl<'a> LastPublish<'a> {
         }
     }
 
-    /// Describes a message without headers. `op` is the complete operation.
+    /// Creates a `LastPublish` from a publish without headers. `op` is the complete operation.
     #[inline]
     pub(super) fn plain(op: &'a [u8], publish: &Repeat<'_>) -> Self {
         LastPublish {
@@ -80,11 +80,11 @@ impl<'a> LastPublish<'a> {
 pub(super) type Send<'a> = &'a mut dyn FnMut(ConnKey, &[IoSlice<'_>]) -> Sent;
 
 impl Fanout<'_> {
-    /// Delivers the messages at the start of `behind` that differ from `last` only in their
-    /// payloads. Returns their number, or `None` if the messages must be delivered one by one.
+    /// Delivers in bulk the leading messages in `behind` that differ from `last` only in payload.
+    /// Returns their count, or `None` if they must be delivered one by one.
     ///
-    /// `edge` is `None` if batches for other shards or log lines must be written before any message
-    /// (K2).
+    /// Pass `None` for `edge` if log lines or batches for other shards must go out before any
+    /// socket write (ordering rule K2).
     #[inline(never)]
     pub(super) fn send_repeats<E: Edge>(
         &mut self,
@@ -122,11 +122,11 @@ impl Fanout<'_> {
         Some(count)
     }
 
-    /// Returns the number of messages at the start of `behind` that differ from `last` only in
-    /// their payloads, if their delivery should take several turns. Otherwise returns 0.
+    /// Counts the leading messages in `behind` that differ from `last` only in payload. Returns 0
+    /// unless they are worth delivering over multiple turns.
     ///
-    /// This is the case if there are so many receivers that each of them would get little data in
-    /// one turn. Many small writes to sockets cost more than a few large ones.
+    /// That pays off when there are so many subscribers that each would get little data in a single
+    /// turn, since many small writes cost more than a few large ones.
     pub(super) fn count_long_run(&mut self, last: &LastPublish<'_>, behind: &[u8]) -> usize {
         let receivers = self.set.plain.len();
         let each = self.set.prefix_len() + last.tail_len;
@@ -139,7 +139,7 @@ impl Fanout<'_> {
         if is_worthwhile { count } else { 0 }
     }
 
-    /// Returns whether each receiver can get several messages before the next receiver gets any.
+    /// Returns whether messages can be delivered in bulk, one subscriber at a time.
     ///
     /// This is not possible with queue groups, because a member is chosen for each message. It is
     /// also not possible if a connection has two matching subscriptions, because both get each
@@ -150,9 +150,9 @@ impl Fanout<'_> {
         is_simple && self.accepts_plain_runs(with_headers)
     }
 
-    /// Returns whether the local receivers outside queue groups can get several messages at once.
+    /// Returns whether messages can be delivered in bulk to the local non-queue subscribers.
     ///
-    /// The result is stored for the following messages.
+    /// The result is cached for subsequent messages.
     fn accepts_plain_runs(&mut self, with_headers: bool) -> bool {
         if let Some(is_so) = self.are_runs_accepted {
             return is_so;
@@ -179,8 +179,8 @@ impl Fanout<'_> {
         is_first && !connection.is_watched && (!with_headers || connection.client.headers)
     }
 
-    /// Returns how many messages of `tail_len` bytes can be delivered together. The work for all
-    /// receivers should not exceed `work_max`.
+    /// Returns how many messages of `tail_len` bytes can be delivered in bulk while keeping the
+    /// total work within `work_max`.
     #[inline]
     fn run_count_max(&self, tail_len: usize, work_max: usize) -> usize {
         let receivers = self.set.plain.len() + self.set.plain_shards().iter().count();
@@ -195,8 +195,8 @@ impl Fanout<'_> {
             / each
     }
 
-    /// Returns how many bytes can be written directly to each socket. The work for all receivers
-    /// should not exceed `work_max`.
+    /// Returns how many bytes can be written directly to each subscriber's socket while keeping the
+    /// total work within `work_max`.
     fn direct_bytes_max(&self, work_max: usize) -> usize {
         let each = work_max.saturating_sub(self.work()) / self.set.plain.len().max(1);
         let bytes = each.saturating_sub(DIRECT_WORK) * DIRECT_BYTES_PER_WORK;
@@ -205,7 +205,7 @@ impl Fanout<'_> {
             .min(self.limits.pending_bytes_max / 4)
     }
 
-    /// Delivers a run of messages to the subscriptions outside queue groups on all shards.
+    /// Delivers consecutive messages in bulk to the non-queue subscribers on all shards.
     fn send_run(&mut self, run: &Run<'_>, with_headers: bool) {
         self.send_run_to_plain(run, with_headers, None);
         for shard in self.set.plain_shards().iter() {
@@ -216,8 +216,8 @@ impl Fanout<'_> {
         self.is_batch_full |= !self.crossing.full.is_empty();
     }
 
-    /// Delivers the first messages of a run to the local subscriptions outside queue groups.
-    /// Returns the number of delivered messages, which is at least 1.
+    /// Delivers the leading messages of `run` to the local non-queue subscribers. Returns the
+    /// number delivered, which is at least 1.
     pub(super) fn send_run_part(&mut self, run: &Run<'_>, work_max: usize) -> usize {
         let count = self.run_count_max(run.tail_len(), work_max);
         if count > 1 && self.accepts_plain_runs(false) {
@@ -233,8 +233,8 @@ impl Fanout<'_> {
         some.count()
     }
 
-    /// Delivers a run of messages to the local subscriptions outside queue groups. If `send` is
-    /// given, it is used to write directly to their sockets.
+    /// Delivers the messages in `run` to the local non-queue subscribers. Uses `send`, if provided,
+    /// to write directly to their sockets.
     fn send_run_to_plain(&mut self, run: &Run<'_>, with_headers: bool, send: Option<Send<'_>>) {
         let targets = self.set.plain.walk(&mut self.tally.meter);
         if let [target] = targets {
@@ -247,11 +247,11 @@ impl Fanout<'_> {
         *self.scratch = block;
     }
 
-    /// Delivers a run of messages to some local subscriptions outside queue groups. If `send` is
-    /// given, it is used to write directly to their sockets.
+    /// Delivers the messages in `run` to the given non-queue subscribers. Uses `send`, if provided,
+    /// to write directly to their sockets.
     ///
-    /// `block` is the memory for the lines that several receivers get. It must be empty, or come
-    /// from an earlier call for the same run.
+    /// `block` caches the encoded messages for reuse across subscribers. It must be empty or come
+    /// from an earlier call with the same `run`.
     pub(super) fn send_run_to_targets(
         &mut self,
         targets: &[Target],
@@ -318,10 +318,10 @@ fn may_write(connection: &Connection) -> bool {
         && connection.outbox.pending_bytes() <= RUN_BYTES_MAX
 }
 
-/// Writes the pending data of a connection and then `bytes` to its socket. Returns how many of
-/// `bytes` were accepted.
+/// Writes a connection's pending data to its socket, followed by `bytes`. Returns how much of
+/// `bytes` was written.
 ///
-/// Errors are ignored, because they occur again when the rest of the data is flushed.
+/// Errors are ignored here, since they resurface when the remaining data is flushed.
 fn write_to_socket(
     send: Send<'_>,
     key: ConnKey,

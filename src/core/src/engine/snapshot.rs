@@ -12,14 +12,14 @@ pub use crate::interest::InterestStats;
 pub use crate::proto::route::SubjectLists;
 use crate::time::Time;
 
-/// Statistics of one shard since its start.
+/// Statistics for one shard since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShardStats {
-    /// Number of client connections that are open now.
+    /// Number of currently open client connections.
     pub connections: u64,
-    /// Number of client connections that the shard has ever had, including refused ones.
+    /// Total number of client connections since startup, including refused ones.
     pub connections_total: u64,
-    /// Number of routes to other servers. Only the shard that owns them has any.
+    /// Number of routes to other servers. Always 0 except on the cluster shard.
     pub routes: u64,
     /// Number of messages received from clients, including those that were refused or had no
     /// subscribers.
@@ -36,8 +36,8 @@ pub struct ShardStats {
     pub stale_connections: u64,
     /// Number of times a publisher was paused for a lagging subscriber.
     pub stalled_clients: u64,
-    /// Memory that the connections of the shard use now, in bytes: data to write, unhandled input,
-    /// subscriptions and reply permits.
+    /// Current memory usage of the shard's connections, in bytes. Covers pending output, buffered
+    /// input, subscriptions and reply permissions.
     pub client_memory: u64,
     /// Number of connections closed because all clients together used more than
     /// `max_client_memory`.
@@ -45,7 +45,7 @@ pub struct ShardStats {
     /// Number of subscriptions refused because the client had reached `max_subscriptions` or
     /// `max_subscription_bytes`.
     pub refused_subscriptions: u64,
-    /// Number of closed connections in the list for monitoring.
+    /// Number of closed connections retained for monitoring.
     pub closed: u64,
     /// Number of messages sent to other shards. A message counts once for each shard.
     pub crossed_out: u64,
@@ -53,13 +53,13 @@ pub struct ShardStats {
     pub crossed_in: u64,
     /// Number of times a connection had to wait for room in a queue to another shard.
     pub lane_stalls: u64,
-    /// Total time for which connections waited for room in a queue to another shard.
+    /// Total time connections have spent waiting on full inter-shard queues.
     pub lane_stalled: Duration,
     /// Number of queue group messages that were forwarded to another shard because the chosen
     /// member had gone.
     pub rechosen: u64,
-    /// Number of times that clients on other shards could not publish to this one, because too many
-    /// messages were waiting to be forwarded.
+    /// Number of times this shard paused publishers on other shards because its forwarding backlog
+    /// was too large.
     pub congestions: u64,
     /// Statistics of the shard's subscriptions.
     pub interest: InterestStats,
@@ -79,7 +79,7 @@ pub struct ConnSnapshot {
     /// Time of the last CONNECT, SUB, UNSUB or message from the client, or of the last message to
     /// it.
     pub last_activity: Time,
-    /// Time and reason of the end of the connection. `None` if it is open.
+    /// When and why the connection closed. `None` if it is still open.
     pub stop: Option<(Time, CloseReason)>,
     /// Last measured round-trip time. `None` if there has been no measurement.
     pub rtt: Option<Duration>,
@@ -93,7 +93,7 @@ pub struct ConnSnapshot {
     pub out_msgs: u64,
     /// Number of payload bytes delivered to the client.
     pub out_bytes: u64,
-    /// Number of subscriptions. For a closed connection, the number when it ended.
+    /// Number of subscriptions. For a closed connection, this is the count at the time it closed.
     pub subscriptions: u64,
     /// Number of times that reading from the client was paused, because of a lagging subscriber or
     /// a full queue to another shard.
@@ -106,34 +106,33 @@ pub struct ConnSnapshot {
     pub version: Box<str>,
     /// Name of the user that logged in. Without a login, the user name from CONNECT.
     pub user: Box<str>,
-    /// Subjects of the subscriptions, if requested. They may contain any bytes, not only UTF-8.
-    /// If there are thousands, only the oldest are included.
+    /// Subscribed subjects, if requested. They are not necessarily valid UTF-8. If there are
+    /// thousands, only the oldest are included.
     pub subjects: Vec<Box<[u8]>>,
 }
 
 /// State of a route to another server, as shown in `/routez`.
 #[derive(Clone, Debug)]
 pub struct RouteSnapshot {
-    /// State of the connection. Its subjects are those that clients of the other server subscribe
-    /// to.
+    /// State of the underlying connection. Its subject list holds the peer's subscriptions.
     pub connection: ConnSnapshot,
-    /// ID of the other server.
+    /// Id of the peer server.
     pub remote_id: String,
-    /// Name of the other server. Empty if it has none.
+    /// Name of the peer server. Empty if it has none.
     pub remote_name: String,
-    /// Permissions that select which client subscriptions the remote server announces to this
-    /// server. `None` allows all.
+    /// The peer's import permissions, which limit the subscriptions it announces. `None` allows
+    /// all.
     pub import: Option<SubjectLists>,
-    /// Subscriptions that the other server accepts. `None` means all.
+    /// The peer's export permissions, which limit the subscriptions it accepts. `None` allows all.
     pub export: Option<SubjectLists>,
-    /// Whether this server has opened the connection.
+    /// Whether the local server initiated the connection.
     pub is_dialled: bool,
-    /// Whether the route is in the configuration.
+    /// Whether the route was explicitly configured.
     pub is_configured: bool,
 }
 
 impl ConnSnapshot {
-    /// Creates the snapshot of a connection that has not done anything yet.
+    /// Creates a snapshot of a new connection with no activity.
     pub(crate) fn new(cid: u64, ip: IpAddr, port: u16, start: Time) -> Self {
         ConnSnapshot {
             cid,
@@ -172,27 +171,27 @@ pub struct SubSnapshot {
     pub msgs: u64,
     /// Number of messages after which the subscription is removed. 0 means no limit.
     pub max: u64,
-    /// Id of the connection that has the subscription.
+    /// Id of the connection that owns the subscription.
     pub cid: u64,
 }
 
-/// One page of a list.
+/// One page of a paginated monitoring result.
 #[derive(Clone, Debug)]
 pub struct Page<T> {
-    /// Entries of the page.
+    /// Entries on this page.
     pub items: Vec<T>,
     /// Cursor for requesting the next page. `None` if this is the last one.
     pub next: Option<u32>,
 }
 
-/// Selects connections, and which details to return.
+/// Query that selects which connections to list and which details to include.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ConnQuery {
     /// Whether to return closed connections instead of open ones.
     pub closed: bool,
-    /// Id of the only connection to return. `None` selects all.
+    /// If set, only the connection with this id is returned.
     pub cid: Option<u64>,
-    /// Whether to include the subjects of the subscriptions.
+    /// Whether to include each connection's subscribed subjects.
     pub subjects: bool,
     /// Whether to send a PING to clients whose round-trip time is unknown. Clients that sent no
     /// `lang` in CONNECT are left out.

@@ -26,53 +26,55 @@ use crate::interest::ConnKey;
 use crate::shard_set::ShardSet;
 use crate::time::Time;
 
-/// Maximum time for stopping a shard.
+/// Maximum time a shard may take to shut down.
 pub const STOP_MAX: Duration = Duration::from_secs(5);
-/// Time after which a shard stops waiting for its clients if none of them receives anything.
+/// How long a shard keeps waiting during shutdown when none of its clients is accepting data.
 const STUCK_MAX: Duration = Duration::from_millis(300);
-/// Interval for checking how much the clients have received.
+/// How often to check during shutdown whether clients have received their pending data.
 const CHECK_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Progress of stopping a shard.
+/// State of a shard's graceful shutdown.
 #[derive(Debug, Default)]
 pub(super) struct Stopping {
-    /// Time at which the shard began to stop. `None` if only other shards have begun.
+    /// When this shard began shutting down. `None` if only other shards have so far.
     since: Option<Time>,
-    /// Reports of the present round and the next one.
+    /// Stop reports received from other shards for the current round and the next.
     rounds: [Round; 2],
-    /// Shards to which the report of this round has not been sent, because their lanes are full.
+    /// Shards that have not been sent this round's stop report yet because their queues are full.
     unreported: ShardSet,
-    /// Value of `ShardStats::rechosen` at the last report.
+    /// Number of forwarded messages (`ShardStats::rechosen`) at the time of the last stop report.
     forwarded: u64,
-    /// Progress of sending pending data to the clients. `None` until the deliveries have ended.
+    /// Progress of the final flush to clients. `None` while messages may still be in flight between
+    /// shards.
     sending: Option<Sending>,
 }
 
-/// Reports that were received in a round.
+/// One round of the reports that shards exchange during shutdown to agree that no messages are in
+/// flight.
 #[derive(Clone, Copy, Debug, Default)]
 struct Round {
     reported: ShardSet,
-    /// Whether a shard has sent messages since its previous report.
+    /// Whether any shard has sent messages since its previous stop report.
     has_messages: bool,
-    /// Whether this shard has sent messages since its previous report.
+    /// Whether this shard has sent messages since its previous stop report.
     has_own_messages: bool,
 }
 
-/// Progress of sending the pending data to the clients.
+/// Progress of the final flush to clients during shutdown.
 #[derive(Debug)]
 struct Sending {
-    /// Connections whose clients have not received everything.
+    /// Connections that still have undelivered data.
     unfinished: Vec<ConnKey>,
-    /// Lowest number of bytes so far that the clients had not received.
+    /// Lowest total of undelivered bytes seen so far, used to detect progress.
     unsent_bytes: usize,
     last_progress: Time,
     next_check: Time,
 }
 
 impl Engine {
-    /// Starts to stop the shard. From now on, its clients' input is not handled.
+    /// Begins a graceful shutdown of the shard. No further client input is processed.
     ///
-    /// All shards of a server must be stopped. The last turn returns [`Next::Stop`].
+    /// This must be called on every shard of the server. The final turn returns [`Next::Stop`].
     pub fn stop(&mut self, now: Time) {
         self.now = now;
         let forwarded = self.stats.rechosen;
@@ -91,7 +93,7 @@ impl Engine {
         (self.stopping.as_ref()).is_some_and(|stopping| stopping.since.is_some())
     }
 
-    /// Records the report of another shard, which is stopping.
+    /// Records a shutdown progress report from shard `from`.
     #[cold]
     pub(super) fn receive_stop_report(&mut self, from: u16, has_messages: bool) {
         let [present, next] = &mut self.stopping.get_or_insert_default().rounds;
@@ -105,7 +107,7 @@ impl Engine {
         round.has_messages |= has_messages;
     }
 
-    /// Runs a turn of a stopping shard.
+    /// Runs one event loop turn during shutdown.
     #[cold]
     pub(super) fn turn_while_stopping(&mut self, edge: &mut impl Edge) -> Next {
         if self.is_mutant(Mutant::BusyStop) {
@@ -143,8 +145,8 @@ impl Engine {
         since.is_some_and(|since| self.now >= since + STOP_MAX)
     }
 
-    /// Sends the report of this round to the other shards, and starts the next round if the current
-    /// round is complete. Returns whether the deliveries have ended on all shards.
+    /// Sends this round's stop report to the other shards, and starts the next round once all of
+    /// theirs have arrived. Returns `true` when no messages remain in flight.
     fn exchange_stop_reports(&mut self, edge: &mut impl Edge) -> bool {
         let others = self.crossing.others;
         if others.is_empty() || self.is_mutant(Mutant::HastyStop) {
@@ -223,8 +225,8 @@ impl Engine {
         }
     }
 
-    /// Discards the input of closed connections. A client that can only read after it has sent its
-    /// data then still receives everything.
+    /// Drains input from closing connections, so that a client that finishes writing before it
+    /// reads still receives all its data.
     ///
     /// # Cost
     /// Can visit all connections in one turn. This happens only while the server stops.
@@ -247,7 +249,7 @@ impl Engine {
         }
     }
 
-    /// Handles input although the shard is stopping. Only a [`Mutant`] does this.
+    /// Processes client input during shutdown. Only used to inject a [`Mutant`] fault.
     ///
     /// # Cost
     /// Can visit all connections in one turn. This happens only while the server stops.

@@ -7,8 +7,8 @@ use crate::meter::VISIT_WORK;
 use crate::proto::ProtocolError;
 
 impl Limits {
-    /// Returns the error for a new subscription, or `None` if the limits allow it. The client
-    /// already has `count` subscriptions, which use `bytes` of memory.
+    /// Returns an error if a client with `count` subscriptions using `bytes` of memory may not add
+    /// another.
     #[inline]
     fn subscription_error(&self, count: usize, bytes: usize) -> Option<ProtocolError> {
         let is_reached = |held, max| max > 0 && held >= max;
@@ -39,8 +39,8 @@ impl Engine {
         }) && self.refuse_unless_expired(key)
     }
 
-    /// Refuses a new subscription if the client is still at its limit without counting expired
-    /// subscriptions. These have received their last message and await removal.
+    /// Refuses a new subscription if the client is at its limit even after discounting expired
+    /// subscriptions that are awaiting removal.
     #[cold]
     fn refuse_unless_expired(&mut self, key: ConnKey) -> bool {
         let Some(connection) = self.connections.find(key) else {

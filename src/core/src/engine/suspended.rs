@@ -5,11 +5,11 @@ use super::{Engine, Lane};
 /// Kinds of operations that a shard has begun and will continue in a later turn.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Suspended {
-    /// Connections wait for room in a lane before their next operation.
+    /// Whether any connection is waiting on a full inter-shard queue.
     pub waits: bool,
-    /// A message has not been delivered to all local subscriptions yet.
+    /// Whether any message has been delivered to only some of its local subscribers.
     pub deliveries: bool,
-    /// Some messages of a batch from another shard have not been delivered yet.
+    /// Whether any batch from another shard is only partly delivered.
     pub batches: bool,
 }
 

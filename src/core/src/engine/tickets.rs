@@ -16,18 +16,18 @@ use super::{Edge, Engine, Lane, Mutant};
 use crate::interest::ConnKey;
 use crate::shard_set::ShardSet;
 
-/// Connections that wait until another shard can receive more data.
+/// Wait lists for connections that are blocked on a full inter-shard queue.
 #[derive(Debug, Default)]
 pub(super) struct Tickets {
     last: u64,
     /// Waiting connections, oldest first. Indexed by receiving shard and [`Lane::index`].
     waiting: Vec<[BTreeMap<u64, ConnKey>; 2]>,
-    /// Shards to which connections are waiting to send. Indexed by [`Lane::index`].
+    /// Destination shards that have connections waiting on them, indexed by [`Lane::index`].
     contended: [ShardSet; 2],
-    /// Shard whose waiting connections were served first in the last turn.
+    /// Destination shard whose wait list was served first in the previous turn.
     first: u16,
-    /// Whether a connection that was waiting to send is being served. It has priority over other
-    /// connections.
+    /// Whether the connection being served came from a wait list, which gives it priority for queue
+    /// space.
     is_serving: bool,
 }
 
@@ -39,7 +39,8 @@ impl Tickets {
         }
     }
 
-    /// Returns the shard whose waiting connections are served first. It changes with every call.
+    /// Returns the shard whose wait list should be served first, advancing round-robin on each
+    /// call.
     fn rotate(&mut self) -> u16 {
         self.first = (self.first + 1) % self.waiting.len().max(1) as u16;
         self.first
@@ -160,10 +161,9 @@ impl Engine {
         received
     }
 
-    /// Requests a wake-up for every full lane that connections are waiting for. Returns `true` if a
-    /// lane already has room.
+    /// Requests a wake-up for each full inter-shard queue that this shard is waiting on.
     ///
-    /// The shard must not sleep in that case.
+    /// Returns `true` if one of them already has room, in which case the shard must not sleep.
     pub(super) fn request_room(&mut self, edge: &mut impl Edge) -> bool {
         if self.crossing.others.is_empty() || self.is_mutant(Mutant::NoRoomWake) {
             return false;

@@ -17,27 +17,28 @@ use crate::interest::ConnKey;
 use crate::proto::{ProtocolError, encode};
 use crate::time::Time;
 
-/// Maximum time for which a publisher is paused for a lagging subscriber. Source: nats-server 2.15.
+/// Maximum time a publisher is paused to let a lagging subscriber catch up. Source: nats-server
+/// 2.15.
 pub(super) const THROTTLE_TIME: Duration = Duration::from_millis(10);
-/// Time without progress after which a lagging subscriber no longer throttles its publishers.
+/// How long a lagging subscriber may go without progress before publishers stop waiting for it.
 pub(super) const STUCK_AFTER: Duration = Duration::from_millis(50);
 /// Number of bytes that a throttled publisher may send between two pauses. A subscriber that reads
 /// 2 MB/s can then keep up.
 const THROTTLE_CREDIT_BYTES: u32 = 16 * 1024;
-/// Number of bytes that all throttled publishers of a subscriber may send together between two
-/// pauses. Each of them may still send one message.
+/// Total number of bytes that a subscriber's throttled publishers may send between pauses. Each may
+/// always send at least one message.
 const SHARED_CREDIT_BYTES: usize = 64 * 1024;
-/// Divisor of a turn's work budget that gives the share for timers.
+/// Fraction (`1 / n`) of the work budget spent on timers.
 const TIMER_BUDGET_DIVISOR: usize = 4;
-/// Number of timers that are kept without checking whether they are outdated.
+/// Minimum number of timers before stale ones are purged.
 const TIMERS_MIN: usize = 1024;
-/// Minimum number of bytes that a full socket must accept in the second half of the write deadline
-/// to stay open. If less is pending, it must accept all of it.
+/// Minimum number of bytes a blocked socket must accept during the second half of the write timeout
+/// to avoid being closed. If less is pending, it must accept everything.
 ///
 /// gnatsd 1.2.0 is stricter: it closes the connection unless the whole write is finished by then.
 const LAST_WRITE_BYTES_MIN: usize = 32 * 1024;
-/// Maximum time for reading the remaining input after a PING or login timeout. The expected PONG or
-/// CONNECT may be behind much other data.
+/// Maximum time to keep reading after a PING or login timeout, in case the expected PONG or CONNECT
+/// is queued after a lot of other data.
 const FINAL_READ_MAX: Duration = Duration::from_secs(1);
 
 /// Returns the number of bytes that a throttled publisher may send between two pauses. `waiting` is
@@ -47,7 +48,7 @@ pub(super) fn throttle_credit_bytes(waiting: usize) -> u32 {
 }
 
 impl Engine {
-    /// Schedules the timer of a connection for `at`, unless it expires earlier anyway.
+    /// Schedules a connection's timer for `at`, unless it is already set to fire earlier.
     pub(super) fn schedule_timer(&mut self, key: ConnKey, at: Time) {
         let Some(connection) = self.connections.find_mut(key) else {
             return;
@@ -58,7 +59,7 @@ impl Engine {
         }
     }
 
-    /// Returns the time of the next timer. The engine needs another turn then.
+    /// Returns when the engine must next run to handle a timer.
     pub(super) fn next_deadline(&self) -> Option<Time> {
         let routes = self.routes.as_ref();
         let dial = routes.and_then(|routes| routes.next_deadline());
@@ -74,8 +75,8 @@ impl Engine {
         Some(others.into_iter().fold(NEVER, earlier)).filter(|&first| first != NEVER)
     }
 
-    /// Runs the timers that are due, within a part of the work budget. Returns whether some are
-    /// left.
+    /// Runs expired timers, using a limited share of the work budget. Returns whether any are still
+    /// due.
     #[inline]
     pub(super) fn run_due_timers(&mut self, edge: &mut impl Edge) -> bool {
         self.drop_stale_timers();
@@ -113,11 +114,11 @@ impl Engine {
         }
     }
 
-    /// Removes outdated timers if there are many. Otherwise, those of closed connections would stay
-    /// for a whole PING interval.
+    /// Purges stale timers once enough have accumulated. Otherwise the timers of closed connections
+    /// would linger for a full PING interval.
     ///
     /// # Cost
-    /// Constant on average, because the timers are only visited when most of them are outdated.
+    /// Amortized constant time, because the timers are only scanned when most of them are stale.
     #[inline]
     fn drop_stale_timers(&mut self) {
         let many = TIMERS_MIN + 2 * self.connections.len_max();
@@ -175,13 +176,13 @@ impl Engine {
         self.check_write_deadline(edge, key);
     }
 
-    /// Closes a connection whose socket was full for the whole write deadline.
+    /// Closes a connection whose socket has stayed full until the write deadline.
     ///
-    /// The kernel reports room in a socket only when a third of its buffer is free. The socket may
-    /// have less room than that from the start, because the buffers of both sides grow after the
-    /// first write that did not fit. So the engine fills this room halfway to the deadline, without
-    /// moving the deadline. What the socket accepts at the deadline has then been freed by the
-    /// client in the second half.
+    /// The kernel only reports a socket as writable once a third of its buffer is free, so the
+    /// engine tests for progress by writing. However, some space can appear without the client
+    /// reading, because the buffers on both sides grow after the first short write. The engine
+    /// fills that space at the halfway point, without extending the deadline. Any space found at
+    /// the deadline must then have been freed by the client.
     fn check_write_deadline(&mut self, edge: &mut impl Edge, key: ConnKey) {
         let write_deadline = self.config.limits.write_deadline;
         let is_full = |c: &super::connection::Connection| {
@@ -219,8 +220,8 @@ impl Engine {
         self.end_at_once(edge, key, CloseReason::SlowConsumerDeadline);
     }
 
-    /// Writes to a socket although the kernel has not reported any room in it. Returns whether the
-    /// socket accepted enough to count as progress, see [`LAST_WRITE_BYTES_MIN`].
+    /// Tries writing to a socket that has not been reported writable. Returns whether it accepted
+    /// enough to count as progress (see [`LAST_WRITE_BYTES_MIN`]).
     fn write_to_full_socket(&mut self, edge: &mut impl Edge, key: ConnKey) -> bool {
         let Some(connection) = self.connections.find_mut(key) else {
             return false;

@@ -19,14 +19,15 @@ use crate::client::CloseReason;
 use crate::interest::ConnKey;
 use crate::time::Time;
 
-/// Maximum new input of a turn that is answered before busy clients are served, in bytes.
+/// Maximum bytes of new input per turn that count as light traffic, which is answered before busy
+/// clients are served.
 const QUIET_BYTES_MAX: usize = 2 * 1024;
-/// Time for which busy clients are read in small pieces after a quiet client has sent input.
+/// How long busy clients are limited to small reads after a low-traffic client sends input.
 const SMALL_READS_TIME: Duration = Duration::from_millis(2);
-/// Time between two checks for unused spare memory.
+/// Interval between checks for unused spare memory.
 const TRIM_INTERVAL: Duration = Duration::from_secs(1);
-/// Divisor of a turn's work budget that gives the initial share of a connection that had no input
-/// before the turn. Any remaining input is handled together with the other busy connections.
+/// Fraction (`1 / n`) of the work budget that a previously idle connection may use ahead of busy
+/// ones. If it has input left after that, it is treated as busy.
 const NEW_INPUT_DIVISOR: usize = 8;
 
 /// What the caller must do after a turn.
@@ -34,8 +35,7 @@ const NEW_INPUT_DIVISOR: usize = 8;
 pub enum Next {
     /// There is more work. Check for ready connections without waiting, and run another turn.
     Again,
-    /// There is nothing to do until a connection is ready or the given time has come. `None` means
-    /// no time limit.
+    /// Sleep until a connection is ready or the given deadline passes. `None` means no deadline.
     Park(Option<Time>),
     /// The shard has stopped, see [`Engine::stop`]. Close all sockets and drop the engine.
     Stop,
@@ -49,8 +49,8 @@ impl Engine {
         self.turn_within(edge, ready, now, usize::MAX)
     }
 
-    /// Returns the work budget of the last turn if it has limited the turn or one of its parts. The
-    /// duration of such a turn shows whether the budget suits the machine and the load.
+    /// Returns the last turn's work budget if the turn, or one of its phases, was limited by it.
+    /// Callers can time such turns to tune the budget.
     #[inline]
     pub fn used_budget(&self) -> Option<usize> {
         let (budget, total) = (&self.budget, self.budget.total());
@@ -153,20 +153,19 @@ impl Engine {
         }
     }
 
-    /// Adds a connection to the queue for handling input.
+    /// Queues a connection for input processing.
     pub(super) fn mark_ready(&mut self, key: ConnKey) {
         if let Some(connection) = self.connections.find_mut(key) {
             self.ready.push_backlogged(key, &mut connection.queued);
         }
     }
 
-    /// Serves the ready connections in rotation, until a budget of this turn is used up. `in_bytes`
-    /// is the number of bytes received before.
+    /// Serves ready connections round-robin until the turn's read or work budget is exhausted.
+    /// `in_bytes` is the number of bytes already read in this turn.
     ///
-    /// Connections that had no input before the turn come first, and their PONGs are sent at once.
-    /// If they publish only a few messages, these are sent at once too. A PING or a request
-    /// therefore does not wait until busy clients have been served. Busy clients keep half of the
-    /// budget.
+    /// Previously idle connections go first. Their PONGs are sent immediately, as are their
+    /// messages if there are only a few, so PINGs and requests are not held up by busy clients.
+    /// Half of the budget is reserved for the busy clients.
     fn serve_ready(&mut self, edge: &mut impl Edge, mut in_bytes: usize) {
         let turn_work = self.budget.total();
         let backlogged = self.ready.backlogged();
@@ -197,11 +196,10 @@ impl Engine {
         }
     }
 
-    /// Records that clients without a backlog have sent `bytes`, here or on another shard. Returns
-    /// whether this is so little that they probably wait for a response.
+    /// Records `bytes` of input from previously idle clients on any shard. Returns `true` if the
+    /// amount is small enough to suggest that they are waiting for a response.
     ///
-    /// Busy clients are then read in small pieces for a while, so that the response need not wait
-    /// long.
+    /// If so, busy clients are briefly limited to small reads to keep the response latency low.
     #[inline]
     pub(super) fn record_input(&mut self, bytes: usize) -> bool {
         let is_quiet = (1..=QUIET_BYTES_MAX).contains(&bytes);

@@ -2,23 +2,23 @@
 
 use super::Engine;
 
-/// Part of a turn.
+/// Phase of an event loop turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TurnPart {
-    /// Input of clients and other servers, and the delivery of their messages.
+    /// Processing input from clients and peer servers, including message delivery.
     Input,
-    /// Deliveries and searches for receivers that take several turns.
+    /// Continuing deliveries and subscriber lookups that span multiple turns.
     LongOperations,
-    /// Messages from other shards.
+    /// Delivering messages from other shards.
     OtherShards,
-    /// Writes to sockets.
+    /// Writing to sockets.
     Writes,
-    /// Timers, changed options, and removed subscriptions.
+    /// Running timers, applying configuration changes and removing subscriptions.
     Maintenance,
 }
 
 impl TurnPart {
-    /// Returns the name that monitoring shows.
+    /// Returns the name shown in monitoring output.
     pub fn name(self) -> &'static str {
         match self {
             TurnPart::Input => "input",
@@ -30,7 +30,7 @@ impl TurnPart {
     }
 }
 
-/// Cumulative work at the end of each part of a turn, in the unit of `Limits::turn_work`.
+/// Cumulative work at the end of each phase of a turn, in the same unit as `Limits::turn_work`.
 #[derive(Debug, Default)]
 pub(super) struct PartEnds {
     pub(super) input: usize,
@@ -39,7 +39,7 @@ pub(super) struct PartEnds {
 }
 
 impl Engine {
-    /// Returns the part of the last turn that has done the most work.
+    /// Returns the phase of the last turn that did the most work.
     pub fn largest_turn_part(&self) -> TurnPart {
         let ends = &self.part_ends;
         // Writes have a budget of their own.

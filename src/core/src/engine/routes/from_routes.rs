@@ -9,11 +9,12 @@ use crate::proto::encode::push_decimal;
 use crate::proto::route::{GLOBAL_ACCOUNT, Recipients, RoutedMessage};
 use crate::shard_set::ShardSet;
 
-/// Prefix of a queue subscription's identifier in the route protocol of gnatsd 1.x.
+/// Prefix of queue subscription ids in the gnatsd 1.x route protocol.
 const QUEUE_SID_PREFIX: &[u8] = b"QRSID:";
 
 impl Engine {
-    /// Handles a message from another server. Only clients of this server receive it.
+    /// Delivers a message from a peer server to local clients. It is never forwarded to other
+    /// routes.
     pub(super) fn handle_routed_message(
         &mut self,
         edge: &mut impl Edge,
@@ -64,8 +65,8 @@ impl Engine {
 
     /// Returns whether the route permissions allow importing a message from another server.
     ///
-    /// gnatsd 1.x applies the allowed subjects only to subscriptions, so in its dialect only the
-    /// denied ones count.
+    /// gnatsd 1.x applies the allow list only to subscriptions, so only the deny list is checked
+    /// for 1.x peers.
     fn may_import(&self, message: &RoutedMessage<'_>) -> bool {
         let import = self
             .config
@@ -89,8 +90,8 @@ impl Engine {
         Some(queue.to_vec())
     }
 
-    /// Sends a message to each shard with receivers. `queues` are the groups in which one member
-    /// receives it.
+    /// Sends a message from a peer server to each shard with matching subscribers. `queues` names
+    /// the queue groups to deliver to.
     fn send_to_client_shards(
         &mut self,
         key: ConnKey,

@@ -18,27 +18,27 @@ use crate::proto::{ProtocolError, encode};
 use crate::quote::Printable;
 use crate::subject::is_valid_subscription;
 
-/// Limits for a server that has logged in. Its INFO can list the addresses of many servers, and its
-/// messages are limited by its own `max_payload`.
+/// Parser limits for an authenticated peer server. They are generous, because the peer's INFO can
+/// list many addresses and the peer has its own `max_payload`.
 const LIMITS: RouteLimits = RouteLimits {
     line_bytes_max: 64 * 1024,
     message_bytes_max: 64 * 1024 * 1024 + 64 * 1024,
 };
-/// Limits for a server that has not logged in.
+/// Parser limits for a peer server that has not authenticated yet.
 const LIMITS_BEFORE_LOGIN: RouteLimits = RouteLimits {
     line_bytes_max: 4 * 1024,
     message_bytes_max: 0,
 };
 /// Maximum number of members that are tracked for one queue group on a route.
 const GROUP_MEMBERS_MAX: u32 = 4096;
-/// Maximum total length of the subjects and names stored for the members of one queue group on a
-/// route, in bytes. A group with very long texts has fewer members, so that one line of another
-/// server cannot take hundreds of megabytes.
+/// Maximum bytes of subjects and group names stored per queue group on a route.
+///
+/// Groups with very long strings are tracked with fewer members, so that a single line from a peer
+/// cannot consume hundreds of megabytes.
 const GROUP_TEXT_BYTES_MAX: u32 = 1024 * 1024;
 
 impl Engine {
-    /// Handles all complete operations of another server at the start of `input`. The rest is
-    /// stored in the connection.
+    /// Processes all complete operations in a peer server's `input` and buffers the remainder.
     pub(in crate::engine) fn handle_route_input(
         &mut self,
         edge: &mut impl Edge,
@@ -126,8 +126,8 @@ impl Engine {
         true
     }
 
-    /// Returns whether another server has logged in, or needs no login. A server that this one has
-    /// connected to does not send credentials.
+    /// Returns whether a peer server has authenticated or does not need to. Peers on outbound
+    /// connections do not send credentials.
     fn has_route_login(&self, key: ConnKey) -> bool {
         let connection = self.connections.find(key);
         connection.is_some_and(|connection| connection.gate == LoginGate::Open)
@@ -207,8 +207,8 @@ impl Engine {
         Flow::Continue
     }
 
-    /// Returns whether other servers may have this subscription. An invalid subject is reported
-    /// elsewhere.
+    /// Returns whether the export permissions allow a peer server's subscription. Invalid subjects
+    /// pass this check and are reported elsewhere.
     pub(super) fn may_export(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
         let cluster = self.config.cluster.as_ref();
         let export = cluster.and_then(|cluster| cluster.export.as_deref());
@@ -217,8 +217,8 @@ impl Engine {
         })
     }
 
-    /// Returns the filter that withholds denied subjects from a wildcard subscription of another
-    /// server.
+    /// Returns the filter that keeps denied subjects from reaching a peer server's wildcard
+    /// subscription.
     pub(super) fn export_filter(
         &self,
         subject: &[u8],
@@ -233,7 +233,7 @@ impl Engine {
         session.is_some_and(|session| session.stage == Stage::Registered)
     }
 
-    /// Adds a subscription of another server.
+    /// Adds a subscription on behalf of a peer server.
     fn add_route_interest(
         &mut self,
         edge: &mut impl Edge,
@@ -268,8 +268,7 @@ impl Engine {
         Flow::Continue
     }
 
-    /// Removes a subscription of another server. Returns `false` if there is none with this
-    /// identifier.
+    /// Removes a peer server's subscription. Returns `false` if `sid` is unknown.
     fn remove_route_interest(&mut self, key: ConnKey, sid: &[u8]) -> bool {
         let (Some(connection), Some(id)) =
             (self.connections.find_mut(key), self.interest.find(key, sid))
@@ -282,11 +281,11 @@ impl Engine {
         true
     }
 
-    /// Sets the number of subscriptions that another server has for a subject. An empty name of the
-    /// queue group means no group.
+    /// Sets how many subscriptions a peer server has for a subject and queue group. An empty
+    /// `queue` means no group.
     ///
-    /// Each member of a queue group is stored as a subscription of its own. A message is therefore
-    /// given to the members of all servers with the same probability.
+    /// Each member is stored as a separate subscription, so that members on all servers are equally
+    /// likely to be chosen.
     ///
     /// # Cost
     /// Adds or removes at most [`GROUP_MEMBERS_MAX`] subscriptions.

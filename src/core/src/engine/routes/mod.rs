@@ -42,16 +42,16 @@ pub(super) use trace::trace_sent;
 /// Maximum number of pending bytes to queue on a new route when announcing existing subscriptions.
 /// The remaining subscriptions follow as the data is sent.
 const ANNOUNCED_AHEAD_BYTES: usize = 64 * 1024;
-/// Number of subjects or subscriptions of clients that are checked in a turn after the permissions
-/// for routes have changed.
+/// Number of client subjects or subscriptions rechecked per turn after the route permissions
+/// change.
 const IMPORTS_PER_TURN: u32 = 4096;
 
-/// Options for the routes to other servers.
+/// Configuration for cluster routes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterConfig {
-    /// Information about this server for other servers.
+    /// INFO that the local server sends to its peers.
     pub info: RouteInfo,
-    /// User name and password for servers whose address does not contain any.
+    /// Default username and password for route URLs that contain no credentials.
     pub credentials: Option<(String, Secret)>,
     /// Servers to connect to.
     pub mesh: MeshConfig,
@@ -61,63 +61,63 @@ pub struct ClusterConfig {
     /// Subscribe permissions that select which subscriptions are accepted from other servers.
     /// `None` allows all.
     ///
-    /// Messages with denied subjects are also withheld from subscriptions with wildcards.
+    /// Messages on denied subjects are also withheld from wildcard subscriptions.
     pub export: Option<Arc<Permissions>>,
 }
 
-/// State of the cluster shard.
+/// State of all routes to peer servers, owned by the cluster shard.
 #[derive(Debug)]
 pub(super) struct Routes {
     mesh: Mesh,
-    /// Information that this server sends to other servers. A generated cluster name may have been
-    /// replaced by another server's cluster name.
+    /// INFO that the local server sends to its peers. If the cluster name was auto-generated, it
+    /// may have been replaced by a peer's.
     info: RouteInfo,
     /// Number of times that `info` has changed.
     info_revision: u32,
-    /// Whether some servers must be told that `info` has changed.
+    /// Whether an updated INFO still needs to be sent to peers.
     is_info_changed: bool,
-    /// Value of [`Updates::revision`](super::reconfigure::Updates) after the last change of the
-    /// subscriptions that this server accepts.
+    /// Value of [`Updates::revision`](super::reconfigure::Updates) when the export permissions last
+    /// changed.
     export_revision: u32,
-    /// Routes to close, because their servers are no longer configured.
+    /// Routes to close because they were removed from the configuration.
     removed: Vec<(ConnKey, Address)>,
     /// Connections to other servers, by connection key.
     sessions: BTreeMap<u32, Session>,
-    /// Whether some routes must be told about more subscriptions in the next turn.
+    /// Whether there are more subscriptions to announce to peers in the next turn.
     has_more_to_announce: bool,
-    /// Whether the addresses for clients may have changed since they were last reported.
+    /// Whether the peers' client URLs may have changed since they were last reported.
     are_urls_changed: bool,
-    /// Addresses for clients of other servers, as last reported to the edge.
+    /// Client URLs of the peer servers, as last reported to the I/O layer.
     client_urls: Vec<String>,
-    /// Reusable list of the routes that receive a message.
+    /// Reusable list of the remote subscriptions that receive the current message.
     receivers: Vec<Receiver>,
-    /// Reusable buffer for the start of a protocol line.
+    /// Reusable buffer for building a protocol line prefix.
     line: Vec<u8>,
-    /// Lines of sent messages that must be logged. Empty unless the protocol is logged.
+    /// Outgoing message lines waiting to be logged. Empty unless protocol tracing is enabled.
     sent_lines: Vec<SentLine>,
 }
 
 /// Connection to another server.
 #[derive(Debug)]
 struct Session {
-    /// Id of the outgoing connection attempt. `None` if the other server opened the connection.
+    /// Id of the outbound connection attempt. `None` if the peer initiated the connection.
     dial: Option<DialId>,
     stage: Stage,
-    /// Value of [`Routes::info_revision`] when the other server last received this server's INFO.
-    /// `None` if it has not received any.
+    /// Value of [`Routes::info_revision`] when INFO was last sent to the peer. `None` if none has
+    /// been sent.
     greeted: Option<u32>,
-    /// Whether the other server accepts another INFO.
+    /// Whether the peer accepts INFO updates.
     accepts_updates: bool,
-    /// Whether the other server supports message headers.
+    /// Whether the peer supports message headers.
     has_headers: bool,
-    /// Subscriptions that the other server has been told about.
+    /// Progress of announcing local subscriptions to the peer.
     progress: Progress,
-    /// Progress of telling the other server about all subscriptions once more, because it may have
-    /// ignored some of them.
+    /// Progress of re-announcing all local subscriptions to a peer that may have ignored some of
+    /// them.
     repetition: Option<Progress>,
-    /// Time at which the other server last sent something.
+    /// When data was last received from the peer.
     last_input: Time,
-    /// Time by which the other server must answer a PING, because the route may be dead.
+    /// Deadline for the peer to answer a liveness PING, if one is outstanding.
     probe_until: Option<Time>,
 }
 
@@ -142,7 +142,7 @@ impl Routes {
         }
     }
 
-    /// Returns when the next connection to another server must be opened.
+    /// Returns when the next outbound connection attempt is due.
     pub(super) fn next_deadline(&self) -> Option<Time> {
         self.mesh.next_deadline()
     }
@@ -151,8 +151,7 @@ impl Routes {
         self.mesh.dial_failed(dial, now);
     }
 
-    /// Adopts another server's cluster name if this server's cluster name was generated rather than
-    /// configured.
+    /// Adopts a peer's cluster name if the local name was auto-generated.
     ///
     /// If both names were generated, the greater name wins. nats-server 2.x has the same rule.
     fn adopt_cluster_name(&mut self, other: &RouteInfo) {
@@ -163,14 +162,14 @@ impl Routes {
         }
     }
 
-    /// Returns whether another turn is needed at once.
+    /// Returns whether the routes have pending work that requires another turn immediately.
     pub(super) fn has_work(&self) -> bool {
         self.has_more_to_announce || self.is_info_changed || !self.removed.is_empty()
     }
 }
 
 impl Engine {
-    /// Starts to connect to the configured servers. Does nothing on the shards of clients.
+    /// Starts connecting to the configured peers. Does nothing on shards that serve clients.
     pub fn start_routes(&mut self, now: Time) {
         self.now = now;
         if let (Some(routes), Some(cluster)) = (&mut self.routes, &self.config.cluster) {
@@ -179,7 +178,7 @@ impl Engine {
         }
     }
 
-    /// Returns the routes to other servers.
+    /// Returns a snapshot of each established route.
     ///
     /// # Cost
     /// Linear in the number of other servers.
@@ -212,8 +211,7 @@ impl Engine {
         self.routes.is_some()
     }
 
-    /// Opens due connections to other servers, and tells all routes about new and removed
-    /// subscriptions.
+    /// Starts any connection attempts that are due and announces subscription changes to all peers.
     ///
     /// # Cost
     /// Linear in the number of other servers.
@@ -237,8 +235,8 @@ impl Engine {
         self.announce_subscriptions();
     }
 
-    /// Tells all routes about the subscriptions of clients that have changed, and new routes about
-    /// existing ones.
+    /// Announces client subscription changes to all peers, and existing subscriptions to newly
+    /// connected peers.
     ///
     /// # Cost
     /// Each route gets the changes since the last call, and about [`ANNOUNCED_AHEAD_BYTES`] of
@@ -291,8 +289,8 @@ impl Engine {
     }
 }
 
-/// Returns the subscription identifier that represents interest received in the route protocol of
-/// nats-server 2.x. `number` distinguishes the members of a queue group.
+/// Builds a synthetic sid for a subscription received over the nats-server 2.x route protocol.
+/// `number` distinguishes the members of a queue group.
 fn interest_sid(subject: &[u8], queue: &[u8], number: u32) -> Vec<u8> {
     let mut sid = Vec::with_capacity(subject.len() + queue.len() + 12);
     write::interest(&mut sid, subject, queue, number + 1);

@@ -12,8 +12,8 @@ use crate::interest::{ConnKey, SubId};
 use crate::proto::route::RouteInfo;
 
 impl Routes {
-    /// Replaces the INFO for other servers. The cluster name stays, because the servers may have
-    /// agreed on a name that differs from the configured name.
+    /// Replaces the INFO sent to peers. The cluster name is preserved, because the servers may have
+    /// negotiated one that differs from the configuration.
     fn update_info(&mut self, info: &RouteInfo) {
         let info = RouteInfo {
             cluster: self.info.cluster.clone(),
@@ -29,8 +29,8 @@ impl Routes {
 }
 
 impl Engine {
-    /// Applies the changes from the current options to `new` that concern all routes.
-    /// [`update_route`](Self::update_route) then applies them to each route.
+    /// Applies the configuration changes that are common to all routes. Individual routes are
+    /// updated later by [`update_route`](Self::update_route).
     pub(in crate::engine) fn reconfigure_routes(&mut self, new: &EngineConfig) {
         let (Some(routes), Some(old), Some(new)) =
             (&mut self.routes, &self.config.cluster, &new.cluster)
@@ -53,8 +53,7 @@ impl Engine {
         }
     }
 
-    /// Applies the current options to a route. `old_revision` is the revision of the route's
-    /// previous options.
+    /// Updates a route from configuration revision `old_revision` to the current one.
     pub(in crate::engine) fn update_route(
         &mut self,
         edge: &mut impl Edge,
@@ -82,8 +81,8 @@ impl Engine {
         }
     }
 
-    /// Removes a subscription of another server if the current options do not allow it. Returns
-    /// whether it is allowed.
+    /// Removes a peer server's subscription if the export permissions no longer allow it. Returns
+    /// `true` if it was kept.
     pub(in crate::engine) fn review_route_subscription(&mut self, key: ConnKey, id: SubId) -> bool {
         let sub = self.interest.sub(id);
         let is_allowed = self.may_export(sub.subject(), sub.queue());

@@ -20,34 +20,34 @@ use crate::quote::Printable;
 use crate::route::{Address, InfoSubject, Plan, Registration, Rejection};
 use crate::time::Time;
 
-/// Lowest `proto` value of servers that accept repeated INFO messages about the same server. Older
-/// servers mistake the second INFO for a duplicate route and close the connection.
+/// Lowest `proto` version that supports INFO updates. Older servers mistake a second INFO for a
+/// duplicate route and close the connection.
 const PROTO_WITH_UPDATES: i64 = 1;
-/// Time after which an accepted connection gets INFO although it has sent no CONNECT.
+/// How long to wait for CONNECT on an inbound route before sending INFO anyway.
 ///
-/// Until then, the server waits for the CONNECT. A nats-server 2.x that gets INFO before its
-/// credentials are refused connects again at once, thousands of times in a second.
+/// The delay avoids a reconnect loop: if nats-server 2.x receives INFO before its credentials are
+/// rejected, it reconnects immediately, thousands of times per second.
 const GREETING_DELAY: Duration = Duration::from_millis(100);
-/// Time without messages or interest after which a route may be dead.
+/// How long a peer must be silent before its route is suspected to be dead.
 const PROBE_SILENCE: Duration = Duration::from_secs(1);
-/// Timeout for the response to a PING that checks whether a route is dead.
+/// How long a peer has to answer a liveness PING.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time allowed for another server to log in and send its INFO on an incoming connection.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time allowed for another server to send its INFO on an outgoing connection.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Stage of a connection to another server.
+/// Handshake state of a route connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The other server has not sent its INFO. The connection is closed at the given time.
+    /// Waiting for the peer's INFO. The connection is closed if it has not arrived by `until`.
     Opening { until: Time },
-    /// The connection is a route.
+    /// The peer's INFO has arrived and the route is established.
     Registered,
 }
 
 impl Engine {
-    /// Starts a connection to another server, which was opened by either side.
+    /// Sets up a new inbound or outbound connection to a peer server.
     pub(in crate::engine) fn open_route(
         &mut self,
         edge: &mut impl Edge,
@@ -119,7 +119,7 @@ impl Engine {
         self.enqueue(key, &connect.line());
     }
 
-    /// Sends INFO to another server, unless this was done before.
+    /// Sends the initial INFO to a peer server, unless it has already been sent.
     fn greet_route(&mut self, key: ConnKey) {
         let Some(routes) = &mut self.routes else {
             return;
@@ -133,7 +133,8 @@ impl Engine {
         }
     }
 
-    /// Sends a late INFO, or closes a connection whose server has not introduced itself in time.
+    /// Handles a route's timer by sending the delayed INFO, or by closing the connection if the
+    /// peer has not responded in time.
     pub(in crate::engine) fn check_route_deadline(&mut self, edge: &mut impl Edge, key: ConnKey) {
         let Some(session) = self.route_session(key) else {
             return;
@@ -160,7 +161,7 @@ impl Engine {
         self.routes.as_mut()?.sessions.get_mut(&key.0)
     }
 
-    /// Completes the CONNECT of another server after its credentials were accepted.
+    /// Finishes handling a peer server's CONNECT once its credentials have been accepted.
     pub(in crate::engine) fn finish_route_connect(
         &mut self,
         edge: &mut impl Edge,
@@ -177,7 +178,7 @@ impl Engine {
         Flow::Continue
     }
 
-    /// Checks the fields of a CONNECT that only servers send. Returns `false` if the connection was
+    /// Validates the server-specific fields of a CONNECT. Returns `false` if the connection was
     /// refused.
     pub(super) fn check_route_connect(
         &mut self,
@@ -320,7 +321,7 @@ impl Engine {
         Flow::Continue
     }
 
-    /// Tells the other servers about the server of a new route.
+    /// Announces a newly connected peer to the other servers in the cluster.
     ///
     /// # Cost
     /// Linear in the number of other servers.
@@ -335,10 +336,10 @@ impl Engine {
         }
     }
 
-    /// Checks whether a route still works, because its server has opened another connection. The
-    /// network may have failed without closing the old one.
+    /// Checks whether an existing route is still alive after its peer opened a second connection. A
+    /// network failure may have left the old one half-open.
     ///
-    /// If the other server has been silent for a while, it gets a PING and must answer soon.
+    /// If the peer has been silent for a while, it is sent a PING with a short deadline.
     fn probe_route(&mut self, key: ConnKey) {
         let now = self.now;
         let (Some(connection), Some(routes)) = (self.connections.find_mut(key), &self.routes)
@@ -363,7 +364,8 @@ impl Engine {
         self.schedule_timer(key, until);
     }
 
-    /// Closes a route that has not answered the PING of [`probe_route`](Self::probe_route).
+    /// Closes a route if the PING sent by [`probe_route`](Self::probe_route) was not answered in
+    /// time.
     fn check_probe(&mut self, edge: &mut impl Edge, key: ConnKey) {
         let now = self.now;
         let is_answered = self
@@ -387,11 +389,10 @@ impl Engine {
         }
     }
 
-    /// Returns the time since which the other end of a connection is silent. Only a PING after that
-    /// time shows whether it is still there.
+    /// Returns when a connection was last active, for deciding whether it needs a keepalive PING.
     ///
-    /// For a client, this is the last activity in any direction, as in gnatsd 1.2.0. Messages to
-    /// another server do not count, because it may be gone without having closed the connection.
+    /// For clients, traffic in either direction counts, as in gnatsd 1.2.0. For routes, only
+    /// incoming traffic counts, because the peer may have vanished without closing the connection.
     pub(in crate::engine) fn silent_since(&self, key: ConnKey) -> Time {
         let session = self.routes.as_ref().and_then(|r| r.sessions.get(&key.0));
         let connection = self.connections.find(key);
@@ -401,7 +402,7 @@ impl Engine {
         }
     }
 
-    /// Updates the mesh after a connection to another server has ended.
+    /// Removes a closed route connection from the cluster state.
     pub(in crate::engine) fn forget_route(&mut self, key: ConnKey) {
         let now = self.now;
         let Some(routes) = &mut self.routes else {
@@ -431,7 +432,7 @@ impl Engine {
     }
 }
 
-/// Logs what happens after the end of a connection that this server has opened.
+/// Logs whether the server will reconnect after an outbound route has closed.
 #[cold]
 fn log_plan(log: &mut Log, address: &Address, plan: &Plan) {
     let text = match plan {
@@ -445,8 +446,8 @@ fn log_plan(log: &mut Log, address: &Address, plan: &Plan) {
     log.add_plain(Level::Debug, format_args!("{text}"));
 }
 
-/// Returns an error text if another server belongs to a different cluster. `name` is that server's
-/// cluster name. A generated name never conflicts.
+/// Returns an error message if the peer's cluster `name` conflicts with the local one.
+/// Auto-generated names never conflict.
 fn name_conflict(own: &RouteInfo, name: &str, is_invented: bool) -> Option<String> {
     let are_fixed =
         !(own.cluster_dynamic || is_invented || own.cluster.is_empty() || name.is_empty());

@@ -14,15 +14,15 @@ use crate::meter::CHOICE_WORK;
 use crate::proto::route::{Dialect, GLOBAL_ACCOUNT};
 use crate::proto::{Publish, Run};
 
-/// Subscription of another server that receives the current message.
+/// Subscription on a peer server that receives the current message.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Receiver {
     target: Target,
-    /// Index of the queue group in the match result. `None` for subscriptions outside queue groups.
+    /// Index of the queue group in the match result. `None` for non-queue subscriptions.
     group: Option<usize>,
 }
 
-/// Protocol line of a message that was sent to another server.
+/// Protocol line of a message sent to a peer server, kept for the trace log.
 #[derive(Debug)]
 pub(super) struct SentLine {
     to: Peer,
@@ -30,7 +30,7 @@ pub(super) struct SentLine {
 }
 
 impl SentLine {
-    /// Copies the protocol line of a message. `tail` is the rest of the message after `start`.
+    /// Copies the protocol line out of a message that is split into `start` and `tail`.
     #[cold]
     fn new(to: Peer, start: &[u8], tail: &[u8]) -> Self {
         let rest = tail.split(|&byte| byte == b'\n').next();
@@ -40,10 +40,10 @@ impl SentLine {
 }
 
 impl Engine {
-    /// Sends a message of a client to other servers. If `run` is set, `message` is its first
-    /// message, and the others follow.
+    /// Sends a client's message to peer servers. If `run` is `Some`, all of its messages are sent,
+    /// and `message` must be the first.
     ///
-    /// Returns a route that lags if the publisher should slow down for it.
+    /// Returns a lagging route if the publisher should slow down for it.
     ///
     /// # Cost
     /// Each copy is charged by [`Fanout::enqueue_up_to`].
@@ -105,8 +105,8 @@ impl Engine {
 }
 
 impl Routes {
-    /// Chooses the routes that receive a message, and a member of each of its queue groups. Groups
-    /// without a member on a route are added to `unserved`.
+    /// Selects the routes and remote queue group members that receive a message. Groups with no
+    /// remote member are added to `unserved`.
     fn choose_receivers(
         &mut self,
         fanout: &mut Fanout<'_>,
@@ -145,7 +145,7 @@ impl Routes {
             .sort_by_key(|receiver| (receiver.target.conn.0, receiver.group));
     }
 
-    /// Sends a message to the chosen receivers.
+    /// Sends a message to the previously selected routes.
     ///
     /// # Cost
     /// Each copy is charged by [`Fanout::enqueue_up_to`].
@@ -207,8 +207,8 @@ impl Routes {
     }
 }
 
-/// Appends the names of the chosen queue groups to the start of a message line. Returns the rest of
-/// the message, which follows them.
+/// Appends the selected queue group names to an outgoing message's protocol line. Returns the part
+/// of `tail` to send after them.
 ///
 /// # Cost
 /// Linear in the appended bytes, which are charged when the line is sent.

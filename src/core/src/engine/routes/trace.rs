@@ -27,7 +27,7 @@ pub(in crate::engine) fn trace_sent(log: &mut Log, peer: &Peer, lines: &[u8]) {
 }
 
 impl Engine {
-    /// Logs a PING of another server. This happens before it is answered.
+    /// Traces a PING received from a peer server. Called before the PONG is sent.
     pub(super) fn trace_route_ping(&mut self, key: ConnKey) {
         if let Some(connection) = self.connections.find(key) {
             let text = format_args!("->> [PING]");

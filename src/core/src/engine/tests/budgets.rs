@@ -70,8 +70,7 @@ fn flood_does_not_delay_other_connections() {
     assert_eq!(w.received(reader).matches("MSG").count(), 200_000);
 }
 
-/// The engine limits the bytes that it reads in one turn, and serves all connections equally. Those
-/// that it has not read yet come first.
+/// The per-turn read limit is shared fairly among connections, with those not yet read going first.
 #[test]
 fn input_budget_is_shared_by_busy_connections() {
     let mut w = TestShard::new();
@@ -220,7 +219,8 @@ fn visits_without_delivery_are_charged() {
     }
 }
 
-/// The members of a closed connection stay in their queue group for some turns.
+/// Skipping dead queue group members must be charged, since they linger for several turns after
+/// their connection closes.
 #[test]
 fn visits_to_members_that_have_gone_are_charged() {
     let mut w = TestShard::new();
@@ -256,7 +256,8 @@ fn visited_patterns_are_charged() {
     assert_eq!(w.engine.stats().in_msgs, 300);
 }
 
-/// Each new subject needs a match result with all members, although one of them gets the message.
+/// Building a match result must be charged: for each new subject it lists every queue group member,
+/// even though only one gets the message.
 #[test]
 fn large_match_results_are_charged() {
     let mut w = TestShard::new();
@@ -317,7 +318,7 @@ fn closed_connections_are_released_together() {
     assert!(w.socket(large).is_released);
 }
 
-/// A message can be the last one for many subscriptions.
+/// When one message expires many subscriptions, their removal is spread over several turns.
 #[test]
 fn expired_subscriptions_are_removed_over_turns() {
     const SUBSCRIPTIONS: usize = 20_000;
@@ -342,7 +343,7 @@ fn expired_subscriptions_are_removed_over_turns() {
     assert_eq!(w.received(a), format!("MSG bar {last} 0\r\n\r\n"));
 }
 
-/// Each PONG needs a write to a socket.
+/// PINGs from many clients are answered over several turns, because each PONG costs a socket write.
 #[test]
 fn pings_of_many_clients_are_answered_over_turns() {
     let mut w = TestShard::new();
@@ -363,7 +364,7 @@ fn pings_of_many_clients_are_answered_over_turns() {
     }
 }
 
-/// A client that was quiet is served before those with a backlog.
+/// A previously idle client is served before clients with an input backlog.
 #[test]
 fn new_input_is_handled_before_backlogs() {
     let mut w = TestShard::new();

@@ -14,11 +14,11 @@ use crate::interest::ConnKey;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// A client has another operation to send.
+    /// Queues an operation for the given client to send.
     Send(usize, Op),
-    /// More bytes of a client arrive. The second value is their maximum number.
+    /// Makes more of a client's input readable. Holds the client index and the maximum byte count.
     Arrive(usize, usize),
-    /// The socket of a client accepts more bytes. The second value is their number.
+    /// Lets a client's socket accept more output. Holds the client index and the byte count.
     Accept(usize, usize),
     /// A client closes its side of the connection.
     Finish(usize),
@@ -56,7 +56,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     vec(step, 1..100)
 }
 
-/// Operation that has not arrived completely.
+/// Client operation that has not fully reached the server yet.
 struct PendingOp {
     op: Op,
     body: Vec<u8>,
@@ -65,7 +65,7 @@ struct PendingOp {
     arrived: usize,
 }
 
-/// Encodes an operation. The second result contains only its header block and payload.
+/// Encodes an operation. Returns its wire bytes and, separately, its body (headers and payload).
 fn encode(client: usize, op: &Op, message: usize) -> (Vec<u8>, Vec<u8>) {
     match op {
         Op::Ping => (b"PING\r\n".to_vec(), Vec::new()),
@@ -113,8 +113,8 @@ fn encode(client: usize, op: &Op, message: usize) -> (Vec<u8>, Vec<u8>) {
     }
 }
 
-/// Lets the next `n` bytes of a client arrive, and returns what the engine can read of them.
-/// `apply` is called for each operation that has arrived completely.
+/// Simulates the arrival of the next `n` bytes from a client and returns the bytes that become
+/// readable. Calls `apply` for each completed operation.
 ///
 /// If `whole` is set, the engine reads an operation only when it is complete.
 fn arrive(

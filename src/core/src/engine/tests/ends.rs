@@ -215,8 +215,7 @@ fn closed_ring_keeps_the_last_ones() {
     assert_eq!(none.engine.stats().closed, 0);
 }
 
-/// The memory of many closed connections is returned to the system, but that of clients that only
-/// reconnect is not.
+/// Memory is released to the OS after a mass disconnect, but not when clients merely reconnect.
 #[test]
 fn memory_is_returned_when_many_connections_have_ended() {
     let mut w = TestShard::new();

@@ -32,7 +32,7 @@ fn one_message_reaches_full_broken_and_open_sockets() {
     assert_eq!(w.received(short), message[5..]);
 }
 
-/// Tests data in more slices than the buffer for a batch has room for.
+/// Data is written in order even if it spans more slices than one write batch can hold.
 #[test]
 fn many_large_backlogs_are_written_in_order() {
     let mut w = TestShard::new();

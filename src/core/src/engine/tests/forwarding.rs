@@ -226,8 +226,8 @@ fn message_does_not_return_to_a_member_that_cannot_receive_it() {
     assert_eq!(s.test_shard(1).engine.stats().rechosen, 1);
 }
 
-/// Sends a request to a queue group on three shards, whose members may not receive it. Returns how
-/// often the request is forwarded. `prepare` changes each shard before.
+/// Sends a request to a queue group whose members, on three shards, all lack permission to receive
+/// it. Returns how many times it is forwarded. `prepare` is called on each shard first.
 fn forwards_to_denied_members(prepare: impl Fn(&mut TestShard)) -> u64 {
     let mut s = Shards::configured(4, 4, &config_with_users());
     (0..4).for_each(|shard| prepare(s.test_shard(shard)));
@@ -250,8 +250,8 @@ fn message_visits_denied_members_only_once() {
     assert_eq!(forwards_to_denied_members(|_| {}), 2);
 }
 
-/// Tests that the check of the forwarding count detects a server that does not record which shards
-/// a message has visited.
+/// If visited shards are not recorded, a message bounces between them until it hits the forwarding
+/// limit.
 #[cfg(feature = "mutants")]
 #[test]
 fn visits_must_be_recorded() {

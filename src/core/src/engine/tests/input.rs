@@ -81,8 +81,8 @@ fn announced_size_takes_no_memory() {
     assert!(w.socket(a).is_released);
 }
 
-/// The buffer of a large message is reused for the next one, but not by clients that only announce
-/// messages.
+/// A large message's buffer is reused, but is not handed to clients that announce a payload without
+/// sending it.
 #[test]
 fn announced_messages_do_not_collect_spare_buffers() {
     let mut w = TestShard::new();

@@ -8,7 +8,7 @@ use super::test_shard::{TestShard, config, millis, setup};
 use crate::engine::{EngineConfig, Limits, Setup};
 use crate::interest::ConnKey;
 
-/// Number of rounds after which a test fails because the shards do not become idle.
+/// Maximum number of rounds to wait for the shards to go idle before failing the test.
 const ROUNDS_MAX: usize = 10_000;
 
 /// Server with several shards.
@@ -96,7 +96,8 @@ impl Shards {
         self.run_until_idle();
     }
 
-    /// Breaks a connection. Its shard notices this before it receives anything from other shards.
+    /// Simulates a connection failure, which the owning shard notices before it receives anything
+    /// from other shards.
     pub(super) fn break_connection(&mut self, conn: Conn) {
         let test_shard = &mut self.0[conn.0];
         test_shard.socket(conn.1).is_broken = true;
@@ -334,8 +335,8 @@ fn full_lanes_pause_publishers_without_loss() {
     assert_eq!(s.received(reader), "PONG\r\n");
 }
 
-/// A lane to a shard that receives nothing holds few large messages, although it has room for many
-/// small ones.
+/// The queue to a stalled shard is bounded in bytes, so it holds many small messages but only a few
+/// large ones.
 #[test]
 fn lanes_are_limited_in_bytes() {
     for (len, lane_bytes_max) in [(100_000, 900_000), (1_000_000, 3_100_000)] {

@@ -17,7 +17,7 @@ fn test_shard() -> TestShard {
     })
 }
 
-/// Returns the arguments of a PUB without the subject, and its payload, which repeats `letter`.
+/// Returns the size line and payload for a PUB, with the payload filled with `letter`.
 fn message(letter: &str) -> String {
     format!("{BYTES}\r\n{}\r\n", letter.repeat(BYTES))
 }
@@ -68,7 +68,8 @@ fn other_clients_are_served_during_a_long_delivery() {
     }
 }
 
-/// The id of a removed subscription is used again at once.
+/// Subscriptions removed or added mid-delivery do not get the message, even though a removed
+/// subscription's id is reused immediately.
 #[test]
 fn removed_and_new_subscriptions_get_nothing() {
     let mut w = test_shard();
@@ -168,7 +169,7 @@ fn request_without_receivers_is_answered_at_the_end() {
     assert!(got.ends_with("PONG\r\n"), "{got}");
 }
 
-/// A message of 1 MiB is not copied 1500 times for a connection that may have 8 MiB pending.
+/// A 1 MiB message is not copied 1500 times to a connection whose `max_pending` is 8 MiB.
 #[test]
 fn each_copy_is_checked_against_max_pending() {
     let mut w = TestShard::with(Limits {
@@ -193,7 +194,8 @@ fn each_copy_is_checked_against_max_pending() {
     assert_eq!(w.ended(reader), Some(CloseReason::SlowConsumerPending));
 }
 
-/// The deliveries share the memory for their lines, and one sid is the start of another.
+/// Concurrent deliveries share an encoding buffer. Their output must not get mixed up, even if one
+/// sid is a prefix of another.
 #[test]
 fn long_runs_of_several_publishers_are_not_mixed() {
     let mut w = TestShard::new();

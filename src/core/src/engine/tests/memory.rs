@@ -23,7 +23,7 @@ fn publish(w: &mut TestShard, publisher: ConnKey, subject: &str, bytes: usize) {
     w.send(publisher, format!("PUB {subject} {bytes}\r\n{payload}\r\n"));
 }
 
-/// Opens a client that subscribes to `subject` and reads nothing.
+/// Connects a client that subscribes to `subject` but never reads.
 fn stuck(w: &mut TestShard, subject: &str) -> ConnKey {
     let key = w.connect();
     w.send(key, format!("SUB {subject} 1\r\n"));

@@ -68,8 +68,8 @@ enum Expected {
 struct Copies {
     /// Copies that the client must receive.
     always: Vec<Vec<u8>>,
-    /// Copies for queue group members, with the name of the group. The client receives those for
-    /// which its member was chosen.
+    /// Possible queue group deliveries, each with its group name. The client receives one only if
+    /// its subscription is the chosen member.
     maybe: Vec<(&'static str, Vec<u8>)>,
 }
 
@@ -230,7 +230,7 @@ impl Model {
         self.subs.len()
     }
 
-    /// Compares what all clients received with the predictions.
+    /// Checks what each client received against the model's predictions.
     pub(super) fn check_all(&mut self, got: &[Vec<u8>; CLIENTS]) -> Result<(), String> {
         for (client, got) in got.iter().enumerate() {
             self.check(client, got)?;
@@ -243,7 +243,7 @@ impl Model {
         }
     }
 
-    /// Compares what one client received with the predictions.
+    /// Checks what one client received against the model's predictions.
     fn check(&mut self, client: usize, mut got: &[u8]) -> Result<(), String> {
         let take = |got: &mut &[u8], line: &[u8]| {
             let rest = got.strip_prefix(line);

@@ -77,8 +77,7 @@ fn pedantic_reports_invalid_subjects_and_delivers() {
     assert_eq!(w.received(a), "");
 }
 
-/// An invalid end of a payload causes the same errors, no matter in how many pieces the operation
-/// arrives.
+/// A bad payload terminator produces the same errors however the input is fragmented.
 #[test]
 fn bad_payload_end_gives_the_same_error_in_pieces() {
     for (input, answer) in [

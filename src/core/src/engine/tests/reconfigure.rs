@@ -15,7 +15,7 @@ use crate::proto::info::ServerInfo;
 
 const VIOLATION: &str = "-ERR 'Authorization Violation'\r\n";
 
-/// Work budget of a turn that is enough for updating a few connections.
+/// Per-turn work budget that only allows a few connections to be reconfigured.
 const SMALL_TURN_WORK: usize = 64 * 1024;
 
 fn removed(subject: &str, sid: u32) -> String {
@@ -305,7 +305,7 @@ impl TwoShards {
         }
     }
 
-    /// Makes both shards switch to options that no longer allow the subscription.
+    /// Switches both shards to a configuration that denies subscribing to `a`.
     fn forbid(&mut self) {
         for at in 0..2 {
             let shard = self.shards.test_shard(at);

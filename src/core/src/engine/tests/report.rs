@@ -176,7 +176,8 @@ fn connection_is_described() {
     assert_eq!(w.received(a), "");
 }
 
-/// A shard without work runs no turn, so the time of its last turn can be long ago.
+/// The round-trip time is measured from the query, since an idle shard's last turn may have been
+/// long ago.
 #[test]
 fn rtt_is_measured_from_the_query() {
     let mut w = TestShard::new();

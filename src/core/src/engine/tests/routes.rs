@@ -18,15 +18,15 @@ use crate::route::{Address, MeshConfig, RouteUrl};
 /// Index of the shard that owns the routes.
 const CLUSTER_SHARD: usize = 2;
 
-/// Several servers whose connections to each other are simulated.
+/// Test cluster of servers linked by simulated connections.
 struct Cluster {
     servers: Vec<Shards>,
-    /// Both ends of each connection between servers, as server and connection key.
+    /// The two endpoints of each route, as (server index, connection key) pairs.
     links: Vec<[(usize, ConnKey); 2]>,
 }
 
 impl Cluster {
-    /// Starts `count` servers that all connect to the first one, and waits until they know each
+    /// Starts `count` servers, using the first as the seed, and waits for them to discover each
     /// other.
     fn new(count: usize) -> Self {
         let mut cluster = Cluster {
@@ -41,7 +41,7 @@ impl Cluster {
         self.servers[server].test_shard(CLUSTER_SHARD)
     }
 
-    /// Lets all servers run until they have nothing more to do.
+    /// Runs all servers until they are idle.
     fn run(&mut self) {
         loop {
             for server in &mut self.servers {
@@ -81,7 +81,7 @@ impl Cluster {
         has_dialled
     }
 
-    /// Moves the data between the ends of all connections. Returns whether there was any.
+    /// Transfers pending data across all routes. Returns whether there was any.
     fn transfer(&mut self) -> bool {
         let mut has_moved = false;
         for [a, b] in self.links.clone() {
@@ -109,7 +109,7 @@ impl Cluster {
         }
     }
 
-    /// Connects a client to a shard of a server.
+    /// Connects a client to the given server and shard.
     fn connect(&mut self, server: usize, shard: usize) -> (usize, Conn) {
         let conn = self.servers[server].connect(shard, "\"headers\":true,\"no_responders\":true");
         (server, conn)
@@ -137,8 +137,7 @@ fn server(at: usize, seeds: &[usize]) -> Shards {
     server_with(at, seeds, config())
 }
 
-/// Creates a server that connects to the servers in `seeds`. Its other options are those of
-/// `config`.
+/// Creates a server from `config` that connects to the servers in `seeds`.
 fn server_with(at: usize, seeds: &[usize], config: EngineConfig) -> Shards {
     let routes = seeds.iter().filter(|&&seed| seed != at);
     let routes = routes.map(|&seed| RouteUrl {

@@ -11,8 +11,7 @@ struct Reader {
     shard: usize,
     members: &'static str,
     subs: Vec<Subscription>,
-    /// Number of bytes that the socket accepts until all messages are published. `None` means no
-    /// limit.
+    /// Number of bytes the socket accepts while publishing is in progress. `None` means no limit.
     room: Option<usize>,
 }
 

@@ -165,8 +165,8 @@ fn process_stop_closes_only_stuck_subscribers() {
     assert_eq!(w.received(slow).len(), 10_100);
 }
 
-/// A small write at the deadline does not keep the connection open. A large one does, but only if
-/// the room for it became free in the second half of the time.
+/// Only a large write at the deadline keeps a connection open, and only if the space was freed
+/// during the second half of the timeout.
 #[test]
 fn write_at_the_deadline_must_be_large_and_recent() {
     for (room, freed_at, is_saved) in [

@@ -20,7 +20,7 @@ fn publish(bytes: usize, times: usize) -> String {
     format!("PUB foo {bytes}\r\n{}\r\n", "x".repeat(bytes)).repeat(times)
 }
 
-/// Connects a subscriber that accepts nothing at the moment, and a publisher that waits for it.
+/// Connects a subscriber with a full socket and a publisher that is throttled by it.
 fn waiting_publishers(w: &mut TestShard) -> (ConnKey, ConnKey) {
     let (reader, p) = (w.connect(), w.connect());
     w.send(reader, "SUB foo 1\r\n");
@@ -80,7 +80,7 @@ fn throttled_publisher_sends_a_little_every_10_ms() {
     assert_eq!(w.connection(p).stalls, 3);
 }
 
-/// The whole message counts towards the limit of a throttled publisher, not only its payload.
+/// The whole message, not just its payload, counts against a throttled publisher's allowance.
 #[test]
 fn empty_messages_use_up_credit_too() {
     let mut w = test_shard();

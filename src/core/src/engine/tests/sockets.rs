@@ -30,8 +30,8 @@ pub(super) struct MockSocket {
     pub(super) is_write_broken: bool,
     /// Number of bytes that the socket can still accept.
     pub(super) room: usize,
-    /// Whether the engine is not notified of free space. A real socket only reports it when much of
-    /// its buffer is free.
+    /// Whether to suppress writable notifications. This mimics a real socket, which only reports
+    /// writability once much of its buffer is free.
     pub(super) is_room_unannounced: bool,
     /// Bytes that the engine has sent and the test has not checked yet.
     pub(super) outgoing: Vec<u8>,
@@ -44,7 +44,7 @@ pub(super) struct MockSocket {
     pub(super) ended: Option<CloseReason>,
     /// Whether some of the data that the engine has sent is still buffered.
     pub(super) has_unsent: bool,
-    /// Number of sent bytes that the client's system has not acknowledged.
+    /// Number of sent bytes not yet acknowledged by the client's TCP stack.
     pub(super) unacknowledged_bytes: usize,
     pub(super) is_sending_finished: bool,
     pub(super) is_cut: bool,
@@ -75,7 +75,7 @@ impl MockSocket {
         }
     }
 
-    /// Returns whether to notify the engine that the socket is readable, and that it is writable.
+    /// Returns which notifications are due, as `(readable, writable)`.
     fn readiness(&self) -> (bool, bool) {
         let is_readable = !self.incoming.is_empty() || self.is_finished || self.is_broken;
         let is_writable = self.room > 0 && !self.is_room_unannounced && !self.has_unsent
@@ -100,13 +100,13 @@ pub(super) struct MockSockets {
     pub(super) next_config: Option<Arc<EngineConfig>>,
     /// Queues to and from the other shards. `None` in tests with a single shard.
     pub(super) ends: Option<LaneEnds>,
-    /// Connections to other servers that the engine has asked for.
+    /// Outbound route connections requested by the engine.
     pub(super) dials: Vec<Dial>,
-    /// Addresses for clients that the engine has last reported.
+    /// Client URLs most recently reported by the engine.
     pub(super) client_urls: Vec<String>,
-    /// Log lines that the engine has written before its messages to clients.
+    /// Log lines that the engine flushed before writing to clients.
     pub(super) log: Vec<LogLine>,
-    /// Memory that the connections of the other shards use, in bytes.
+    /// Simulated client memory usage of the other shards, in bytes.
     pub(super) memory_elsewhere: usize,
 }
 
@@ -147,7 +147,7 @@ impl MockSockets {
         &mut self.sockets[key.0 as usize]
     }
 
-    /// Returns the notifications that are due. Each request leads to one notification.
+    /// Takes the readiness notifications that are due. Each fires once and must then be re-armed.
     pub(super) fn take_ready(&mut self) -> Vec<Ready> {
         let mut ready = Vec::new();
         for (key, socket) in (0..).map(ConnKey).zip(&mut self.sockets) {
@@ -165,7 +165,7 @@ impl MockSockets {
         ready
     }
 
-    /// Returns whether any notification is due.
+    /// Returns whether any readiness notification is due.
     pub(super) fn has_ready(&self) -> bool {
         self.sockets
             .iter()
@@ -180,7 +180,7 @@ impl MockSockets {
     }
 }
 
-/// Queues between all shards of a test.
+/// Simulated queues between all shards in a test.
 #[derive(Debug)]
 pub(super) struct Mesh {
     /// Visible batches, indexed by sending shard, receiving shard and [`Lane::index`].
@@ -190,7 +190,7 @@ pub(super) struct Mesh {
     transfers: u64,
 }
 
-/// Handle with which one shard uses the queues between all shards.
+/// One shard's handle to the simulated inter-shard queues.
 #[derive(Debug)]
 pub(super) struct LaneEnds {
     own: usize,
@@ -218,7 +218,7 @@ impl LaneEnds {
             .collect()
     }
 
-    /// Returns how many batches all shards together have sent and received.
+    /// Returns the total number of batches sent and received by all shards.
     pub(super) fn transfers(&self) -> u64 {
         self.mesh.borrow().transfers
     }

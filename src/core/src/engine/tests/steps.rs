@@ -8,8 +8,8 @@ use crate::engine::{Limits, Next};
 
 /// Work budget of a turn. It is small, so that the operations in these tests need many turns.
 const TURN_WORK: usize = 50_000;
-/// Maximum work of a turn. A turn has several budgets, which are parts of [`TURN_WORK`], and ends
-/// with the operation that exceeds one of them.
+/// Upper bound on the work in one turn. It exceeds [`TURN_WORK`] because each phase has its own
+/// share of the budget and may overshoot it by one operation.
 const WORK_MAX: usize = 4 * TURN_WORK;
 
 fn limits() -> Limits {
@@ -19,7 +19,7 @@ fn limits() -> Limits {
     }
 }
 
-/// Runs one turn and checks that its work was limited.
+/// Runs one turn and asserts that its work stays within `WORK_MAX`.
 fn short_turn(w: &mut TestShard) -> Next {
     let next = w.turn();
     let work = w.engine.budget.spent();
@@ -27,8 +27,8 @@ fn short_turn(w: &mut TestShard) -> Next {
     next
 }
 
-/// Publishes `count` messages with a number and one letter for each byte, and waits for the PONG.
-/// The other shards receive nothing yet.
+/// Publishes `count` numbered messages of `len` bytes and waits for a PONG, without running the
+/// other shards.
 fn publish_from(s: &mut Shards, publisher: Conn, count: usize, len: usize) {
     let body = |n: usize| format!("{n:05}{}", "x".repeat(len - 5));
     let lines = (0..count).map(|n| format!("PUB foo {len}\r\n{}\r\n", body(n)));
@@ -38,7 +38,7 @@ fn publish_from(s: &mut Shards, publisher: Conn, count: usize, len: usize) {
     assert_eq!(s.received(publisher), "PONG\r\n");
 }
 
-/// Returns the numbers of the received messages.
+/// Extracts the sequence number from each received message.
 fn numbers(got: &str) -> Vec<usize> {
     let bodies = got.split("\r\n").skip(1).step_by(2);
     bodies
@@ -178,7 +178,7 @@ fn queue_groups_are_served_in_steps() {
     }
 }
 
-/// Each combination of `a` and `*` matches the subject `a.a.a.a.a.a.a.a.a.a`.
+/// Returns a SUB for each combination of `a` and `*` that matches `a.a.a.a.a.a.a.a.a.a`.
 fn patterns() -> impl Iterator<Item = String> {
     (0..1024).map(|n| {
         let tokens = (0..10).map(|bit| if n >> bit & 1 == 0 { "a" } else { "*" });
@@ -242,7 +242,8 @@ fn receivers_on_two_shards_are_searched_in_steps() {
     assert_eq!(bodies, [["x"; 1024], ["y"; 1024]].concat());
 }
 
-/// The key of the publisher is used again while its search is suspended.
+/// Closing a publisher cancels its suspended subscriber lookup, even if its connection key is
+/// reused.
 #[test]
 fn end_of_the_publisher_ends_its_search() {
     let mut w = TestShard::with(limits());

@@ -18,7 +18,7 @@ impl Shards {
         }
     }
 
-    /// Runs all shards for `time`, or until they have stopped. Returns whether they have.
+    /// Runs all shards for up to `time`. Returns whether they all stopped.
     fn run_stop(&mut self, time: Duration) -> bool {
         let count = self.test_shards().len();
         let mut is_stopped = vec![false; count];
@@ -88,7 +88,8 @@ fn shards_wait_for_one_that_has_not_begun_to_stop() {
     assert_eq!(s.received(reader), "MSG foo 1 1\r\na\r\n");
 }
 
-/// The chosen member of a queue group is gone, so the message goes on to another shard.
+/// During shutdown, a message is still forwarded to another shard if its chosen queue group member
+/// has left.
 #[test]
 fn forwarded_messages_arrive() {
     let mut s = Shards::new(4, 1);
@@ -112,9 +113,11 @@ fn forwarded_messages_arrive() {
     assert_eq!(s.received(members[2]).matches("MSG").count(), 50);
 }
 
-/// Publishes 50 messages to a queue group after all other shards have sent their first reports. Two
-/// of the three members have gone, and the shard of the publisher does not know it. Returns how
-/// many messages the last member receives.
+/// Publishes 50 messages to a queue group after the other shards have sent their first stop
+/// reports.
+///
+/// Two of the three members have left without the publisher's shard knowing. Returns how many
+/// messages the remaining member receives.
 fn messages_forwarded_after_the_first_reports(prepare: impl Fn(&mut TestShard)) -> usize {
     let mut s = Shards::new(4, 1);
     let publisher = s.connect(0, "");
@@ -197,7 +200,8 @@ fn stop_takes_a_limited_time() {
     assert!(s.run_stop(millis(150)));
 }
 
-/// A client may read only after it has written everything. Its input must not fill the socket.
+/// Input is drained during shutdown, because a client might not start reading until it has finished
+/// writing.
 #[test]
 fn input_is_discarded_until_the_client_has_received_everything() {
     let mut s = Shards::new(1, 0);

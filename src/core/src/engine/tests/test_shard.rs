@@ -13,7 +13,7 @@ use crate::interest::ConnKey;
 use crate::proto::info::ServerInfo;
 use crate::time::Time;
 
-/// Number of turns after which a test fails because the engine does not become idle.
+/// Maximum number of turns to wait for the engine to go idle before failing the test.
 const TURNS_MAX: usize = 100_000;
 
 /// Engine of one shard with simulated clients and a simulated clock.
@@ -22,7 +22,7 @@ pub(super) struct TestShard {
     pub(super) sockets: MockSockets,
     pub(super) now: Time,
     pub(super) log: Vec<LogLine>,
-    /// ID of the last connection.
+    /// Most recently assigned connection id.
     pub(super) cids: u64,
 }
 
@@ -41,7 +41,7 @@ pub(super) fn info() -> ServerInfo {
     }
 }
 
-/// Returns options that need no login and enable debug log lines.
+/// Returns a configuration with authentication disabled and debug logging enabled.
 pub(super) fn config() -> EngineConfig {
     EngineConfig {
         info: info(),
@@ -50,7 +50,7 @@ pub(super) fn config() -> EngineConfig {
     }
 }
 
-/// Returns the setup of the only shard of a server.
+/// Returns the engine setup for a single-shard server.
 pub(super) fn setup(config: EngineConfig) -> Setup {
     Setup {
         shard: 0,
@@ -111,8 +111,7 @@ impl TestShard {
 
     /// Opens a connection that has received INFO and sent CONNECT.
     ///
-    /// `members` are added to the JSON object of CONNECT. Without them, `verbose` and `pedantic`
-    /// are off.
+    /// `members` holds extra JSON fields for CONNECT. `verbose` and `pedantic` are off by default.
     pub(super) fn connect_with(&mut self, members: &str) -> ConnKey {
         let key = self.open();
         let comma = if members.is_empty() { "" } else { "," };
@@ -133,7 +132,7 @@ impl TestShard {
         self.connect_with("")
     }
 
-    /// Replaces the options with a changed copy, and runs the engine until it is idle.
+    /// Applies `change` to the configuration and runs the engine until it is idle.
     pub(super) fn reconfigure(&mut self, change: impl FnOnce(&mut EngineConfig)) {
         let mut config = (*self.engine.config).clone();
         change(&mut config);
@@ -234,7 +233,7 @@ impl TestShard {
         panic!("the engine does not come to rest");
     }
 
-    /// Advances the clock and runs the engine at the time of each timer.
+    /// Advances the clock, running the engine at each timer deadline along the way.
     pub(super) fn advance(&mut self, by: Duration) {
         let end = self.now + by;
         while let Some(until) = self.run_until_idle()

@@ -87,7 +87,8 @@ fn unread_pong_keeps_the_connection_open() {
     assert_eq!(w.received(a), "PING\r\nPING\r\nPING\r\n");
 }
 
-/// After a pause of the process, a PONG may be behind a large amount of unread data.
+/// After the process has been suspended, a PONG still counts even if a large amount of unread data
+/// precedes it.
 #[test]
 fn pong_behind_a_backlog_counts_after_a_process_stop() {
     let mut w = test_shard();
@@ -138,7 +139,7 @@ fn busy_client_without_pongs_becomes_stale() {
     assert!(passed >= 1900, "not before it had its chance: {passed} ms");
 }
 
-/// The unread input of a paused publisher may contain its PONG.
+/// A paused publisher is not closed as stale, because its PONG may be in the unread input.
 #[test]
 fn paused_publisher_is_not_stale() {
     let mut w = TestShard::with(Limits {

@@ -25,7 +25,7 @@ pub(super) fn subscriptions(allow: &[&str], deny: &[&str]) -> Option<Arc<Permiss
     })))
 }
 
-/// Returns the options of a server with these permissions.
+/// Returns a server configuration with the given route import and export permissions.
 fn with_permissions(
     import: Option<Arc<Permissions>>,
     export: Option<Arc<Permissions>>,

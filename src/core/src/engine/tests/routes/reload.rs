@@ -21,7 +21,7 @@ impl Cluster {
         }
     }
 
-    /// Changes the options for routes on all shards of a server.
+    /// Applies `change` to the cluster configuration on every shard of a server.
     fn reconfigure(&mut self, server: usize, change: impl Fn(&mut ClusterConfig)) {
         for shard in 0..=CLUSTER_SHARD {
             let shard = self.servers[server].test_shard(shard);
@@ -37,7 +37,8 @@ impl Cluster {
     }
 }
 
-/// Sets the subscriptions of other servers that this one accepts, as the server does.
+/// Sets the export permissions in both the configuration and the route INFO, as the real server
+/// does.
 fn set_export(config: &mut ClusterConfig, subject: Option<&str>) {
     config.export = subject.and_then(|subject| subscriptions(&[subject], &[]));
     config.info.export = subject.map(|subject| SubjectLists {

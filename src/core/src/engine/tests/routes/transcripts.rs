@@ -7,7 +7,8 @@ use crate::engine::tests::lanes::Conn;
 use crate::interest::ConnKey;
 use crate::rng::Rng;
 
-/// Operations of gnatsd 1.x. The client with id 1 has the subscriptions of [`Talk::new`].
+/// Sample gnatsd 1.x route operations. Client id 1 refers to the subscriber created by
+/// [`Talk::new`].
 const DIALECT_ONE: &[&str] = &[
     "PING\r\n",
     "PONG\r\n",
@@ -27,7 +28,7 @@ const DIALECT_ONE: &[&str] = &[
     "MSG bar QRSID:x 0\r\n\r\n",
 ];
 
-/// Operations of nats-server 2.x.
+/// Sample nats-server 2.x route operations.
 const DIALECT_TWO: &[&str] = &[
     "PING\r\n",
     "A+ OTHER\r\n",
@@ -51,7 +52,7 @@ const DIALECT_TWO: &[&str] = &[
     "HMSG $G bar + re q 12 14\r\nNATS/1.0\r\n\r\nhi\r\n",
 ];
 
-/// Values that replace each argument of an operation.
+/// Bad values to substitute for each argument of an operation.
 const WRONG: [&str; 15] = [
     "",
     " ",
@@ -70,19 +71,20 @@ const WRONG: [&str; 15] = [
     "{\"a\":[[[[",
 ];
 
-/// What the other connections see of an operation.
+/// Observable effects of an operation sent by a peer server.
 #[derive(Debug, PartialEq, Eq)]
 struct Effect {
     /// Data that the client has received.
     client: String,
-    /// Data that the other server has received.
+    /// Data received by the peer server.
     route: String,
-    /// Subjects of the other server's clients.
+    /// Subjects the peer server is subscribed to.
     interest: Vec<String>,
     ended: Option<CloseReason>,
 }
 
-/// Server with a client and a healthy route. Further servers talk to it, one after the other.
+/// Test server with one client and one healthy route. The peers under test connect to it one at a
+/// time.
 struct Talk {
     cluster: Cluster,
     client: (usize, Conn),
@@ -108,20 +110,20 @@ impl Talk {
         }
     }
 
-    /// Connects another server.
+    /// Connects a new peer server.
     fn join(&mut self) -> ConnKey {
         let route = super::join(&mut self.cluster, "PEER", self.proto);
         self.cluster.cluster_shard(0).received(route);
         route
     }
 
-    /// Closes the connection of another server, unless it has ended.
+    /// Disconnects a peer server if it is still connected.
     fn leave(&mut self, route: ConnKey) {
         self.cluster.cluster_shard(0).socket(route).is_finished = true;
         self.cluster.run();
     }
 
-    /// Connects a server that sends these pieces, and returns their effect.
+    /// Sends `pieces` from a newly connected peer and returns the observed effects.
     fn effect(&mut self, pieces: &[&[u8]]) -> Effect {
         let route = self.join();
         for piece in pieces {
@@ -166,7 +168,7 @@ impl Talk {
     }
 }
 
-/// Returns both dialects with their operations.
+/// Returns the `proto` version and sample operations for each of the two route protocols.
 fn dialects() -> [(u8, &'static [&'static str]); 2] {
     [(0, DIALECT_ONE), (2, DIALECT_TWO)]
 }
@@ -217,8 +219,8 @@ fn wrong_arguments_affect_only_their_connection() {
     }
 }
 
-/// Sends invalid input as another server. The client must receive nothing but whole messages, and
-/// the connection must not keep more than it may.
+/// Sends invalid input as a peer server. Checks that the client receives only whole messages and
+/// that the connection stays within its limits.
 fn check_wrong(talk: &mut Talk, input: &[u8]) {
     let shown = String::from_utf8_lossy(&input[..input.len().min(100)]).into_owned();
     let effect = talk.effect(&[input]);
@@ -231,7 +233,7 @@ fn check_wrong(talk: &mut Talk, input: &[u8]) {
 
 #[test]
 fn generated_input_affects_only_its_connection() {
-    /// Number of inputs for each operation.
+    /// Number of random mutations to try per operation.
     const INPUTS: usize = 1000;
     let mut rng = Rng::new(3);
     for (proto, operations) in dialects() {
