@@ -6,18 +6,18 @@ use std::time::{Duration, Instant};
 use gnatsd_core::time::Time;
 use jiff::{SignedDuration, Timestamp, Zoned, tz::TimeZone};
 
-/// Smallest change of the system clock that is noticed. A difference below it comes from the time
-/// between reading two clocks, and the times of past events must not vary with it.
+/// Smallest jump in the system clock that is treated as a clock adjustment. Smaller differences are
+/// jitter from reading two clocks, and must not shift the timestamps of past events.
 const STEP_MIN: SignedDuration = SignedDuration::from_millis(100);
 
-/// Clock that converts between [`Instant`], the [`Time`] of the engines and wall-clock time.
+/// Converts between [`Instant`], engine [`Time`] and wall-clock time.
 ///
-/// Deadlines never depend on the wall clock. It is only used for times that people read.
+/// Wall-clock time is only used for display. Deadlines never depend on it.
 #[derive(Clone, Debug)]
 pub struct Clock {
     origin: Instant,
-    /// Wall-clock time at `origin`, by the current setting of the system clock. All copies of the
-    /// clock share it.
+    /// Wall-clock time at `origin`, corrected whenever the system clock is adjusted. Shared by all
+    /// clones.
     wall: Arc<Mutex<Timestamp>>,
     zone: TimeZone,
 }
@@ -48,8 +48,8 @@ impl Clock {
         self.origin + Duration::from_nanos(time.0)
     }
 
-    /// Converts engine time to wall-clock time. If the system clock has been set, the result
-    /// follows the new setting, even for earlier times.
+    /// Converts engine time to wall-clock time. System clock adjustments apply retroactively to
+    /// earlier times.
     pub fn wall_at(&self, time: Time) -> Zoned {
         self.wall_by(Timestamp::now(), self.now(), time)
             .to_zoned(self.zone.clone())
@@ -68,7 +68,7 @@ impl Clock {
     }
 }
 
-/// Returns the time that is `time` after `origin`.
+/// Returns `origin + time`, saturating on overflow.
 fn after(origin: Timestamp, time: Time) -> Timestamp {
     let passed = SignedDuration::from_nanos(i64::try_from(time.0).unwrap_or(i64::MAX));
     origin.checked_add(passed).unwrap_or(Timestamp::MAX)

@@ -10,21 +10,21 @@ use crate::auth::Authenticator;
 use crate::config::{self, Options, Prepared};
 use crate::tls::{HandshakeFirst, RouteTls, TlsServer};
 
-/// Options that the shards use, prepared for use.
+/// Runtime configuration for the shards, derived from the server options.
 ///
-/// All shards share one instance. It is never modified, but replaced as a whole. A client is
-/// therefore served by the old options or by the new ones, and never by a mixture.
+/// All shards share one immutable instance, which is replaced as a whole. Clients therefore never
+/// see a mix of old and new options.
 #[derive(Clone, Debug)]
 pub struct ShardConfig {
-    /// Options that the engines use.
+    /// Configuration for each shard's engine.
     pub engine: Arc<EngineConfig>,
-    /// Checks the credentials of clients.
+    /// Verifies client credentials.
     pub(super) authenticator: Arc<Authenticator>,
     /// Whether a client's certificate determines its user (`verify_and_map`).
     pub(super) maps_certificates: bool,
-    /// TLS settings for the connections of the shard. `None` disables TLS.
+    /// TLS settings for the shard's connections. `None` disables TLS.
     pub(super) tls: Option<ConnectionTls>,
-    /// Options of the shard that owns the routes to other servers. `None` if there is no cluster.
+    /// Configuration for the shard that owns the cluster routes. `None` if clustering is disabled.
     routes: Option<Arc<ShardConfig>>,
 }
 
@@ -33,23 +33,22 @@ pub struct ShardConfig {
 pub(super) struct ConnectionTls {
     /// Creates the TLS sessions, using the configured certificates.
     pub(super) server: TlsServer,
-    /// Timeout of the TLS handshake.
+    /// TLS handshake timeout.
     pub(super) timeout: Duration,
     /// Whether the TLS handshake comes before INFO.
     pub(super) handshake_first: HandshakeFirst,
-    /// Clients may also connect without TLS.
+    /// Whether clients may also connect without TLS.
     pub(super) is_optional: bool,
-    /// A reload closes clients whose certificates are no longer trusted.
+    /// Whether a reload disconnects clients whose certificates are no longer trusted.
     pub(super) rechecks: bool,
     /// Creates the TLS sessions for connections to other servers. `None` for clients.
     pub(super) routes: Option<RouteTls>,
 }
 
 impl ShardConfig {
-    /// Selects the options of the shards.
+    /// Builds the shard configuration from the server options.
     ///
-    /// `server_id` identifies the server process, and `port` is the port that it listens on. INFO
-    /// contains both.
+    /// `server_id` and the listening `port` are advertised in INFO.
     pub fn new(prepared: &Prepared, server_id: &str, port: u16) -> Self {
         let options = &prepared.options;
         let server = prepared.client_tls.clone();
@@ -89,8 +88,8 @@ impl ShardConfig {
         }
     }
 
-    /// Adds the options for the routes to other servers. `cluster` describes this server to the
-    /// other servers. Does nothing if `prepared` has no cluster.
+    /// Adds the configuration for cluster routes. `cluster` describes the local server to its
+    /// peers. Does nothing if clustering is disabled in `prepared`.
     pub fn with_routes(self, cluster: ClusterConfig, prepared: &Prepared) -> Self {
         let Some(authenticator) = &prepared.route_authenticator else {
             return self;
@@ -130,7 +129,7 @@ impl ShardConfig {
         }
     }
 
-    /// Returns a copy in which INFO for clients has other `connect_urls`.
+    /// Returns a copy that advertises the given `connect_urls` to clients in INFO.
     pub fn with_connect_urls(&self, connect_urls: Vec<String>) -> Self {
         let mut engine = (*self.engine).clone();
         engine.info.connect_urls = connect_urls;
@@ -140,8 +139,10 @@ impl ShardConfig {
         }
     }
 
-    /// Returns a copy that tells clients and other servers that this one is in lame duck mode.
-    /// `own_urls` is the number of addresses of this server at the start of `connect_urls`.
+    /// Returns a copy that announces lame duck mode to clients and peers.
+    ///
+    /// The first `own_urls` entries of `connect_urls` are the local server's addresses, and are
+    /// removed.
     pub fn for_lame_duck(&self, own_urls: usize) -> Self {
         let mut engine = (*self.engine).clone();
         engine.info.ldm = true;
@@ -164,7 +165,8 @@ impl ShardConfig {
         }
     }
 
-    /// Returns the options for a shard with clients, or for the one with the routes.
+    /// Returns the route configuration if `owns_routes` is set, and the client configuration
+    /// otherwise.
     pub fn for_shard(self: &Arc<Self>, owns_routes: bool) -> Arc<Self> {
         let routes = self.routes.as_ref().filter(|_| owns_routes);
         Arc::clone(routes.unwrap_or(self))
@@ -177,7 +179,7 @@ impl ShardConfig {
     }
 }
 
-/// Returns the fields of INFO that do not depend on logins and TLS sessions.
+/// Builds the INFO fields that do not depend on authentication or TLS.
 fn server_info(options: &Options, server_id: &str, port: u16) -> ServerInfo {
     let (host, port) = match &options.client_advertise {
         Some(advertise) => (advertise.host.clone(), advertise.port.unwrap_or(port)),

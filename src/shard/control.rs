@@ -18,37 +18,36 @@ use super::rollout::Rollout;
 use super::routes::RouteServices;
 use crate::listen::Accepted;
 
-/// Message to a shard.
+/// Control message sent to a shard by another thread.
 ///
-/// A request contains the channel for its response. The response is dropped if the requester has
-/// stopped waiting.
+/// Requests carry a reply channel. The reply is dropped if the requester has stopped waiting.
 #[derive(Debug)]
 pub enum Control {
-    /// Hands over a new connection.
+    /// Hands a newly accepted connection to the shard.
     Open(Accepted),
-    /// Announces new options. The shard uses them as soon as all other shards have received them,
-    /// too. See [`roll_out`](super::roll_out).
+    /// Announces a new configuration, which takes effect once every shard has received it. See
+    /// [`roll_out`](super::roll_out).
     Configure(Arc<ShardConfig>, Rollout),
-    /// Starts to connect to other servers. Only the shard that owns the routes gets this.
+    /// Starts connecting to peer servers. Sent only to the shard that owns the routes.
     StartRoutes(RouteServices),
     /// Reports the result of an attempt to connect to another server.
     Dialled(Dial, Option<Accepted>),
-    /// Requests the routes to other servers.
+    /// Requests a snapshot of the routes to other servers.
     Routes(Sender<Vec<RouteSnapshot>>),
-    /// Reports the result of a login that was checked outside of the shard.
+    /// Reports the result of a credential check that ran on another thread.
     LoginDecided(LoginDecision),
-    /// Returns a TLS session after a slow step of its handshake.
+    /// Hands a TLS session back to the shard after a handshake step ran on a helper thread.
     HandshakeStep(SlowStep),
-    /// Requests to check the certificates of all clients again, because those that the server
-    /// trusts have changed.
+    /// Requests revalidation of all client certificates after the trusted certificates have
+    /// changed.
     CheckCertificates,
-    /// Requests the statistics of the shard.
+    /// Requests the shard's statistics.
     Stats(Sender<ShardReport>),
     /// Requests a page of connections.
     Connections(ConnQuery, Sender<Page<ConnSnapshot>>),
     /// Requests the ids of all open client connections.
     ClientIds(Sender<Vec<u64>>),
-    /// Closes the client connections with these ids because the limit has been lowered.
+    /// Closes the given client connections because the connection limit has been lowered.
     CloseSurplus(RangeInclusive<u64>),
     /// Closes the client connections with these ids, after they have received their messages.
     CloseClients(Vec<u64>),
@@ -63,27 +62,26 @@ pub enum Control {
 /// Statistics of a shard.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ShardReport {
-    /// Number of the shard.
+    /// Shard index.
     pub shard: u16,
-    /// Whether the shard owns the routes to other servers. It has no clients then.
+    /// Whether the shard owns the cluster routes. If so, it serves no clients.
     pub owns_routes: bool,
-    /// Statistics of the engine. Connections in their TLS handshake are included.
+    /// Engine statistics, including connections still in their TLS handshake.
     pub engine: ShardStats,
-    /// Statistics of the event loop.
+    /// Event loop statistics.
     pub run: LoopStats,
-    /// Number of batches that the other shards have not received yet.
+    /// Number of outgoing batches still queued for other shards.
     pub lane_depth: u64,
-    /// What most of the longest turn was spent on. Empty before the first turn.
+    /// Activity that dominated the longest event loop turn. Empty before the first turn.
     pub longest_turn_cause: &'static str,
 }
 
-/// Result of a login that was checked outside of the shard.
+/// Result of a credential check that ran on another thread.
 #[derive(Debug)]
 pub struct LoginDecision {
     /// Key of the connection on its shard.
     pub key: ConnKey,
-    /// Id of the connection. The key alone is not enough, because a newer connection may have it
-    /// now.
+    /// Connection id, used to detect whether `key` has been reused.
     pub cid: u64,
     /// Result of the login.
     pub login: Login,

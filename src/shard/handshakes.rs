@@ -36,66 +36,65 @@ use super::config::{ConnectionTls, ShardConfig};
 use super::sockets::{Socket, Sockets, Stage};
 use crate::tls::{HandshakeFirst, Scratch, Session, Step};
 
-/// Maximum number of handshake steps in a turn. They take about 0.5 ms with ECDSA keys.
+/// Maximum number of TLS handshake steps per event loop turn. Together they take about 0.5 ms with
+/// ECDSA keys.
 const STEPS_PER_TURN: usize = 4;
-/// Time after which no further handshake step is started in a turn. The number of
-/// steps alone does not limit the time, because one signature with a large RSA key takes longer
-/// than [`STEPS_PER_TURN`] steps with ECDSA keys.
+/// Time budget per turn for starting TLS handshake steps. A step count alone is not enough, because
+/// one signature with a large RSA key takes longer than [`STEPS_PER_TURN`] ECDSA steps.
 const STEPS_TIME: Duration = Duration::from_micros(500);
-/// Maximum number of handshake steps that a shard may have pending on helper threads. The data of
-/// further handshakes stays in their sockets.
+/// Maximum number of handshake steps a shard may have pending on helper threads. At the limit,
+/// other handshakes wait with their input unread.
 const STEPS_AWAY_MAX: usize = 16;
-/// Minimum delay in noticing a handshake deadline at which the shard counts as late. The handshake
-/// then gets [`GRACE`].
+/// How late the shard must be in noticing a handshake timeout for the handshake to get a [`GRACE`]
+/// period.
 const LATE_MIN: Duration = Duration::from_millis(100);
-/// Extra time for a handshake whose deadline the shard noticed late, counted from when the shard
-/// noticed. This is enough to process data that has already arrived, and for one more round trip.
+/// Grace period for a handshake whose timeout was detected late, measured from detection. It allows
+/// for processing data that has already arrived, plus one more round trip.
 const GRACE: Duration = Duration::from_secs(1);
-/// Approximate memory of a failed handshake in bytes, without its buffered TLS records.
+/// Approximate memory freed by a failed handshake, in bytes, excluding buffered TLS records.
 const FAILED_BYTES: usize = 4096;
 /// Minimum amount of memory, in bytes, that failed handshakes must free before it is returned to
 /// the system.
 const FREED_BYTES_MIN: usize = 8 * 1024 * 1024;
-/// Error text of a handshake that has timed out.
+/// Error message for a handshake timeout.
 const TIMED_OUT: &str = "i/o timeout";
-/// Error text of a handshake in which the client has sent something other than TLS.
+/// Error message for a client that sends non-TLS data instead of a handshake.
 const NOT_TLS: &str = "tls: first record does not look like a TLS handshake";
-/// Error text of a handshake that was ended because it was incomplete for too long while others
-/// waited for its place.
+/// Error message for a stalled handshake that is aborted to make room for waiting ones.
 const TOO_SLOW: &str = "too slow, and others are waiting";
 
 /// State of a new connection until it is handed to the engine.
 #[derive(Debug)]
 pub(super) struct Handshake {
-    /// Options at the start of the handshake.
+    /// Configuration in effect when the handshake started.
     config: Arc<ShardConfig>,
     pub(super) peer: SocketAddr,
     pub(super) nonce: Option<Nonce>,
     pub(super) start: Instant,
-    /// Attempt to connect to another server that led to this connection. `None` if the connection
-    /// was accepted.
+    /// Outbound connection attempt that produced this connection. `None` for inbound connections.
     pub(super) dial: Option<DialId>,
-    /// INFO has been sent in clear text.
+    /// Whether INFO has been sent in plaintext.
     pub(super) is_greeted: bool,
-    /// The handshake is queued in [`Handshakes::ready`] or waits for a place.
+    /// Whether the handshake is queued in [`Handshakes::ready`] or waiting for a concurrency slot.
     is_ready: bool,
-    /// The client has started a TLS handshake.
+    /// Whether the TLS handshake has started.
     is_tls: bool,
-    /// The deadline has passed, and the handshake ends if its next step transfers no data. If the
-    /// step transfers data, the flag is cleared, and only [`GRACE`] limits the handshake.
+    /// Whether the handshake is past its deadline and will end unless its next step transfers data.
+    /// A transfer clears the flag, leaving [`GRACE`] as the only limit.
     is_late: bool,
-    /// Time at which a step last received or sent data.
+    /// When the handshake last sent or received data.
     last_transfer: Instant,
-    /// The handshake holds one of the limited [`Places`].
+    /// Whether the handshake holds a concurrency slot. See [`Places`].
     has_place: bool,
-    /// Steps can take long, and run on another thread. See [`HandshakeHelpers`].
+    /// Whether this handshake's steps are slow enough to run on a helper thread. See
+    /// [`HandshakeHelpers`].
     is_slow: bool,
-    /// Another thread has the TLS session.
+    /// Whether the TLS session is currently held by a helper thread.
     is_away: bool,
     hello: Hello,
-    /// Reason why the handshake fails before its next step.
+    /// Setup error that will fail the handshake at its next step.
     start_error: Option<String>,
-    /// TLS session. If the connection was accepted, `None` until the first TLS record has arrived.
+    /// TLS session. For inbound connections, this is `None` until the first TLS record arrives.
     session: Option<Box<Session>>,
 }
 
@@ -104,11 +103,11 @@ pub(super) struct Handshake {
 pub(super) struct FinishedHandshake {
     pub(super) token: Token,
     pub(super) handshake: Box<Handshake>,
-    /// Result of the handshake. An error text is the reason for closing the connection.
+    /// Outcome of the handshake. On failure, holds the reason for closing the connection.
     pub(super) result: Result<(), String>,
 }
 
-/// All handshakes of one shard.
+/// TLS handshakes in progress on one shard.
 #[derive(Debug, Default)]
 pub(super) struct Handshakes {
     /// Handshakes that can continue, oldest first.
@@ -116,14 +115,14 @@ pub(super) struct Handshakes {
     /// Deadline, token and connection id of each handshake. Sorted, because all handshakes have the
     /// same timeout.
     deadlines: VecDeque<(Instant, Token, u64)>,
-    /// Final deadline, token and connection id of each handshake whose deadline has passed. Sorted
+    /// End of the grace period for each overdue handshake, with its token and connection id. Sorted
     /// by time.
     final_deadlines: VecDeque<(Instant, Token, u64)>,
-    /// Time, token and connection id for sending INFO to each client that has not started a TLS
-    /// handshake by then. Sorted by time.
+    /// Deadlines for falling back to a plaintext INFO if a client has not started TLS, each with
+    /// the token and connection id. Sorted by time.
     info_deadlines: VecDeque<(Instant, Token, u64)>,
     places: Places,
-    /// Number of steps that other threads have not returned yet.
+    /// Number of handshake steps pending on helper threads.
     steps_away: usize,
     /// Number of connections whose handshake has not finished.
     count: usize,
@@ -137,7 +136,7 @@ impl Handshakes {
         self.count
     }
 
-    /// Returns whether no handshake is in progress. If so, this also frees unused memory.
+    /// Frees unused memory and returns `true` if no handshake is in progress.
     pub(super) fn free_if_idle(&mut self) -> bool {
         let rests = self.count == 0;
         if rests && !self.deadlines.is_empty() {
@@ -237,8 +236,8 @@ impl Handshakes {
         }
     }
 
-    /// Ends the handshakes whose deadline has passed. If the shard is late, they are queued for a
-    /// last step instead.
+    /// Ends the handshakes that have timed out. If the shard noticed a timeout late, that handshake
+    /// is queued for one last step instead.
     fn end_overdue(
         &mut self,
         sockets: &mut Sockets,
@@ -328,9 +327,10 @@ impl Handshakes {
         step_here(io, sockets, token, &stream)
     }
 
-    /// Hands the next handshake step to a helper thread if the step can be slow. Returns `Continue`
-    /// if the shard must run the step itself. Otherwise returns `Break` with a result like that of
-    /// [`step`](Self::step).
+    /// Offloads the next handshake step to a helper thread if it may be slow.
+    ///
+    /// Returns `Continue` if the shard must run the step itself, or `Break` with the value for
+    /// [`step`](Self::step) to return.
     fn step_elsewhere(
         &mut self,
         io: &mut impl Io,
@@ -384,7 +384,8 @@ impl Handshakes {
         self.mark_ready(sockets, step.token);
     }
 
-    /// Ends a handshake, appends its result to `done`, and gives its place to a waiting handshake.
+    /// Ends a handshake, appends its result to `done` and passes its concurrency slot to a waiting
+    /// handshake.
     fn end(
         &mut self,
         sockets: &mut Sockets,
@@ -423,7 +424,7 @@ impl Handshakes {
     /// Runs the timers that are due, and returns the time of the next one.
     ///
     /// The timers send INFO to clients that have not started TLS, end handshakes that have timed
-    /// out, and give places to waiting handshakes.
+    /// out, and reassign concurrency slots to waiting handshakes.
     pub(super) fn poll(
         &mut self,
         sockets: &mut Sockets,
@@ -490,7 +491,7 @@ impl Handshake {
         }
     }
 
-    /// Returns the content of INFO at the start of the handshake.
+    /// Returns the server INFO as it was when the handshake started.
     pub(super) fn info(&self) -> &ServerInfo {
         &self.config.engine.info
     }
@@ -507,7 +508,8 @@ impl Handshake {
     }
 }
 
-/// Runs a step of a TLS handshake on the shard. Returns its result as [`Handshakes::step`] does.
+/// Runs a TLS handshake step on the shard's own thread. The return value is the same as for
+/// [`Handshakes::step`].
 fn step_here(
     io: &mut impl Io,
     sockets: &mut Sockets,
@@ -537,8 +539,8 @@ fn step_here(
     None
 }
 
-/// Sends INFO in clear text. Shuts the connection down if the socket does not accept the whole
-/// line. A new socket always has room for it.
+/// Sends INFO in plaintext. A new socket always has room for the whole line, so a short write shuts
+/// the connection down.
 pub(super) fn send_info(sockets: &mut Sockets, token: Token) {
     let Some(socket) = sockets.find_mut(token.index()) else {
         return;
@@ -561,7 +563,7 @@ fn handshake_at(sockets: &mut Sockets, at: usize) -> Option<&mut Handshake> {
     with_scratch(sockets, at).map(|(handshake, _)| handshake)
 }
 
-/// Returns the handshake on the socket with index `at`, and the buffers that TLS works in.
+/// Returns the handshake for the socket at index `at`, along with the shared TLS scratch buffers.
 fn with_scratch(sockets: &mut Sockets, at: usize) -> Option<(&mut Handshake, &mut Scratch)> {
     let (socket, scratch) = sockets.with_scratch(at)?;
     match &mut socket.stage {

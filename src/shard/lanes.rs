@@ -9,24 +9,23 @@ use std::time::{Duration, Instant};
 use gnatsd_core::engine::{Lane, Lanes};
 use gnatsd_shards::{self as rings, LaneConfig, ShardId};
 
-/// Number of batches that fit in a lane.
+/// Capacity of each inter-shard queue, in batches.
 ///
-/// A batch has about 32 KiB, so a lane for messages holds 256 KiB, which stays in the caches of
-/// both shards. A longer lane would only let a publisher run further ahead of a slow shard or
-/// subscriber.
+/// At about 32 KiB per batch, a message queue holds 256 KiB, which fits in both shards' CPU caches.
+/// A longer queue would only let publishers run further ahead of a slow shard or subscriber.
 const ENTRIES: usize = 8;
-/// A sleeping shard is woken when a lane contains this number of interest batches. Fewer can wait
-/// until the shard wakes for another reason.
+/// Number of queued subscription change batches that wakes a sleeping shard. A smaller backlog
+/// waits until the shard wakes for another reason.
 const INTEREST_WAKES_AT: usize = ENTRIES / 2;
-/// A sleeping shard is woken when a lane contains this number of message batches.
+/// Number of queued message batches that wakes a sleeping shard.
 const DATA_WAKES_AT: usize = 1;
-/// Time between two checks for unused buffers.
+/// Interval between checks for unused buffers.
 const TRIM_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum size in bytes of an unused buffer that is kept. Larger ones were allocated for a single
+/// Maximum size in bytes of a buffer kept for reuse. Anything larger was allocated for a single
 /// large message.
 const KEPT_BYTES_MAX: usize = 256 * 1024;
 
-/// Returns the settings of the lanes between two shards, in the order of [`Lane::index`].
+/// Returns the configuration for each kind of inter-shard queue, in [`Lane::index`] order.
 pub fn configs() -> Vec<LaneConfig> {
     let config = |lane| LaneConfig {
         entries: ENTRIES,
@@ -38,17 +37,17 @@ pub fn configs() -> Vec<LaneConfig> {
     Lane::ALL.map(config).to_vec()
 }
 
-/// Lanes of one shard to and from all other shards.
+/// One shard's queues to and from all other shards.
 #[derive(Debug)]
 pub(super) struct ShardLanes {
-    /// Number of this shard. It has no lane to itself.
+    /// Index of this shard, which has no queue to itself.
     own: u16,
     rings: rings::Lanes<Vec<u8>>,
     trim: TrimTimer,
 }
 
 impl ShardLanes {
-    /// Creates the lanes of shard `own`.
+    /// Wraps the inter-shard queues belonging to shard `own`.
     pub(super) fn new(own: u16, rings: rings::Lanes<Vec<u8>>) -> Self {
         ShardLanes {
             own,
@@ -57,12 +56,12 @@ impl ShardLanes {
         }
     }
 
-    /// Returns whether another shard has sent something, so that this shard must not sleep.
+    /// Returns whether another shard has sent data. If so, this shard must not sleep.
     pub(super) fn has_inbound(&self) -> bool {
         self.rings.has_inbound()
     }
 
-    /// Returns the number of batches that the other shards have not received yet.
+    /// Returns the number of outgoing batches still queued for other shards.
     pub(super) fn depth(&self) -> usize {
         (0..self.rings.shards())
             .filter(|&to| to != self.own)
@@ -134,14 +133,14 @@ impl Lanes for ShardLanes {
 /// sending therefore wakes once or twice to free its buffers, and then stays asleep.
 #[derive(Debug, Default)]
 struct TrimTimer {
-    /// Number of batches sent since the last check.
+    /// Number of batches sent since buffers were last trimmed.
     pushes: usize,
-    /// Time of the next check. `None` means that none is needed.
+    /// When to next trim unused buffers. `None` if no trim is needed.
     at: Option<Instant>,
 }
 
 impl TrimTimer {
-    /// Returns the number of buffers to keep if a check is due.
+    /// Returns the number of buffers to keep, or `None` if it is not time to trim yet.
     #[inline]
     fn due(&mut self, now: Instant) -> Option<usize> {
         match self.at {
@@ -154,7 +153,7 @@ impl TrimTimer {
         }
     }
 
-    /// Ends a check. `is_wanted` tells whether another one is needed.
+    /// Records that buffers were trimmed, and schedules another trim if `is_wanted` is set.
     fn done(&mut self, now: Instant, is_wanted: bool) {
         self.at = is_wanted.then(|| now + TRIM_INTERVAL);
     }
@@ -186,10 +185,10 @@ mod tests {
         assert_eq!((trim.due(at(9000)), trim.at), (None, None));
     }
 
-    /// Function to run with the lanes of a shard. `None` stops the shard.
+    /// Closure to run on a shard's queues. `None` stops the shard.
     type Work = Option<Box<dyn FnOnce(&mut ShardLanes) + Send>>;
 
-    /// Shard that runs the functions it receives with its lanes.
+    /// Test shard that runs each closure it receives on its inter-shard queues.
     struct TestShard {
         lanes: ShardLanes,
         is_stopping: bool,

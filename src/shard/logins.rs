@@ -12,23 +12,24 @@ use super::control::{Control, LoginDecision};
 use super::handshakes::{HandshakeHelpers, SlowStep};
 use crate::auth::{Check, HashPool, PeerState};
 
-/// Maximum time that a login waits for its turn if its password is hashed, unless the login timeout
-/// is longer. A client that gives up earlier closes its connection.
+/// How long a login may wait for a password hashing thread. The login timeout is used instead if it
+/// is longer. Clients can give up sooner by disconnecting.
 const HASH_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
-/// Checks the logins of clients, and computes password hashes on separate threads.
+/// Authenticates clients, offloading password hashing to a thread pool.
 ///
-/// All shards share one instance. It holds no options, because they can be replaced.
+/// All shards share one instance. It stores no configuration, since that can change on reload.
 #[derive(Debug, Default)]
 pub struct LoginService {
     pool: HashPool,
     /// Threads for the slow steps of TLS handshakes.
     helpers: HandshakeHelpers,
-    /// Shards that receive the results of password checks. Set once the shards run.
+    /// Handles for sending password check results back to the shards. Set once the shards are
+    /// running.
     shards: OnceLock<Vec<Handle<Control>>>,
 }
 
-/// Connection whose login is checked.
+/// Identifies the connection that is being authenticated.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LoginRequest<'a> {
     pub(super) stream: &'a TcpStream,
@@ -43,8 +44,8 @@ impl LoginService {
         let _ = self.shards.set(shards.to_vec());
     }
 
-    /// Runs a slow step of a TLS handshake on another thread. `shard` then receives the result as
-    /// [`Control::HandshakeStep`]. Returns the step if this is not possible.
+    /// Runs a slow TLS handshake step on a helper thread, which sends the result to `shard` as
+    /// [`Control::HandshakeStep`]. Returns the step as `Err` if it cannot be offloaded.
     pub(super) fn run_handshake_step(&self, shard: usize, step: SlowStep) -> Result<(), SlowStep> {
         match self.shards.get().and_then(|all| all.get(shard)) {
             Some(shard) => self.helpers.run(shard.clone(), step),
@@ -52,7 +53,7 @@ impl LoginService {
         }
     }
 
-    /// Returns the result of checking the credentials of a client.
+    /// Turns a credential check into a login result.
     ///
     /// If a password hash must be computed, this starts the computation and returns
     /// [`Login::Pending`]. The shard then receives the result as [`Control::LoginDecided`].

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-/// Minimum time between two log lines.
+/// Minimum interval between log lines about slow event loop turns.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Limits how often a shard logs a long turn.
+/// Rate limiter for log lines about slow event loop turns.
 #[derive(Debug, Default)]
 pub(super) struct LongTurns {
     logged_at: Option<Instant>,

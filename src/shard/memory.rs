@@ -6,17 +6,18 @@ use std::thread;
 
 use crossbeam_channel::{Sender, TrySendError};
 
-/// Memory that the clients of each shard use, in bytes.
+/// Per-shard counters of client memory usage, in bytes.
 #[derive(Debug)]
 pub struct ClientMemory {
     shards: Vec<AtomicUsize>,
-    /// Requests for the thread that returns memory. One waiting request serves all shards.
+    /// Channel to the thread that releases free memory to the OS. One pending request covers all
+    /// shards.
     releases: Sender<()>,
 }
 
 impl ClientMemory {
-    /// Creates the counters for this number of shards, and starts the thread that returns memory.
-    /// The thread ends when the counters are dropped.
+    /// Creates one counter per shard and spawns the thread that releases free memory to the OS. The
+    /// thread exits when this value is dropped.
     pub fn new(shards: usize) -> Self {
         let (releases, requests) = crossbeam_channel::bounded(1);
         let release = move || {
@@ -34,8 +35,8 @@ impl ClientMemory {
         }
     }
 
-    /// Asks for the free memory of the allocator to be returned to the system. This takes several
-    /// milliseconds, in which the shard continues unless it needs the allocator.
+    /// Asks the background thread to release the allocator's free memory to the OS. This takes
+    /// several milliseconds, but only blocks the shard if it needs the allocator in the meantime.
     #[cold]
     pub(super) fn request_release(&self) {
         if let Err(TrySendError::Disconnected(())) = self.releases.try_send(()) {
@@ -43,8 +44,7 @@ impl ClientMemory {
         }
     }
 
-    /// Records that the clients of a shard use `bytes`. Returns the memory of the clients of all
-    /// shards.
+    /// Records a shard's client memory usage and returns the total across all shards, in bytes.
     pub(super) fn report(&self, shard: usize, bytes: usize) -> usize {
         if let Some(own) = self.shards.get(shard) {
             own.store(bytes, Ordering::Relaxed);

@@ -47,7 +47,7 @@ pub use rollout::{Rollout, roll_out};
 use sockets::{Socket, SocketEdge, Sockets, Stage, key_of, write_log};
 use turn_cause::TurnCause;
 
-/// Service that runs on each shard: the engine with its sockets and lanes.
+/// Per-shard service that connects the engine to its sockets and inter-shard queues.
 #[derive(Debug)]
 pub struct ShardIo {
     engine: Engine,
@@ -66,7 +66,7 @@ pub struct ShardIo {
 }
 
 impl ShardIo {
-    /// Creates the service of a shard. `engine` must have the options in `config`.
+    /// Creates the service for one shard. `engine` must use the same options as `config`.
     pub fn new(
         engine: Engine,
         config: &Arc<ShardConfig>,
@@ -99,7 +99,7 @@ impl ShardIo {
         }
     }
 
-    /// Starts to serve a connection. `dial` is set if the server has opened it itself.
+    /// Starts serving a connection. `dial` is `Some` for outbound connections.
     fn open(&mut self, io: &mut impl Io, accepted: Accepted, dial: Option<Dial>) {
         self.poll_config(io);
         self.planted.count_connection();
@@ -184,7 +184,7 @@ impl ShardIo {
 
     /// Runs a few handshake steps and hands the finished connections to the engine.
     ///
-    /// Returns whether more steps can run at once, and the time of the next timer.
+    /// Returns whether more steps are ready to run, and the next timer deadline.
     fn run_handshakes(&mut self, io: &mut impl Io) -> (bool, Option<Instant>) {
         if self.handshakes.free_if_idle() {
             return (false, None);
@@ -325,7 +325,7 @@ impl ShardIo {
         self.sockets.recheck.is_running()
     }
 
-    /// Passes ready sockets to the TLS handshakes or to the engine.
+    /// Dispatches socket readiness events to the TLS handshakes or the engine.
     fn dispatch_ready(&mut self, io: &mut impl Io) {
         io.take_ready(&mut self.ready);
         for token in self.sockets.tls_readable.drain(..) {
@@ -497,7 +497,8 @@ impl Service for ShardIo {
     }
 }
 
-/// Returns a notification that a connection has data to read, even if its socket is empty.
+/// Creates a synthetic readable event, for a connection that may have data even though its socket
+/// is empty.
 fn readable(token: Token) -> engine::Ready {
     engine::Ready {
         key: key_of(token),
@@ -506,8 +507,8 @@ fn readable(token: Token) -> engine::Ready {
     }
 }
 
-/// Address and id of a connection that the engine does not know yet, for log lines. They look like
-/// those of the engine.
+/// Log prefix for a connection that has not been handed to the engine yet. It shows the address and
+/// id in the engine's format.
 #[derive(Clone, Copy, Debug)]
 struct PeerName {
     peer: SocketAddr,

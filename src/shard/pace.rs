@@ -11,21 +11,21 @@ use std::time::Duration;
 
 use gnatsd_core::time::Time;
 
-/// Intended duration of a busy turn.
+/// Target duration of an event loop turn under load.
 const TURN_TIME: Duration = Duration::from_millis(1);
-/// Work budget of the first busy turn after a quiet period.
+/// Work budget for the first busy turn after an idle period.
 const WORK_INITIAL: usize = 512 * 1024;
-/// Smallest work budget. Turns also become long if the thread has to wait for a CPU, and a smaller
-/// budget would only reduce the throughput then.
+/// Lower bound on the work budget. Turns also run long when the thread is waiting for a CPU, in
+/// which case shrinking the budget would only hurt throughput.
 const WORK_MIN: usize = 256 * 1024;
-/// Time without a busy turn after which the measurements no longer apply.
+/// Time without a busy turn after which the work budget resets to its initial value.
 const QUIET_TIME: Duration = Duration::from_millis(20);
 
-/// Work budget that follows the duration of recent turns.
+/// Adaptive work budget, tuned from the duration of recent event loop turns.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     work: usize,
-    /// Time at which `work` is replaced by [`WORK_INITIAL`].
+    /// When `work` expires and falls back to [`WORK_INITIAL`].
     until: Time,
 }
 
@@ -55,7 +55,8 @@ impl Pace {
 mod tests {
     use super::*;
 
-    /// Runs busy turns in which a unit of work takes `nanos`. Returns the duration of the last one.
+    /// Simulates busy turns at `nanos` nanoseconds per unit of work. Returns the duration of the
+    /// last turn.
     fn run(pace: &mut Pace, now: &mut Time, turns: usize, nanos: f64) -> Duration {
         let mut took = Duration::ZERO;
         for _ in 0..turns {

@@ -8,14 +8,14 @@
 //!
 //! An invalid value is ignored.
 
-/// Name of the environment variable that requests a panic.
+/// Environment variable that makes a shard panic, for testing.
 #[cfg(debug_assertions)]
 const VARIABLE: &str = "GNATSD_PLANTED_PANIC";
 
-/// Deliberate panic of a shard, if one was requested. Always empty in release builds.
+/// Test hook that makes a shard panic on request. Does nothing in release builds.
 #[derive(Debug, Default)]
 pub(super) struct PlantedPanic {
-    /// Number of connections until the panic. The last of them causes it.
+    /// Countdown of new connections. The shard panics when it reaches zero.
     #[cfg(debug_assertions)]
     left: Option<u64>,
 }
@@ -33,10 +33,10 @@ impl PlantedPanic {
         PlantedPanic::default()
     }
 
-    /// Counts a new connection of the shard.
+    /// Counts a new connection towards the deliberate panic, if one is configured.
     ///
     /// # Panics
-    /// Panics if this is the requested connection.
+    /// Panics when the countdown reaches zero.
     #[inline]
     pub(super) fn count_connection(&mut self) {
         #[cfg(debug_assertions)]

@@ -13,13 +13,13 @@ use super::config::{ConnectionTls, ShardConfig};
 use super::handshakes::Handshake;
 use super::sockets::{Socket, Sockets, Stage};
 
-/// Time after which no further certificate is checked in a turn.
+/// Time budget per event loop turn for revalidating certificates.
 const CHECKS_TIME: Duration = Duration::from_micros(250);
 
-/// Maximum number of sockets that are considered in a turn.
+/// Maximum number of sockets to scan per turn when revalidating certificates.
 const SOCKETS_PER_TURN: usize = 1024;
 
-/// Progress of checking the certificates of all clients on a shard.
+/// Progress of revalidating all client certificates on a shard.
 #[derive(Debug, Default)]
 pub(super) struct CertificateRecheck {
     /// Index of the next socket to check. `None` if there is nothing to do.
@@ -35,7 +35,7 @@ impl CertificateRecheck {
         self.next.is_some()
     }
 
-    /// Starts checking certificates from the first client. A check in progress starts over.
+    /// Starts revalidating all client certificates, restarting any pass already in progress.
     pub(super) fn start(&mut self) {
         *self = CertificateRecheck {
             next: Some(0),
@@ -43,7 +43,7 @@ impl CertificateRecheck {
         };
     }
 
-    /// Starts a check if the change of the options can affect certificates.
+    /// Starts revalidating client certificates if the configuration change could affect them.
     pub(super) fn config_changed(&mut self, old: &ShardConfig, new: &ShardConfig) {
         let Some(tls) = &new.tls else {
             self.next = None;
@@ -59,8 +59,8 @@ impl CertificateRecheck {
         }
     }
 
-    /// Checks a few certificates. Returns the clients to close. The list is empty unless the
-    /// `recheck` option is set.
+    /// Revalidates the next few client certificates and returns the clients to disconnect. The list
+    /// is empty unless the `recheck` option is set.
     pub(super) fn run(sockets: &mut Sockets) -> Vec<Token> {
         let mut untrusted = Vec::new();
         let config = Arc::clone(sockets.config.current());
@@ -116,8 +116,8 @@ impl CertificateRecheck {
     }
 }
 
-/// Checks the certificate of a finished handshake again if the trusted certificates may have
-/// changed since the handshake started.
+/// Revalidates a new client's certificate if the trusted certificates may have changed during its
+/// handshake.
 ///
 /// # Errors
 ///

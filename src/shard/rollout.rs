@@ -21,9 +21,8 @@ use crate::auth::Authenticator;
 
 /// Sends new options to all shards.
 ///
-/// The returned channel is disconnected when the options apply to all open connections. Only
-/// clients whose passwords are still being compared by bcrypt may keep their old permissions for
-/// longer.
+/// The returned channel disconnects once the options have been applied to all open connections.
+/// Only clients with a bcrypt check still in progress may keep their old permissions for longer.
 pub fn roll_out(shards: &[Handle<Control>], config: &Arc<ShardConfig>) -> Receiver<Infallible> {
     let (running, is_done) = bounded(0);
     let rollout = Rollout {
@@ -38,19 +37,20 @@ pub fn roll_out(shards: &[Handle<Control>], config: &Arc<ShardConfig>) -> Receiv
     is_done
 }
 
-/// Introduction of new options on all shards. Each shard drops its copy when the options apply to
-/// all its connections.
+/// Handle that tracks a configuration change across all shards. Each shard drops its clone once it
+/// has updated all its connections.
 #[derive(Clone, Debug)]
 pub struct Rollout {
     /// Number of shards that have not received the options yet.
     missing: Arc<AtomicUsize>,
     shards: Arc<[Handle<Control>]>,
-    /// Disconnects the channel of [`roll_out`] when the last copy is dropped.
+    /// Disconnects the channel returned by [`roll_out`] when the last clone is dropped.
     _running: Sender<Infallible>,
 }
 
 impl Rollout {
-    /// Records that this shard has received the options. Wakes up all shards if it is the last one.
+    /// Records that this shard has received the new configuration. The last shard to do so wakes
+    /// all shards.
     fn received(&self) {
         if self.missing.fetch_sub(1, Ordering::SeqCst) == 1 {
             for shard in &*self.shards {
@@ -64,18 +64,18 @@ impl Rollout {
     }
 }
 
-/// Options that a shard uses, and those that will replace them.
+/// A shard's current configuration and any pending replacements.
 #[derive(Debug)]
 pub(super) struct LiveConfig {
     current: Arc<ShardConfig>,
-    /// Authenticator from before the last change of the users. `None` when the current options
-    /// apply to all connections.
+    /// Authenticator that was in use before the user list last changed. `None` once all connections
+    /// have been updated.
     previous_users: Option<Arc<Authenticator>>,
     /// New options that some shards may not have received yet, oldest first.
     next: VecDeque<(Arc<ShardConfig>, Rollout)>,
     /// Whether this shard owns the routes to other servers.
     owns_routes: bool,
-    /// Rollouts of the current options, while they do not apply to all connections yet.
+    /// Configuration rollouts that have not yet been applied to all of this shard's connections.
     unfinished: Vec<Rollout>,
 }
 
@@ -96,8 +96,8 @@ impl LiveConfig {
         &self.current
     }
 
-    /// Returns the authenticator from before the last change of the users, if clients may still be
-    /// logged in through it.
+    /// Returns the previous authenticator, if clients that logged in with it may not have been
+    /// rechecked yet.
     pub(super) fn previous_users(&self) -> Option<&Authenticator> {
         self.previous_users.as_deref()
     }
@@ -116,8 +116,8 @@ impl LiveConfig {
         next.is_some_and(|(_, rollout)| rollout.is_received_by_all())
     }
 
-    /// Switches to new options and returns the part for the engine. Returns `None` if there are
-    /// none or some shards have not received them yet.
+    /// Switches to the next pending configuration and returns its engine settings. Returns `None`
+    /// if none is pending or not all shards have received it.
     #[inline]
     pub(super) fn switch(&mut self) -> Option<Arc<EngineConfig>> {
         if !self.is_next_ready() {
@@ -132,7 +132,7 @@ impl LiveConfig {
         Some(Arc::clone(&self.current.engine))
     }
 
-    /// Records that the current options apply to all connections.
+    /// Marks the current configuration as applied to all connections.
     #[inline]
     pub(super) fn finish(&mut self) {
         if !self.unfinished.is_empty() {

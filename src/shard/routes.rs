@@ -11,12 +11,12 @@ use super::control::Control;
 use crate::listen::{self, ConnectionIds};
 use crate::text::host_port;
 
-/// Opens connections to other servers, and reports which servers there are.
+/// Services that the cluster shard uses to dial peer servers and report their client URLs.
 #[derive(Clone, Debug)]
 pub struct RouteServices {
     /// Shard that owns the routes.
     pub shard: Handle<Control>,
-    /// Source of the ids of connections.
+    /// Connection id generator.
     pub ids: Arc<ConnectionIds>,
     /// Channel for reporting the client URLs of all other servers whenever these URLs change.
     pub client_urls: Sender<Vec<String>>,

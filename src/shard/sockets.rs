@@ -35,19 +35,21 @@ pub(super) struct Sockets {
     pub(super) counts: Arc<OpenCounts>,
     pub(super) memory: Arc<ClientMemory>,
     pub(super) shard: usize,
-    /// Options of the shard. A connection in its TLS handshake keeps those that it started with.
+    /// The shard's configuration. TLS handshakes in progress keep the configuration they started
+    /// with.
     pub(super) config: LiveConfig,
     pub(super) logins: Arc<LoginService>,
-    /// Opens connections to other servers. Only the shard that owns the routes has it.
+    /// Services for connecting to peer servers. `None` except on the shard that owns the routes.
     pub(super) route_services: Option<RouteServices>,
-    /// Buffers that all TLS sessions of the shard share. They hold no data between two calls.
+    /// Scratch buffers shared by all of the shard's TLS sessions. They hold no data between calls.
     pub(super) scratch: Scratch,
-    /// TLS connections that have decrypted data or the end of the stream to read, although their
-    /// sockets may be empty.
+    /// TLS connections with buffered plaintext or a pending EOF. They are readable even if their
+    /// sockets are empty.
     pub(super) tls_readable: Vec<Token>,
-    /// Memory for the list of writes in [`SocketEdge::send_each`]. It is empty between two calls.
+    /// Reusable allocation for the writes in [`SocketEdge::send_each`]. Empty between calls.
     writes: Vec<SocketWrite<'static>>,
-    /// Work that TLS has done since the engine last asked, as an equivalent number of copied bytes.
+    /// TLS processing cost not yet reported to the engine, expressed as an equivalent number of
+    /// copied bytes.
     hidden_work: usize,
     pub(super) recheck: CertificateRecheck,
 }
@@ -59,7 +61,7 @@ pub(super) struct Socket {
     pub(super) token: Token,
     /// Id of the connection.
     pub(super) cid: u64,
-    /// The connection is included in [`OpenCounts`]. A refused connection is not.
+    /// Whether the connection is included in [`OpenCounts`]. Refused connections are not.
     pub(super) is_counted: bool,
     pub(super) stage: Stage,
 }
@@ -69,7 +71,7 @@ pub(super) struct Socket {
 pub(super) enum Stage {
     /// The connection uses the NATS protocol without TLS.
     Clear,
-    /// The connection has not finished its TLS handshake. The engine does not know it yet.
+    /// The TLS handshake is in progress, and the connection has not been handed to the engine yet.
     Handshake(Box<Handshake>),
     /// The connection uses the NATS protocol over TLS.
     Tls(Box<Session>),
@@ -107,7 +109,7 @@ impl Sockets {
         self.slots[at] = Some(socket);
     }
 
-    /// Returns a number that is above all indices in use.
+    /// Returns an exclusive upper bound on the socket indices in use.
     pub(super) fn len(&self) -> usize {
         self.slots.len()
     }
@@ -117,7 +119,7 @@ impl Sockets {
         self.slots.get(at)?.as_ref()
     }
 
-    /// Returns a socket that does not use TLS.
+    /// Returns the socket for `key` if it is a plaintext connection.
     #[inline]
     fn find_clear(&self, key: ConnKey) -> Option<&Socket> {
         self.find(key.0 as usize)
@@ -147,14 +149,14 @@ impl Sockets {
         Some((socket, &mut self.scratch))
     }
 
-    /// Removes an ended connection from the number of open connections, if it was counted.
+    /// Decrements the open connection count, if the ended connection was included in it.
     pub(super) fn ended(&self, key: ConnKey) {
         if self.find(key.0 as usize).is_some_and(|s| s.is_counted) {
             self.counts.ended(self.shard);
         }
     }
 
-    /// Sends encrypted data that the socket had no room for before.
+    /// Flushes a TLS session's buffered ciphertext to its socket.
     ///
     /// Returns `false` if some data is left. The caller must then wait until the socket is writable
     /// again.
@@ -189,7 +191,7 @@ pub(super) fn write_log(line: &LogLine) {
     log::log!(level, "{}", line.text);
 }
 
-/// Returns the result of a write to a socket as the engine needs it.
+/// Converts the result of a socket write to the engine's `Sent` type.
 #[inline]
 fn sent(result: &io::Result<usize>) -> Sent {
     match result {
@@ -199,14 +201,14 @@ fn sent(result: &io::Result<usize>) -> Sent {
     }
 }
 
-/// Empties a list and returns its memory for writes with other lifetimes.
+/// Clears `writes` and reuses its allocation for a vector with a different lifetime.
 fn recycle<'a>(mut writes: Vec<SocketWrite<'_>>) -> Vec<SocketWrite<'a>> {
     writes.clear();
     // The standard library reuses the memory, because the types have the same size.
     writes.into_iter().map_while(|_| None).collect()
 }
 
-/// Gives the engine access to the sockets and lanes of its shard.
+/// Gives the engine access to its shard's sockets and inter-shard queues.
 pub(super) struct SocketEdge<'a, I> {
     pub(super) io: &'a mut I,
     pub(super) sockets: &'a mut Sockets,
@@ -214,8 +216,8 @@ pub(super) struct SocketEdge<'a, I> {
 }
 
 impl<I: Io> SocketEdge<'_, I> {
-    /// Checks the credentials of a client. The arguments of `check` are the configured users, and
-    /// the names in the certificate of the client if they identify its user.
+    /// Verifies a client's credentials by calling `check`. The closure receives the authenticator
+    /// and, if certificate mapping is enabled, the names in the client's certificate.
     fn check_credentials(
         &self,
         key: ConnKey,

@@ -4,18 +4,19 @@ use std::time::{Duration, Instant};
 
 use gnatsd_core::engine::TurnPart;
 
-/// Cause of the longest turn so far, and what the present turn did outside of the engine.
+/// Tracks what caused a shard's longest event loop turn, including activity outside the engine.
 #[derive(Debug, Default)]
 pub(super) struct TurnCause {
     /// Whether control messages were handled before the turn.
     pub(super) has_control_messages: bool,
-    /// Longest activity outside of the engine in the present turn.
+    /// Name and duration of the longest activity outside the engine in the current turn.
     activity: Option<(&'static str, Duration)>,
     longest: &'static str,
 }
 
 impl TurnCause {
-    /// Starts a turn. `start` is the time before its control messages.
+    /// Starts tracking a new turn. `start` must be taken before the turn's control messages are
+    /// handled.
     #[inline]
     pub(super) fn begin_turn(&mut self, start: Instant) {
         self.activity = None;
@@ -33,13 +34,13 @@ impl TurnCause {
         }
     }
 
-    /// Returns the duration of the longest activity outside of the engine in the present turn.
+    /// Returns the duration of the longest activity outside the engine in the current turn.
     pub(super) fn time_outside_engine(&self) -> Duration {
         self.activity.map_or(Duration::ZERO, |(_, took)| took)
     }
 
-    /// Stores the cause of the present turn, which is the longest so far. `part` is the largest
-    /// part of the engine's work.
+    /// Records the current turn as the longest so far and stores its cause. `part` is the engine
+    /// phase that did the most work.
     pub(super) fn record_longest_turn(&mut self, took: Duration, part: TurnPart) {
         self.longest = match self.activity {
             Some((name, longest)) if longest > took / 2 => name,

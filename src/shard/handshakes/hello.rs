@@ -6,14 +6,14 @@ use std::net::TcpStream;
 
 /// First byte of a TLS handshake record.
 const RECORD_HANDSHAKE: u8 = 0x16;
-/// Lowest major version number that no version of TLS uses.
+/// Record headers with a major version at or above this value are not TLS.
 const VERSION_END: u8 = 0x10;
 /// Length of a TLS record header in bytes: type, version and length.
 const HEADER_BYTES: usize = 5;
-/// Maximum number of bytes that are buffered of the first record.
+/// Maximum number of bytes to buffer from a client's first TLS record.
 ///
-/// A ClientHello usually has a few hundred bytes, or a few thousand with a large ticket or key
-/// share. The TLS session receives a longer record in parts.
+/// A ClientHello is usually a few hundred bytes, or a few thousand with a large ticket or key
+/// share. Longer records are fed to the TLS session in pieces.
 const HELLO_BYTES_MAX: usize = 4096;
 
 /// Buffer for an incomplete first TLS record. It uses no memory while it is empty.
@@ -30,7 +30,7 @@ pub(super) enum HelloState {
     /// New data has arrived, but the record is not complete yet. The data was moved to the buffer,
     /// because the socket would otherwise stay readable.
     Partial,
-    /// A TLS session can process the data. It is a complete record, the start of a long one, or
+    /// The data is ready for the TLS session: a complete record, the start of a long one, or
     /// invalid TLS.
     Ready,
     /// The client does not use TLS. Its data was left in the socket.
@@ -45,8 +45,8 @@ impl Hello {
         self.bytes.capacity()
     }
 
-    /// Checks which part of the first record has arrived. A record that arrives as a whole stays in
-    /// the socket.
+    /// Checks how much of the first TLS record has arrived. A record that arrives in one piece is
+    /// left in the socket.
     pub(super) fn poll(&mut self, stream: &TcpStream) -> HelloState {
         if is_processable(&self.bytes) {
             return HelloState::Ready;
@@ -87,7 +87,7 @@ impl Hello {
     }
 }
 
-/// Returns whether the client has neither sent unread data nor closed the connection.
+/// Returns `true` if the socket is still open and has no data to read.
 pub(super) fn is_silent(stream: &TcpStream) -> bool {
     matches!(stream.peek(&mut [0]), Err(error) if is_blocked(&error))
 }
@@ -96,7 +96,7 @@ fn is_blocked(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
 }
 
-/// Returns whether a TLS session can process these first bytes.
+/// Returns whether enough of the first record has arrived to hand it to a TLS session.
 fn is_processable(bytes: &[u8]) -> bool {
     match *bytes {
         [_, major, ..] if major >= VERSION_END => true,
@@ -108,12 +108,13 @@ fn is_processable(bytes: &[u8]) -> bool {
     }
 }
 
-/// Stream for a TLS handshake: the data buffered in [`Hello`], followed by the data of the socket.
+/// Stream for a TLS handshake that reads the data buffered in [`Hello`] before reading from the
+/// socket.
 #[derive(Debug)]
 pub(super) struct HandshakeStream<'a> {
     pub(super) hello: &'a mut Hello,
     pub(super) stream: &'a TcpStream,
-    /// Data has been read or written.
+    /// Whether any data has been read or written.
     pub(super) has_transferred: bool,
 }
 

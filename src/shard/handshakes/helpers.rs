@@ -18,16 +18,16 @@ use super::hello::HandshakeStream;
 use crate::shard::control::Control;
 use crate::tls::{Scratch, Session, Step};
 
-/// Threads for slow handshake steps. They start with the first step.
+/// Thread pool for slow TLS handshake steps. The threads are spawned on first use.
 #[derive(Debug)]
 pub(in crate::shard) struct HandshakeHelpers {
     to_threads: OnceLock<Sender<(Handle<Control>, SlowStep)>>,
-    /// CPUs on which the threads may run. Without this, a thread that is started by a pinned shard
-    /// would share the CPU of that shard.
+    /// CPU affinity for the helper threads. Without it, they would inherit the single CPU of the
+    /// pinned shard that spawns them.
     cpus: Option<CpuSet>,
 }
 
-/// Step of a TLS handshake that a separate thread runs.
+/// TLS handshake step to run on a helper thread.
 #[derive(Debug)]
 pub struct SlowStep {
     pub(super) token: Token,
@@ -39,11 +39,11 @@ pub struct SlowStep {
     pub(super) result: Option<Step>,
 }
 
-/// Result of preparing a slow step.
+/// Result of preparing a handshake step for a helper thread.
 pub(super) enum Prepared {
-    /// The rest of the handshake takes little time.
+    /// The rest of the handshake is cheap enough to run on the shard.
     Fast,
-    /// The socket must be ready first.
+    /// The handshake must wait for the socket to become ready.
     Blocked { wants_write: bool },
     /// The step can run on another thread.
     Slow(SlowStep),
@@ -59,8 +59,8 @@ impl Default for HandshakeHelpers {
 }
 
 impl HandshakeHelpers {
-    /// Runs a step on another thread, which then sends it to `shard`. Returns the step if there is
-    /// no such thread.
+    /// Runs a handshake step on a helper thread, which sends the result to `shard`. Returns the
+    /// step as `Err` if there are no helper threads.
     pub(in crate::shard) fn run(
         &self,
         shard: Handle<Control>,
@@ -102,7 +102,7 @@ impl HandshakeHelpers {
 }
 
 impl SlowStep {
-    /// Takes the TLS session of a handshake and the data that has arrived for it.
+    /// Moves a handshake's TLS session and pending input into a step that a helper thread can run.
     pub(super) fn prepare(
         handshake: &mut Handshake,
         stream: &TcpStream,
@@ -144,7 +144,8 @@ impl SlowStep {
         }
     }
 
-    /// Processes the data. The session keeps its reply until the shard sends it.
+    /// Feeds the buffered input to the TLS session. The reply stays in the session until the shard
+    /// sends it.
     pub(super) fn run(&mut self, scratch: &mut Scratch) {
         let mut input = Input(&self.input);
         self.result = Some(self.session.handshake(&mut input, scratch));
@@ -152,7 +153,7 @@ impl SlowStep {
     }
 }
 
-/// Simulated socket that has received some data and accepts none.
+/// In-memory stand-in for a socket. Reads come from a slice, and writes always return `WouldBlock`.
 struct Input<'a>(&'a [u8]);
 
 impl Read for Input<'_> {

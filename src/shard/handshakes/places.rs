@@ -7,45 +7,45 @@ use gnatsd_shards::Token;
 
 use super::{Handshake, Sockets, find};
 
-/// Maximum number of handshakes on a shard that hold a place. See [`Places`].
+/// Number of concurrency slots for TLS handshakes on each shard. See [`Places`].
 const PLACES_MAX: usize = 1024;
-/// Time after which a handshake loses its place to one that waits.
+/// How long a handshake may hold its concurrency slot before it must yield to a waiting one.
 ///
-/// A shard can start about [`PLACES_MAX`] handshakes in this time. So its CPU limits the rate of
-/// handshakes, and slow clients do not.
+/// A shard can start about [`PLACES_MAX`] handshakes in this time, so the handshake rate is limited
+/// by the CPU rather than by slow clients.
 const PLACE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Limits how many TLS handshakes run at once. Each needs a place to start.
+/// Concurrency limiter for TLS handshakes. Each handshake needs a slot (a "place") to start.
 ///
-/// A handshake can continue after it has lost its place. Under heavy load, new handshakes have to
-/// wait, so that those in progress can finish.
+/// A handshake may continue after losing its slot. Under heavy load, new handshakes wait so that
+/// those in progress can finish.
 #[derive(Debug, Default)]
 pub(super) struct Places {
-    /// Start time, token and connection id of each handshake that got a place, oldest first. Some
-    /// may have lost it since.
+    /// Start time, token and connection id of each handshake that was given a slot, oldest first.
+    /// May contain stale entries.
     started: VecDeque<(Instant, Token, u64)>,
-    /// Token and connection id of each handshake that waits for a place. Some may have ended. Empty
-    /// while a place is free.
+    /// Token and connection id of each handshake waiting for a slot. May contain stale entries.
+    /// Empty while a slot is free.
     waiting: VecDeque<(Token, u64)>,
-    /// Number of places in use.
+    /// Number of handshake slots in use.
     count: usize,
 }
 
-/// What to do with the handshake that has held its place longest.
+/// What to do with the handshake that has held its concurrency slot the longest.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum PlaceAction {
-    /// Check again at this time. `None` means that no other handshake waits for a place.
+    /// Check again at the given time. `None` means that no handshake is waiting for a slot.
     Wait(Option<Instant>),
-    /// Give its place to another handshake, and let it continue.
+    /// Let the handshake continue, but give its slot to a waiting one.
     Release,
-    /// End the handshake, because it uses memory for an incomplete message.
+    /// Abort the handshake, because it is holding memory for an incomplete TLS message.
     Abort(Token),
 }
 
 impl Places {
-    /// Gives `handshake` a place to start, unless it already has one.
+    /// Acquires a concurrency slot for `handshake`, unless it already has one.
     ///
-    /// Returns `false` if no place is free. The handshake then waits until
+    /// Returns `false` if no slot is free. The handshake then waits until
     /// [`reassign`](Self::reassign) gives it one.
     pub(super) fn take(
         &mut self,
@@ -66,8 +66,8 @@ impl Places {
         true
     }
 
-    /// Frees a place and gives it to the next waiting handshake. Returns the token of that
-    /// handshake, or `None` if none is waiting.
+    /// Releases a concurrency slot to the next waiting handshake. Returns that handshake's token,
+    /// or `None` if none is waiting.
     pub(super) fn reassign(&mut self, sockets: &mut Sockets) -> Option<Token> {
         self.count = self.count.saturating_sub(1);
         while let Some((token, cid)) = self.waiting.pop_front() {
@@ -80,8 +80,8 @@ impl Places {
         None
     }
 
-    /// Returns what to do with the handshake that has held its place longest. Call this again until
-    /// the result is [`PlaceAction::Wait`].
+    /// Decides what to do with the handshake that has held its slot the longest. Call this
+    /// repeatedly until it returns [`PlaceAction::Wait`].
     pub(super) fn check_oldest(&mut self, sockets: &mut Sockets, now: Instant) -> PlaceAction {
         while let Some(&(at, token, cid)) = self.started.front() {
             let Some(handshake) = find(sockets, token, cid).filter(|h| h.has_place) else {
