@@ -6,49 +6,48 @@ use std::fmt::{self, Write};
 
 use jiff::Timestamp;
 
-/// Maximum length of the text of a log line in bytes. The rest of a longer text is replaced by
-/// [`CUT_MARK`].
+/// Maximum length of a log message, in bytes. Anything beyond it is replaced with [`CUT_MARK`].
 ///
-/// A line of this length and all its prefixes fit into one datagram of a syslog server.
+/// A message of this length, including all prefixes, fits in a single syslog datagram.
 const TEXT_BYTES_MAX: usize = 32 * 1024;
-/// End of a text that was longer than [`TEXT_BYTES_MAX`].
+/// Suffix appended to a log message that was truncated to [`TEXT_BYTES_MAX`].
 const CUT_MARK: &str = "... [line cut after 32 KiB]";
 
 /// Severity of a log line, from highest to lowest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Severity {
-    /// Error after which the process ends.
+    /// Error that terminates the process.
     Fatal,
-    /// Error that the server survives.
+    /// Error that does not stop the server.
     Error,
     /// Problem that the operator should know about.
     Warn,
-    /// Event of the normal operation.
+    /// Routine event during normal operation.
     Info,
-    /// Detail for finding problems.
+    /// Detailed information for troubleshooting.
     Debug,
-    /// Protocol line of a client.
+    /// Trace of client protocol traffic.
     Trace,
 }
 
-/// Log line without the prefix of its target.
+/// Log line that has not yet been formatted for a specific target.
 #[derive(Debug)]
 pub(super) struct Line {
-    /// Number of the line in the queue, from 1. 0 if the line was not queued.
+    /// Sequence number assigned by the log queue, starting at 1. 0 if the line was not queued.
     pub(super) number: u64,
     /// Severity of the line.
     pub(super) severity: Severity,
-    /// Time of the event.
+    /// When the logged event occurred.
     pub(super) time: Timestamp,
-    /// Text without line breaks.
+    /// Log message. Never contains line breaks.
     pub(super) text: String,
-    /// Number of lost lines to report if this line cannot be written. An ordinary line counts as 1.
-    /// A report of lost lines counts as the number that it reports.
+    /// Number of lines to report as lost if writing this line fails. This is 1 for an ordinary
+    /// line; a line that itself reports lost lines carries their count.
     pub(super) loss: u64,
 }
 
 impl Line {
-    /// Creates a line that the log thread adds itself.
+    /// Creates a status line that originates in the log thread itself.
     pub(super) fn note(severity: Severity, text: fmt::Arguments<'_>) -> Self {
         Line {
             number: 0,
@@ -59,7 +58,7 @@ impl Line {
         }
     }
 
-    /// Creates a line that reports a number of lost lines.
+    /// Creates a line reporting how many log lines were lost, and why.
     pub(super) fn loss(lines: u64, reason: &str) -> Self {
         let noun = if lines == 1 { "line was" } else { "lines were" };
         Line {
@@ -72,8 +71,7 @@ impl Line {
     }
 }
 
-/// Formats the text of a log line. It has at most [`TEXT_BYTES_MAX`] bytes and contains no line
-/// breaks.
+/// Formats a log message as a single line, truncated to [`TEXT_BYTES_MAX`] bytes.
 pub(super) fn log_text(text: fmt::Arguments<'_>) -> String {
     let mut limited = LimitedText(String::new());
     // The only possible error is that the text was cut.
@@ -86,7 +84,7 @@ pub(super) fn log_text(text: fmt::Arguments<'_>) -> String {
     }
 }
 
-/// String that accepts no more text after [`TEXT_BYTES_MAX`] bytes.
+/// String buffer capped at [`TEXT_BYTES_MAX`] bytes.
 struct LimitedText(String);
 
 impl Write for LimitedText {

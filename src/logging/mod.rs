@@ -31,42 +31,41 @@ pub use target::Destination;
 use target::Target;
 use writer::Writer;
 
-/// Target of log records for fatal errors, which get the tag `[FTL]`. The process ends after such
-/// an error.
+/// `log` target for errors that terminate the process. These records are tagged `[FTL]`.
 pub const FATAL: &str = "gnatsd::fatal";
-/// Maximum time that [`Log::flush`] takes.
+/// Timeout for [`Log::flush`].
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Log of the process, which the macros of the crate `log` write to.
+/// Global logger behind the `log` crate's macros.
 static INSTALLED: OnceLock<Log> = OnceLock::new();
 
-/// Waits until the queued log lines are written, so that a line is in the log before the client
-/// gets the response that the line explains.
+/// Blocks until all queued log lines have been written. Call this before responding to a client, so
+/// that the reason for the response is logged first.
 ///
-/// Returns at once if the target accepts nothing. A slow target delays the caller by up to 20 ms,
-/// and by less if it stays slow.
+/// Returns immediately if the log target is stalled. A slow target delays the caller by up to 20
+/// ms, and by less if it stays slow.
 pub fn wait_for_log() {
     if let Some(log) = INSTALLED.get() {
         log.shared.queue.wait_for_lines();
     }
 }
 
-/// Settings of the log.
+/// Logging configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogOptions {
-    /// Where the log is written to.
+    /// Where log output goes.
     pub destination: Destination,
-    /// Log debug lines.
+    /// Whether to log debug messages.
     pub debug: bool,
-    /// Log protocol lines.
+    /// Whether to log protocol traces.
     pub trace: bool,
-    /// Start each line with the time. Syslog lines always contain the time.
+    /// Whether to prefix each line with a timestamp. Syslog lines always have one.
     pub time: bool,
-    /// Log the time in UTC instead of local time. This does not apply to syslog.
+    /// Whether timestamps use UTC instead of local time. Ignored for syslog.
     pub utc: bool,
 }
 
-/// Handle to the running log.
+/// Handle to the running logger.
 #[derive(Clone, Debug)]
 pub struct Log {
     shared: Arc<Shared>,
@@ -75,16 +74,16 @@ pub struct Log {
 #[derive(Debug)]
 struct Shared {
     queue: Arc<Queue>,
-    /// Selects the modules whose lines are logged.
+    /// Per-module log filter.
     modules: env_logger::Logger,
-    /// Debug lines are logged. `log::max_level` is not enough to know this, because protocol lines
-    /// can be logged without them.
+    /// Whether debug logging is enabled. This cannot be derived from `log::max_level`, because
+    /// tracing can be on while debug logging is off.
     has_debug_lines: AtomicBool,
-    /// Settings in use.
+    /// Current logging configuration.
     options: Mutex<LogOptions>,
 }
 
-/// New settings of a running log, with their open target.
+/// New logging configuration whose target is already open, ready to be applied.
 #[derive(Debug)]
 pub struct PreparedLog {
     options: LogOptions,
@@ -93,11 +92,11 @@ pub struct PreparedLog {
 }
 
 impl Log {
-    /// Starts the log thread, and makes it the log of the process.
+    /// Starts the log thread and installs the global logger.
     ///
     /// # Errors
     ///
-    /// Returns the error text of gnatsd 1.2.0 if the target cannot be opened.
+    /// Returns the same error message as gnatsd 1.2.0 if the target cannot be opened.
     pub fn start(options: &LogOptions) -> Result<Log, String> {
         let log = Log::spawn(options)?;
         let installed = INSTALLED.get_or_init(|| log);
@@ -133,11 +132,11 @@ impl Log {
         })
     }
 
-    /// Opens the target of new settings, and keeps the current one in use.
+    /// Opens the log target for a new configuration without switching to it yet.
     ///
     /// # Errors
     ///
-    /// Returns the error text of gnatsd 1.2.0 if the target cannot be opened.
+    /// Returns the same error message as gnatsd 1.2.0 if the target cannot be opened.
     pub fn prepare(&self, options: &LogOptions) -> Result<PreparedLog, String> {
         let is_same = self.options().destination == options.destination;
         let target = (!is_same)
@@ -149,7 +148,8 @@ impl Log {
         })
     }
 
-    /// Replaces the settings of the log. Lines that were logged before go to the old target.
+    /// Switches to a prepared logging configuration. Lines logged earlier still go to the old
+    /// target.
     pub fn apply(&self, prepared: PreparedLog) {
         let PreparedLog { options, target } = prepared;
         self.shared.queue.push_command(Command::Replace {
@@ -176,8 +176,8 @@ impl Log {
         });
     }
 
-    /// Opens the log file again, for example after it was moved by log rotation. Does not wait
-    /// until the file is open.
+    /// Asks the log thread to reopen the log file, for example after log rotation. Returns
+    /// immediately.
     pub fn reopen(&self) {
         if matches!(self.options().destination, Destination::File { .. }) {
             self.shared.queue.push_command(Command::Reopen);

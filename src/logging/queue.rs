@@ -13,94 +13,95 @@ use jiff::Timestamp;
 use super::line::{Line, Severity};
 use super::target::Target;
 
-/// Maximum size of the queue in bytes, without [`RESERVE_BYTES`]. It includes the lines that are
-/// being written.
+/// Capacity of the log queue in bytes, excluding [`RESERVE_BYTES`]. Lines that are being written
+/// count towards it.
 const QUEUE_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Size of the queue in bytes at which a full queue accepts lines again. The lost lines are thus in
-/// a few places of the log, and not spread over it.
+/// Size in bytes to which a full log queue must drain before it accepts lines again. This confines
+/// losses to a few gaps instead of scattering them throughout the log.
 const RESUME_BYTES: usize = QUEUE_BYTES_MAX / 2;
-/// Additional room for lines that are neither debug nor protocol lines, in bytes. Tracing thus
-/// never displaces errors, or the result of a reload.
+/// Extra queue capacity reserved for lines above debug level, in bytes. It keeps trace output from
+/// crowding out errors and reload results.
 const RESERVE_BYTES: usize = 1024 * 1024;
-/// Time limit for a call to the log target. After a longer call, the target counts as stalled.
+/// How long a call to the log target may take before the target is considered stalled.
 const CALL_MAX: Duration = Duration::from_millis(20);
-/// Shortest time limit for a call to the log target. The limit falls to this value if the target
-/// stalls several times in a row.
+/// Lower bound for the log target's stall timeout, which shrinks when the target stalls repeatedly.
 const CALL_MIN: Duration = Duration::from_millis(1);
-/// Maximum time that [`Queue::wait_for_lines`] takes, as a multiple of the maximum duration of a
-/// call. On a busy machine, the log thread may get no CPU for a while although the target is fast.
+/// Timeout for [`Queue::wait_for_lines`], as a multiple of the per-call time limit. The margin is
+/// needed on a busy machine, where the log thread may be starved of CPU even if the target is fast.
 const CALLS_PER_WAIT: u32 = 10;
-/// Capacity that an empty log queue keeps, in entries.
+/// Number of entries that stay allocated when the log queue is empty.
 const ENTRIES_KEPT: usize = 1024;
 
-/// Entry of the queue.
+/// Item in the log queue: a line or a command.
 #[derive(Debug)]
 pub(super) enum Entry {
-    /// Line to write.
+    /// Log line to be written.
     Line(Line),
-    /// Change of the target that applies to all later lines.
+    /// Command that changes the log target for all subsequent lines.
     Command(Command),
 }
 
 impl Entry {
-    /// Returns whether this is a line that a thread has queued, and not one about the log itself.
+    /// Returns `true` for a regular log line, as opposed to a command or one of the logger's own
+    /// status lines.
     pub(super) fn is_queued_line(&self) -> bool {
         matches!(self, Entry::Line(line) if line.number > 0)
     }
 }
 
-/// Change of the target.
+/// Instruction for the log thread to reopen or reconfigure its target.
 #[derive(Debug)]
 pub(super) enum Command {
-    /// Opens the log file again, for example after log rotation has moved it.
+    /// Reopens the log file, for example after log rotation has moved it.
     Reopen,
-    /// Changes the time in the lines, and replaces the target unless it is `None`.
+    /// Updates the timestamp settings and, if a new log target is given, switches to it.
     Replace {
         target: Option<Target>,
-        /// Lines start with the time.
+        /// Whether each line starts with a timestamp.
         has_time: bool,
-        /// The time is in UTC.
+        /// Whether timestamps are in UTC.
         is_utc: bool,
     },
 }
 
-/// Queue of the log. See the [module documentation](self).
+/// Bounded queue that passes log lines to the log thread. See the [module documentation](self).
 #[derive(Debug)]
 pub(super) struct Queue {
     state: Mutex<State>,
-    /// Signals new entries to the log thread.
+    /// Wakes the log thread when new entries arrive.
     filled: Condvar,
-    /// Signals progress of the log thread to the threads that wait for it.
+    /// Wakes waiting threads when the log thread makes progress.
     progressed: Condvar,
 }
 
 #[derive(Debug)]
 struct State {
     entries: VecDeque<Entry>,
-    /// Size of all lines that are queued or being written, in bytes. Lines without a number are
-    /// not included.
+    /// Total size of the lines that are queued or being written, in bytes. Excludes the logger's
+    /// own unnumbered status lines.
     bytes: usize,
-    /// The queue was full, and is still larger than [`RESUME_BYTES`].
+    /// Set when the queue fills up, and cleared once it has drained to [`RESUME_BYTES`].
     is_full: bool,
-    /// Number of lost lines that have not been reported.
+    /// Number of dropped lines not yet reported in the log.
     lost: u64,
-    /// Number of the last queued line.
+    /// Sequence number of the most recently queued line.
     last_queued: u64,
-    /// Number of the last line that was written or given up.
+    /// Sequence number of the last line that was written or discarded.
     last_done: u64,
-    /// The target accepts nothing at the moment. Nobody waits for the log while this is set.
+    /// Whether the log target has stopped accepting data. While this is set, threads do not wait
+    /// for their lines to be written.
     is_stalled: bool,
-    /// Number of the last line that was queued before the target accepted lines again. Nobody waits
-    /// for this backlog, either.
+    /// Sequence number of the last line queued during a stall. Threads do not wait for the log
+    /// until this backlog has been cleared.
     backlog_end: u64,
-    /// Start of the current call to the target.
+    /// When the ongoing call to the log target started, if there is one.
     call_since: Option<Instant>,
-    /// Duration of a call after which the target counts as stalled, between [`CALL_MIN`] and
-    /// [`CALL_MAX`].
+    /// How long a call may take before the log target is considered stalled. Ranges from
+    /// [`CALL_MIN`] to [`CALL_MAX`].
     call_limit: Duration,
-    /// The log thread waits for entries.
+    /// Whether the log thread is waiting for new entries.
     is_writer_idle: bool,
-    /// Lowest number of a line that a thread waits for. `u64::MAX` if no thread waits.
+    /// Lowest line number that any thread is waiting on, or `u64::MAX` if none is waiting.
     awaited: u64,
 }
 
@@ -110,7 +111,7 @@ impl State {
         self.is_stalled || self.last_done < self.backlog_end
     }
 
-    /// Reports the lost lines at this place of the log.
+    /// Queues a notice with the number of dropped lines, if any were dropped.
     fn report_losses(&mut self) {
         if self.lost > 0 {
             let line = Line::loss(mem::take(&mut self.lost), "the log could not keep up");
@@ -119,7 +120,7 @@ impl State {
     }
 }
 
-/// Returns the memory that a line needs, in bytes.
+/// Returns the memory footprint of a log line, in bytes.
 fn size(line: &Line) -> usize {
     size_of::<Entry>() + line.text.capacity()
 }
@@ -151,7 +152,7 @@ impl Queue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues a line. If the queue is full, the line is lost.
+    /// Queues a log line, or drops it if the queue is full.
     pub(super) fn push_line(&self, severity: Severity, text: String) {
         let mut state = self.lock();
         let line = Line {
@@ -182,7 +183,7 @@ impl Queue {
         self.push(state, Entry::Line(line));
     }
 
-    /// Queues a command. This always succeeds.
+    /// Queues a command for the log thread, even if the queue is full.
     pub(super) fn push_command(&self, command: Command) {
         self.push(self.lock(), Entry::Command(command));
     }
@@ -221,7 +222,7 @@ impl Queue {
         into.append(&mut self.lock().entries);
     }
 
-    /// Subtracts written or discarded lines from the size of the queue.
+    /// Releases the queue space held by lines that have been written or discarded.
     pub(super) fn finish<'a>(&self, lines: impl Iterator<Item = &'a Line>) {
         let (mut bytes, mut last) = (0, 0);
         for line in lines.filter(|line| line.number > 0) {
@@ -239,7 +240,7 @@ impl Queue {
         }
     }
 
-    /// Releases all threads that wait for the log, because the target accepts nothing.
+    /// Marks the log target as stalled and releases all threads waiting on it.
     ///
     /// [`Queue::wait_for_lines`] returns immediately until the target has caught up.
     pub(super) fn mark_stalled(&self) {
@@ -250,7 +251,7 @@ impl Queue {
         }
     }
 
-    /// Wakes all threads that wait for the log. Those that continue to wait set `awaited` again.
+    /// Wakes all threads waiting on the log. Any thread that keeps waiting sets `awaited` again.
     fn wake_waiting(&self, mut state: MutexGuard<'_, State>) {
         let awaited = mem::replace(&mut state.awaited, u64::MAX);
         drop(state);
@@ -259,7 +260,8 @@ impl Queue {
         }
     }
 
-    /// Calls the target. If the call takes long, the threads that wait for the log continue.
+    /// Runs a call to the log target and records when it started, so that waiting threads can
+    /// detect a stall.
     pub(super) fn watch<T>(&self, call: impl FnOnce() -> T) -> T {
         self.lock().call_since = Some(Instant::now());
         let result = call();
@@ -267,12 +269,11 @@ impl Queue {
         result
     }
 
-    /// Waits until all lines that are queued now have been written.
+    /// Blocks until all currently queued lines have been written.
     ///
-    /// Returns early if the target accepts nothing, or if a call to it takes longer than
-    /// [`CALL_MAX`]. Later calls of this function return immediately until the target has caught
-    /// up. While the target stays slow, the time limit falls to [`CALL_MIN`], so that it hardly
-    /// delays anybody.
+    /// Returns early if the log target stops accepting data or a call to it exceeds [`CALL_MAX`].
+    /// From then on, this method returns immediately until the target has caught up. If the target
+    /// stays slow, the limit shrinks to [`CALL_MIN`] to keep delays negligible.
     pub(super) fn wait_for_lines(&self) {
         let mut state = self.lock();
         let (last, limit) = (state.last_queued, state.call_limit);
@@ -297,15 +298,16 @@ impl Queue {
         self.wake_waiting(state);
     }
 
-    /// Waits until all lines that are queued now have been written. Returns `false` after `limit`.
+    /// Blocks until all currently queued lines have been written. Returns `false` if `limit`
+    /// elapses first.
     pub(super) fn flush(&self, limit: Duration) -> bool {
         let state = self.lock();
         let last = state.last_queued;
         self.wait(state, last, limit, |_| false).last_done >= last
     }
 
-    /// Waits until the line with the number `last` has been written, until `gives_up` returns
-    /// `true`, or until `limit` has passed.
+    /// Blocks until line number `last` has been written, `gives_up` returns `true`, or `limit`
+    /// elapses.
     fn wait<'a>(
         &self,
         state: MutexGuard<'a, State>,
@@ -338,7 +340,7 @@ mod tests {
         queue.push_line(Severity::Debug, text.to_owned());
     }
 
-    /// Takes all entries, and returns their lines.
+    /// Drains the queue and returns the log lines it contained.
     fn take(queue: &Queue) -> Vec<Line> {
         let mut entries = VecDeque::new();
         queue.take_available(&mut entries);

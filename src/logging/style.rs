@@ -9,26 +9,26 @@ use jiff::tz::TimeZone;
 
 use super::line::{Line, Severity};
 
-/// Facility "daemon" of syslog, for the local syslog daemon.
+/// Syslog facility code "daemon", used for the local syslog daemon.
 const FACILITY_DAEMON: u8 = 3;
-/// Facility "kern" of syslog. gnatsd 1.2.0 uses it for remote servers.
+/// Syslog facility code "kern", which gnatsd 1.2.0 uses for remote servers.
 const FACILITY_KERN: u8 = 0;
 
-/// Format of log lines.
+/// Output format for log lines.
 #[derive(Debug)]
 pub(super) struct Style {
     prefix: Prefix,
-    /// Clock for the time in each line. `None` means lines without a time.
+    /// Timestamp formatter, or `None` if timestamps are disabled.
     clock: Option<Clock>,
     pid: u32,
 }
 
 #[derive(Debug)]
 enum Prefix {
-    /// `[pid] 2026/01/31 15:04:05.000000 [INF] `
+    /// Prefix for files and standard error: `[pid] 2026/01/31 15:04:05.000000 [INF] `.
     Plain { has_colours: bool },
-    /// `<29>Jan 31 15:04:05 gnatsd[pid]: `, with the name of the machine before the program for
-    /// remote servers.
+    /// Syslog prefix: `<29>Jan 31 15:04:05 gnatsd[pid]: `. For remote servers, the host name
+    /// precedes the program name.
     Syslog {
         facility: u8,
         host: Option<String>,
@@ -37,7 +37,7 @@ enum Prefix {
 }
 
 impl Style {
-    /// Format for files and standard error.
+    /// Returns the log format for files and standard error.
     pub(super) fn plain(has_colours: bool, has_time: bool, is_utc: bool) -> Self {
         Style {
             prefix: Prefix::Plain { has_colours },
@@ -46,17 +46,17 @@ impl Style {
         }
     }
 
-    /// Format for the local syslog daemon.
+    /// Returns the log format for the local syslog daemon.
     pub(super) fn local_syslog() -> Self {
         Style::syslog(FACILITY_DAEMON, None)
     }
 
-    /// Format for a syslog server behind a Unix socket.
+    /// Returns the log format for a syslog server on a Unix socket.
     pub(super) fn unix_syslog() -> Self {
         Style::syslog(FACILITY_KERN, None)
     }
 
-    /// Format for a syslog server in the network.
+    /// Returns the log format for a remote syslog server.
     pub(super) fn remote_syslog() -> Self {
         let host = rustix::system::uname().nodename().to_string_lossy().into();
         Style::syslog(FACILITY_KERN, Some(host))
@@ -81,7 +81,7 @@ impl Style {
         }
     }
 
-    /// Appends a line with its line break to `out`.
+    /// Formats a log line and appends it to `out`, followed by a newline.
     pub(super) fn write(&mut self, line: &Line, out: &mut Vec<u8>) {
         // Writing to memory cannot fail.
         let _ = self.write_prefix(line, out);
@@ -122,7 +122,7 @@ impl Style {
     }
 }
 
-/// Returns the tag of a severity and the number of its terminal colour.
+/// Returns the tag and terminal colour code for a severity.
 fn tag(severity: Severity) -> (&'static str, u8) {
     match severity {
         Severity::Fatal => ("FTL", 31),
@@ -134,7 +134,7 @@ fn tag(severity: Severity) -> (&'static str, u8) {
     }
 }
 
-/// Returns the severity code of syslog. gnatsd 1.2.0 sends protocol lines as notices, too.
+/// Maps a severity to its syslog code. Traces are sent as notices, as in gnatsd 1.2.0.
 fn syslog_severity(severity: Severity) -> u8 {
     match severity {
         Severity::Fatal => 2,
@@ -145,13 +145,13 @@ fn syslog_severity(severity: Severity) -> u8 {
     }
 }
 
-/// Formats times to the second. It remembers the last text, because most lines are logged in the
-/// same second as the line before.
+/// Timestamp formatter with one-second resolution. It caches its last result, since consecutive
+/// lines usually fall within the same second.
 #[derive(Debug)]
 struct Clock {
     pattern: &'static str,
     is_utc: bool,
-    /// Second of `text`, counted from 1970.
+    /// Unix timestamp that the cached `text` represents, in seconds.
     second: i64,
     text: String,
 }
@@ -189,7 +189,7 @@ impl Clock {
 mod tests {
     use super::*;
 
-    /// Formats a line with process id 7, and with the time 1970-01-01 00:00:05.000042 UTC.
+    /// Formats a sample line with process ID 7 and the timestamp 1970-01-01 00:00:05.000042 UTC.
     fn format(mut style: Style, severity: Severity) -> String {
         style.pid = 7;
         if let Some(clock) = &mut style.clock {

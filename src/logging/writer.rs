@@ -12,7 +12,7 @@ use crate::text::error_text;
 
 /// Approximate number of bytes that are formatted and written at a time.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// Maximum time until a command is executed while the target accepts nothing.
+/// Maximum delay before a reopen or replace command runs while the log target is stalled.
 const COMMAND_DELAY: Duration = Duration::from_millis(50);
 
 /// State of the log thread.
@@ -21,13 +21,13 @@ pub(super) struct Writer {
     queue: Arc<Queue>,
     target: Target,
     style: Style,
-    /// Entries that were taken from the queue and are not written completely.
+    /// Entries taken from the log queue but not yet fully written.
     entries: VecDeque<Entry>,
-    /// Formatted text of the first entries. It is empty, or ends with the end of a line.
+    /// Output buffer holding the oldest entries as formatted text. Always contains whole lines.
     chunk: Vec<u8>,
-    /// Number of bytes of `chunk` that the target has accepted.
+    /// Number of bytes in `chunk` that have already been written.
     sent: usize,
-    /// Number of lines that could not be written, and the last reason.
+    /// Number of lines that could not be written, and the most recent error.
     failed: Option<(u64, String)>,
 }
 
@@ -44,7 +44,7 @@ impl Writer {
         }
     }
 
-    /// Writes the log until the process ends.
+    /// Runs the log thread's write loop until the process exits.
     pub(super) fn run(mut self) {
         loop {
             if self.entries.is_empty() {
@@ -54,7 +54,8 @@ impl Writer {
         }
     }
 
-    /// Executes the first entry if it is a command. Otherwise writes lines once.
+    /// Executes the next entry if it is a command, or else makes one attempt to write pending
+    /// lines.
     fn step(&mut self) {
         if let Some(Entry::Command(_)) = self.entries.front() {
             if let Some(Entry::Command(command)) = self.entries.pop_front() {
@@ -74,7 +75,8 @@ impl Writer {
         }
     }
 
-    /// Formats the lines before the next command, up to [`CHUNK_BYTES`].
+    /// Formats pending lines into the output buffer, stopping at the next command or at
+    /// [`CHUNK_BYTES`].
     fn format_chunk(&mut self) {
         self.insert_lines(Vec::new());
         for entry in &self.entries {
@@ -86,14 +88,14 @@ impl Writer {
         }
     }
 
-    /// Discards the formatted text. Lines that were not written completely are formatted again.
+    /// Clears the output buffer, so that any lines not fully written will be formatted again.
     fn format_again(&mut self) {
         self.chunk.clear();
         self.sent = 0;
     }
 
-    /// Inserts lines before all pending entries. If earlier lines could not be written, also
-    /// inserts a report of their number after the new lines.
+    /// Inserts `lines` ahead of all pending entries. If earlier writes failed, a notice with the
+    /// number of lost lines follows them.
     fn insert_lines(&mut self, mut lines: Vec<Line>) {
         let failed = self.failed.take();
         lines.extend(failed.map(|(count, reason)| Line::loss(count, &reason)));
@@ -102,7 +104,8 @@ impl Writer {
         }
     }
 
-    /// Removes the lines that the target has accepted completely.
+    /// Records that `count` bytes were written, removes the completed lines, and rotates the log
+    /// file if needed.
     fn accepted(&mut self, count: usize) {
         let accepted = &self.chunk[self.sent..self.sent + count];
         let lines = count_lines(accepted);
@@ -123,7 +126,7 @@ impl Writer {
         }
     }
 
-    /// Removes the remaining lines of the chunk, and reports them as lost with the next lines.
+    /// Drops the unwritten lines in the output buffer. The loss is reported with the next write.
     fn give_up_chunk(&mut self, reason: &str) {
         let lines = count_lines(&self.chunk[self.sent..]);
         let lost = self.remove_lines(lines);
@@ -133,8 +136,8 @@ impl Writer {
         }
     }
 
-    /// Removes the first `count` lines. Returns the number to report as lost if these lines were
-    /// not written.
+    /// Removes the first `count` pending lines. Returns how many lines to report as lost if they
+    /// were never written.
     fn remove_lines(&mut self, count: usize) -> u64 {
         let lines = || {
             self.entries
@@ -206,7 +209,7 @@ impl Writer {
     }
 }
 
-/// Returns the number of complete lines.
+/// Counts the complete lines in `text`.
 fn count_lines(text: &[u8]) -> usize {
     text.iter().filter(|&&byte| byte == b'\n').count()
 }
@@ -220,7 +223,7 @@ mod tests {
     use super::super::target::Destination;
     use super::*;
 
-    /// Creates a log without its thread.
+    /// Creates a log writer without spawning its thread.
     fn writer(path: &Path, size_limit: u64, files_max: usize) -> Writer {
         let destination = Destination::File {
             path: path.to_owned(),
@@ -232,7 +235,7 @@ mod tests {
         Writer::new(Arc::new(Queue::new()), target, style)
     }
 
-    /// Logs lines, and writes everything that is queued.
+    /// Logs `lines` and writes out the whole queue.
     fn log(writer: &mut Writer, lines: &[&str]) {
         for line in lines {
             writer.queue.push_line(Severity::Info, (*line).to_owned());
@@ -247,7 +250,7 @@ mod tests {
         panic!("the writer adds more and more lines: {:?}", writer.entries);
     }
 
-    /// Returns the texts of the lines in a file.
+    /// Returns the messages in a log file, one per line.
     fn texts(path: &Path) -> Vec<String> {
         let log = fs::read_to_string(path).unwrap();
         let text = |line: &str| line.split_once("] [").unwrap().1.to_owned();

@@ -9,17 +9,17 @@ use std::time::Duration;
 use super::line_end::LineEnd;
 use super::{Written, wait_writable};
 
-/// Number of bytes that a writable pipe accepts without blocking. Linux: `PIPE_BUF`.
+/// Number of bytes that a writable pipe accepts without blocking (`PIPE_BUF` on Linux).
 const PIPE_BYTES: usize = 4096;
 
-/// Standard error.
+/// Log target that writes to standard error.
 ///
-/// Other processes may share the pipe or terminal behind it. It therefore stays in blocking mode,
-/// and is only written to if it has room.
+/// Other processes may share the underlying pipe or terminal, so it is left in blocking mode and
+/// only written to when it has room.
 #[derive(Debug)]
 pub(in super::super) struct Console {
     has_colours: bool,
-    /// Standard error is a pipe, a socket or a terminal, which can be full.
+    /// Whether standard error is a pipe, socket or terminal, and can therefore fill up.
     can_be_full: bool,
     end: LineEnd,
 }

@@ -11,19 +11,19 @@ use rustix::net::sockopt::set_tcp_user_timeout;
 
 use crate::text::{SyslogAddress, error_text};
 
-/// Time limit for connecting to one address over TCP.
+/// TCP connect timeout, per address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time in milliseconds after which a TCP connection ends if the server accepts none of the sent
-/// data. The system's own limit for a server that has lost its network is about 15 minutes.
+/// How long sent data may go unacknowledged before the TCP connection is dropped, in milliseconds.
+/// By default, the kernel takes about 15 minutes to give up on an unreachable server.
 const ACKNOWLEDGE_TIMEOUT_MILLIS: u32 = 60_000;
-/// Sockets of the local syslog daemon on different systems.
+/// Well-known socket paths for the local syslog daemon.
 const DAEMON_PATHS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
 
-/// Connected socket of a syslog server.
+/// Socket connected to a syslog server.
 #[derive(Debug)]
 pub(super) struct Socket {
     pub(super) descriptor: OwnedFd,
-    /// Each write is a message of its own, so it must contain exactly one line.
+    /// Whether this is a datagram socket, on which each write must contain exactly one line.
     pub(super) is_datagram: bool,
 }
 
@@ -43,11 +43,11 @@ impl Socket {
     }
 }
 
-/// Connects to the server. This can take seconds.
+/// Connects to a syslog server. May block for several seconds.
 ///
 /// # Errors
 ///
-/// Returns the error text of Go.
+/// Returns an error message worded as in Go.
 pub(super) fn dial(address: &SyslogAddress) -> Result<Socket, String> {
     match address {
         SyslogAddress::Local => dial_daemon(&DAEMON_PATHS.map(Path::new)),
@@ -76,7 +76,7 @@ pub(super) fn dial(address: &SyslogAddress) -> Result<Socket, String> {
     }
 }
 
-/// Connects to the first socket that belongs to a syslog daemon.
+/// Connects to the local syslog daemon, trying each of `paths` in order.
 fn dial_daemon(paths: &[&Path]) -> Result<Socket, String> {
     let datagram = |path: &&Path| {
         let socket = UnixDatagram::unbound().ok()?;

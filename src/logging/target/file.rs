@@ -15,8 +15,7 @@ use super::{Written, wait_writable};
 use crate::files;
 use crate::text::error_text;
 
-/// Permissions of new log files, from which the system subtracts the umask. Source: nats-server
-/// 2.x.
+/// Permissions for new log files, before the umask is applied. Matches nats-server 2.x.
 const FILE_MODE: u32 = 0o640;
 
 /// Open log file.
@@ -26,9 +25,10 @@ pub(in super::super) struct LogFile {
     file: File,
     /// Size in bytes at which the file is rotated. `None` means no limit.
     size_limit: Option<u64>,
-    /// Size in bytes at which the next rotation is tried. It grows while rotation fails.
+    /// File size in bytes that triggers the next rotation attempt. Raised after each failed
+    /// attempt.
     rotation_size: u64,
-    /// Maximum number of log files, with this one. 0 means no limit.
+    /// Maximum number of log files to keep, including the current one. 0 means no limit.
     files_max: usize,
     /// Size of the file in bytes.
     size: u64,
@@ -36,11 +36,11 @@ pub(in super::super) struct LogFile {
 }
 
 impl LogFile {
-    /// Opens a log file, or creates it.
+    /// Opens a log file, creating it if necessary.
     ///
     /// # Errors
     ///
-    /// Returns the error text of gnatsd 1.2.0.
+    /// Returns the same error message as gnatsd 1.2.0.
     pub(super) fn open(path: &Path, size_limit: u64, files_max: usize) -> Result<Self, String> {
         let (file, size) = open_file(path).map_err(|error| {
             format!(
@@ -60,7 +60,8 @@ impl LogFile {
         })
     }
 
-    /// Writes lines. If the file reaches its size limit, the rest is left for the next file.
+    /// Appends lines to the log file. Once the size limit is reached, the remaining lines are left
+    /// for the next file.
     pub(super) fn write(&mut self, lines: &[u8]) -> Written {
         let part = self.part_for_this_file(lines);
         let written = self.end.write(part, |bytes| self.file.write(bytes));
@@ -70,8 +71,8 @@ impl LogFile {
         written
     }
 
-    /// Returns the leading lines that go into the current log file, up to and including the line
-    /// that exceeds the size limit.
+    /// Returns the prefix of `lines` that belongs in the current file. It ends with the line that
+    /// crosses the size limit.
     fn part_for_this_file<'a>(&self, lines: &'a [u8]) -> &'a [u8] {
         if self.size_limit.is_none() {
             return lines;
@@ -83,13 +84,13 @@ impl LogFile {
         end.map_or(lines, |end| &lines[..=room + end])
     }
 
-    /// Waits until a full pipe has room.
+    /// Waits up to `limit` for the log file to become writable, in case it is a full pipe.
     pub(super) fn wait(&self, limit: Duration) {
         wait_writable(&self.file, limit);
     }
 
-    /// Opens the file again. If that fails, the old file stays in use. Returns a line about the
-    /// result.
+    /// Reopens the log file, keeping the old one on failure. Returns a log line describing the
+    /// outcome.
     pub(super) fn reopen(&mut self) -> Vec<Line> {
         let line = match open_file(&self.path) {
             Ok(opened) => {
@@ -117,8 +118,8 @@ impl LogFile {
         self.end = LineEnd::default();
     }
 
-    /// Renames the file and starts a new one if it has exceeded its size limit. Returns lines about
-    /// the result.
+    /// Rotates the log file if it has exceeded its size limit. Returns log lines describing the
+    /// outcome.
     pub(super) fn rotate_if_full(&mut self) -> Vec<Line> {
         if self.size_limit.is_none() || self.size <= self.rotation_size || self.end.is_open() {
             return Vec::new();
@@ -203,7 +204,7 @@ impl LogFile {
     }
 }
 
-/// Returns a path in quotes, as Go prints it.
+/// Quotes a path the way Go does.
 fn quoted(path: &Path) -> String {
     Quoted(path.as_os_str().as_encoded_bytes()).to_string()
 }

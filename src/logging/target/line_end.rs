@@ -4,28 +4,28 @@ use std::io;
 
 use super::Written;
 
-/// State of the last line of a file.
+/// Tracks whether a log file ends in a partially written line.
 #[derive(Debug, Default)]
 pub(super) struct LineEnd {
-    /// The last write ended within a line, and the next one continues it.
+    /// Whether the last write stopped mid-line, to be continued by the next write.
     is_open: bool,
-    /// The last line is incomplete and will not be continued.
+    /// Whether the last line was cut short and will never be completed.
     is_torn: bool,
 }
 
 impl LineEnd {
-    /// Returns whether the last write ended within a line that the next one continues.
+    /// Returns `true` if a partially written line is waiting to be completed.
     pub(super) fn is_open(&self) -> bool {
         self.is_open
     }
 
-    /// Gives up the rest of a line that was written in part.
+    /// Abandons the rest of a partially written line.
     pub(super) fn tear(&mut self) {
         self.is_torn |= self.is_open;
         self.is_open = false;
     }
 
-    /// Writes lines by calling `write`. If the last line is torn, a line break comes first.
+    /// Writes lines using `write`, starting with a newline if the previous line was cut short.
     pub(super) fn write(
         &mut self,
         lines: &[u8],

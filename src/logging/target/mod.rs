@@ -24,26 +24,26 @@ use console::Console;
 use file::LogFile;
 use syslog::Syslog;
 
-/// Where the log is written to.
+/// Configured destination for log output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Destination {
-    /// Standard error.
+    /// Log to standard error.
     Stderr,
-    /// File that the log is appended to.
+    /// Append the log to a file.
     File {
-        /// Path of the file.
+        /// Path to the log file.
         path: PathBuf,
-        /// Size in bytes at which the file is renamed and a new one begins. 0 means no limit.
+        /// Size in bytes at which the log file is rotated. 0 means no limit.
         size_limit: u64,
-        /// Maximum number of log files, with the current one. Older files are removed. 0 means no
-        /// limit.
+        /// Maximum number of log files to keep, including the current one. Older files are deleted.
+        /// 0 means no limit.
         files_max: usize,
     },
-    /// Syslog daemon of the machine, or another syslog server.
+    /// Log to the local syslog daemon or another syslog server.
     Syslog(SyslogAddress),
 }
 
-/// Open target of the log.
+/// Open log output: standard error, a file or a syslog connection.
 #[derive(Debug)]
 pub(super) enum Target {
     Console(Console),
@@ -51,26 +51,26 @@ pub(super) enum Target {
     Syslog(Syslog),
 }
 
-/// Result of writing lines to a target.
+/// Result of writing to a log target.
 #[derive(Debug)]
 pub(super) enum Written {
-    /// The target accepted this number of bytes. They may end within a line.
+    /// This many bytes were written, possibly ending mid-line.
     Bytes(usize),
-    /// The target accepts nothing at the moment. [`Target::wait`] waits until it might.
+    /// The write would block. Call [`Target::wait`] before retrying.
     Blocked,
-    /// The connection was lost. A line that was sent in part must be sent again.
+    /// The connection was lost. Any partially sent line must be resent.
     Disconnected,
-    /// The lines cannot be written. Later ones may be.
+    /// The write failed, though later writes may succeed.
     Failed(io::Error),
 }
 
 impl Target {
-    /// Opens a target.
+    /// Opens the log target for `destination`.
     ///
     /// # Errors
     ///
-    /// Returns the error text of gnatsd 1.2.0 if the file cannot be opened or the syslog server
-    /// cannot be reached.
+    /// Returns the same error message as gnatsd 1.2.0 if the file cannot be opened or the syslog
+    /// server cannot be reached.
     pub(super) fn open(destination: &Destination) -> Result<Target, String> {
         match destination {
             Destination::Stderr => Ok(Target::Console(Console::open())),
@@ -83,8 +83,7 @@ impl Target {
         }
     }
 
-    /// Returns the style of lines for this target. `has_time` and `is_utc` do not change the
-    /// formats of syslog.
+    /// Returns the line format for this log target. Syslog ignores `has_time` and `is_utc`.
     pub(super) fn style(&self, has_time: bool, is_utc: bool) -> Style {
         match self {
             Target::Console(console) => Style::plain(console.has_colours(), has_time, is_utc),
@@ -93,7 +92,8 @@ impl Target {
         }
     }
 
-    /// Writes complete lines, or the rest of them after a call that accepted only a part.
+    /// Writes to the log target. `lines` holds either complete lines or the remainder of a partial
+    /// write.
     pub(super) fn write(&mut self, lines: &[u8]) -> Written {
         match self {
             Target::Console(console) => console.write(lines),
@@ -102,7 +102,8 @@ impl Target {
         }
     }
 
-    /// Waits until the target might accept lines again, for at most `limit`.
+    /// Waits up to `limit` for the log target to become writable. The next write may still be
+    /// refused.
     pub(super) fn wait(&mut self, limit: Duration) {
         match self {
             Target::Console(console) => console.wait(limit),
@@ -111,7 +112,8 @@ impl Target {
         }
     }
 
-    /// Opens the log file again. Returns the lines to log about it. Other targets do nothing.
+    /// Reopens the log file and returns log lines describing the outcome. Targets other than files
+    /// are left unchanged.
     pub(super) fn reopen(&mut self) -> Vec<Line> {
         match self {
             Target::File(file) => file.reopen(),
@@ -119,8 +121,8 @@ impl Target {
         }
     }
 
-    /// Starts a new log file if the current one has reached its size limit. Returns the lines to
-    /// log about it.
+    /// Rotates the log file if it has reached its size limit. Returns log lines describing the
+    /// outcome.
     pub(super) fn rotate_if_full(&mut self) -> Vec<Line> {
         match self {
             Target::File(file) => file.rotate_if_full(),
@@ -129,7 +131,7 @@ impl Target {
     }
 }
 
-/// Waits until a descriptor is writable, for at most `limit`. Returns whether it is.
+/// Waits up to `limit` for a file descriptor to become writable. Returns `true` if it does.
 fn wait_writable(descriptor: impl AsFd, limit: Duration) -> bool {
     let mut watched = [PollFd::new(&descriptor, PollFlags::OUT)];
     let limit = Timespec::try_from(limit).ok();

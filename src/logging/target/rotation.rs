@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 
 use jiff::Zoned;
 
-/// Numbers of digits in the parts of the time at the end of a backup name: year, month, day, hour,
-/// minute, second and nanosecond.
+/// Width of each timestamp field in a rotated log file's name: year, month, day, hour, minute,
+/// second and nanosecond.
 const STAMP_DIGITS: [usize; 7] = [4, 2, 2, 2, 2, 2, 9];
 
-/// Returns the name of the backup that is made of a log file at this time, for example
-/// `gnatsd.log.2026.01.31.15.04.05.000000042`. The format is that of nats-server 2.x.
+/// Returns the path for a log file rotated at `now`, such as
+/// `gnatsd.log.2026.01.31.15.04.05.000000042`. The format matches nats-server 2.x.
 pub(super) fn backup_path(path: &Path, now: &Zoned) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(now.strftime(".%Y.%m.%d.%H.%M.%S.%9f").to_string());
@@ -43,7 +43,7 @@ pub(super) fn backups(path: &Path) -> io::Result<Vec<OsString>> {
     Ok(names)
 }
 
-/// Returns the directory of a file.
+/// Returns the directory that contains `path`.
 pub(super) fn directory(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if parent != "" => parent,
@@ -51,7 +51,7 @@ pub(super) fn directory(path: &Path) -> &Path {
     }
 }
 
-/// Returns whether the text is the end of a backup name, such as
+/// Returns whether `text` is the timestamp suffix of a rotated log file, such as
 /// `.2026.01.31.15.04.05.000000042`.
 fn is_stamp(text: &[u8]) -> bool {
     let mut parts = text.split(|&byte| byte == b'.');

@@ -16,10 +16,10 @@ use super::dial::{Socket, dial};
 use super::{Written, wait_writable};
 use crate::text::SyslogAddress;
 
-/// Pause before the second attempt to connect. It doubles with each further attempt.
+/// Initial reconnect backoff. It doubles after each failed attempt.
 const RETRY_MIN: Duration = Duration::from_millis(100);
-/// Longest pause between two attempts to connect. A connection that lasted longer than this counts
-/// as good, and the next attempt is made at once.
+/// Maximum reconnect backoff. If a connection stayed up for longer than this, the first reconnect
+/// attempt is immediate.
 const RETRY_MAX: Duration = Duration::from_secs(1);
 
 /// Connection to a syslog server.
@@ -27,26 +27,26 @@ const RETRY_MAX: Duration = Duration::from_secs(1);
 pub(in super::super) struct Syslog {
     address: SyslogAddress,
     link: Link,
-    /// Pause before the next attempt to connect.
+    /// Delay before the next connection attempt.
     pause: Duration,
 }
 
 #[derive(Debug)]
 enum Link {
-    /// The socket is connected since this time.
+    /// Connected, with the time the connection was established.
     Open(Socket, Instant),
-    /// Another thread connects and sends the result.
+    /// A background thread is connecting and will send the result on this channel.
     Dialling(Receiver<Option<Socket>>),
-    /// The next attempt to connect is due at this time.
+    /// Disconnected, with the time of the next connection attempt.
     Closed(Instant),
 }
 
 impl Syslog {
-    /// Connects to a server. This can take seconds.
+    /// Connects to a syslog server. May block for several seconds.
     ///
     /// # Errors
     ///
-    /// Returns the error text of gnatsd 1.2.0.
+    /// Returns the same error message as gnatsd 1.2.0.
     pub(super) fn connect(address: &SyslogAddress) -> Result<Self, String> {
         let socket =
             dial(address).map_err(|text| format!("error connecting to syslog: {text:?}"))?;
@@ -82,7 +82,7 @@ impl Syslog {
         }
     }
 
-    /// Closes the connection and plans the next one.
+    /// Closes the connection and schedules a reconnect.
     fn disconnect(&mut self) {
         if let Link::Open(_, since) = &self.link
             && since.elapsed() > RETRY_MAX
@@ -93,7 +93,7 @@ impl Syslog {
         self.pause = (self.pause * 2).clamp(RETRY_MIN, RETRY_MAX);
     }
 
-    /// Waits until the server accepts data or is connected again, for at most `limit`.
+    /// Waits up to `limit` for the syslog connection to become writable or be re-established.
     pub(super) fn wait(&mut self, limit: Duration) {
         match &self.link {
             Link::Open(socket, _) => {
@@ -114,7 +114,7 @@ impl Syslog {
         }
     }
 
-    /// Connects on another thread.
+    /// Starts connecting to the syslog server on a background thread.
     fn start_dialling(&mut self) {
         let (result, receiver) = bounded(1);
         let address = self.address.clone();
@@ -126,7 +126,8 @@ impl Syslog {
     }
 }
 
-/// Sends lines, or only the first one as a datagram. Returns the number of bytes sent.
+/// Sends log lines and returns the number of bytes sent. On a datagram socket, only the first line
+/// is sent.
 fn send_lines(socket: &Socket, lines: &[u8]) -> Result<usize, Errno> {
     let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
     if socket.is_datagram {
