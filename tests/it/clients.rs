@@ -22,7 +22,7 @@ use crate::support::{
     reserve_port,
 };
 
-/// Timeout for everything that must happen.
+/// Timeout for any expected event.
 const LIMIT: Duration = TIMEOUT;
 
 /// Runs a future on a new runtime with `threads` worker threads.
@@ -43,7 +43,7 @@ async fn connect(address: SocketAddr) -> Client {
         .expect("async-nats connects")
 }
 
-/// Waits for a future.
+/// Awaits a future with a timeout.
 ///
 /// # Panics
 /// Panics with the text `what` if this takes longer than [`LIMIT`].
@@ -71,30 +71,30 @@ async fn next_message(subscriber: &mut Subscriber) -> Message {
         .expect("a living subscription")
 }
 
-/// Number of messages, including requests and replies.
+/// Total number of messages in the load test, including requests and replies.
 const MESSAGES: u64 = 1_000_000;
-/// Number of messages outside of soak runs if the server has several shards.
+/// Reduced message count for multi-shard servers, used except in soak runs.
 const MESSAGES_SHORT: u64 = 200_000;
-/// Number of connections that publish.
+/// Number of publisher connections.
 const PUBLISHERS: u32 = 4;
 /// Number of tasks that send requests. Each has one request in flight.
 const REQUESTERS: u32 = 48;
-/// Number of messages in the whole test per request of one requester.
+/// Divisor applied to the total message count to get the number of requests per requester.
 const MESSAGES_PER_REQUEST: u64 = 2000;
 /// Number of consecutive messages of the same [`Kind`].
 const BLOCK_MESSAGES: u64 = 64;
 /// Maximum number of deliveries in flight. It is far below the number at which async-nats drops
 /// messages.
 const IN_FLIGHT_MAX: usize = 16 * 1024;
-/// Header with the message body as hexadecimal digits. Messages without a payload have it.
+/// Name of the header that carries the hex-encoded test body in messages without a payload.
 const BODY_HEADER: &str = "Body";
-/// Header with the sequence number of the message.
+/// Name of the header that carries the message's sequence number.
 const SEQUENCE_HEADER: &str = "Sequence";
 
 /// Kind of a published message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// Message for subscriptions outside of queue groups.
+    /// Message for plain (non-queue) subscriptions.
     Plain,
     /// Message with headers. Half of these messages have no payload.
     Headed,
@@ -119,8 +119,8 @@ impl Kind {
         }
     }
 
-    /// Number of subscriptions that receive each message: one for all subjects and one for its
-    /// kind.
+    /// Number of deliveries per message: one to the catch-all subscription and one to the
+    /// subscription for its kind.
     const COPIES: u32 = 2;
 }
 
@@ -138,8 +138,8 @@ fn payload_bytes(random: u64) -> usize {
     }
 }
 
-/// Returns a pseudorandom number that only depends on the arguments. This is the mixing function of
-/// SplitMix64.
+/// Derives a deterministic pseudorandom number from the arguments, using the SplitMix64 mixing
+/// function.
 fn pseudo_random(publisher: u32, sequence: u64) -> u64 {
     let mut z = (u64::from(publisher) << 40 ^ sequence).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     z = (z ^ z >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -160,12 +160,12 @@ fn from_hex(text: &str) -> Vec<u8> {
 /// Shared state of all tasks in [`main_job`].
 struct Job {
     run: u64,
-    /// Number of requests of each requester.
+    /// Number of requests per requester.
     requests_each: u64,
-    /// Number of messages of each publisher.
+    /// Number of messages per publisher.
     messages_each: u64,
     checker: Mutex<Checker>,
-    /// Semaphore with one permit for each delivery that may be in flight.
+    /// Limits the number of in-flight deliveries, at one permit each.
     delivery_permits: Semaphore,
     bytes: AtomicU64,
     wrong_headers: AtomicU64,
@@ -200,7 +200,7 @@ impl Job {
         self.checker().received(watch, member, body);
     }
 
-    /// Checks all messages of `subscriber` until it ends.
+    /// Spawns a task that verifies every message `subscriber` receives.
     fn watch(
         self: &Arc<Self>,
         watch: WatchId,
@@ -216,8 +216,8 @@ impl Job {
         })
     }
 
-    /// Publishes the messages of one connection. Returns their number, which is lower than
-    /// `messages_each` only if deliveries stop arriving.
+    /// Runs one publisher and returns how many messages it sent. This is less than `messages_each`
+    /// only if deliveries stall.
     async fn publish(self: Arc<Self>, publisher: u32, client: Client) -> u64 {
         for sequence in 0..self.messages_each {
             let permits = timeout(LIMIT, self.delivery_permits.acquire_many(Kind::COPIES)).await;
@@ -258,7 +258,7 @@ impl Job {
         self.messages_each
     }
 
-    /// Sends requests one after the other. Each reply must have the payload of its request.
+    /// Sends requests sequentially and checks that each reply echoes the request payload.
     async fn send_requests(self: Arc<Self>, number: u32, replies: WatchId, client: Client) {
         let publisher = PUBLISHERS + number;
         for sequence in 0..self.requests_each {
@@ -280,7 +280,7 @@ impl Job {
         }
     }
 
-    /// Replies to each request with its own payload until the subscription ends.
+    /// Echoes each request's payload until the subscription ends.
     fn reply_to_requests(
         self: &Arc<Self>,
         watch: WatchId,
@@ -433,8 +433,8 @@ async fn main_job(server: &Server, case: &str, messages: u64) {
 }
 
 on_shards! {
-    /// Sends messages of different sizes to wildcards and queue groups, with headers and with
-    /// requests. All must arrive once, unchanged and in order.
+    /// Exercises wildcards, queue groups, headers and requests with varying message sizes. Every
+    /// message must arrive exactly once, intact and in order.
     fn main_job_over_async_nats(driver, cores) on one, two, four {
         let _alone = heavy();
         let short = if cores == 1 { MESSAGES } else { MESSAGES_SHORT };
@@ -457,7 +457,7 @@ both_drivers! {
         });
     }
 
-    /// Messages that were published before a drain must arrive. Then the subscription ends.
+    /// Draining a subscription must deliver all previously published messages before ending it.
     fn drain_loses_nothing(driver) {
         let server = Server::start(driver);
         block_on(1, async {
@@ -512,7 +512,7 @@ both_drivers! {
         });
     }
 
-    /// Sends requests with headers from one client to another and back.
+    /// Exchanges requests and replies with headers between two clients.
     fn request_and_reply(driver) {
         let server = Server::start(driver);
         block_on(1, async {

@@ -22,8 +22,8 @@ use crate::support::{Driver, RawClient, Server, TIMEOUT, reserve_port, wait_unti
 /// Timeout for an expected log line.
 const EVENT_TIMEOUT: Duration = TIMEOUT;
 
-/// Checks that a message of a client of `from` reaches a client of `to`. No other client of `to` or
-/// of a third server may have subscriptions.
+/// Checks that a message published on `from` reaches a subscriber on `to`. There must be no other
+/// subscriptions on `to` or on any third server.
 #[track_caller]
 fn check_delivery(from: &Server, to: &Server) {
     let mut subscriber = to.raw_client();
@@ -38,11 +38,11 @@ fn check_delivery(from: &Server, to: &Server) {
     from.wait_interest(&[]);
 }
 
-/// Servers that have routes to each other. They keep their ports when they are started again.
+/// Cluster of test servers that keep their ports across restarts.
 struct Group {
     driver: Driver,
     cores: usize,
-    /// Ports for routes.
+    /// Each server's cluster port.
     ports: Vec<u16>,
     /// Configuration of each server.
     conf: Vec<String>,
@@ -50,7 +50,7 @@ struct Group {
 }
 
 impl Group {
-    /// Starts servers whose configurations contain routes to all others, and waits for the routes.
+    /// Starts a full-mesh cluster and waits until all routes are up.
     fn start(driver: Driver, cores: usize, count: usize) -> Self {
         let mut group = Group::prepare(driver, cores, count);
         for at in 0..count {
@@ -62,7 +62,7 @@ impl Group {
         group
     }
 
-    /// Chooses the ports of servers that do not run yet.
+    /// Reserves ports for `count` servers without starting them.
     fn prepare(driver: Driver, cores: usize, count: usize) -> Self {
         Group {
             driver,
@@ -73,12 +73,12 @@ impl Group {
         }
     }
 
-    /// Returns the URL for routes to a server.
+    /// Returns the route URL for the server at index `at`.
     fn url(&self, at: usize) -> String {
         format!("nats-route://127.0.0.1:{}", self.ports[at])
     }
 
-    /// Returns the configuration of a server with routes to the servers in `to`.
+    /// Returns the configuration for server `at`, with routes to the servers in `to`.
     fn conf_of(&self, at: usize, to: &[usize], more: &str) -> String {
         let urls: Vec<String> = to.iter().map(|&to| self.url(to)).collect();
         let conf = cluster_conf(&urls, &format!("name: c\n {more}"));
@@ -109,7 +109,7 @@ impl Group {
     }
 }
 
-/// Waits until each server has a route to each other one. Returns the time this took.
+/// Waits until the servers form a full mesh and returns the elapsed time.
 #[track_caller]
 fn wait_complete(servers: &[Server]) -> Duration {
     wait_until(EVENT_TIMEOUT, "all routes", || {
@@ -120,8 +120,8 @@ fn wait_complete(servers: &[Server]) -> Duration {
     })
 }
 
-/// Starts several servers at the same time, which only know the first one. Returns the time from
-/// the start of the processes until all have found each other.
+/// Starts `count` servers at once, with the first as their only seed. Returns the time from launch
+/// until they form a full mesh.
 fn time_to_complete(driver: Driver, cores: usize, count: usize) -> Duration {
     let mut group = Group::prepare(driver, cores, count);
     for at in 0..count {

@@ -2,8 +2,8 @@
 
 use crate::support::{Server, TIMEOUT, both_drivers};
 
-/// Configuration file of the Go server's official container image. Only the monitoring and route
-/// ports are changed, to free ports.
+/// Configuration file from the Go server's official container image, modified only to use free
+/// monitoring and route ports.
 const CONTAINER: &str = r#"
 # Client port of 4222 on all interfaces
 port: 4222
@@ -32,7 +32,7 @@ cluster {
 }
 "#;
 
-/// Options of nats-server 2.x for services that this server does not have.
+/// nats-server 2.x options for features that this server does not implement.
 const SERVICES: &str = "
 server_name: a
 jetstream { store_dir: /data, max_mem: 1G }
@@ -40,7 +40,7 @@ leafnodes { port: 7422 }
 mqtt { port: 1883 }
 ";
 
-/// Returns the messages of the warnings in the log, without the position in the file.
+/// Returns the logged warnings with their file positions stripped.
 fn warnings(server: &Server) -> Vec<String> {
     let log = server.log();
     let texts = log.lines().filter_map(|line| line.split_once("[WRN] "));
@@ -55,7 +55,8 @@ fn warnings(server: &Server) -> Vec<String> {
 }
 
 both_drivers! {
-    /// The file has a cluster without routes, which others can join.
+    /// The container image's configuration must work. It defines a cluster with no routes, which
+    /// other servers can join.
     fn file_of_the_container_image_works(driver) {
         let server = Server::with(driver).cores(1).conf(CONTAINER).start();
         server.wait_log("Server is ready", TIMEOUT);

@@ -11,7 +11,7 @@ use crate::support::{
     Driver, RawClient, Server, TIMEOUT, both_drivers, heavy, process, wait_until,
 };
 
-/// Timeout for log lines and for changes that the server makes later.
+/// Timeout for expected log lines and asynchronous state changes.
 const LIMIT: Duration = TIMEOUT;
 
 /// Additional memory that the server may use for buffers and thread stacks, in bytes.
@@ -24,11 +24,11 @@ const CONNECT: &str = "CONNECT {\"verbose\":false,\"pedantic\":false}\r\n";
 enum End {
     Orderly,
     Reset,
-    /// The client shuts down the sending direction and reads the rest.
+    /// The client shuts down its write half and reads the remaining data.
     HalfClosed,
-    /// The client closes the connection after half of a payload.
+    /// The client closes the connection halfway through a payload.
     MidPayload,
-    /// The client resets the connection after half of a payload.
+    /// The client resets the connection halfway through a payload.
     MidPayloadReset,
     /// The client closes the connection without sending anything and without reading INFO.
     Unread,
@@ -126,7 +126,7 @@ fn server_with_nofile(driver: Driver, count: u32) -> Server {
 }
 
 both_drivers! {
-    /// Closed connections must not leave file descriptors or memory behind, however they end.
+    /// Connections must not leak file descriptors or memory, no matter how they are closed.
     fn x3_churn(driver) {
         let _alone = heavy();
         let server = Server::start(driver);
@@ -151,8 +151,8 @@ both_drivers! {
         server.raw_client();
     }
 
-    /// The server has no file descriptors left. Open connections must continue, and new ones must
-    /// be served when descriptors are free again.
+    /// When the server runs out of file descriptors, existing connections must keep working. New
+    /// ones must be served once descriptors are available again.
     fn e1_out_of_file_descriptors(driver) {
         let _alone = heavy();
         let server = Server::with(driver).cores(2).ulimit_nofile(64).start();
@@ -210,8 +210,8 @@ both_drivers! {
         assert!(errors < 10, "{errors} accept errors after descriptors came back");
     }
 
-    /// Measures the memory and CPU time of idle connections. A message for one of them must still
-    /// arrive (X6).
+    /// Idle connections must use little memory and CPU time, and must still receive messages (test
+    /// case X6).
     fn idle_connections_need_little_memory_and_cpu(driver) {
         let _alone = heavy();
         process::raise_nofile();

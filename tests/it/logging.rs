@@ -15,15 +15,15 @@ use crate::support::{Builder, RawClient, Server, TIMEOUT, wait_until};
 /// Timeout for an expected log line.
 const LOG_TIMEOUT: Duration = TIMEOUT;
 
-/// Timeout for the end of the server after SIGTERM. The server promises 1 s, but the machine may be
-/// busy.
+/// How long to wait for the server to exit after SIGTERM. It should take at most 1 s, but the
+/// machine may be busy.
 const STOP_TIMEOUT: Duration = TIMEOUT;
 
-/// Text of a log line that SIGUSR1 causes if the log is not a file.
+/// Message logged on SIGUSR1 when the log target is not a file.
 const REOPEN_IGNORED: &str = "File log re-open ignored, not a file logger";
 
-/// Runs the server in a mount namespace of its own, after this shell command. `$0` in the command
-/// is `argument`.
+/// Runs the shell `command` and then the server in a private mount namespace. `argument` is passed
+/// to the command as `$0`.
 fn in_mount_namespace(server: Builder, command: &str, argument: &str) -> Builder {
     let script = format!("{command} && exec \"$@\"");
     server.wrapper(&["unshare", "-Urm", "sh", "-c", &script, argument])
@@ -42,7 +42,7 @@ fn can_mount() -> bool {
     can_mount
 }
 
-/// Publishes messages with the numbers of `range` as payload, and waits until all are processed.
+/// Publishes each number in `range` as a message and waits for the server to process them.
 #[track_caller]
 fn publish_numbers(client: &mut RawClient, range: std::ops::Range<usize>) {
     let publish = |number: usize| {
@@ -53,7 +53,7 @@ fn publish_numbers(client: &mut RawClient, range: std::ops::Range<usize>) {
     client.ping();
 }
 
-/// Returns the numbers that [`publish_numbers`] has published, in the order of the log.
+/// Extracts the payloads sent by [`publish_numbers`] from a log, in order of appearance.
 fn logged_numbers(log: &str) -> Vec<usize> {
     let payloads = log.lines().filter_map(|line| {
         let (_, payload) = line.split_once("->> MSG_PAYLOAD: [")?;
@@ -72,8 +72,8 @@ fn reported_losses(log: &str) -> usize {
     reports.sum()
 }
 
-/// Waits until the log has caught up after its target stalled. From then on, each line is in the
-/// log before the client gets the answer that the line explains.
+/// Waits for logging to recover from a stall, so that lines are once again written before the
+/// client gets the corresponding response.
 #[track_caller]
 fn wait_for_line_before_answer(client: &mut RawClient, mut read_log: impl FnMut() -> String) {
     let mut number = 1_000_000;
@@ -84,7 +84,7 @@ fn wait_for_line_before_answer(client: &mut RawClient, mut read_log: impl FnMut(
     });
 }
 
-/// Checks that the server answers clients and ends after SIGTERM.
+/// Asserts that the server responds to clients and exits on SIGTERM.
 #[track_caller]
 fn assert_serves_and_stops(server: &mut Server) {
     server.raw_client().ping();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::support::{RawClient, Server, both_drivers, on_shards, wait_until};
 
-/// Timeout for changes that the server makes later.
+/// Timeout for asynchronous state changes in the server.
 const LIMIT: Duration = Duration::from_secs(30);
 
 on_shards! {

@@ -5,7 +5,8 @@ use serde_json::json;
 use crate::support::{Server, both_drivers};
 
 both_drivers! {
-    /// Requests the pages that the collector of netdata reads. It gives up if one of them fails.
+    /// Every endpoint that the netdata collector reads must work, because it gives up if any of
+    /// them fails.
     fn collector_of_netdata_finds_all_pages(driver) {
         let server = Server::with(driver).monitor().start();
         let mut client = server.raw_client();
@@ -33,7 +34,8 @@ both_drivers! {
         }
     }
 
-    /// Requests the pages that the Prometheus exporter reads for services of nats-server 2.x.
+    /// Endpoints that the Prometheus exporter reads for unimplemented nats-server 2.x features must
+    /// still return JSON.
     fn pages_of_missing_services_are_json(driver) {
         let server = Server::with(driver).monitor().start();
         let server_id = &server.varz()["server_id"];
@@ -53,7 +55,8 @@ both_drivers! {
         }
     }
 
-    /// A shard does not copy so many subjects at once.
+    /// `/connz` must list all of a client's subjects, even when there are too many for a shard to
+    /// copy in one pass.
     fn connz_lists_all_subjects_of_a_large_client(driver) {
         let server = Server::with(driver).monitor().start();
         let counts = [20_000, 3];

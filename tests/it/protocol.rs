@@ -21,7 +21,7 @@ mod unsubscribe;
 
 use crate::support::{RawClient, Server, TIMEOUT, both_drivers};
 
-/// Waits for an `[ERR]` log line of this client whose text starts with `text`.
+/// Waits for an `[ERR]` log message about `client` that starts with `text`.
 #[track_caller]
 fn wait_error_line(server: &Server, client: &RawClient, text: &str) {
     let (port, cid) = (client.local_port(), client.cid());

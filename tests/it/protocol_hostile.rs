@@ -16,8 +16,8 @@ use crate::support::{Server, TIMEOUT, wait_until};
 
 /// Waits until the server has read all data that was sent to its port.
 ///
-/// The server handles what it has read before it reads again. It therefore receives data that is
-/// sent after this call in a separate read.
+/// The server processes each read before starting the next, so data sent after this call is
+/// guaranteed to arrive in a separate read.
 #[track_caller]
 fn wait_until_all_read(server: &Server) {
     wait_until(TIMEOUT, "the server has read all", || {

@@ -15,20 +15,20 @@ use rustix::process::Signal;
 
 use crate::support::Server;
 
-/// Maximum time for a reload.
+/// Timeout for a configuration reload.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(20);
 /// Log line at the end of a successful reload.
 const RELOADED: &str = "Reloaded server configuration";
 
-/// Replaces the configuration file and reloads it. Returns what the server has logged meanwhile.
+/// Replaces the configuration file and reloads it. Returns the log output from the reload.
 #[track_caller]
 pub(crate) fn reload(server: &Server, conf: &str) -> String {
     reload_until(server, conf, RELOADED)
 }
 
-/// Replaces the configuration file, and checks that the server refuses it with this error.
+/// Replaces the configuration file and asserts that reloading it fails with `error`.
 ///
-/// The server may report several errors, a line each.
+/// The server may report several errors, one per line.
 #[track_caller]
 pub(crate) fn reload_fails(server: &Server, conf: &str, error: &str) {
     let log = reload_until(server, conf, error);

@@ -48,7 +48,7 @@ fn login_json(name: &str, password: &str) -> String {
     )
 }
 
-/// Waits for a log line of this client with exactly this level and text.
+/// Waits for a log line about `client` that matches `level` and `text` exactly.
 #[track_caller]
 fn wait_log_line(server: &Server, client: &RawClient, level: &str, text: &str) {
     let (port, cid) = (client.local_port(), client.cid());
@@ -56,7 +56,7 @@ fn wait_log_line(server: &Server, client: &RawClient, level: &str, text: &str) {
     server.wait_log(&line, EVENT_TIMEOUT);
 }
 
-/// Checks that the server refuses the login of this client and logs `text`.
+/// Asserts that the server rejects the client's login and logs `text`.
 #[track_caller]
 fn expect_login_refused(server: &Server, client: &mut RawClient, text: &str) {
     client.expect_last(AUTH_VIOLATION_ERROR);
@@ -75,7 +75,7 @@ fn tls_builder(driver: Driver, authority: &Authority, more: &str, conf: &str) ->
     builder.file("ca.pem", authority.pem())
 }
 
-/// Sends a PING and checks that exactly these texts arrive before the PONG, in any order.
+/// Sends a PING and asserts that exactly `pieces` arrive before the PONG, in any order.
 #[track_caller]
 fn expect_in_any_order(client: &mut RawClient, pieces: &[&str]) {
     let all = client.ping_and_read();

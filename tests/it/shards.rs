@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use crate::support::{Driver, Server, TIMEOUT};
 
-/// Timeout for messages and for everything else that must happen.
+/// Timeout for expected messages and other events.
 const LIMIT: Duration = TIMEOUT;
 
 fn server(driver: Driver, cores: usize) -> Server {
@@ -39,7 +39,7 @@ fn server_with(driver: Driver, cores: usize, conf: &str) -> Server {
 /// Additional memory that the server may use for buffers and caches under load, in bytes.
 const SLACK_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Returns the run id for the message bodies of a test, see `Body::run`.
+/// Returns the ID that tags the messages in a test run. See `Body::run`.
 fn run_id(server: &Server) -> u64 {
     u64::from(server.pid())
 }

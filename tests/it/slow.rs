@@ -26,20 +26,22 @@ const MIB: usize = 1024 * 1024;
 /// Additional memory that the server may use for buffers under load, in bytes.
 const SLACK_BYTES: u64 = 64 * MIB as u64;
 
-/// Configuration line that leaves only `max_pending` as a reason to close a subscriber.
+/// Configuration line that sets a long write deadline, so that only `max_pending` can disconnect a
+/// subscriber.
 const NO_WRITE_DEADLINE: &str = "write_deadline: \"60s\"\n";
 
-/// Timeout for log lines and for changes that the server makes later.
+/// Timeout for expected log lines and asynchronous state changes.
 const LIMIT: Duration = TIMEOUT;
 
-/// Pause between two messages after which the server may close a subscriber that lags behind.
+/// Gap between reads beyond which the server may legitimately close a lagging subscriber.
 ///
-/// After 50 ms without progress, the server treats a subscriber as stuck and no longer slows down
-/// its publishers. A busy machine can cause such a pause. A part of it is not seen here, because
-/// the client reads many messages at once, and the kernel reports free space later.
+/// After 50 ms without progress, which can happen on a busy machine, the server considers a
+/// subscriber stuck and stops throttling its publishers. This value is lower because the test sees
+/// only part of the gap: the client reads many messages at once, and the kernel is late to report
+/// free space.
 const READ_GAP_MAX: Duration = Duration::from_millis(20);
 
-/// Maximum number of attempts for S9. An attempt is repeated if the machine was too busy.
+/// Maximum number of attempts for test case S9, which is retried if the machine was too busy.
 pub(crate) const ATTEMPTS: usize = 5;
 
 fn server(driver: Driver, conf: &str) -> Server {
@@ -60,14 +62,13 @@ pub(crate) struct PacedResult {
 }
 
 impl PacedResult {
-    /// Returns whether the server has closed the subscriber because the machine was too busy to let
-    /// it read.
+    /// Returns whether the subscriber was disconnected because a busy machine kept it from reading.
     pub(crate) fn is_interrupted(&self) -> bool {
         self.is_closed && self.longest_gap >= READ_GAP_MAX
     }
 }
 
-/// Reads and checks `count` messages of publisher 0, with at most `pace` bytes per second.
+/// Reads and verifies `count` messages from publisher 0, at up to `pace` bytes per second.
 pub(crate) fn read_paced(client: &mut RawClient, run: u64, count: u64, pace: f64) -> PacedResult {
     let mut checker = Checker::new(run);
     let watch = checker.watch(format!("reader {}", client.cid()));
@@ -98,11 +99,11 @@ pub(crate) fn read_paced(client: &mut RawClient, run: u64, count: u64, pace: f64
     }
 }
 
-/// Publishes at full speed to two subscribers that read at half of this speed, or at `pace_max`
-/// bytes per second if that is less.
+/// Publishes at full speed to two subscribers that read at half that rate, capped at `pace_max`
+/// bytes per second.
 ///
-/// Returns how often the server has slowed down the publisher. Returns `None` if the machine was so
-/// busy that the server closed a subscriber as stuck.
+/// Returns the number of times the publisher was throttled, or `None` if the machine was so busy
+/// that the server closed a subscriber as stuck.
 fn run_s9(driver: Driver, pace_max: f64) -> Option<u64> {
     let (bytes, max_pending) = (4 * KIB, 8 * MIB);
     let server = server(driver, &format!("max_pending: {max_pending}"));
@@ -157,10 +158,10 @@ fn run_s9(driver: Driver, pace_max: f64) -> Option<u64> {
     varz["stalled_clients"].as_u64()
 }
 
-/// Publishes at full speed to a subscriber that reads about 30 MiB/s, and half as much in each
-/// further attempt. `is_off` is the value of `no_fast_producer_stall`.
+/// Publishes at full speed to a subscriber that reads at about 30 MiB/s, halved on each retry.
+/// `is_off` sets `no_fast_producer_stall`.
 ///
-/// Returns how often the server has slowed down the publisher, and the number of slow consumers.
+/// Returns the number of times the publisher was throttled and the number of slow consumers.
 fn run_fast_producer(driver: Driver, is_off: bool, attempt: usize) -> (u64, u64) {
     let pause = Duration::from_millis(2 << attempt);
     let (count, bytes) = ((64 * MIB / KIB) as u64, KIB);
@@ -187,8 +188,8 @@ fn run_fast_producer(driver: Driver, is_off: bool, attempt: usize) -> (u64, u64)
 }
 
 both_drivers! {
-    /// One subscriber never reads. Another one must receive everything, and the publisher must not
-    /// be delayed.
+    /// A subscriber that never reads must not delay the publisher or cause a healthy subscriber to
+    /// lose messages.
     fn s1_dead_and_healthy_reader(driver) {
         let _alone = heavy();
         let count = 200;
@@ -219,7 +220,8 @@ both_drivers! {
         healthy.ping();
     }
 
-    /// A subscriber reads 1 KiB/s and cannot take the pending data within `write_deadline`.
+    /// A subscriber reading at 1 KiB/s must be closed when it cannot drain its pending data within
+    /// `write_deadline`.
     fn s3_write_deadline(driver) {
         let _alone = heavy();
         let deadline = Duration::from_secs(1);
@@ -248,7 +250,8 @@ both_drivers! {
         publisher.ping();
     }
 
-    /// A subscriber reads 1 KiB/s. Its pending data exceeds `max_pending` long before the deadline.
+    /// A subscriber reading at 1 KiB/s must be closed when it exceeds `max_pending`, long before
+    /// the write deadline.
     fn s3_max_pending(driver) {
         let _alone = heavy();
         let server = server(driver, &format!("{NO_WRITE_DEADLINE}max_pending: 1048576"));
@@ -297,8 +300,7 @@ both_drivers! {
         assert_eq!(server.varz()["slow_consumers"], 5);
     }
 
-    /// The subscribers read at half the speed of the publisher. No message may be lost, and no
-    /// client may be closed.
+    /// Subscribers that read at half the publisher's rate must stay connected and lose no messages.
     fn s9_readers_at_half_speed(driver) {
         let _alone = heavy();
         // The returned count is not checked. On a busy machine, the publisher may be slow enough
@@ -307,8 +309,8 @@ both_drivers! {
         assert!(stalls.is_some(), "the machine was too busy in all attempts");
     }
 
-    /// The subscribers are so slow that they would be closed if the server did not slow down the
-    /// publisher.
+    /// The server must throttle a publisher whose subscribers would otherwise be closed as slow
+    /// consumers.
     fn s9_publisher_is_slowed(driver) {
         let _alone = heavy();
         // On a busy machine, the publisher may be too slow or the subscribers may stop for too
@@ -317,8 +319,8 @@ both_drivers! {
         assert!(is_slowed, "the publisher was never slowed");
     }
 
-    /// The subscriber is so slow that the kernel rarely reports room in its socket. It must still
-    /// not be closed.
+    /// A subscriber must stay connected even if it reads so slowly that its socket is rarely
+    /// reported as writable.
     fn s9_very_slow_reader_stays_connected(driver) {
         let _alone = heavy();
         let (bytes, max_pending) = (4 * KIB, 2 * MIB);
@@ -427,8 +429,7 @@ both_drivers! {
         println!("L2 {}: published in {took:.1?}, read in {:.1?}", driver.name(), begin.elapsed());
     }
 
-    /// A subscription with a maximum receives exactly this number of messages while others publish
-    /// at full speed.
+    /// An auto-unsubscribe limit must be exact, even while other clients publish at full speed.
     fn l5_exactly_max(driver) {
         let _alone = heavy();
         let (rounds, max) = (40, 250);
@@ -472,7 +473,7 @@ both_drivers! {
         );
     }
 
-    /// Sends messages of the maximum size with the default limits.
+    /// Sends the largest messages that the default limits allow.
     fn l8_large_messages(driver) {
         let _alone = heavy();
         let (count, bytes) = (500, MIB);

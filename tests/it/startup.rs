@@ -41,17 +41,17 @@ fn run_gnatsd(args: &[&str]) -> Output {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct LogLine {
     pid: u32,
-    /// Date and time as logged. Empty if the log contains no times.
+    /// Timestamp as logged, or an empty string if timestamps are disabled.
     time: String,
     level: String,
     text: String,
 }
 
-/// Parses log lines of the form `[pid] YYYY/MM/DD HH:MM:SS.uuuuuu [LVL] text`. The time is
-/// optional. Omits the lines that a busy machine can cause.
+/// Parses log lines of the form `[pid] YYYY/MM/DD HH:MM:SS.uuuuuu [LVL] text`, where the timestamp
+/// is optional. Skips lines that only appear because the machine is busy.
 ///
 /// # Panics
-/// Panics if a line has another form.
+/// Panics if a line is malformed.
 #[track_caller]
 fn parse_log(log: &str) -> Vec<LogLine> {
     let parse = |line: &str| {

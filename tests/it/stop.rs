@@ -7,5 +7,5 @@ mod service_manager;
 
 use std::time::Duration;
 
-/// Timeout for everything that a test waits for.
+/// Timeout for any expected event.
 const LIMIT: Duration = Duration::from_secs(30);

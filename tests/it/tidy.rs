@@ -18,10 +18,10 @@ const GENERATED_FOLDERS: [&str; 6] = [
     "tmp",
 ];
 
-/// Folders with scripts.
+/// Folders that contain the repository's scripts.
 const SCRIPT_FOLDERS: [&str; 2] = [".ci", "scripts"];
 
-/// Names that the core must not use, each with the alternative.
+/// Identifiers banned in the core crate, each paired with what to use instead.
 const BANNED_IN_CORE: [(&str, &str); 10] = [
     ("TcpStream", "sockets belong to `shard`, use `Edge`"),
     ("TcpListener", "sockets belong to `shard`, use `Edge`"),
@@ -35,7 +35,7 @@ const BANNED_IN_CORE: [(&str, &str); 10] = [
     ("std::process", "the core must not start or end processes"),
 ];
 
-/// Types of `std::net` that the core may use. They are plain values without a socket.
+/// `std::net` types that the core crate may use, because they are plain values that do no I/O.
 const NET_TYPES_IN_CORE: [&str; 4] = ["IpAddr", "Ipv4Addr", "Ipv6Addr", "SocketAddr"];
 
 /// Crates that the core must not depend on, directly or indirectly.
@@ -66,13 +66,13 @@ const ARCHITECTURE_LINES_MAX: usize = 150;
 /// Maximum number of lines in any other Markdown page.
 const PAGE_LINES_MAX: usize = 250;
 
-/// Page that defines the codes of guarantees, ordering rules and test cases.
+/// Markdown file that defines the IDs for guarantees, ordering rules and test cases.
 const CODES_PAGE: &str = "tests/README.md";
 
-/// First letters of the codes for guarantees, ordering rules and test cases.
+/// Letters that can start a guarantee, ordering rule or test case ID.
 const CODE_LETTERS: &str = "ACDEKLMPRSTX";
 
-/// Text file of the repository.
+/// Text file in the repository.
 struct TextFile {
     /// Path relative to the root of the repository.
     path: String,
@@ -86,13 +86,13 @@ impl TextFile {
         Self { path, text }
     }
 
-    /// Returns all lines with their numbers. The first line has number 1.
+    /// Iterates over the file's lines with their 1-based line numbers.
     fn lines(&self) -> impl Iterator<Item = (usize, &str)> {
         (1..).zip(self.text.lines())
     }
 
-    /// Returns whether this source file is below `folder` and contains no test, example, benchmark
-    /// or fuzz target.
+    /// Returns whether this file is production code under `folder`, as opposed to a test, example,
+    /// benchmark or fuzz target.
     fn is_product_code_in(&self, folder: &str) -> bool {
         let is_other = ["/tests/", "/examples/", "/fuzz/", "/benches/"]
             .iter()
@@ -144,7 +144,7 @@ fn paths_in(folder: &str) -> Vec<String> {
     paths
 }
 
-/// Reads all files of the repository with this extension.
+/// Reads every file in the repository that has the given extension.
 fn files_with_extension(extension: &str) -> Vec<TextFile> {
     let paths = paths_in("").into_iter();
     let paths = paths.filter(|path| Path::new(path).extension().is_some_and(|e| e == extension));
@@ -183,8 +183,8 @@ fn assert_no_findings(findings: &[String]) {
     assert!(findings.is_empty(), "\n{}", findings.join("\n"));
 }
 
-/// Returns whether `text` contains `word` as a whole word. Letters, digits and `_` are parts of
-/// words.
+/// Returns whether `text` contains `word` as a whole word. Word characters are letters, digits and
+/// `_`.
 fn has_word(text: &str, word: &str) -> bool {
     let is_part = |c: char| c.is_alphanumeric() || c == '_';
     text.match_indices(word).any(|(at, _)| {
@@ -348,7 +348,8 @@ fn no_paths_of_a_developer_machine() {
     });
 }
 
-/// [`TextFile::code`] depends on this rule.
+/// Test modules must come last in a file, because [`TextFile::code`] ignores everything from there
+/// on.
 #[test]
 fn test_modules_are_at_the_end_of_the_file() {
     let mut findings = Vec::new();
@@ -364,10 +365,10 @@ fn test_modules_are_at_the_end_of_the_file() {
     assert_no_findings(&findings);
 }
 
-/// Returns whether `word` looks like a path of this repository.
+/// Returns whether `word` looks like a path within this repository.
 ///
-/// That is a path in one of the top-level `folders`, a folder with a final `/`, or a Rust file.
-/// Absolute paths and patterns such as `<name>.rs` do not count.
+/// This covers paths under one of the top-level `folders`, folders with a trailing `/`, and Rust
+/// files. Absolute paths and patterns such as `<name>.rs` do not count.
 fn is_repository_path(word: &str, folders: &[String]) -> bool {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
     if !word.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '.')
@@ -386,16 +387,16 @@ fn is_repository_path(word: &str, folders: &[String]) -> bool {
     is_in_folder || word.ends_with('/') || word.ends_with(".rs")
 }
 
-/// Path that a Markdown page names.
+/// File path mentioned in a Markdown page.
 struct NamedPath {
-    /// Line of the page, starting at 1.
+    /// Line on which the path appears, starting at 1.
     line: usize,
     path: String,
-    /// Whether the path is the target of a link. Other paths are in code.
+    /// `true` if the path is a link target, `false` if it is formatted as code.
     is_link: bool,
 }
 
-/// Returns all paths in the links and in the code of a Markdown page.
+/// Returns all paths that a Markdown page links to or mentions in code.
 fn named_paths(page: &TextFile, folders: &[String]) -> Vec<NamedPath> {
     let mut found = Vec::new();
     let mut add = |line, path: &str, is_link| {
@@ -484,7 +485,7 @@ fn architecture_has_at_most_150_lines_and_other_pages_250() {
     assert_no_findings(&findings);
 }
 
-/// Returns whether `word` is a code such as `S3`, `K2` or `X10`.
+/// Returns whether `word` is a rule or test case ID, such as `S3`, `K2` or `X10`.
 fn is_code(word: &str) -> bool {
     let Some((letter, number)) = word.split_at_checked(1) else {
         return false;
@@ -495,14 +496,13 @@ fn is_code(word: &str) -> bool {
         && number.parse().is_ok_and(|n: u8| n < 50)
 }
 
-/// Returns all codes in a text.
+/// Returns all rule and test case IDs in `text`.
 fn codes_in(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_alphanumeric() && c != '_')
         .filter(|word| is_code(word))
 }
 
-/// Returns the code at the start of a function name in this line, for example `S3` for
-/// `fn s3_max_pending`.
+/// Extracts the test case ID that prefixes a function name, such as `S3` from `fn s3_max_pending`.
 fn code_in_function_name(line: &str) -> Option<String> {
     let name = line.trim_start().strip_prefix("fn ")?;
     let code = name.split_once('_')?.0.to_uppercase();

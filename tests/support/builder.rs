@@ -17,39 +17,38 @@ use super::driver::Driver;
 use super::server::Server;
 use super::wait::TIMEOUT;
 
-/// Environment variable with the path of a server to test instead of the built one.
+/// Environment variable that points to a server binary to test instead of the one Cargo built.
 const SERVER_VARIABLE: &str = "GNATSD_UNDER_TEST";
 
-/// Environment variable with the number of shards (threads) of the server, for tests that do not
-/// set it.
+/// Environment variable that sets the default shard count for test servers.
 const CORES_VARIABLE: &str = "GNATSD_TEST_CORES";
 
-/// Path of the gnatsd program that cargo has built for these tests.
+/// Path to the gnatsd binary that Cargo built for these tests.
 const OWN_BUILD: &str = env!("CARGO_BIN_EXE_gnatsd");
 
-/// Maximum time until a started server accepts connections.
+/// How long to wait for a new server to accept connections.
 ///
 /// A failed start is detected earlier, because the process exits.
 const START_LIMIT: Duration = TIMEOUT;
 
-/// Maximum time from the last log line of a server that does not start to its exit.
+/// How long a server that failed to start may take to exit after its last log line.
 const EXIT_LIMIT: Duration = Duration::from_secs(10);
 
-/// Placeholder in a test configuration for the directory with the files of [`Builder::file`].
+/// Placeholder in test configurations that expands to the directory [`Builder::file`] writes to.
 const DIRECTORY_PLACEHOLDER: &str = "@DIR@";
 
 const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// Log text that precedes the server's address for clients.
+/// Prefix of the log message that announces the client address.
 const CLIENT_ADDRESS_PREFIX: &str = "Listening for client connections on ";
 
-/// Log text that precedes the address of the monitoring port.
+/// Prefix of the log message that announces the monitoring address.
 const MONITOR_ADDRESS_PREFIX: &str = "Starting http monitor on ";
 
-/// Returns whether the tests run against a server that is not gnatsd.
+/// Returns whether the server under test is something other than gnatsd.
 ///
-/// Another build of gnatsd with the same version, such as a release build, does not count. It also
-/// has the flags `--driver` and `--cores`.
+/// Other builds of the same gnatsd version, such as a release build, count as gnatsd because they
+/// also support `--driver` and `--cores`.
 pub(crate) fn is_other_server() -> bool {
     static IS_FOREIGN: OnceLock<bool> = OnceLock::new();
     *IS_FOREIGN.get_or_init(|| {
@@ -65,12 +64,12 @@ pub(crate) fn is_other_server() -> bool {
 /// Result of a server process that exited or did not accept connections in time.
 #[derive(Debug)]
 pub(crate) struct FailedStart {
-    /// Exit code of the server, or the negative number of the signal that killed it. `None` if it
-    /// was still running.
+    /// The server's exit code, or the negated signal number if it was killed. `None` if it was
+    /// still running.
     pub(crate) code: Option<i32>,
     /// Everything that the server wrote to standard error.
     pub(crate) log: String,
-    /// Time from the start of the server to its exit.
+    /// How long the server ran before exiting.
     pub(crate) took: Duration,
 }
 
@@ -136,71 +135,72 @@ impl Builder {
         path.to_owned()
     }
 
-    /// Adds arguments to the command line of the server.
+    /// Appends arguments to the server's command line.
     pub(crate) fn args<T: Into<OsString> + Clone>(mut self, args: &[T]) -> Self {
         self.args.extend(args.iter().cloned().map(Into::into));
         self
     }
 
-    /// Sets the number of shards (threads) of the server. The default is the value of
-    /// `GNATSD_TEST_CORES`, or else the server's own default.
+    /// Sets the server's shard count. Defaults to `GNATSD_TEST_CORES` if set, and to the server's
+    /// own default otherwise.
     pub(crate) fn cores(mut self, count: usize) -> Self {
         self.cores = Some(count);
         self
     }
 
-    /// Starts the server that was built with the tests, even if `GNATSD_UNDER_TEST` is set.
+    /// Uses the server built with the tests, even if `GNATSD_UNDER_TEST` is set.
     ///
-    /// Some features exist only in debug builds.
+    /// This is needed to test features that exist only in debug builds.
     pub(crate) fn own_build(mut self) -> Self {
         self.is_own_build = true;
         self
     }
 
-    /// Enables the monitoring port of the server.
+    /// Enables the server's monitoring port.
     pub(crate) fn monitor(mut self) -> Self {
         self.has_monitor = true;
         self
     }
 
-    /// Sets the server's port for clients, for example to restart a server. The default is a free
+    /// Sets the client port, for example to restart a server on the same port. Defaults to a free
     /// port.
     pub(crate) fn port(mut self, port: u16) -> Self {
         self.port = port;
         self
     }
 
-    /// Omits the default arguments for address, port, I/O driver and number of shards (threads).
+    /// Omits the default arguments for address, port, I/O driver and number of shards.
     pub(crate) fn without_default_args(mut self) -> Self {
         self.omits_default_args = true;
         self
     }
 
-    /// Says that the server does not log to standard error, so its port must be found otherwise.
+    /// Indicates that the server does not log to standard error, so its port cannot be read from
+    /// the log.
     pub(crate) fn logs_elsewhere(mut self) -> Self {
         self.logs_elsewhere = true;
         self
     }
 
-    /// Limits the number of open files of the server (soft and hard limit).
+    /// Sets the server's soft and hard limits on open files.
     pub(crate) fn ulimit_nofile(mut self, count: u32) -> Self {
         self.ulimits.push(format!("ulimit -n {count}"));
         self
     }
 
-    /// Sets the soft limit of open files of the server. The hard limit stays.
+    /// Sets the server's soft limit on open files, leaving the hard limit unchanged.
     pub(crate) fn ulimit_nofile_soft(mut self, count: u32) -> Self {
         self.ulimits.push(format!("ulimit -S -n {count}"));
         self
     }
 
-    /// Limits the locked memory of the server, in KiB.
+    /// Sets the server's locked memory limit, in KiB.
     pub(crate) fn ulimit_memlock_kib(mut self, kib: u32) -> Self {
         self.ulimits.push(format!("ulimit -l {kib}"));
         self
     }
 
-    /// Limits the private writable memory of the server, in KiB. The server exits if it needs more.
+    /// Limits the server's private writable memory, in KiB. The server exits if it needs more.
     pub(crate) fn ulimit_data_kib(mut self, kib: u32) -> Self {
         self.ulimits.push(format!("ulimit -d {kib}"));
         self
@@ -222,14 +222,14 @@ impl Builder {
         self
     }
 
-    /// Sets an environment variable of the server.
+    /// Sets an environment variable for the server process.
     pub(crate) fn env(mut self, name: impl Into<OsString>, value: impl Into<OsString>) -> Self {
         self.env.push((name.into(), value.into()));
         self
     }
 
-    /// Starts the server and waits until it reports that it is ready. With
-    /// [`Builder::logs_elsewhere`], it waits until the port for clients is open.
+    /// Starts the server and waits for it to report that it is ready. With
+    /// [`Builder::logs_elsewhere`], waits for the client port to open instead.
     ///
     /// # Panics
     /// Panics and prints the log if the server exits or does not accept connections within
@@ -241,7 +241,7 @@ impl Builder {
         })
     }
 
-    /// Starts the server and waits up to `limit` until it accepts connections.
+    /// Starts the server and waits up to `limit` for it to accept connections.
     ///
     /// # Errors
     /// Returns an error if the server exits or does not accept connections in time. In the second
@@ -270,12 +270,12 @@ impl Builder {
         }
     }
 
-    /// Starts the server and returns at once. Its addresses are not known then.
+    /// Starts the server without waiting for it to be ready, so its addresses remain unknown.
     pub(crate) fn start_without_waiting(self) -> Server {
         self.spawn().0
     }
 
-    /// Runs the server until it exits, for example for `--help` or for a start that must fail.
+    /// Runs the server to completion, for example to test `--help` or a startup failure.
     ///
     /// # Panics
     /// Panics if the server is still running after `limit`.
@@ -343,7 +343,7 @@ impl Builder {
     }
 }
 
-/// Writes the configuration file of a server and returns its path.
+/// Writes a server configuration file and returns its path.
 pub(crate) fn write_conf(directory: &TempDir, text: &str) -> PathBuf {
     let path = directory.path().join("server.conf");
     let own = directory
@@ -354,7 +354,7 @@ pub(crate) fn write_conf(directory: &TempDir, text: &str) -> PathBuf {
     path
 }
 
-/// Returns a socket address on localhost with this port.
+/// Returns the loopback address for `port`.
 fn local(port: u16) -> SocketAddr {
     SocketAddr::new(LOCALHOST, port)
 }

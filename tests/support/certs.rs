@@ -18,7 +18,7 @@ use super::builder::Builder;
 /// Names and addresses for which the test server's certificates are valid.
 const SERVER_NAMES: [&str; 2] = ["127.0.0.1", "localhost"];
 
-/// Number of certificate authorities created so far. It makes their names unique.
+/// Counter used to give each certificate authority a unique name.
 static COUNT: AtomicU32 = AtomicU32::new(0);
 
 /// Certificate authority that signs the certificates for a test.
@@ -30,7 +30,7 @@ pub(crate) struct Authority {
 /// Certificate with its private key.
 #[derive(Debug)]
 pub(crate) struct Identity {
-    /// Certificate in DER form.
+    /// DER-encoded certificate.
     pub(crate) certificate: CertificateDer<'static>,
     key: KeyPair,
     certificate_pem: String,
@@ -70,7 +70,7 @@ impl Authority {
         Self::named(&format!("authority {number} of a test"))
     }
 
-    /// Creates a certificate authority with a new key and this name.
+    /// Creates a certificate authority with the given name and a new key.
     pub(crate) fn named(name: &str) -> Self {
         let key = KeyPair::generate().expect("a key");
         let issuer = CertifiedIssuer::self_signed(authority_params(name), key);
@@ -80,13 +80,13 @@ impl Authority {
         }
     }
 
-    /// Creates another authority with the same name. Its signatures look like those of this one,
-    /// but are invalid.
+    /// Creates a certificate authority with the same name but a different key. Its certificates
+    /// appear to come from `self`, but fail verification.
     pub(crate) fn impostor(&self) -> Self {
         Self::named(&self.name)
     }
 
-    /// Creates an authority whose certificate is signed by this one.
+    /// Creates an intermediate certificate authority signed by `self`.
     pub(crate) fn intermediate(&self, name: &str) -> Self {
         let key = KeyPair::generate().expect("a key");
         let issuer = CertifiedIssuer::signed_by(authority_params(name), key, &self.issuer);
@@ -96,12 +96,12 @@ impl Authority {
         }
     }
 
-    /// Returns the certificate of this authority in PEM form.
+    /// Returns the PEM-encoded CA certificate.
     pub(crate) fn pem(&self) -> String {
         self.issuer.pem()
     }
 
-    /// Returns the certificate of this authority in DER form.
+    /// Returns the DER-encoded CA certificate.
     pub(crate) fn certificate(&self) -> CertificateDer<'static> {
         self.issuer.der().clone()
     }
@@ -117,14 +117,15 @@ impl Authority {
         self.sign(server_params(), key.expect("an RSA key"))
     }
 
-    /// Creates a server certificate with a long RSA key. A signature takes several milliseconds.
+    /// Creates a server certificate with an RSA key so large that signing takes several
+    /// milliseconds.
     pub(crate) fn slow_server(&self) -> Identity {
         let key = KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, RsaKeySize::_3072);
         self.sign(server_params(), key.expect("an RSA key"))
     }
 
-    /// Creates a certificate for a server in a cluster. It is valid for `hosts`, which are names
-    /// and IP addresses, and for both directions of a connection.
+    /// Creates a certificate for a cluster member, usable for both client and server
+    /// authentication. `hosts` lists the host names and IP addresses it covers.
     pub(crate) fn member(&self, hosts: &[&str]) -> Identity {
         let hosts: Vec<_> = hosts.iter().map(|&host| host.to_owned()).collect();
         let mut params = CertificateParams::new(hosts).expect("valid names");
@@ -174,7 +175,7 @@ impl Identity {
         PrivatePkcs8KeyDer::from(self.key.serialize_der()).into()
     }
 
-    /// Returns the public key of the certificate as DER `SubjectPublicKeyInfo`.
+    /// Returns the certificate's public key as a DER-encoded `SubjectPublicKeyInfo`.
     pub(crate) fn public_key(&self) -> Vec<u8> {
         use rcgen::PublicKeyData;
         self.key.subject_public_key_info()
@@ -187,14 +188,14 @@ impl Identity {
         files.fold(builder, |builder, (name, text)| builder.file(&name, text))
     }
 
-    /// Replaces the files that [`Identity::files`] has written to this directory.
+    /// Overwrites the certificate and key files that [`Identity::files`] wrote to `directory`.
     pub(crate) fn replace_files(&self, directory: &Path, name: &str) {
         for (name, text) in self.file_texts(name) {
             fs::write(directory.join(name), text).expect("write a test file");
         }
     }
 
-    /// Returns the names and texts of the files with the certificate and its key.
+    /// Returns the name and contents of the certificate file and the key file.
     fn file_texts(&self, name: &str) -> [(String, String); 2] {
         [
             (format!("{name}-cert.pem"), self.certificate_pem.clone()),

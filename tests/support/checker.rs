@@ -17,19 +17,19 @@ use super::ranges::Ranges;
 /// CRC-32C u32`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Body {
-    /// ID of the test run, which distinguishes the messages of different tests.
+    /// Test run ID, used to tell messages from different tests apart.
     pub(crate) run: u64,
-    /// Number of the publisher within the test.
+    /// Index of the publisher within the test.
     pub(crate) publisher: u32,
     /// Sequence number of the message, starting at 0 for each publisher.
     pub(crate) sequence: u64,
 }
 
 impl Body {
-    /// Length of the encoded message body before its filler, in bytes.
+    /// Size of the fixed header at the start of an encoded message body, in bytes.
     const HEAD_BYTES: usize = 24;
 
-    /// Length of the shortest message body, in bytes.
+    /// Minimum size of an encoded message body, in bytes.
     pub(crate) const BYTES_MIN: usize = Self::HEAD_BYTES + 4;
 
     /// Encodes the message body with a total length of `bytes`.
@@ -78,7 +78,7 @@ impl Body {
         })
     }
 
-    /// Returns a `PUB` operation with this message body, which is encoded with a length of `bytes`.
+    /// Returns a `PUB` operation whose payload is this body, padded to a length of `bytes`.
     pub(crate) fn publish(&self, subject: &str, bytes: usize) -> Vec<u8> {
         let mut out = format!("PUB {subject} {bytes}\r\n").into_bytes();
         out.extend_from_slice(&self.encode(bytes));
@@ -87,19 +87,18 @@ impl Body {
     }
 }
 
-/// Numbers of delivery errors, by kind. A correct server leaves all of them at 0.
+/// Delivery error counts by kind. All are 0 for a correct server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     /// Number of messages that never arrived.
     pub(crate) gaps: u64,
     /// Number of messages that arrived more than once.
     pub(crate) duplicates: u64,
-    /// Number of messages that arrived after a later one of the same publisher on the same
-    /// connection.
+    /// Number of messages that arrived out of order, counted per publisher and connection.
     pub(crate) reorders: u64,
     /// Number of payloads with a wrong length or checksum.
     pub(crate) corrupt: u64,
-    /// Number of messages from another test run or outside of the expected sequence numbers.
+    /// Number of messages from another test run or with an unexpected sequence number.
     pub(crate) strangers: u64,
     /// Number of messages that arrived after their subscription had ended.
     pub(crate) after_unsub: u64,
@@ -116,17 +115,16 @@ impl AddAssign for Counts {
     }
 }
 
-/// Handle of a subscription or queue group in a [`Checker`].
+/// Handle to a subscription or queue group tracked by a [`Checker`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct WatchId(usize);
 
-/// Messages of one publisher that a subscription or a queue group should receive, and those it
-/// received.
+/// Expected and received messages from one publisher to one subscription or queue group.
 #[derive(Debug, Default)]
 struct Stream {
     /// Sequence numbers of the messages that must arrive.
     must: Ranges,
-    /// Sequence numbers of the messages that may arrive, but need not.
+    /// Sequence numbers of the messages whose delivery is optional.
     may: Ranges,
     /// Sequence numbers of the messages that have arrived.
     seen: Ranges,
@@ -168,7 +166,7 @@ impl Checker {
         }
     }
 
-    /// Adds a subscription or a queue group whose messages are checked. Error texts contain `name`.
+    /// Starts tracking a subscription or queue group. `name` identifies it in error messages.
     pub(crate) fn watch(&mut self, name: impl Into<String>) -> WatchId {
         self.watches.push(Watch {
             name: name.into(),
@@ -177,7 +175,7 @@ impl Checker {
         WatchId(self.watches.len() - 1)
     }
 
-    /// Requires that the subscription or queue group `watch` receives these messages of
+    /// Requires the subscription or queue group `watch` to receive the given messages from
     /// `publisher`.
     ///
     /// This can be called several times, before or after the messages arrive.
@@ -185,23 +183,23 @@ impl Checker {
         self.stream(watch, publisher).must.insert_range(sequences);
     }
 
-    /// Allows the subscription or queue group `watch` to receive these messages of `publisher`
-    /// without requiring them.
+    /// Marks the given messages from `publisher` as optional for the subscription or queue group
+    /// `watch`.
     ///
-    /// This is for messages that were published during a SUB, for example.
+    /// Use this for messages that race with a SUB, for example.
     pub(crate) fn may(&mut self, watch: WatchId, publisher: u32, sequences: Range<u64>) {
         self.stream(watch, publisher).may.insert_range(sequences);
     }
 
     /// Marks a subscription as ended. Later messages for it count as errors.
     ///
-    /// The server must have confirmed the UNSUB by a PONG.
+    /// Call this only after a PONG has confirmed the UNSUB.
     pub(crate) fn unsubscribed(&mut self, watch: WatchId, member: usize) {
         self.ended.push((watch, member));
     }
 
-    /// Checks a payload that one subscriber has received. `member` is its number in the queue group
-    /// `watch`, or 0 for a plain subscription.
+    /// Checks a payload received by a subscriber. `member` is the subscriber's index in its queue
+    /// group, or 0 for a plain subscription.
     pub(crate) fn received(&mut self, watch: WatchId, member: usize, payload: &[u8]) {
         self.received += 1;
         let Some(body) = Body::decode(payload) else {
@@ -280,7 +278,7 @@ impl Checker {
 /// Result of checking the received messages, created by [`Checker::finish`].
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Report {
-    /// Numbers of delivery errors, by kind.
+    /// Delivery error counts by kind.
     pub(crate) counts: Counts,
     /// Number of received payloads, including those with errors.
     pub(crate) received: u64,
@@ -300,8 +298,7 @@ impl Report {
         whole
     }
 
-    /// Prints the result with the ID of the test case, and checks that there were no delivery
-    /// errors.
+    /// Prints the report for test case `case` and asserts that there were no delivery errors.
     ///
     /// # Panics
     /// Panics if a message was lost, duplicated, reordered, corrupt, unexpected, or delivered after

@@ -21,8 +21,8 @@ use super::wire::MaybeTlsStream;
 /// Maximum number of bytes per read from the socket.
 const READ_BYTES: usize = 64 * 1024;
 
-/// How long a client continues to read after a failed check, so that the error text shows the
-/// following data.
+/// How long to keep reading after a failed assertion, so that the panic message can show what came
+/// next.
 const FAILURE_READ_TIME: Duration = Duration::from_millis(100);
 
 /// Result of waiting for data from the server.
@@ -45,7 +45,7 @@ pub(crate) enum NoMessage {
     Closed,
 }
 
-/// Connection to a server on which a test sends and expects literal protocol text.
+/// Test client that sends and receives raw protocol text.
 #[derive(Debug)]
 pub(crate) struct RawClient {
     wire: MaybeTlsStream,
@@ -74,8 +74,8 @@ impl RawClient {
 
     /// Connects with a socket receive buffer of `bytes` bytes and reads INFO.
     ///
-    /// The size is set before the connection is made, because only then it limits the TCP window.
-    /// Linux doubles the value.
+    /// The size must be set before connecting in order to limit the TCP window. Linux doubles the
+    /// value.
     #[track_caller]
     pub(crate) fn connect_rcvbuf(address: SocketAddr, bytes: usize) -> Self {
         Self::connect_socket(address, Some(bytes))
@@ -181,7 +181,7 @@ impl RawClient {
         self.info["client_id"].as_u64().expect("client_id in INFO")
     }
 
-    /// Returns the TCP socket, for operations that this type does not have.
+    /// Returns the underlying TCP socket.
     pub(crate) fn stream(&self) -> &TcpStream {
         &self.wire.stream
     }
@@ -222,7 +222,7 @@ impl RawClient {
 
     /// Returns the error that ended the connection, or `None` if it was closed normally.
     ///
-    /// Such an error is a reset, a TLS alert or a missing `close_notify`.
+    /// Possible errors are a reset, a TLS alert and a missing `close_notify`.
     pub(crate) fn close_error(&self) -> Option<&str> {
         self.close_error.as_deref()
     }
@@ -286,7 +286,7 @@ impl RawClient {
         self.wire.write_all(bytes.as_ref())
     }
 
-    /// Sends data in TLS records with `size` bytes of content each, all in one write.
+    /// Sends data in a single write, split into TLS records of `size` plaintext bytes each.
     ///
     /// # Panics
     /// Panics if the connection does not accept the data or does not use TLS.
@@ -296,10 +296,10 @@ impl RawClient {
         sent.unwrap_or_else(|e| panic!("records of {size} bytes: {e}"));
     }
 
-    /// Waits for exactly these bytes.
+    /// Asserts that the next bytes from the server are exactly `expected`.
     ///
     /// # Panics
-    /// Panics if other data arrives, if the timeout passes, or if the connection is closed. The
+    /// Panics if other data arrives, if the timeout expires, or if the connection is closed. The
     /// panic message shows the expected and the received data.
     #[track_caller]
     pub(crate) fn expect(&mut self, expected: impl AsRef<[u8]>) {
@@ -340,7 +340,7 @@ impl RawClient {
         );
     }
 
-    /// Waits for exactly these bytes and then for the server to close the connection.
+    /// Asserts that the server sends exactly `expected` and then closes the connection.
     #[track_caller]
     pub(crate) fn expect_last(&mut self, expected: impl AsRef<[u8]>) {
         self.expect(expected);
@@ -376,10 +376,10 @@ impl RawClient {
         }
     }
 
-    /// Reads the next published message. Replies to a PING that arrives before it.
+    /// Reads the next message, answering any PING that precedes it.
     ///
     /// # Panics
-    /// Panics if another line arrives first or if the timeout passes.
+    /// Panics if another line arrives first or if the timeout expires.
     #[track_caller]
     pub(crate) fn message(&mut self) -> Message {
         loop {
@@ -393,8 +393,8 @@ impl RawClient {
 
     /// Reads the next published message. Returns `None` if none arrives within `limit`.
     ///
-    /// Replies to a PING that arrives before it. It sends nothing else, because that could wake up
-    /// a server that has missed the message.
+    /// Answers any PING that precedes the message. Nothing else is sent, since that could mask a
+    /// missed wake-up in the server.
     ///
     /// # Panics
     /// Panics if another line arrives or the connection is closed.
@@ -407,8 +407,8 @@ impl RawClient {
         }
     }
 
-    /// Reads the next published message from a connection that the server may close. Replies to a
-    /// PING that arrives before it.
+    /// Reads the next message without panicking if the server closes the connection. Answers any
+    /// PING that precedes the message.
     ///
     /// # Errors
     /// Returns the reason if no message arrives within `limit`.
@@ -445,8 +445,8 @@ impl RawClient {
 
     /// Sends PING and waits for the PONG.
     ///
-    /// If the server sends PINGs after less than a few seconds, use
-    /// [`RawClient::messages_until_pong`], which replies to them.
+    /// If the server's ping interval is under a few seconds, use [`RawClient::messages_until_pong`]
+    /// instead, which answers the server's PINGs.
     ///
     /// # Panics
     /// Panics if anything else arrives first.
@@ -514,7 +514,7 @@ impl RawClient {
         }
     }
 
-    /// Waits up to `limit`. Returns whether data has arrived or the connection has ended.
+    /// Returns `true` if data arrives or the connection closes within `limit`.
     #[track_caller]
     pub(crate) fn has_more(&mut self, limit: Duration) -> bool {
         !self.unread().is_empty() || self.fill(Instant::now() + limit) != ReadOutcome::TimedOut
@@ -522,7 +522,8 @@ impl RawClient {
 
     /// Checks that the server sends nothing for `duration`.
     ///
-    /// If the test may send a PING, [`RawClient::ping`] checks the same without a delay.
+    /// If sending a PING is acceptable, [`RawClient::ping`] performs the same check without
+    /// waiting.
     #[track_caller]
     pub(crate) fn expect_silence(&mut self, duration: Duration) {
         let arrival = match self.unread() {
@@ -537,7 +538,7 @@ impl RawClient {
         );
     }
 
-    /// Shuts down the sending direction of the connection. The client can still receive.
+    /// Shuts down the write half of the connection. The client can still receive.
     ///
     /// Does nothing if the server has already closed the connection.
     pub(crate) fn half_close(&self) {
@@ -589,7 +590,7 @@ impl RawClient {
         bytes
     }
 
-    /// Reads more data into the buffer. Waits until `deadline` at most.
+    /// Reads more data into the buffer, giving up at `deadline`.
     #[track_caller]
     fn fill(&mut self, deadline: Instant) -> ReadOutcome {
         self.buffer.drain(..self.consumed);

@@ -7,10 +7,10 @@ use super::driver::Driver;
 use super::server::Server;
 use super::wait::{TIMEOUT, wait_until};
 
-/// Log text that precedes the address of the port for routes.
+/// Prefix of the log message that announces the cluster address.
 const ROUTE_ADDRESS_PREFIX: &str = "Listening for route connections on ";
 
-/// Returns a builder for a server in a cluster, which connects to the servers in `seeds`.
+/// Returns a builder for a cluster member with routes to `seeds`.
 ///
 /// `more` is added to the `cluster` block of the configuration.
 pub(crate) fn member(driver: Driver, seeds: &[&Server], more: &str) -> Builder {
@@ -20,13 +20,13 @@ pub(crate) fn member(driver: Driver, seeds: &[&Server], more: &str) -> Builder {
     member_with_routes(driver, &urls.collect::<Vec<_>>(), more)
 }
 
-/// Returns a builder for a server in a cluster, which connects to the servers at these URLs.
+/// Returns a builder for a cluster member with routes to `urls`.
 pub(crate) fn member_with_routes(driver: Driver, urls: &[String], more: &str) -> Builder {
     let conf = cluster_conf(urls, more);
     Server::with(driver).monitor().conf(&conf)
 }
 
-/// Returns a configuration with a `cluster` block that has routes to the servers at these URLs.
+/// Returns a configuration whose `cluster` block has routes to `urls`.
 pub(crate) fn cluster_conf(urls: &[String], more: &str) -> String {
     let urls = urls.join("\", \"");
     let routes = if urls.is_empty() {
@@ -38,7 +38,7 @@ pub(crate) fn cluster_conf(urls: &[String], more: &str) -> String {
 }
 
 impl Server {
-    /// Returns the address of the server's port for routes.
+    /// Returns the address on which the server accepts cluster routes.
     ///
     /// # Panics
     /// Panics if the server has no such port.
@@ -57,7 +57,8 @@ impl Server {
         });
     }
 
-    /// Waits until the server knows exactly these subjects of clients of other servers.
+    /// Waits until the subscriptions that the server has learned from its peers match `subjects`
+    /// exactly.
     #[track_caller]
     pub(crate) fn wait_interest(&self, subjects: &[&str]) {
         let mut wanted = subjects.to_vec();

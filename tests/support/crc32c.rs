@@ -1,13 +1,13 @@
 //! CRC-32C (Castagnoli), the checksum in numbered message bodies.
 
-/// Polynomial of CRC-32C (Castagnoli) with reversed bits. Source: RFC 3720, section 12.1.
+/// Bit-reversed CRC-32C (Castagnoli) polynomial. See RFC 3720, section 12.1.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
-/// Number of bytes that the checksum calculation processes at once. Some tests check gigabytes of
+/// Number of bytes checksummed per iteration. Speed matters because some tests verify gigabytes of
 /// data.
 const STEP: usize = 8;
 
-/// CRC-32C remainders for all byte values. Table `n` is for bytes that are followed by `n` zero
+/// CRC-32C lookup tables. Table `n` holds the remainder of each byte value followed by `n` zero
 /// bytes.
 const TABLES: [[u32; 256]; STEP] = tables();
 

@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 
 use super::load::StopOnDrop;
 
-/// Maximum number of attempts.
+/// Maximum number of attempts for a timing-sensitive test.
 const ATTEMPTS: usize = 8;
 
 /// Sleep interval of the thread that measures scheduling delays.
 const SLEEP: Duration = Duration::from_millis(5);
 
-/// Runs `attempt`, and retries after a panic if the machine was busy. Busy means that a thread of
-/// this process waited longer than `delay_max` for a CPU during the attempt.
+/// Runs `attempt`, retrying if it panics while the machine is overloaded. The machine counts as
+/// overloaded if this process sees a scheduling delay above `delay_max`.
 ///
 /// # Panics
 /// Panics if an attempt fails without such a delay, or if all attempts fail.
@@ -36,8 +36,8 @@ pub(crate) fn repeat_if_delayed<T>(delay_max: Duration, mut attempt: impl FnMut(
     attempt()
 }
 
-/// Runs `body`. Returns its result, and the longest time that a thread had to wait for a CPU
-/// meanwhile.
+/// Runs `body` and returns its result along with the longest scheduling delay observed while it
+/// ran.
 fn measure_delay<T>(body: impl FnOnce() -> T) -> (T, Duration) {
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {

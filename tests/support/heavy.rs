@@ -2,13 +2,12 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Lock that a test with a high load holds while it runs.
+/// Lock that keeps load-heavy tests from running concurrently.
 static HEAVY: Mutex<()> = Mutex::new(());
 
-/// Waits until no other test with a high load runs.
+/// Blocks until no other load-heavy test is running.
 ///
-/// The caller must hold the returned guard until its test ends. Only tests of the same binary are
-/// considered.
+/// Hold the returned guard until the test ends. The lock only covers tests in the same binary.
 pub(crate) fn heavy() -> MutexGuard<'static, ()> {
     // The lock protects no data, so a failed test does not matter.
     HEAVY.lock().unwrap_or_else(PoisonError::into_inner)

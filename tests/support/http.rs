@@ -12,9 +12,9 @@ use super::wait::TIMEOUT;
 pub(crate) struct Response {
     /// HTTP status code, for example 200.
     pub(crate) status: u16,
-    /// Names and values of the HTTP headers, in the order of the response.
+    /// HTTP header names and values, in the order received.
     pub(crate) headers: Vec<(String, String)>,
-    /// Response body, after decoding a chunked transfer.
+    /// Response body, with any chunked transfer encoding removed.
     pub(crate) body: Vec<u8>,
 }
 
@@ -60,8 +60,7 @@ pub(crate) fn get(address: SocketAddr, path: &str) -> Response {
     })
 }
 
-/// Sends an HTTP request unchanged, and returns everything that the server sends until it closes
-/// the connection.
+/// Sends a raw HTTP request and returns everything the server sends before closing the connection.
 ///
 /// # Panics
 /// Panics if the connection fails or is not closed within [`TIMEOUT`].

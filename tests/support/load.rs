@@ -22,7 +22,7 @@ pub(crate) const TINY_RCVBUF: usize = 4 * 1024;
 /// Approximate number of bytes that a publisher sends in one write.
 const BATCH_BYTES: usize = 256 * 1024;
 
-/// Number of write batches that [`flood`] sends before it waits for a reply.
+/// Number of write batches that [`flood`] sends before waiting for a reply.
 const FLOOD_BATCHES: usize = 8;
 
 /// Creates a subscriber that never reads its messages. Its subscription has sid 1.
@@ -56,9 +56,9 @@ pub(crate) fn closed_entry(server: &Server, cid: u64) -> Value {
     found.unwrap_or_default()
 }
 
-/// Publishes `count` messages, each followed by a PING. Returns the time until each PONG.
+/// Publishes `count` messages, each followed by a PING, and returns the round-trip times.
 ///
-/// The messages have the publisher number 0.
+/// The messages are sent as publisher 0.
 pub(crate) fn publish_with_pongs(
     publisher: &mut RawClient,
     run: u64,
@@ -88,17 +88,17 @@ pub(crate) fn publish_with_pongs(
 pub(crate) struct Publisher {
     /// Connection of the publisher. It must not receive any messages.
     pub(crate) client: RawClient,
-    /// ID of the test run, which is part of each message. See [`Body::run`].
+    /// Test run ID embedded in each message. See [`Body::run`].
     pub(crate) run: u64,
-    /// Number of the publisher, which is part of each message. See [`Body::publisher`].
+    /// Publisher index embedded in each message. See [`Body::publisher`].
     pub(crate) number: u32,
     /// Length of each published message body, in bytes.
     pub(crate) bytes: usize,
 }
 
 impl Publisher {
-    /// Publishes the messages with these numbers and waits until the server has processed them.
-    /// Returns the total time.
+    /// Publishes one message per sequence number and waits for the server to process them. Returns
+    /// the elapsed time.
     #[track_caller]
     pub(crate) fn publish(&mut self, subject: &str, sequences: Range<u64>) -> Duration {
         let begin = Instant::now();
@@ -124,7 +124,7 @@ impl Publisher {
 
 /// Publishes `count` messages on a new connection and waits until the server has processed them.
 ///
-/// The messages have the publisher number 0. Returns the total time.
+/// The messages are sent as publisher 0. Returns the elapsed time.
 pub(crate) fn publish_all(
     address: SocketAddr,
     run: u64,
@@ -144,11 +144,11 @@ pub(crate) fn publish_all(
     publisher.publish(subject, 0..count)
 }
 
-/// Sends a protocol operation repeatedly until `stop` is set. Returns how often it was sent.
+/// Sends a protocol operation repeatedly until `stop` is set. Returns the number of times it was
+/// sent.
 ///
-/// About `ahead` bytes are in flight at a time. Without this limit, the sockets would hold several
-/// megabytes at the end. A server that sends each message to a thousand subscribers could need an
-/// hour for them.
+/// Keeps about `ahead` bytes in flight. Otherwise megabytes would pile up in the socket buffers,
+/// which could take an hour to deliver to a thousand subscribers.
 #[track_caller]
 pub(crate) fn flood(
     client: &mut RawClient,
@@ -180,15 +180,15 @@ pub(crate) fn publication(subject: &str, bytes: usize) -> Vec<u8> {
     format!("PUB {subject} {bytes}\r\n{}\r\n", "x".repeat(bytes)).into_bytes()
 }
 
-/// Result of a subscriber that reads at a limited speed, returned by [`read_all`].
+/// Outcome of a rate-limited read by [`read_all`].
 pub(crate) struct ReaderResult {
     /// Checker that has verified the received messages.
     pub(crate) checker: Checker,
-    /// Handle of the subscription in `checker`.
+    /// Identifies the subscription in `checker`.
     pub(crate) watch: WatchId,
 }
 
-/// Reads `count` messages of publisher 0 at a limited speed and checks them.
+/// Reads and verifies `count` messages from publisher 0 at a limited rate.
 pub(crate) fn read_all(
     client: &mut RawClient,
     run: u64,
@@ -216,7 +216,7 @@ pub(crate) fn read_all(
     ReaderResult { checker, watch }
 }
 
-/// Reads and discards messages with pauses, until `stop` is set or the connection ends.
+/// Slowly reads and discards messages until `stop` is set or the connection closes.
 pub(crate) fn read_slowly(client: &RawClient, bytes: usize, pause: Duration, stop: &AtomicBool) {
     let mut stream = client.stream();
     let timeout = stream.set_read_timeout(Some(Duration::from_millis(50)));

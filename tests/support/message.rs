@@ -15,12 +15,13 @@ pub(crate) struct Message {
     pub(crate) payload: Vec<u8>,
 }
 
-/// First message or line in received data.
+/// Result of parsing the next message or protocol line from the server.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Piece {
     /// A published message, and its total length in bytes.
     Message(Message, usize),
-    /// A line that is not a message, without the trailing newline, and its total length in bytes.
+    /// A protocol line other than a message: its text without the newline, and its total length in
+    /// bytes.
     Line(String, usize),
     /// The data ends before the message or line is complete.
     Partial,

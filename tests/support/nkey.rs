@@ -22,7 +22,7 @@ pub(crate) struct Nkey {
 }
 
 impl Nkey {
-    /// Creates the test key pair with this number. Equal numbers give equal keys.
+    /// Derives a deterministic test key pair from `number`.
     pub(crate) fn new(number: u8) -> Self {
         let mut seed = [0x5a; SEED_BYTES];
         seed[0] = number;
@@ -41,19 +41,18 @@ impl Nkey {
         encode(&prefix, &self.seed)
     }
 
-    /// Signs the nonce of a server. Returns the signature as base64url without padding, which is
-    /// the usual form.
+    /// Signs a server nonce and returns the signature in the usual encoding, unpadded base64url.
     pub(crate) fn sign(&self, nonce: &str) -> String {
         BASE64URL_NOPAD.encode(&self.sign_raw(nonce))
     }
 
-    /// Signs the nonce of a server. Returns the signature as standard base64 with padding, as older
-    /// clients send it.
+    /// Signs a server nonce and returns the signature as padded standard base64, which older
+    /// clients use.
     pub(crate) fn sign_padded(&self, nonce: &str) -> String {
         BASE64.encode(&self.sign_raw(nonce))
     }
 
-    /// Signs the nonce of a server and returns the 64 bytes of the signature.
+    /// Signs a server nonce and returns the raw 64-byte signature.
     pub(crate) fn sign_raw(&self, nonce: &str) -> Vec<u8> {
         self.pair.sign(nonce.as_bytes()).as_ref().to_vec()
     }

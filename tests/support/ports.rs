@@ -4,20 +4,20 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::process;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// First port of the range that is used.
+/// Lowest port that tests can reserve.
 const FIRST: u16 = 10_000;
 
-/// Number of ports in the range. It ends below the ports that Linux gives to sockets which do not
-/// ask for one, so no other server and no outgoing connection gets a reserved port by chance.
+/// Number of ports that tests can reserve. They all lie below Linux's ephemeral port range, so no
+/// other server or outgoing connection is assigned one by accident.
 const COUNT: u16 = 22_000;
 
-/// Number of reserved ports of this process.
+/// Number of ports that this process has reserved.
 static RESERVED: AtomicU16 = AtomicU16::new(0);
 
-/// Returns a port of `127.0.0.1` that no other test uses, now or later.
+/// Reserves a port on `127.0.0.1` that no other test will use.
 ///
-/// Use it for a server that other configurations name before it starts, and for one that starts
-/// again on the same port. All others should listen on port -1, which lets the kernel choose.
+/// Use this when a server's port must be known before it starts, or must survive a restart. Other
+/// servers should listen on port -1, which lets the kernel choose.
 ///
 /// # Panics
 /// Panics if no port of the range is free.

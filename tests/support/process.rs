@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-/// Returns the CPU time of all threads of a process, in user and kernel mode.
+/// Returns the total user and system CPU time of a process.
 ///
-/// The source is the first number in `/proc/PID/task/TID/schedstat`, in nanoseconds. The time of a
-/// thread is lost when it ends, so two values are only comparable while no thread ends.
+/// Sums the first field of each `/proc/PID/task/TID/schedstat`, which is in nanoseconds. Threads
+/// that have exited are not counted, so two readings are only comparable if no thread exits in
+/// between.
 pub(crate) fn cpu_time(pid: u32) -> Duration {
     let tasks = format!("/proc/{pid}/task");
     let mut nanos = 0;
@@ -24,14 +25,14 @@ pub(crate) fn cpu_time(pid: u32) -> Duration {
     Duration::from_nanos(nanos)
 }
 
-/// Number of measurements of [`lowest_load`].
+/// Maximum number of samples that [`lowest_load`] takes.
 const LOADS_MAX: usize = 8;
 
-/// Measures the CPU time of a process while `meanwhile` runs, as a part of the elapsed time.
-/// Returns the lowest of several measurements, and ends early if one is at most `load_max`.
+/// Measures a process's CPU usage while `meanwhile` runs, as a fraction of elapsed time. Returns
+/// the lowest of several samples, stopping early once one is at most `load_max`.
 ///
-/// A single measurement can be too high, because the process may still finish earlier work, and
-/// because the kernel charges it for some interrupts.
+/// A single sample can be too high: the process may still be finishing earlier work, and the kernel
+/// charges it for some interrupts.
 pub(crate) fn lowest_load(pid: u32, load_max: f64, mut meanwhile: impl FnMut()) -> f64 {
     let mut lowest = f64::INFINITY;
     for _ in 0..LOADS_MAX {
@@ -51,18 +52,17 @@ pub(crate) fn rss_bytes(pid: u32) -> u64 {
     status_number(pid, "VmRSS:") * 1024
 }
 
-/// Returns the highest resident memory of a process so far, in bytes (`VmHWM` in
-/// `/proc/PID/status`).
+/// Returns the peak resident memory of a process in bytes (`VmHWM` in `/proc/PID/status`).
 pub(crate) fn rss_peak_bytes(pid: u32) -> u64 {
     status_number(pid, "VmHWM:") * 1024
 }
 
-/// Returns the number of threads of a process.
+/// Returns the number of threads in a process.
 pub(crate) fn thread_count(pid: u32) -> u64 {
     status_number(pid, "Threads:")
 }
 
-/// Returns the number of open file descriptors of a process.
+/// Returns the number of file descriptors that a process has open.
 pub(crate) fn fd_count(pid: u32) -> usize {
     let path = format!("/proc/{pid}/fd");
     fs::read_dir(&path)
@@ -70,10 +70,10 @@ pub(crate) fn fd_count(pid: u32) -> usize {
         .count()
 }
 
-/// Returns the TCP port that a process listens on. `None` if there is none yet, or if the process
-/// has ended.
+/// Returns the TCP port that a process listens on, or `None` if it is not listening yet or has
+/// exited.
 ///
-/// It reads only the table of IPv4 sockets. If there are several ports, it returns any of them.
+/// Only IPv4 sockets are considered. If there are several, an arbitrary one is chosen.
 pub(crate) fn listening_port(pid: u32) -> Option<u16> {
     let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).ok()?;
     let links = descriptors.filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
@@ -91,12 +91,12 @@ pub(crate) fn listening_port(pid: u32) -> Option<u16> {
     })
 }
 
-/// Returns the CPU time and the resident memory of a process. The memory is in bytes.
+/// Returns a process's CPU time and its resident memory in bytes.
 pub(crate) fn cpu_and_rss(pid: u32) -> (Duration, u64) {
     (cpu_time(pid), rss_bytes(pid))
 }
 
-/// Raises the limit of open files of this process to the highest allowed value.
+/// Raises this process's open file limit to the maximum allowed.
 pub(crate) fn raise_nofile() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;

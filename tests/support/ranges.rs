@@ -55,7 +55,7 @@ impl Ranges {
         self.iter().map(|range| range.end - range.start).sum()
     }
 
-    /// Returns how many numbers of this set are not in `other`.
+    /// Counts the numbers that are in this set but not in `other`.
     pub(crate) fn count_outside(&self, other: &Ranges) -> u64 {
         let inside: u64 = self.iter().map(|range| other.count_within(range)).sum();
         self.len() - inside
@@ -83,7 +83,7 @@ impl Ranges {
         found
     }
 
-    /// Returns how many numbers of `range` are in this set.
+    /// Counts the numbers in this set that fall within `range`.
     fn count_within(&self, range: Range<u64>) -> u64 {
         let mut count = 0;
         for (start, end) in self.by_start.range(..range.end).rev() {

@@ -24,21 +24,21 @@ use super::http::{self, Response};
 use super::process;
 use super::wait::TIMEOUT;
 
-/// Returns whether a log line says that a turn of a shard took long.
+/// Returns whether a log line reports a slow event loop iteration.
 ///
-/// On a busy machine, such a line can appear at any time. No test may depend on it.
+/// These lines can appear at any time on a busy machine, so tests must not depend on them.
 pub(crate) fn is_about_a_delay(line: &str) -> bool {
     line.contains(": a turn took ")
 }
 
-/// What a test server has written to standard error.
+/// Captured standard error output of a test server.
 #[derive(Debug, Default)]
 struct LogText {
-    /// All complete lines, without those in `delays`.
+    /// All complete log lines, except those stored in `delays`.
     lines: String,
-    /// Lines for which [`is_about_a_delay`] returns `true`.
+    /// Log lines that report slow event loop iterations. See [`is_about_a_delay`].
     delays: String,
-    /// The server has closed its standard error.
+    /// Whether the server has closed its standard error.
     is_complete: bool,
 }
 
@@ -83,9 +83,9 @@ impl Log {
         }
     }
 
-    /// Waits until `find` returns a result for the log text.
+    /// Waits until `find` returns `Some` for the captured log.
     ///
-    /// Returns `None` if `limit` passes or the server exits first.
+    /// Returns `None` if `limit` elapses or the server exits first.
     fn wait<T>(&self, limit: Duration, find: impl Fn(&str) -> Option<T>) -> Option<T> {
         let deadline = Instant::now() + limit;
         let mut text = self.lock();
@@ -125,7 +125,7 @@ impl Server {
         Builder::new(driver)
     }
 
-    /// Creates a test server from a started process. Its standard error must be a pipe.
+    /// Wraps a running server process, whose standard error must be piped.
     pub(super) fn new(mut child: Child, directory: TempDir) -> Self {
         let pipe = child.stderr.take().expect("standard error is piped");
         let log = Arc::new(Log::default());
@@ -147,12 +147,12 @@ impl Server {
         self.monitor = monitor;
     }
 
-    /// Returns the server's address for clients.
+    /// Returns the address that clients connect to.
     pub(crate) fn address(&self) -> SocketAddr {
         self.clients.expect("a server that started")
     }
 
-    /// Returns the server's port for clients.
+    /// Returns the port that clients connect to.
     pub(crate) fn port(&self) -> u16 {
         self.address().port()
     }
@@ -198,11 +198,11 @@ impl Server {
         RawClient::connect(self.address())
     }
 
-    /// Returns all complete lines that the server has written to standard error, except those for
-    /// which [`is_about_a_delay`] returns `true`.
+    /// Returns the complete lines logged to standard error so far, except those matched by
+    /// [`is_about_a_delay`].
     ///
-    /// The last lines can be missing, because other threads write and read them. Wait for a line
-    /// with [`Server::wait_log`], or for the number of lines with [`Server::wait_log_count`].
+    /// Logging is asynchronous, so the latest lines may be missing. Use [`Server::wait_log`] or
+    /// [`Server::wait_log_count`] to wait for them.
     pub(crate) fn log(&self) -> String {
         self.log.lock().lines.clone()
     }
@@ -215,7 +215,7 @@ impl Server {
     /// Waits until the server's log contains `text`.
     ///
     /// # Panics
-    /// Panics and prints the log if `limit` passes or the server exits first.
+    /// Panics and prints the log if `limit` elapses or the server exits first.
     #[track_caller]
     pub(crate) fn wait_log(&self, text: &str, limit: Duration) {
         self.wait_log_since(0, text, limit);
@@ -234,7 +234,7 @@ impl Server {
         );
     }
 
-    /// Waits until `text` appears in the server's log. Returns `false` if `limit` passes or the
+    /// Waits until `text` appears in the server's log. Returns `false` if `limit` elapses or the
     /// server exits first.
     pub(super) fn has_logged(&self, text: &str, limit: Duration) -> bool {
         let found = self.log.wait(limit, |log| log.contains(text).then_some(()));
@@ -256,7 +256,7 @@ impl Server {
     /// Waits for a log line with `text` followed by an address, and returns the port.
     ///
     /// For example, `text` can be `"Listening for route connections on "`. Returns `None` if
-    /// `limit` passes or the server exits first.
+    /// `limit` elapses or the server exits first.
     pub(crate) fn wait_address(&self, text: &str, limit: Duration) -> Option<u16> {
         self.log.wait(limit, |log| {
             let line = log.lines().find_map(|line| line.split_once(text))?.1;
@@ -265,9 +265,9 @@ impl Server {
         })
     }
 
-    /// Waits until the server listens on a port, and returns it.
+    /// Waits for the server to start listening and returns its port.
     ///
-    /// Returns `None` if `limit` passes or the server exits first.
+    /// Returns `None` if `limit` elapses or the server exits first.
     pub(super) fn wait_listening(&mut self, limit: Duration) -> Option<u16> {
         let deadline = Instant::now() + limit;
         loop {
@@ -279,7 +279,7 @@ impl Server {
         }
     }
 
-    /// Returns the server's directory, which contains its configuration and the files of
+    /// Returns the directory holding the server's configuration and any files created by
     /// [`Builder::file`].
     pub(crate) fn directory(&self) -> &Path {
         self.directory.path()
@@ -322,8 +322,8 @@ impl Server {
         kill_process(pid, signal).unwrap_or_else(|e| panic!("{signal:?}: {e}"));
     }
 
-    /// Waits for the server to exit. Returns its exit code, or the negative number of the signal
-    /// that killed it.
+    /// Waits for the server to exit. Returns its exit code, or the negated signal number if it was
+    /// killed.
     ///
     /// Returns `None` if the server is still running after `limit`.
     pub(crate) fn wait_exit(&mut self, limit: Duration) -> Option<i32> {
@@ -341,7 +341,7 @@ impl Server {
         exit.code().or_else(|| exit.signal().map(|signal| -signal))
     }
 
-    /// Kills the server, which simulates a crash.
+    /// Kills the server to simulate a crash.
     pub(crate) fn kill(&mut self) {
         if self.exit.is_none() {
             // An error means that the process has already ended.

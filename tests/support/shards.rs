@@ -11,31 +11,29 @@ use super::client::RawClient;
 use super::server::Server;
 use super::wait::{TIMEOUT, wait_until};
 
-/// Maximum number of extra connections that a test opens to get clients on the wanted shards
-/// (threads).
+/// Maximum number of extra connections to open while trying to place clients on specific shards.
 const TRIES_MAX: usize = 2000;
 
-/// Numbers of shards (threads) that a test server can have. The function names become part of the
-/// test names.
+/// Shard counts that tests can run with. The function names appear in the generated test names.
 pub(crate) mod count {
-    /// One shard (thread), without traffic between shards.
+    /// One shard, so there is no cross-shard traffic.
     pub(crate) const fn one() -> usize {
         1
     }
 
-    /// Two shards (threads), the smallest number with traffic between them.
+    /// Two shards, the minimum for cross-shard traffic.
     pub(crate) const fn two() -> usize {
         2
     }
 
-    /// Four shards (threads), which may be more than there are CPUs. Some of them are not involved
-    /// in a delivery.
+    /// Four shards, so that some take no part in a given delivery. This may exceed the number of
+    /// CPUs.
     pub(crate) const fn four() -> usize {
         4
     }
 }
 
-/// Creates several tests from one body: one for each I/O driver and number of shards (threads).
+/// Generates a test for each combination of I/O driver and shard count.
 ///
 /// `on_shards! { fn name(driver, cores) on two, four { … } }` creates `name::two::uring`,
 /// `name::two::epoll`, `name::four::uring` and `name::four::epoll`. The numbers are functions of
@@ -68,14 +66,14 @@ macro_rules! on_shards {
 
 pub(crate) use on_shards;
 
-/// Returns all ordered pairs of different shards (threads).
+/// Returns all ordered pairs of different shards.
 pub(crate) fn ordered_pairs(cores: usize) -> Vec<(usize, usize)> {
     let pairs = (0..cores).flat_map(|from| (0..cores).map(move |to| (from, to)));
     pairs.filter(|(from, to)| from != to).collect()
 }
 
 impl Server {
-    /// Returns the statistics of each shard (thread), from the `shards` list in `/varz`.
+    /// Returns the statistics of each shard, from the `shards` list in `/varz`.
     ///
     /// # Panics
     /// Panics if `/varz` has no such list.
@@ -86,34 +84,32 @@ impl Server {
         shards.unwrap_or_else(|| panic!("no shards in /varz: {varz}"))
     }
 
-    /// Returns the number of open connections on each shard (thread).
+    /// Returns the number of open connections on each shard.
     #[track_caller]
     pub(crate) fn shard_connections(&self) -> Vec<u64> {
         self.shard_values("connections")
     }
 
-    /// Returns how often a shard (thread) had work but was not woken up. Any value except 0
-    /// indicates a bug.
+    /// Returns the number of times a shard had work but was not woken. A nonzero value indicates a
+    /// bug.
     #[track_caller]
     pub(crate) fn rescues(&self) -> u64 {
         self.sum_over_shards("rescues")
     }
 
-    /// Adds up a value from `/varz` over all shards (threads). `figure` is its name.
+    /// Returns the sum of the `/varz` field `figure` across all shards.
     #[track_caller]
     pub(crate) fn sum_over_shards(&self, figure: &str) -> u64 {
         self.shard_values(figure).iter().sum()
     }
 
-    /// Returns the highest value that any shard (thread) reports in `/varz`. `figure` is the name
-    /// of the value.
+    /// Returns the maximum of the `/varz` field `figure` across all shards.
     #[track_caller]
     pub(crate) fn max_over_shards(&self, figure: &str) -> u64 {
         self.shard_values(figure).into_iter().max().unwrap_or(0)
     }
 
-    /// Returns the value that each shard (thread) reports in `/varz`. `figure` is the name of the
-    /// value.
+    /// Returns the `/varz` field `figure` for each shard.
     #[track_caller]
     fn shard_values(&self, figure: &str) -> Vec<u64> {
         let number = |shard: &Value| {
@@ -123,7 +119,7 @@ impl Server {
         self.shards().iter().map(number).collect()
     }
 
-    /// Connects one client on each of the given shards (threads), in this order.
+    /// Connects one client to each of the given shards, in order.
     ///
     /// No other connection may be opened during this call.
     #[track_caller]
@@ -131,14 +127,13 @@ impl Server {
         self.clients_on_with(wanted, || self.raw_client())
     }
 
-    /// Connects a client on this shard (thread). See [`Server::clients_on`].
+    /// Connects a client to the given shard. See [`Server::clients_on`].
     #[track_caller]
     pub(crate) fn client_on(&self, shard: usize) -> RawClient {
         self.clients_on(&[shard]).remove(0)
     }
 
-    /// Connects one client on each of the given shards (threads), with connections that `make`
-    /// creates. See [`Server::clients_on`].
+    /// Like [`Server::clients_on`], but calls `make` to open each connection.
     #[track_caller]
     pub(crate) fn clients_on_with(
         &self,
@@ -172,10 +167,10 @@ impl Server {
     }
 }
 
-/// Returns the index of the shard (thread) that has one more connection than before.
+/// Returns the index of the shard that gained a connection between two snapshots.
 ///
-/// The server may still remove connections that were closed earlier. Returns `None` if such a
-/// removal hides the new connection in its shard's count.
+/// Returns `None` if the server removed a closed connection from the same shard in the meantime,
+/// which hides the gain.
 ///
 /// # Panics
 /// Panics if more than one connection was opened.

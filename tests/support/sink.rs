@@ -15,7 +15,7 @@ const READ_BYTES: usize = 256 * 1024;
 /// Maximum number of events that one call of `epoll_wait` returns.
 const EVENTS_PER_WAIT: usize = 256;
 
-/// Interval for checking whether the test has ended.
+/// How often to check whether the test has ended.
 const STOP_CHECK_INTERVAL: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 20_000_000,

@@ -11,15 +11,15 @@ use super::driver::Driver;
 use super::process;
 use super::server::Server;
 
-/// Environment variable that selects the long version of the tests.
+/// Environment variable that enables the long (soak) versions of the tests.
 const SOAK_VARIABLE: &str = "GNATSD_SOAK";
 
-/// Environment variable with the duration of soak tests, in minutes.
+/// Environment variable that sets the duration of soak tests, in minutes.
 const MINUTES_VARIABLE: &str = "GNATSD_SOAK_MINUTES";
 
-/// Returns whether the long versions of the tests were selected.
+/// Returns whether the long (soak) versions of the tests are enabled.
 ///
-/// `scripts/soak` then tests a release build on an otherwise idle machine.
+/// `scripts/soak` runs them against a release build on an otherwise idle machine.
 pub(crate) fn is_soak_run() -> bool {
     env::var_os(SOAK_VARIABLE).is_some_and(|value| value != "0")
 }
@@ -31,7 +31,7 @@ pub(crate) fn long<T>(short: T, long: T) -> T {
 
 /// Returns the duration of a test: `minutes` in a soak run and `short` otherwise.
 ///
-/// `GNATSD_SOAK_MINUTES` replaces `minutes`.
+/// `GNATSD_SOAK_MINUTES` overrides `minutes`.
 pub(crate) fn long_time(short: Duration, minutes: f64) -> Duration {
     let minutes = env::var(MINUTES_VARIABLE).ok().map_or(minutes, |text| {
         text.parse()
@@ -40,14 +40,14 @@ pub(crate) fn long_time(short: Duration, minutes: f64) -> Duration {
     long(short, Duration::from_secs_f64(minutes * 60.0))
 }
 
-/// Values that are printed in the result line of a test case.
+/// Parameters and measurements printed in a test case's summary line.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Case<'a> {
-    /// Code of the test case, for example `S1`. `scripts/soak --list` shows all codes.
+    /// Test case ID, such as `S1`. Run `scripts/soak --list` to see all IDs.
     pub(crate) id: &'a str,
-    /// I/O driver of the tested server.
+    /// I/O driver of the server under test.
     pub(crate) driver: Driver,
-    /// Number of shards (threads) of the tested server.
+    /// Shard count of the server under test.
     pub(crate) cores: usize,
     /// Number of rounds, deliveries or connections in the test, depending on the test case.
     pub(crate) inputs: u64,
@@ -56,14 +56,14 @@ pub(crate) struct Case<'a> {
 }
 
 impl Case<'_> {
-    /// Prints the result line of a test case, and checks the received messages and the counters of
-    /// the server.
+    /// Prints the test case's summary line, then checks the delivery report and the server's
+    /// counters.
     ///
-    /// The server must still run and have a monitoring port.
+    /// The server must still be running, with monitoring enabled.
     ///
     /// # Panics
-    /// Panics if the report contains delivery errors, if a shard (thread) was not woken up for its
-    /// work, or if the server has dropped a message for a queue group.
+    /// Panics if the report contains delivery errors, if a shard was not woken up for its work, or
+    /// if the server has dropped a message for a queue group.
     #[track_caller]
     pub(crate) fn finish(&self, server: &Server, report: &Report) {
         let Self {

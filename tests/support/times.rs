@@ -10,16 +10,15 @@ use std::time::{Duration, Instant};
 
 use super::client::RawClient;
 
-/// Assumed interval between two requests that measure the latency. A longer wait counts once per
-/// interval.
+/// Nominal interval between latency probes. A longer wait adds one sample per interval.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Maximum pause between two requests that measure the latency.
+/// Maximum pause between latency probes.
 ///
-/// The pauses are random, so that the requests arrive in all phases of the server's loop.
+/// Pauses are random, so that probes hit every phase of the server's event loop.
 const PAUSE_MAX: Duration = Duration::from_micros(2048);
 
-/// Timeout for a request that measures the latency. No test accepts such a long delay.
+/// Timeout for a latency probe. It exceeds any latency that a test accepts.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Collection of measured durations.
@@ -29,10 +28,10 @@ pub(crate) struct Times {
 }
 
 impl Times {
-    /// Adds a measured duration.
+    /// Records a latency sample.
     ///
-    /// If it is longer than 10 ms, this also adds the durations of the requests that would have
-    /// been sent every 10 ms in the meantime.
+    /// To correct for coordinated omission, a sample above 10 ms also adds samples for the requests
+    /// that would have been sent every 10 ms in the meantime.
     pub(crate) fn add(&mut self, took: Duration) {
         let mut rest = took;
         self.samples.push(rest);
@@ -42,7 +41,7 @@ impl Times {
         }
     }
 
-    /// Adds all measured durations of `other`.
+    /// Merges the samples from `other` into this collection.
     pub(crate) fn join(&mut self, other: Times) {
         self.samples.extend(other.samples);
     }

@@ -3,22 +3,21 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Timeout for everything that must happen, such as a reply or a log line.
+/// Default timeout for an expected event, such as a reply or a log line.
 ///
-/// The timeout only expires if the server hangs. It is long, because other programs can use all
-/// CPUs.
+/// It should only expire if the server hangs, so it is generous enough for a fully loaded machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// First pause between two checks of a condition that a test waits for.
+/// Initial polling interval when waiting for a condition.
 const PAUSE_FIRST: Duration = Duration::from_millis(1);
 
-/// Longest pause between two checks of a condition that a test waits for.
+/// Maximum polling interval when waiting for a condition.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// Waits until `condition` returns `true`, and returns the time this took.
 ///
 /// # Panics
-/// Panics if the condition is still false after `limit`. The text contains `what`.
+/// Panics if the condition is still false after `limit`. The panic message includes `what`.
 #[track_caller]
 pub(crate) fn wait_until(
     limit: Duration,

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Pause between two reads from all connections.
+/// Interval at which the watched connections are polled.
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// Connection that records the received data and the time of the first reply.
@@ -50,7 +50,7 @@ impl WatchedConnection {
         let _ = self.stream.write(bytes);
     }
 
-    /// Returns the received data without the INFO message at its start.
+    /// Returns the data received after the initial INFO.
     pub(crate) fn answer(&self) -> &[u8] {
         let is_greeted = self.received.starts_with(b"INFO ");
         let end = self.received.iter().position(|byte| *byte == b'\n');
@@ -86,8 +86,7 @@ pub(crate) fn read_all_available(members: &mut [WatchedConnection]) {
     }
 }
 
-/// Reads from all connections until the server has closed them. Calls `meanwhile` between two
-/// reads.
+/// Polls all connections until the server has closed them, calling `meanwhile` between polls.
 ///
 /// # Panics
 /// Panics if a connection is still open after `limit`.

@@ -43,7 +43,7 @@ impl TlsClient {
         }
     }
 
-    /// Trusts another certificate authority, too.
+    /// Adds a trusted certificate authority.
     pub(crate) fn trust(mut self, authority: &Authority) -> Self {
         let added = self.roots.add(authority.certificate());
         added.expect("a certificate to trust");
@@ -68,7 +68,7 @@ impl TlsClient {
         self
     }
 
-    /// Sets the certificate with which the client identifies itself.
+    /// Sets the client certificate.
     pub(crate) fn identity(mut self, identity: &Identity) -> Self {
         self.identity = Some(identity.clone());
         self
@@ -146,9 +146,9 @@ impl MaybeTlsStream {
         self.tls.as_deref()
     }
 
-    /// Sends the data in TLS records with `size` bytes of content each.
+    /// Sends data in TLS records of `size` plaintext bytes each.
     ///
-    /// All records are in one write if the socket accepts it.
+    /// All records go out in a single write if the socket has room.
     ///
     /// # Errors
     /// Returns the socket error.
@@ -206,7 +206,7 @@ impl Write for MaybeTlsStream {
     }
 }
 
-/// All TLS 1.2 cipher suites of rustls, with their names.
+/// All TLS 1.2 cipher suites that rustls supports, with their names.
 pub(crate) const SUITES_1_2: [(SupportedCipherSuite, &str); 6] = [
     (
         cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
@@ -234,7 +234,7 @@ pub(crate) const SUITES_1_2: [(SupportedCipherSuite, &str); 6] = [
     ),
 ];
 
-/// All TLS 1.3 cipher suites of rustls, with their names.
+/// All TLS 1.3 cipher suites that rustls supports, with their names.
 pub(crate) const SUITES_1_3: [(SupportedCipherSuite, &str); 3] = [
     (
         cipher_suite::TLS13_AES_128_GCM_SHA256,

@@ -16,14 +16,14 @@ use crate::support::{
     wait_until,
 };
 
-/// Number of messages that each publisher sends before the next event.
+/// Number of messages that each publisher sends in each phase of the test.
 const MESSAGES: u64 = 1000;
-/// Number of messages that a publisher sends before it waits for the server.
+/// Number of messages that a publisher sends before waiting for the server.
 const BATCH: u64 = 20;
-/// Time in which all routes must be open again after a server was restarted.
+/// Time allowed for all routes to recover after a server restart.
 const RECOVERY_MAX: Duration = Duration::from_millis(1500);
 
-/// Messages of one publisher that were sent so far, or are being sent.
+/// Number of messages that a publisher has sent, including those still being written.
 #[derive(Debug, Default)]
 struct Sent(AtomicU64);
 
@@ -50,7 +50,7 @@ impl Sent {
     }
 }
 
-/// Reads messages until `ends` publishers have sent their last one, or the connection has ended.
+/// Reads messages until `ends` publishers have finished or the connection closes.
 fn read_all(mut client: RawClient, ends: usize) -> Vec<Message> {
     let mut messages = Vec::new();
     let mut ended = 0;
@@ -63,11 +63,11 @@ fn read_all(mut client: RawClient, ends: usize) -> Vec<Message> {
     messages
 }
 
-/// Checks the messages of two publishers that each subscriber has received: two on servers that
-/// were not killed, one on the killed server, and one on the restarted server.
+/// Verifies what four subscribers received from two publishers. Two subscribers are on surviving
+/// servers, one is on the killed server, and one is on the restarted server.
 ///
-/// `total` is the number of messages of each publisher. The last subscriber must have received
-/// those from `since` on.
+/// `total` holds each publisher's message count. The subscriber on the restarted server must have
+/// received everything from `since` onwards.
 fn check(run: u64, received: &[Vec<Message>], since: [u64; 2], total: [u64; 2]) -> Report {
     let mut checker = Checker::new(run);
     let names = ["survivor", "survivor", "killed", "restarted"];
@@ -92,8 +92,8 @@ fn check(run: u64, received: &[Vec<Message>], since: [u64; 2], total: [u64; 2]) 
     checker.finish()
 }
 
-/// Kills the server `victim` under load and starts it again. Returns the time from the start until
-/// all routes are open, and the result of checking the messages.
+/// Kills and restarts server `victim` under load. Returns how long the routes took to recover after
+/// the restart, and the delivery report.
 fn kill_one(group: &mut Group, victim: usize, round: u64) -> (Duration, Report) {
     let subject = format!("r1.{round}");
     let survivors = [(victim + 1) % 3, (victim + 2) % 3];
@@ -162,7 +162,7 @@ fn kill_one(group: &mut Group, victim: usize, round: u64) -> (Duration, Report) 
     (recovery, report)
 }
 
-/// Server that has a route through a proxy.
+/// Two servers whose route runs through a proxy.
 struct Pair {
     servers: [Server; 2],
     proxy: Proxy,
@@ -188,10 +188,10 @@ impl Pair {
     }
 }
 
-/// Waits until messages arrive again.
+/// Waits until messages flow from `from` to `to` again.
 ///
-/// The servers of a [`Pair`] soon give up a route without answers. On a busy machine, this can
-/// happen at any time, and messages are lost.
+/// The servers in a [`Pair`] are quick to drop an unresponsive route. On a busy machine, this can
+/// happen at any time and lose messages.
 #[track_caller]
 fn wait_delivery(from: &Server, to: &Server) {
     let (mut publisher, mut subscriber) = (from.raw_client(), to.raw_client());

@@ -11,11 +11,11 @@ use crate::support::{
     Body, Checker, Message, RawClient, Server, heavy, is_soak_run, long, on_shards, wait_until,
 };
 
-/// Number of members in each queue group of L4.
+/// Number of members per queue group in test case L4.
 const MEMBERS: u64 = 200;
-/// Names of the queue groups of L4.
+/// Queue group names used in test case L4.
 const GROUPS: [&str; 2] = ["one", "two"];
-/// CONNECT options of a client that supports the status "no responders".
+/// CONNECT options that enable "no responders" replies.
 const WITH_NO_RESPONDERS: &str = r#"{"verbose":false,"headers":true,"no_responders":true}"#;
 
 /// Reads `count` messages.
@@ -35,7 +35,7 @@ fn reply_until(client: &mut RawClient, stop: &AtomicBool) {
 }
 
 on_shards! {
-    /// All members are clients of another server. Each accepts one message.
+    /// Each queue group member on a remote server accepts one message and must receive exactly one.
     fn l4_each_member_gets_one_message(driver, cores) on two, four {
         let rounds = long(5, 50);
         let group = Group::start(driver, cores, 2);
@@ -62,7 +62,8 @@ on_shards! {
         println!("L4 {} x{cores}: {rounds} rounds over a route, {MEMBERS} of {MEMBERS}", driver.name());
     }
 
-    /// Each requester subscribes to its inbox and sends the request in one write.
+    /// Requests must be answered across routes, even when the inbox SUB and the request are sent in
+    /// one write.
     fn l7_requests_get_their_replies(driver, cores) on two {
         let _alone = heavy();
         let requests: u64 = long(2_000, 100_000);
@@ -97,7 +98,8 @@ on_shards! {
         println!("L7 {} x{cores}: {requests} requests over routes, worst {worst:.1?}", driver.name());
     }
 
-    /// Two servers with many subscriptions are connected while one of them is busy.
+    /// A new route must propagate a large set of existing subscriptions, even while one server is
+    /// busy.
     fn r3_new_routes_learn_all_subscriptions(driver, cores) on two {
         let _alone = heavy();
         let subscriptions: u64 = long(20_000, 100_000);
@@ -155,8 +157,8 @@ on_shards! {
         assert!(!is_soak_run() || took < Duration::from_secs(10), "{took:?}");
     }
 
-    /// A subject moves between two connections of one server, which subscribe and unsubscribe at
-    /// the same time. The other server must never forget it for good.
+    /// One client subscribes to a subject just as another client on the same server unsubscribes.
+    /// The peer server must not permanently lose the subscription.
     fn r5_subscriptions_change_hands(driver, cores) on two, four {
         let waves = long(10, 100);
         let group = Group::start(driver, cores, 2);
@@ -187,8 +189,7 @@ on_shards! {
         println!("R5 {} x{cores}: {waves} waves of 10 subjects, none lost", driver.name());
     }
 
-    /// Members of a queue group join and leave all the time on two servers. Subscribers outside of
-    /// the group must not notice it.
+    /// Constant queue group churn on two servers must not affect subscribers outside the group.
     fn changing_queue_groups_cause_no_duplicates(driver, cores) on two {
         let _alone = heavy();
         let messages: u64 = long(1_000, 4_000);
@@ -245,7 +246,7 @@ on_shards! {
     }
 }
 
-/// Joins a queue group and leaves it after a millisecond, until `stop` is set. Returns the received
+/// Repeatedly joins a queue group for a millisecond until `stop` is set. Returns the received
 /// messages.
 fn join_and_leave(mut client: RawClient, stop: &AtomicBool) -> Vec<Message> {
     let mut messages = Vec::new();

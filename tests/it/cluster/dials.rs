@@ -9,10 +9,10 @@ use crate::support::{
     RawClient, Server, heavy, is_soak_run, long, on_shards, reserve_port, wait_until,
 };
 
-/// Time in which another server must introduce itself.
+/// Time allowed for a peer server to identify itself.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
-/// Number of file descriptors that a server may use for connections that are being opened.
+/// Maximum number of file descriptors that a server may use for pending outgoing connections.
 const DIALS_MAX: usize = 8;
 
 /// Opens a port that accepts connections and never sends anything.
@@ -100,7 +100,7 @@ on_shards! {
         late.wait_routes(1);
     }
 
-    /// Several servers start at the same time and know only the first one.
+    /// Servers started together with a single seed server must discover each other quickly.
     fn servers_find_each_other_soon(driver, cores) on two {
         let _alone = heavy();
         for (count, limit) in [(3, 200), (5, 500)] {

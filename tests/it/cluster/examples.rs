@@ -9,16 +9,16 @@ use std::{fs, io};
 
 use tempfile::TempDir;
 
-/// Ports for clients of the three servers.
+/// Client ports of the three servers in the example cluster.
 const CLIENT_PORTS: [u16; 3] = [4222, 5222, 6222];
 
-/// Commands that start a server beside the first one, from the README of gnatsd 1.2.0.
+/// Commands that start the second and third cluster members, from the gnatsd 1.2.0 README.
 const README_COMMANDS: [&str; 2] = [
     "gnatsd -p 5222 -cluster nats://localhost:5248 -routes nats://localhost:4248 -D",
     "gnatsd -p 6222 -cluster nats://localhost:6248 -routes nats://localhost:4248 -D",
 ];
 
-/// Configuration of the first server, from the README of gnatsd 1.2.0.
+/// Seed server configuration from the gnatsd 1.2.0 README.
 const SEED: &str = "\
 # Cluster Seed Node
 
@@ -30,7 +30,7 @@ cluster {
 }
 ";
 
-/// Configuration of the first server, with separate keys for the host and the port.
+/// Seed server configuration with separate host and port keys.
 const SEED_WITH_PORT: &str = "\
 listen: 127.0.0.1:4222
 
@@ -40,8 +40,8 @@ cluster {
 }
 ";
 
-/// Functions for the scripts. `deliver` publishes to the server of the first address until a client
-/// of the second one gets a message.
+/// Shell helpers for the test scripts. `deliver` takes two server addresses and publishes to the
+/// first until a subscriber on the second gets a message.
 const FUNCTIONS: &str = r#"
     set -e
     ip link set lo up
@@ -57,7 +57,8 @@ const FUNCTIONS: &str = r#"
     }
 "#;
 
-/// Connects the network to those of three hosts. `on_host N COMMAND` runs a command on one of them.
+/// Shell script that simulates three hosts with bridged network namespaces. `on_host N COMMAND`
+/// runs a command on host `N`.
 const HOSTS: &str = r#"
     ip link add hub type bridge
     ip address add 10.1.1.254/24 dev hub
@@ -81,8 +82,8 @@ const HOSTS: &str = r#"
     done
 "#;
 
-/// Runs a bash script in a new network, with `directory` as its working directory. All its
-/// processes end with it.
+/// Runs a bash script from `directory` in a new network namespace. Any processes it spawns are
+/// killed when it exits.
 fn run_isolated(directory: &TempDir, script: &str) -> io::Result<Output> {
     let mut command = Command::new("timeout");
     command.args(["--signal=KILL", "100", "unshare", "--kill-child"]);
@@ -92,8 +93,8 @@ fn run_isolated(directory: &TempDir, script: &str) -> io::Result<Output> {
     command.current_dir(directory).stdin(Stdio::null()).output()
 }
 
-/// Runs a script that starts three servers, which log to `1.log`, `2.log` and `3.log`. Returns the
-/// logs, or `None` if the system does not allow new networks.
+/// Runs a script that starts three servers logging to `1.log`, `2.log` and `3.log`. Returns the
+/// logs, or `None` if network namespaces are unavailable.
 ///
 /// # Panics
 /// Panics and prints the logs if the script fails.
@@ -118,8 +119,8 @@ fn run_servers(directory: &TempDir, script: &str) -> Option<[String; 3]> {
     Some(logs)
 }
 
-/// Returns the lines that send a message from each server to each other one. A message crosses only
-/// one route, so this needs all routes.
+/// Returns shell commands that send a message between every pair of servers. Messages travel only
+/// one hop, so this exercises every route.
 fn deliver_all(addresses: [String; 3]) -> String {
     let mut script = String::new();
     for from in &addresses {
@@ -130,8 +131,8 @@ fn deliver_all(addresses: [String; 3]) -> String {
     script
 }
 
-/// Runs three commands that start servers on one machine, and checks that each server gets the
-/// messages of the others. Returns the logs.
+/// Starts three servers on one host with `commands` and checks that messages flow between all of
+/// them. Returns their logs.
 #[track_caller]
 fn run_commands(directory: &TempDir, commands: [&str; 3]) -> Option<[String; 3]> {
     let mut script = FUNCTIONS.to_owned();
@@ -143,7 +144,7 @@ fn run_commands(directory: &TempDir, commands: [&str; 3]) -> Option<[String; 3]>
     run_servers(directory, &script)
 }
 
-/// Checks that a log contains these texts in this order, in different lines.
+/// Asserts that `texts` appear in the log in order, each on a separate line.
 #[track_caller]
 fn check_lines(log: &str, texts: &[&str]) {
     let mut lines = log.lines();
@@ -155,7 +156,7 @@ fn check_lines(log: &str, texts: &[&str]) {
     }
 }
 
-/// Returns the id that a server has logged.
+/// Extracts the server ID from a server's log.
 fn server_id(log: &str) -> &str {
     let line = log
         .lines()
@@ -163,7 +164,7 @@ fn server_id(log: &str) -> &str {
     line.expect("an id").1
 }
 
-/// Returns the text of a file in `configs`.
+/// Reads an example file from the `configs` directory.
 fn example(name: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("configs")

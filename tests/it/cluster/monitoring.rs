@@ -8,7 +8,7 @@ use super::EVENT_TIMEOUT;
 use crate::support::cluster::member;
 use crate::support::{Server, both_drivers, wait_until};
 
-/// Waits until `/varz` shows these addresses of servers for clients.
+/// Waits until `connect_urls` in `/varz` equals `urls`.
 #[track_caller]
 fn wait_connect_urls(server: &Server, urls: &Value) {
     wait_until(EVENT_TIMEOUT, &format!("connect_urls {urls}"), || {

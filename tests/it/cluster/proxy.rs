@@ -7,15 +7,15 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::Duration;
 
-/// Interval for checking whether the proxy has been dropped.
+/// How often to check whether the proxy has been dropped.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Which data a [`Proxy`] holds back.
+/// Directions in which a [`Proxy`] blocks traffic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Cut {
-    /// Data from the server that has opened the connection.
+    /// Whether to block traffic from the server that initiated the connection.
     pub(super) there: bool,
-    /// Data to the server that has opened the connection.
+    /// Whether to block traffic to the server that initiated the connection.
     pub(super) back: bool,
 }
 
@@ -28,8 +28,7 @@ struct State {
 }
 
 impl State {
-    /// Waits while data in one direction is held back. Returns `false` if the proxy has been
-    /// dropped.
+    /// Waits until the given direction is unblocked. Returns `false` if the proxy has been dropped.
     fn wait(&self, is_back: bool) -> bool {
         let is_held = |cut: &Cut| if is_back { cut.back } else { cut.there };
         let mut cut = self.cut.lock().expect("a lock");
@@ -104,17 +103,17 @@ impl Proxy {
         Proxy { address, state }
     }
 
-    /// Returns the address that connections to the server must use.
+    /// Returns the address that the proxy listens on.
     pub(super) fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Returns the number of connections that were opened so far.
+    /// Returns the number of connections that the proxy has accepted.
     pub(super) fn accepted(&self) -> u64 {
         self.state.accepted.load(Ordering::Relaxed)
     }
 
-    /// Changes which data is held back, on open and on new connections.
+    /// Sets which directions are blocked, for both existing and new connections.
     pub(super) fn set_cut(&self, cut: Cut) {
         *self.state.cut.lock().expect("a lock") = cut;
         self.state.is_changed.notify_all();

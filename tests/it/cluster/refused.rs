@@ -4,8 +4,8 @@ use super::EVENT_TIMEOUT;
 use crate::support::cluster::{cluster_conf, member};
 use crate::support::{Driver, RawClient, Server, both_drivers, wait_until};
 
-/// Starts a server with settings inside and outside of its `cluster` block. Returns it with a
-/// connection that has introduced itself as another server, without credentials.
+/// Starts a server and connects a mock peer that has no credentials. `inside` is added to the
+/// `cluster` block, and `outside` to the top level of the configuration.
 fn with_peer(driver: Driver, inside: &str, outside: &str) -> (Server, RawClient) {
     let conf = format!("{}\n{outside}\n", cluster_conf(&[], inside));
     let server = Server::with(driver).monitor().conf(&conf).start();

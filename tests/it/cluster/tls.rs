@@ -12,7 +12,7 @@ const TLS: &str = "tls {
     timeout: 5
 }";
 
-/// Adds the files that the settings in [`TLS`] name.
+/// Adds the certificate and key files that [`TLS`] refers to.
 fn with_files(builder: Builder, authority: &Authority, identity: &Identity) -> Builder {
     let builder = identity.files(builder, "route");
     builder.file("ca.pem", authority.pem())
@@ -87,7 +87,8 @@ both_drivers! {
         check_delivery(&b, &c);
     }
 
-    /// The first server reports the others by their IP addresses.
+    /// The seed server advertises its peers by IP address. Their certificates may match either that
+    /// address or a configured route's host name.
     fn reported_servers_are_verified_by_a_configured_name_or_their_address(driver) {
         let authority = Authority::new();
         let start = |host, urls: &[String]| {

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::support::{Server, both_drivers, repeat_if_delayed, wait_until};
 
-/// Returns the log files in a directory, oldest first. The current one is the last.
+/// Returns the log files in a directory, from the oldest to the current one.
 fn log_files(directory: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(directory).unwrap();
     let mut files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
@@ -21,7 +21,8 @@ fn log_files(directory: &Path) -> Vec<PathBuf> {
 }
 
 both_drivers! {
-    /// The server waits up to 0.2 s for the log. On a busy machine, the log thread may need longer.
+    /// An error must be logged before it is sent to the client. The server only waits 0.2 s for the
+    /// log thread, so the test retries on a busy machine.
     fn errors_are_in_the_log_before_the_client_is_told(driver) {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("gnatsd.log");
@@ -90,7 +91,8 @@ both_drivers! {
         assert!(log.contains("[INF] Purged log file \"my.log.2"), "{log}");
     }
 
-    /// When the disk has room again, the log continues with the number of lost lines.
+    /// A full disk must not delay clients. Once space is freed, logging resumes and reports how
+    /// many lines were lost.
     fn full_disk_delays_nobody(driver) {
         if !can_mount() {
             return;

@@ -14,11 +14,11 @@ use super::{
 };
 use crate::support::{Server, both_drivers, wait_until};
 
-/// Number of messages whose protocol lines do not fit into the queue of the log.
+/// Message count large enough for the trace output to overflow the log queue.
 const FLOOD: usize = 100_000;
 
-/// Creates a named pipe and opens it, so that it can be written to. Nobody reads it yet. Reading
-/// from it never waits.
+/// Creates a named pipe and opens it in non-blocking mode, so that the server can write to it.
+/// Nothing is read yet.
 fn create_pipe(path: &Path) -> File {
     mkfifoat(CWD, path, Mode::RUSR | Mode::WUSR).unwrap();
     let mut options = OpenOptions::new();
@@ -27,7 +27,7 @@ fn create_pipe(path: &Path) -> File {
     options.open(path).unwrap()
 }
 
-/// Reads the log from a pipe until it contains `text`, and returns it.
+/// Reads from a log pipe until `text` appears, and returns everything read.
 #[track_caller]
 fn read_until(pipe: &mut File, text: &str) -> String {
     let mut log = Vec::new();

@@ -13,11 +13,11 @@ use super::{
 };
 use crate::support::{Driver, Server, both_drivers, reserve_port};
 
-/// Shell command that shows a directory of the test to the server as `/dev`. The sockets of the
-/// syslog daemon of this machine are hidden.
+/// Shell command that mounts a test directory over `/dev` and `/var/run`, hiding the host's syslog
+/// sockets.
 const HIDE_DAEMON: &str = "mount --bind \"$0\" /var/run && mount --bind \"$0\" /dev";
 
-/// Starts a server that logs to this address.
+/// Starts a server that logs to the syslog server at `address`.
 fn start(driver: Driver, address: &str) -> Server {
     let server = Server::with(driver).args(&["-r", address]);
     server.logs_elsewhere().start()
@@ -31,7 +31,8 @@ fn find_line(lines: impl BufRead, text: &str) -> String {
     found.unwrap_or_else(|| panic!("the connection ended before {text:?}"))
 }
 
-/// Replaces each digit by `0`, and the process id and the name of this machine by words.
+/// Normalizes a log line by replacing the process ID and host name with placeholders, and other
+/// digits with `0`.
 fn normalized(line: &str, server: &Server) -> String {
     let host = rustix::system::uname()
         .nodename()
@@ -198,7 +199,8 @@ fn run(arguments: &[&str]) -> Output {
     command.output().expect("run the server")
 }
 
-/// These errors begin with a time only, because the log could not be opened.
+/// An unusable syslog address must prevent startup. Since the log is not open, the error is
+/// prefixed with only a timestamp.
 #[test]
 fn unusable_addresses_prevent_the_start() {
     let closed = SocketAddr::from((Ipv4Addr::LOCALHOST, reserve_port()));
@@ -237,7 +239,7 @@ fn check_of_a_file_finds_an_unusable_address() {
     assert_eq!(output.status.code(), Some(1));
 }
 
-/// gnatsd 1.2.0 ended with exit code 0 in this case.
+/// A fatal error must cause a nonzero exit code when logging to syslog. gnatsd 1.2.0 exited with 0.
 #[test]
 fn fatal_errors_end_the_server_with_a_code() {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();

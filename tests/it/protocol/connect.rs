@@ -57,7 +57,7 @@ const ACCEPTED_LINES: [(&[u8], bool); 25] = [
     ),
 ];
 
-/// Invalid arguments of CONNECT. The server closes the connection without an error message.
+/// Invalid CONNECT arguments, which make the server close the connection without an error message.
 const INVALID_ARGUMENTS: [&str; 29] = [
     "",
     "   ",

@@ -3,7 +3,7 @@
 use crate::support::load::closed_entry;
 use crate::support::{RawClient, Server, both_drivers};
 
-/// Input of a client, and the reason that `/connz` shows for the closed connection.
+/// Client inputs, each paired with the close reason that `/connz` must report.
 ///
 /// If the input is empty, the client closes the connection.
 const REASONS: [(&str, &str); 14] = [
@@ -69,8 +69,7 @@ both_drivers! {
         assert_eq!(closed_entry(&server, stale)["reason"], "Stale Connection");
     }
 
-    /// Checks the fields of the entry after two CONNECTs. The second CONNECT changes only some of
-    /// them.
+    /// Checks a connection's `/connz` entry after a second CONNECT has updated some of its fields.
     fn entry_of_an_open_connection(driver) {
         let server = Server::with(driver).monitor().start();
         let mut client = server.bare_client();

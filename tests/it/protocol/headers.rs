@@ -3,7 +3,7 @@
 use super::wait_error_line;
 use crate::support::{RawClient, Server, both_drivers};
 
-/// Invalid HPUB lines, and the start of the expected log text.
+/// Invalid HPUB lines, each paired with the expected log message prefix.
 const INVALID_LINES: [(&str, &str); 12] = [
     ("HPUB a\r\n", "processHeaderPub Parse Error: \"a\""),
     ("HPUB a 12\r\n", "processHeaderPub Parse Error: \"a 12\""),
@@ -46,7 +46,7 @@ const INVALID_LINES: [(&str, &str); 12] = [
     ),
 ];
 
-/// Published message, and what subscribers with and without support for headers receive.
+/// Test cases: a published message, and what subscribers receive with and without header support.
 ///
 /// Both subscriptions have the sid `1`.
 const DELIVERIES: [(&str, &str, &str); 12] = [

@@ -25,7 +25,7 @@ const ABSENT_FIELDS: [&str; 12] = [
     "git_commit",
 ];
 
-/// Reads the first line that the server sends. The client sends nothing.
+/// Connects without sending anything and returns the first line from the server.
 fn read_first_line(server: &Server) -> String {
     let mut stream = TcpStream::connect(server.address()).expect("connect");
     let mut line = Vec::new();
@@ -128,8 +128,8 @@ both_drivers! {
         assert_eq!(server.bare_client().info()["max_payload"], -1);
     }
 
-    /// The Go client fails if a second INFO arrives before the first PONG. A server without a
-    /// cluster has no reason to send one.
+    /// A standalone server must send INFO only once. The Go client fails if a second INFO arrives
+    /// before the first PONG.
     fn info_is_sent_only_once(driver) {
         let server = Server::start(driver);
         for protocol in [0, 1] {

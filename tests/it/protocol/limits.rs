@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::wait_error_line;
 use crate::support::{RawClient, Server, TIMEOUT, both_drivers, repeat_if_delayed, wait_until};
 
-/// Longest delay of a client that sends more data to a server which closes the connection. The
-/// server discards such data for 1 s.
+/// Maximum scheduling delay tolerated while a client writes to a closing connection. The server
+/// only drains such input for 1 s.
 const DELAY_MAX: Duration = Duration::from_millis(300);
 
 const LINE_TOO_LONG: &str = "-ERR 'maximum control line exceeded'\r\n";
@@ -26,7 +26,7 @@ fn read_without_reset(mut stream: &TcpStream) -> Vec<u8> {
     rest
 }
 
-/// Returns protocol lines with different operations and arguments of `length` bytes.
+/// Returns protocol lines for various operations, each with `length` bytes of arguments.
 fn lines_with_argument_length(length: usize) -> Vec<String> {
     let fill = |fixed: usize| "x".repeat(length - fixed);
     vec![
@@ -69,7 +69,8 @@ both_drivers! {
         }
     }
 
-    /// Sends lines that are one byte too long, with and without a line end.
+    /// A control line that is one byte too long must close the connection, whether or not it is
+    /// terminated.
     fn longer_control_lines_close_the_connection(driver) {
         for (conf, limit) in [("", 4096), ("max_control_line: 100\n", 100)] {
             let server = Server::with(driver).conf(conf).start();
@@ -99,7 +100,8 @@ both_drivers! {
         client.expect_last(LINE_TOO_LONG);
     }
 
-    /// A refused connection also receives INFO and uses up a client id.
+    /// A connection over the limit still receives INFO and consumes a client ID before it is
+    /// refused.
     fn connections_over_the_limit_get_info_and_an_error(driver) {
         let server = Server::with(driver).conf("max_connections: 2\n").start();
         let (mut one, two) = (server.raw_client(), server.raw_client());
@@ -143,8 +145,8 @@ both_drivers! {
         }
     }
 
-    /// Closing a socket with unread input resets the connection. The client could then lose the
-    /// error message.
+    /// The final error must reach the client even if the server has unread input. Simply closing
+    /// the socket would send a reset, which can discard the error.
     fn last_error_arrives_despite_unread_input(driver) {
         let server = Server::start(driver);
         let cases = [

@@ -6,7 +6,7 @@ use crate::support::{Server, both_drivers};
 
 const UNKNOWN_OPERATION: &str = "-ERR 'Unknown Protocol Operation'\r\n";
 
-/// Invalid input, the expected reply, and the start of the expected log text.
+/// Test cases: invalid input, expected reply, and expected log message prefix.
 const INVALID_LINES: [(&str, &str, &str); 42] = [
     (
         "ZZZ\r\n",
@@ -152,7 +152,7 @@ const INVALID_LINES: [(&str, &str, &str); 42] = [
     ("-err x\n", "", "Client Error x"),
 ];
 
-/// Valid input and the complete reply. The client has subscribed to `a` with the sid `9`.
+/// Valid inputs and their expected replies, for a client subscribed to `a` with sid `9`.
 const VALID_LINES: [(&str, &str); 25] = [
     ("ping\r\n", "PONG\r\n"),
     ("PiNg\n", "PONG\r\n"),
@@ -196,7 +196,7 @@ const VALID_LINES: [(&str, &str); 25] = [
     ),
 ];
 
-/// Valid subjects with unusual characters. Only spaces, tabs, CR and LF are not allowed.
+/// Valid subjects with unusual characters. Everything except space, tab, CR and LF is allowed.
 const UNUSUAL_SUBJECTS: [&[u8]; 8] = [
     b"caf\xc3\xa9.\xe2\x82\xac",
     b"\xff\xfe\x80",

@@ -2,7 +2,7 @@
 
 use crate::support::{Server, both_drivers};
 
-/// Published subject, subscribed pattern, and whether they match.
+/// Test cases: published subject, subscription pattern, and whether they match.
 const CASES: [(&str, &str, bool); 62] = [
     ("foo", "foo", true),
     ("foo", "*", true),
@@ -70,7 +70,7 @@ const CASES: [(&str, &str, bool); 62] = [
 
 /// Cases in which the published subject has an empty token.
 ///
-/// The results are those of gnatsd 1.2.0 for the first message to a subject.
+/// The expected results match how gnatsd 1.2.0 treats the first message on a subject.
 const EMPTY_TOKEN_CASES: [(&str, &str, bool); 12] = [
     ("foo.", "foo.*", true),
     ("foo.", "foo.>", true),

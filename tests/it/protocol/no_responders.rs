@@ -2,7 +2,7 @@
 
 use crate::support::{RawClient, Server, both_drivers};
 
-/// End of the status message for a request to the subject `a`.
+/// Suffix of the "no responders" message for a request to subject `a`.
 const STATUS_503: &str = "33 33\r\nNATS/1.0 503\r\nNats-Subject: a\r\n\r\n\r\n";
 
 fn requester(server: &Server) -> RawClient {
@@ -111,8 +111,8 @@ both_drivers! {
         client.ping();
     }
 
-    /// Sends a SUB for the reply and the request in one write. Each request must receive its reply,
-    /// or the status 503 if it has no responder.
+    /// Sends the inbox SUB and the request in one write. Each request must get its reply, or a 503
+    /// status if it has no responder.
     fn inbox_and_request_in_one_write(driver) {
         let server = Server::start(driver);
         let mut responder = server.raw_client();

@@ -74,7 +74,8 @@ both_drivers! {
         }
     }
 
-    /// Another client publishes to the same subject during the test.
+    /// No message may arrive once a PONG has confirmed the UNSUB, even while another client keeps
+    /// publishing.
     fn no_messages_after_unsub_and_pong(driver) {
         let server = Server::start(driver);
         let mut publisher = server.raw_client();

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use crate::support::{Driver, RawClient, Server, TIMEOUT, both_drivers, repeat_if_delayed};
 
-/// Ping interval of the server in most of these tests.
+/// Server ping interval used by most tests in this module.
 const PING_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Longest delay of a client that must answer a PING before the next ones.
+/// Maximum scheduling delay tolerated in tests where the client must answer PINGs promptly.
 const DELAY_MAX: Duration = Duration::from_millis(50);
 
 fn start_server(driver: Driver) -> Server {
@@ -25,8 +25,8 @@ fn read_pings_to_end(client: &mut RawClient) -> (usize, String) {
 }
 
 both_drivers! {
-    /// The ping interval is 1 s, so the server must close the connection after 3 s. The client does
-    /// not send CONNECT.
+    /// With a 1 s ping interval, a client that sends nothing, not even CONNECT, must be
+    /// disconnected after 3 s.
     fn silent_client_is_closed_after_two_pings(driver) {
         let server = Server::with(driver)
             .conf("ping_interval: 1\n")
@@ -74,8 +74,7 @@ both_drivers! {
         });
     }
 
-    /// The client publishes messages but does not answer PINGs. The server must close the
-    /// connection.
+    /// A client that ignores PINGs must be disconnected, even if it keeps publishing.
     fn active_client_must_answer_pings(driver) {
         let server = start_server(driver);
         let mut client = server.bare_client();
@@ -88,8 +87,8 @@ both_drivers! {
         client.expect_last("-ERR 'Stale Connection'\r\n");
     }
 
-    /// For 2.5 intervals, clients publish, subscribe, send CONNECT or receive messages. No PING may
-    /// arrive.
+    /// The server must not ping clients that keep publishing, subscribing, sending CONNECT or
+    /// receiving messages. The test runs for 2.5 ping intervals.
     fn activity_delays_the_ping(driver) {
         let server = Server::with(driver)
             .conf("ping_interval: \"1500ms\"\n")

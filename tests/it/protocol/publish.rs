@@ -85,7 +85,8 @@ both_drivers! {
         assert_eq!(sids, ["1", "2", "3", "4"]);
     }
 
-    /// The error message arrives before `+OK` and the message.
+    /// In pedantic mode, an invalid subject produces an error, followed by `+OK` and the delivered
+    /// message.
     fn pedantic_publisher_gets_an_error_and_the_message_is_delivered(driver) {
         let server = Server::start(driver);
         let mut client = server.bare_client();
@@ -146,7 +147,8 @@ both_drivers! {
         client.ping();
     }
 
-    /// Publishes a single message and two consecutive ones to a refused subject.
+    /// Every publish to a `_SYS` subject must be refused, whether it is sent alone or back to back
+    /// with another.
     fn publishing_to_sys_subjects_is_refused_without_verbose_and_pedantic(driver) {
         let server = Server::start(driver);
         let (mut publisher, mut subscriber) = (server.raw_client(), server.raw_client());
@@ -200,8 +202,8 @@ both_drivers! {
         subscriber.ping();
     }
 
-    /// Publishes 500 equal messages in one write. Two subscriptions accept at most 17 and 23 of
-    /// them.
+    /// Auto-unsubscribe limits of 17 and 23 must hold when 500 identical messages arrive in one
+    /// write.
     fn consecutive_messages_stop_at_unsub_max(driver) {
         let server = Server::start(driver);
         let (mut publisher, mut subscriber) = (server.raw_client(), server.raw_client());

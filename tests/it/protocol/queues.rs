@@ -100,7 +100,8 @@ both_drivers! {
         client.ping();
     }
 
-    /// Publishes 500 messages. Each member must receive exactly one.
+    /// Publishes 500 messages to two queue groups of 500 members. Each member must receive exactly
+    /// one.
     fn two_groups_of_500_members_with_unsub_max_1(driver) {
         let server = Server::start(driver);
         let (mut one, mut two) = (server.raw_client(), server.raw_client());

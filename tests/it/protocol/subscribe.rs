@@ -8,7 +8,8 @@ const INVALID_SUBJECTS: [&str; 12] = [
 ];
 
 both_drivers! {
-    /// The connection must stay open, with and without pedantic mode.
+    /// Subscribing to an invalid subject must fail without closing the connection, with or without
+    /// pedantic mode.
     fn invalid_subjects_are_refused_and_leave_the_sid_free(driver) {
         let server = Server::start(driver);
         for (pedantic, sid) in [(true, "1"), (false, "2")] {

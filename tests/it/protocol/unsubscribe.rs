@@ -110,7 +110,8 @@ both_drivers! {
         assert_eq!(publish_and_count_received(&mut client, 5), 4);
     }
 
-    /// The publisher sends more messages in one write than the subscription accepts.
+    /// An auto-unsubscribe limit must be exact, even if a single write contains more messages than
+    /// it allows.
     fn max_is_exact_within_one_write_of_the_publisher(driver) {
         let server = Server::start(driver);
         let (mut subscriber, mut publisher) = (server.raw_client(), server.raw_client());

@@ -9,12 +9,12 @@ const CONF: &str = "max_control_line: 2mb\n";
 
 const DOCUMENT: &str = r#"{"verbose":false,"pedantic":true,"echo":true,"protocol":1,"tls_required":false,"user":"u","pass":"p\u00e9\n","auth_token":"t","name":"n","lang":"go","version":"1.2","headers":true,"no_responders":true,"x":[1,-2.5e3,{"y":null}]}"#;
 
-/// JSON values of all types.
+/// Sample values covering every JSON type.
 const VALUES: [&str; 9] = [
     "true", "false", "1", "-1", "1.5", "\"x\"", "[]", "{}", "null",
 ];
 
-/// Options of CONNECT, and the [`VALUES`] that each option accepts.
+/// CONNECT options, each paired with the [`VALUES`] that it accepts.
 const KEYS: [(&str, &[&str]); 13] = [
     ("verbose", &["true", "false", "null"]),
     ("pedantic", &["true", "false", "null"]),
@@ -31,7 +31,7 @@ const KEYS: [(&str, &[&str]); 13] = [
     ("version", &["\"x\"", "null"]),
 ];
 
-/// Options and invalid values that cause an error message.
+/// CONNECT option and value pairs that the server rejects with an error message.
 const REFUSED_WITH_ERROR: [(&str, &str); 2] = [("no_responders", "true"), ("protocol", "-1")];
 
 /// Sends CONNECT with this JSON and returns whether the server accepts it.

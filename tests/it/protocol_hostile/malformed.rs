@@ -143,8 +143,8 @@ both_drivers! {
         witness.ping();
     }
 
-    /// Sends the lines byte by byte on many connections in turn. Connections must not share parser
-    /// state.
+    /// Interleaves malformed lines byte by byte across many connections, to check that they share
+    /// no parser state.
     fn malformed_lines_sent_in_turns_before_connect(driver) {
         let server = Server::start(driver);
         let mut clients: Vec<_> = MALFORMED_LINES.iter().map(|_| server.bare_client()).collect();

@@ -129,7 +129,8 @@ both_drivers! {
         println!("P3: {inputs} header sizes, 0 accepted wrongly");
     }
 
-    /// 1000 clients announce a payload of 1 MiB and send only its first byte.
+    /// Announcing a payload must not allocate memory for it. 1000 clients each announce 1 MiB but
+    /// send only one byte.
     fn announced_payloads_use_no_memory(driver) {
         const CONNECTIONS: usize = 1000;
         let server = Server::start(driver);

@@ -14,10 +14,10 @@ use crate::support::{Driver, Server, TIMEOUT, both_drivers};
 /// Maximum number of connections that are open at the same time.
 const CONNECTIONS_MAX: usize = 300;
 
-/// Operation that marks the end of a transcript, and its reply.
+/// PING and PONG exchanged after a transcript.
 ///
-/// It is only sent if the connection stays open. Its reply shows that the server has sent nothing
-/// else.
+/// The PONG proves that the server sent nothing extra. The exchange is skipped if the transcript
+/// closes the connection.
 const BARRIER: (&str, &str) = ("PING\r\n", "PONG\r\n");
 
 /// Connection that replays one of the [`TRANSCRIPTS`].
@@ -26,7 +26,7 @@ struct Conversation {
     input: Vec<u8>,
     output: Vec<u8>,
     end: Outcome,
-    /// Description of the input for error texts.
+    /// Description of the input, used in failure messages.
     label: String,
 }
 
@@ -74,7 +74,8 @@ impl Conversation {
         let _ = self.stream.write_all(&self.input[bytes]);
     }
 
-    /// Returns a description of the difference between the received and the expected reply, if any.
+    /// Describes how the received reply differs from the expected one, or returns `None` if they
+    /// match.
     fn difference(mut self) -> Option<String> {
         let mut got = Vec::new();
         let read = match self.end {
@@ -100,9 +101,9 @@ impl Conversation {
     }
 }
 
-/// Replays transcripts with the input in two parts, and returns all differences in the replies.
+/// Replays transcripts with their input split in two, and returns any mismatched replies.
 ///
-/// `places` contains the index of each transcript and the position at which its input is split.
+/// `places` holds `(transcript index, split offset)` pairs.
 fn replay_in_two_parts(server: &Server, places: &[(usize, usize)]) -> Vec<String> {
     let mut differences = Vec::new();
     for (batch, places) in places.chunks(CONNECTIONS_MAX).enumerate() {
@@ -174,7 +175,7 @@ both_drivers! {
         );
     }
 
-    /// The server reads each byte before the next one is sent.
+    /// Replays each transcript one byte at a time, waiting for the server to read each byte.
     fn transcripts_sent_byte_by_byte(driver) {
         let server = start_server(driver);
         let mut open: Vec<_> = (0..TRANSCRIPTS.len())

@@ -9,13 +9,13 @@ const CONF: &str = "max_control_line: 64kb\n";
 
 const TOKEN_COUNT: usize = 10_000;
 
-/// Maximum CPU time of the server for one operation. No input may block a shard for longer.
+/// Maximum server CPU time per operation. No input may block a shard for longer.
 const CPU_TIME_MAX: Duration = Duration::from_millis(5);
 
-/// How often each operation is repeated. Most operations use a new subject each time.
+/// Number of repetitions per operation. Most operations use a new subject each time.
 const REPETITIONS: u32 = 8;
 
-/// Maximum number of measurements. On a busy machine, some of them can be too high.
+/// Maximum number of measurements to take, since a busy machine can inflate some of them.
 const MEASUREMENTS: u32 = 8;
 
 const INVALID_SUBJECT: &str = "-ERR 'Invalid Subject'\r\n";
@@ -23,10 +23,10 @@ const INVALID_SUBJECT: &str = "-ERR 'Invalid Subject'\r\n";
 /// Function that returns the input and the expected reply for one repetition of an operation.
 type Operation<'a> = dyn Fn(u32) -> (String, String) + 'a;
 
-/// Repeats an operation. Returns the lowest mean CPU time of the server in several measurements.
-/// Ends early if one is at most [`CPU_TIME_MAX`].
+/// Measures the mean server CPU time per call to `operation`. Returns the best of several runs,
+/// stopping early once one is within [`CPU_TIME_MAX`].
 ///
-/// The argument of `operation` is different each time.
+/// `operation` receives a different argument on each call.
 fn measure_cpu_time(server: &Server, mut operation: impl FnMut(u32)) -> Duration {
     let mut lowest = Duration::MAX;
     for first in (0..MEASUREMENTS * REPETITIONS).step_by(REPETITIONS as usize) {
@@ -132,8 +132,8 @@ both_drivers! {
         assert!(worst <= CPU_TIME_MAX, "{worst:?}");
     }
 
-    /// The patterns have `*` and literal tokens at many depths. A naive matcher would try every
-    /// combination.
+    /// Matching must stay fast when patterns mix `*` and literal tokens at many depths. A naive
+    /// matcher would try every combination.
     fn cpu_time_of_matching_many_similar_patterns(driver) {
         let server = Server::with(driver).conf(CONF).start();
         let mut client = server.raw_client();

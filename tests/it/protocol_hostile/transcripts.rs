@@ -9,7 +9,7 @@ pub(crate) const NAME_BYTES: usize = 5;
 /// Server configuration with small limits, for use with [`TRANSCRIPTS`].
 pub(crate) const CONF: &str = "max_control_line: 64\nmax_payload: 32\nmax_subscriptions: 3\n";
 
-/// State of the connection after a transcript.
+/// Expected connection state after replaying a transcript.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     /// The server closes the connection.
@@ -25,7 +25,7 @@ const UNKNOWN_OPERATION: &str = "-ERR 'Unknown Protocol Operation'\r\n";
 const TOO_LONG: &str = "-ERR 'maximum control line exceeded'\r\n";
 const TOO_LARGE: &str = "-ERR 'Maximum Payload Violation'\r\n";
 
-/// Input of a client, the parts of the expected reply, and the final state of the connection.
+/// Protocol transcripts: client input, expected reply fragments, and final connection state.
 pub(crate) const TRANSCRIPTS: [(&str, &[&str], Outcome); 60] = [
     ("PING\r\n", &["PONG\r\n"], Open),
     ("ping\nPiNg and more \r\n", &["PONG\r\nPONG\r\n"], Open),

@@ -11,16 +11,17 @@ use rustix::net::{
     AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink, recv, send, socket_with,
 };
 
-/// Type of a `sock_diag` request and of the responses. Source: Linux
+/// Netlink message type for `sock_diag` requests and responses. Source: Linux
 /// `include/uapi/linux/sock_diag.h`.
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 
-/// Type of a netlink message that reports an error. Source: Linux `include/uapi/linux/netlink.h`.
+/// Netlink message type for errors. Source: Linux `include/uapi/linux/netlink.h`.
 const NLMSG_ERROR: u16 = 2;
-/// Type of the last netlink message of a response. Source: Linux `include/uapi/linux/netlink.h`.
+/// Netlink message type that ends a multipart response. Source: Linux
+/// `include/uapi/linux/netlink.h`.
 const NLMSG_DONE: u16 = 3;
 
-/// Netlink flags of a request for all matching sockets: `NLM_F_REQUEST` and `NLM_F_DUMP`.
+/// Netlink flags that request all matching sockets: `NLM_F_REQUEST` and `NLM_F_DUMP`.
 const REQUEST_FLAGS: u16 = 0x301;
 
 /// Length of `struct nlmsghdr`, in bytes.

@@ -5,10 +5,10 @@ use crate::support::{Server, both_drivers, process};
 
 const CONNECTIONS: usize = 1000;
 
-/// Maximum growth of the server's memory, in bytes. It allows 8 KiB per connection.
+/// Maximum server memory growth in bytes, allowing 8 KiB per connection.
 const MEMORY_GROWTH_MAX: u64 = CONNECTIONS as u64 * 8 * 1024;
 
-/// Starts of protocol lines with different operations.
+/// Protocol line prefixes for various operations.
 const LINE_STARTS: [&str; 6] = [
     "SUB ",
     "PUB a ",

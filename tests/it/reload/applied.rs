@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::{RELOAD_TIMEOUT, RELOADED, reload, reload_fails};
 use crate::support::{Authority, Driver, Server, TlsClient, both_drivers, wait_until};
 
-/// Configuration with a user `a`, who may subscribe to these subjects.
+/// Returns a configuration in which user `a` may subscribe to `subjects`.
 fn user(subjects: &str) -> String {
     format!(
         "authorization {{ users: [ {{ user: a, password: p, \

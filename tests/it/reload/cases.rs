@@ -12,11 +12,12 @@ use crate::support::{
     on_shards, wait_until,
 };
 
-/// Number of messages that a publisher of C2 sends before it waits for the server.
+/// Number of messages that a publisher sends before waiting for the server, in test case C2.
 const BATCH: u64 = 500;
-/// Length of a message in C2, in bytes.
+/// Message size for test case C2, in bytes.
 const BYTES: usize = 100;
-/// Invalid configurations. Each is added to a valid option that must not apply.
+/// Invalid configuration snippets. Each is combined with a valid change, which must not take
+/// effect.
 const INVALID: [&str; 5] = [
     "port: ]",
     "server_name: x",
@@ -33,7 +34,7 @@ fn sum(published: &[AtomicU64]) -> u64 {
         .sum()
 }
 
-/// Reads messages until the last one of each publisher has arrived, and checks them.
+/// Reads and verifies messages until each publisher's final message has arrived.
 fn read_to_last(client: &mut RawClient, run: u64, published: &[AtomicU64]) -> Report {
     let mut checker = Checker::new(run);
     let watch = checker.watch(format!("reader {}", client.cid()));
@@ -53,8 +54,8 @@ fn read_to_last(client: &mut RawClient, run: u64, published: &[AtomicU64]) -> Re
 }
 
 on_shards! {
-    /// Valid and invalid files are reloaded in turn. No message may be lost, and the invalid files
-    /// must change nothing.
+    /// Alternately reloads valid and invalid configurations under load. No message may be lost, and
+    /// the invalid ones must have no effect.
     fn c2_reloads_under_load(driver, cores) on two {
         let _heavy = heavy();
         let rounds: u64 = long(6, 200);
@@ -113,8 +114,8 @@ on_shards! {
         Case { id: "C2", driver, cores, inputs: 2 * rounds, worst }.finish(&server, &report);
     }
 
-    /// Users lose permissions, get other passwords or are removed. Exactly their subscriptions and
-    /// connections must end.
+    /// Revokes permissions, changes passwords and removes users. The affected subscriptions and
+    /// connections must end, and no others.
     fn c3_exact_subscriptions_and_clients_end(driver, cores) on two, four {
         const USERS: usize = 40;
         let conf = |user: &dyn Fn(usize) -> Option<String>| {
@@ -176,7 +177,8 @@ on_shards! {
 }
 
 both_drivers! {
-    /// New limits and TLS have the effect of the reference on open and new connections.
+    /// Checks how reloaded limits and TLS settings affect existing and new connections, against the
+    /// reference behaviour.
     fn c4_limits_and_tls(driver) {
         let authority = Authority::new();
         let builder = Server::with(driver).conf("");

@@ -20,7 +20,7 @@ fn conf(routes: &[&Server], more: &str) -> String {
     cluster_conf(&urls.collect::<Vec<_>>(), &format!("name: c\n {more}"))
 }
 
-/// Returns the URL for routes to a server. `user` is empty or ends with `@`.
+/// Returns the route URL for `server`. `user` must be empty or end with `@`.
 fn url(server: &Server, user: &str) -> String {
     format!("nats-route://{user}{}", server.route_address())
 }
@@ -32,7 +32,7 @@ fn route_ids(server: &Server) -> Vec<Value> {
     routes.iter().map(|route| route["rid"].clone()).collect()
 }
 
-/// Returns whether a client of `to` receives a message that a client of `from` publishes.
+/// Returns whether a message published on `from` reaches a subscriber on `to`.
 fn is_delivered(from: &Server, to: &Server, subject: &str) -> bool {
     let (mut subscriber, mut publisher) = (to.raw_client(), from.raw_client());
     let probe = "probe.end";

@@ -10,11 +10,12 @@ use crate::support::{RawClient, Server, heavy, is_soak_run, long, on_shards, wai
 
 /// Maximum duration of a reload in a soak run.
 const RELOAD_MAX: Duration = Duration::from_millis(1500);
-/// Maximum duration of a turn of a shard during a reload in a soak run, in microseconds.
+/// Longest event loop iteration allowed during a reload, in microseconds. Only enforced in soak
+/// runs.
 const TURN_MAX_US: u64 = 5000;
-/// Number of subscriptions of each client. The second reload removes half of them.
+/// Number of subscriptions per client. The test's second reload removes half of them.
 const SUBSCRIPTIONS: usize = 10;
-/// Number of bytes that the load has in flight.
+/// Number of bytes that the load generator keeps in flight.
 const AHEAD: usize = 64 * 1024;
 
 /// Returns a configuration with a user who may subscribe to `subjects`.
@@ -25,7 +26,7 @@ fn conf(subjects: &str, max_payload: usize) -> String {
     )
 }
 
-/// Adds the subscriptions of the client with this number.
+/// Creates the subscriptions for the client with index `client`.
 fn subscribe(mut connection: RawClient, client: usize) -> RawClient {
     let line = |sid: usize| {
         let kind = if sid.is_multiple_of(2) {

@@ -116,7 +116,8 @@ fn damaged_files_change_nothing() {
     assert!(log.contains("ends within a PEM block"), "{log}");
 }
 
-/// The signal arrives while the server reads its configuration from a pipe.
+/// A SIGHUP that arrives during startup must be handled afterwards. The test holds up startup by
+/// feeding the configuration through a pipe.
 #[test]
 fn a_signal_during_the_start_is_handled_after_it() {
     let builder = Server::with(Driver::Epoll);

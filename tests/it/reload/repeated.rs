@@ -5,8 +5,8 @@ use crate::support::{
     Authority, RawClient, Server, both_drivers, heavy, long, process, wait_until,
 };
 
-/// Configurations that are reloaded in turn. They change the users, the permissions, TLS, the
-/// monitoring port and the files of the server.
+/// Configurations that the test cycles through. They differ in users, permissions, TLS, monitoring
+/// port and file paths.
 const CONFIGURATIONS: [&str; 3] = [
     "authorization { users: [{user: a, password: p, permissions: {subscribe: [x, y]}}] }\n\
      http: \"127.0.0.1:-1\"; pid_file: \"@DIR@/pid\"\n",
@@ -14,9 +14,10 @@ const CONFIGURATIONS: [&str; 3] = [
      tls { cert_file: \"@DIR@/server-cert.pem\", key_file: \"@DIR@/server-key.pem\" }\n",
     "max_payload: 1000; ports_file_dir: \"@DIR@\"\n",
 ];
-/// How often each configuration is loaded before the first measurement.
+/// Number of times each configuration is loaded before measuring starts.
 const WARM_UP: usize = 10;
-/// Maximum growth of the server's memory, in bytes. The allocator keeps some memory for reuse.
+/// Maximum server memory growth in bytes. Some growth is expected, because the allocator retains
+/// freed memory.
 const GROWTH_MAX: u64 = 8 * 1024 * 1024;
 
 both_drivers! {

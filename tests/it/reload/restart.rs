@@ -18,7 +18,7 @@ use server::{Files, Subject};
 
 use crate::support::{Driver, both_drivers, long};
 
-/// Number of reloads before the next server is started, which may have a cluster.
+/// Number of reloads before the test moves on to a fresh server, which may be clustered.
 const SERIES: u64 = 25;
 
 both_drivers! {
@@ -63,10 +63,10 @@ both_drivers! {
     }
 }
 
-/// Reloads a configuration, and compares the reloaded server with a server started with that
-/// configuration. Returns a description of a difference, if there is any.
+/// Reloads a configuration and compares the server with one freshly started from it. Describes the
+/// difference, if any.
 ///
-/// `answers` holds the server's answers before the reload, and is updated to the answers after it.
+/// `answers` holds the probe results from before the reload and is updated with the new ones.
 fn compare(
     driver: Driver,
     files: &Files,
@@ -104,7 +104,8 @@ fn compare(
     })
 }
 
-/// Compares a reload from `old` to `new` with a start.
+/// Describes how a server reloaded from `old` to `new` differs from one started with `new`, if at
+/// all.
 fn difference(driver: Driver, files: &Files, old: &Config, new: &Config) -> Option<String> {
     let mut subject = Subject::start(driver, files, old).ok()?;
     let mut before = answers(&mut subject, files);
@@ -113,8 +114,8 @@ fn difference(driver: Driver, files: &Files, old: &Config, new: &Config) -> Opti
     found.filter(|found| !found.contains("not supported for cluster"))
 }
 
-/// Removes settings as long as there is a difference. Returns a description of the smallest pair,
-/// or `None` if there is no difference.
+/// Shrinks a failing pair of configurations by removing settings. Describes the minimal pair, or
+/// returns `None` if reloading and restarting behave the same.
 fn smallest(driver: Driver, files: &Files, old: &Config, new: &Config) -> Option<String> {
     let mut found = difference(driver, files, old, new)?;
     let (mut old, mut new) = (old.clone(), new.clone());

@@ -4,7 +4,7 @@ use super::{AUTH_VIOLATION_ERROR, connect_line, tls_builder, wait_log_line};
 use crate::support::wire::TlsClient;
 use crate::support::{Authority, Builder, Nkey, RawClient, Server, both_drivers};
 
-/// Operations that must not have an effect before a login.
+/// Protocol operations that must have no effect before the client has logged in.
 const OPERATIONS: [&str; 14] = [
     "PING\r\n",
     "PONG\r\n",

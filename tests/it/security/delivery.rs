@@ -44,7 +44,7 @@ fn receive_subjects(client: &mut RawClient, count: usize) -> Vec<String> {
 
 /// Returns the pairs of shards to test.
 ///
-/// They are the first and the last shard in both orders, and the first shard with itself.
+/// These are (first, last), (last, first) and (first, first).
 fn shard_pairs(cores: usize) -> Vec<(usize, usize)> {
     if cores == 1 {
         vec![(0, 0)]
@@ -116,7 +116,8 @@ on_shards! {
         }
     }
 
-    /// All denied members are on one shard. The allowed member also publishes some of the messages.
+    /// The only queue group member allowed to receive a subject must get every message, including
+    /// its own. The denied members all share one shard.
     fn only_allowed_queue_member_gets_all_messages(driver, cores) on two {
         for (here, there) in shard_pairs(cores) {
             let server = start_server(driver, cores);
@@ -138,7 +139,7 @@ on_shards! {
         }
     }
 
-    /// A request must get the status 503 if no subscriber may receive it.
+    /// A request must get a 503 status if no subscriber is allowed to receive it.
     fn denied_subscribers_are_no_responders(driver, cores) on one, two {
         for (here, there) in shard_pairs(cores) {
             let server = start_server(driver, cores);
@@ -173,7 +174,8 @@ on_shards! {
         }
     }
 
-    /// The user may subscribe to `jobs.a`, but not in the queue group `bad`.
+    /// Permissions can deny a single queue group: the user may subscribe to `jobs.a`, but not in
+    /// the group `bad`.
     fn denied_queue_groups(driver, cores) on one, two {
         let server = start_server(driver, cores);
         let mut few = client_on_shard(&server, 0, "few");

@@ -16,7 +16,7 @@ pub(super) const HASH: &str = "$2a$04$abcdefghijklmnopqrstuuLZYjhNQAOdpbzt4WxWlU
 /// bcrypt hash of `S3Cr3T0k3n!` with cost 11. It takes about 0.1 s to compute.
 pub(super) const SLOW_HASH: &str = "$2a$11$UP3xizk94sWF9SHF/wkklOfBT9jphTGNrhZqz2OHoBdk9yO1kvErG";
 
-/// Prefixes of bcrypt hashes from different programs.
+/// Version prefixes produced by various bcrypt implementations.
 const HASH_PREFIXES: [&str; 4] = ["$2a$", "$2b$", "$2x$", "$2y$"];
 
 fn hash_with_prefix(kind: &str) -> String {
@@ -29,7 +29,7 @@ const MESSAGES: usize = 3000;
 /// Timeout for a reply. On a busy machine, a hash may take several seconds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Returns a CONNECT that is followed by many operations, and the expected reply to all of them.
+/// Returns a CONNECT with many operations pipelined after it, and the expected replies.
 fn pipelined(keys: &str) -> (String, String) {
     let mut sent = format!("CONNECT {{{keys}}}\r\nSUB pipe.* 1\r\n");
     let mut answer = "+OK\r\n+OK\r\n".to_owned();
@@ -79,8 +79,8 @@ both_drivers! {
         }
     }
 
-    /// Text without the prefix and the cost of a hash is a plain password. A malformed hash never
-    /// matches.
+    /// A string without a bcrypt prefix and cost is treated as a plaintext password. A malformed
+    /// hash never matches.
     fn invalid_hashes(driver) {
         for (stored, shown, is_right) in [
             ("$2z$04$abcdefghijklmnopqrstuu", "$2z$04$abcdefghijklmnopqrstuu", true),
@@ -117,7 +117,8 @@ both_drivers! {
 }
 
 on_shards! {
-    /// The operations exceed the size of one read. The server must handle all of them in order.
+    /// Operations pipelined after CONNECT must run in order once the password is verified, even if
+    /// they span several reads.
     fn operations_after_connect_wait_for_the_hash(driver, cores) on one, two {
         let conf = format!("authorization {{ token: \"{SLOW_HASH}\", timeout: 30 }}");
         let server = Server::with(driver).cores(cores).conf(&conf).start();
@@ -148,7 +149,8 @@ on_shards! {
         client.expect(&answer);
     }
 
-    /// The result of a login must not affect another connection.
+    /// If a client disconnects during its bcrypt check, the result must not be applied to another
+    /// connection.
     fn clients_disconnect_before_their_hash_is_done(driver, cores) on one, two {
         let conf = format!("authorization {{ token: \"{SLOW_HASH}\" }}");
         let server = Server::with(driver).cores(cores).conf(&conf).monitor().start();

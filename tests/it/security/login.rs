@@ -8,16 +8,16 @@ use super::{
 };
 use crate::support::{Builder, Server, both_drivers, repeat_if_delayed, wait_until};
 
-/// Log text for a refused login if the server has no list of users.
+/// Message logged for a failed login when no user list is configured.
 const LOGIN_ERROR: &str = "Authorization Error";
 
 /// Server configuration with valid and invalid credentials.
 struct LoginCase {
     conf: &'static str,
     args: &'static [&'static str],
-    /// JSON fields of accepted CONNECTs.
+    /// CONNECT fields that the server must accept.
     valid: &'static [&'static str],
-    /// JSON fields of refused CONNECTs, and the expected log text for each.
+    /// CONNECT fields that the server must reject, each with the expected log message.
     invalid: &'static [(&'static str, &'static str)],
 }
 
@@ -250,7 +250,8 @@ both_drivers! {
         }
     }
 
-    /// The server removes subscriptions that the new user may not have.
+    /// A second CONNECT switches the user and removes any subscriptions that the new user is not
+    /// permitted.
     fn second_connect_changes_the_user(driver) {
         let server = Server::with(driver)
             .monitor()

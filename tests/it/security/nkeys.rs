@@ -171,7 +171,7 @@ both_drivers! {
         expect_login_refused(&server, &mut client, &refusal_text(&other.public()));
     }
 
-    /// Test case A4: public keys and signatures with a wrong length or a wrong character.
+    /// Test case A4: public keys and signatures with a wrong length or character must be rejected.
     fn a4_malformed_keys_and_signatures(driver) {
         let server = start_server(driver);
         let (key, long) = (Nkey::new(1), Nkey::new(1).public().repeat(2));

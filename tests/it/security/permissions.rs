@@ -3,7 +3,7 @@
 use super::{EVENT_TIMEOUT, login_json, wait_log_line};
 use crate::support::{Driver, RawClient, Server, both_drivers};
 
-/// Permissions of a user, with operations that they allow (`true`) or deny (`false`).
+/// A user's permissions, with sample operations marked as allowed (`true`) or denied (`false`).
 struct Policy {
     block: &'static str,
     operations: &'static [(&'static str, bool)],
@@ -214,7 +214,7 @@ const POLICIES: [Policy; 16] = [
     },
 ];
 
-/// Starts a server with the user `u`, who has these permissions.
+/// Starts a server whose user `u` has the permissions in `block`.
 fn start_server(driver: Driver, block: &str) -> Server {
     let conf =
         format!("authorization {{ users = [{{user: u, password: p, permissions: {block}}}] }}");
@@ -339,7 +339,8 @@ both_drivers! {
         }
     }
 
-    /// The warning must show what to add to the configuration.
+    /// The warning about a missing publish or subscribe list must show what to add to the
+    /// configuration.
     fn warning_for_a_missing_publish_or_subscribe_list(driver) {
         for (block, text) in [
             (r#"{publish: ">"}"#, "user \"u\" name no subject to subscribe to, which denies every one; to allow all add: subscribe: \">\""),

@@ -81,7 +81,7 @@ on_shards! {
         assert_eq!(server.rescues(), 0);
     }
 
-    /// Sends 10 replies in one write. The server must deliver only 3 of them.
+    /// With a limit of 3 replies, only 3 out of 10 replies sent in one write may be delivered.
     fn max_limits_the_number_of_replies(driver, cores) on one, two {
         let server = start_server(driver, cores, "{max: 3}");
         let (mut asker, mut service) = connect_asker_and_service(&server, cores);
@@ -161,7 +161,8 @@ on_shards! {
         }
     }
 
-    /// A client that may publish to the reply subject anyway can send any number of replies.
+    /// The reply limit does not apply if the client already has publish permission for the reply
+    /// subject.
     fn publish_permission_uses_up_no_replies(driver, cores) on one, two {
         let conf = "authorization { users = [
             {user: service, password: s, permissions: {
@@ -187,8 +188,8 @@ on_shards! {
         assert!(try_reply(&mut service, "_INBOX.h"));
     }
 
-    /// Without a check of the reply subject, a client could make a service publish to any subject
-    /// on its behalf.
+    /// A request only grants reply permission if its sender may subscribe to the reply subject.
+    /// Otherwise a client could make a service publish to any subject on its behalf.
     fn reply_subject_must_be_open_to_the_sender(driver, cores) on one, two {
         let conf = "authorization { users = [
             {user: service, password: s, permissions: {

@@ -12,12 +12,12 @@ use crate::support::{
     Authority, Identity, RawClient, TlsClient, both_drivers, heavy, long, wait_until,
 };
 
-/// Number of threads that connect one client after the other.
+/// Number of threads that open client connections in a loop.
 const THREADS: usize = 4;
 
 both_drivers! {
-    /// Each handshake must succeed. If it begins after the end of a reload, the server must present
-    /// the new certificate, also to clients that resume a session.
+    /// Handshakes must keep succeeding during certificate rotation. Once a reload completes, new
+    /// handshakes must use the new certificate, even if the client tries to resume a session.
     fn t3_certificates_are_replaced_during_handshakes(driver) {
         let _heavy = heavy();
         let rotations = long(10, 100);

@@ -15,10 +15,10 @@ use crate::support::{
     Authority, Builder, Driver, Nkey, RawClient, Server, TlsClient, both_drivers,
 };
 
-/// Number of repetitions of all logins.
+/// Number of times each login is repeated.
 const ROUNDS: usize = 6;
 
-/// Monitoring pages, with the options that show the most data.
+/// Monitoring endpoints, with their most verbose query options.
 const PAGES: [&str; 12] = [
     "/",
     "/varz",
@@ -34,14 +34,14 @@ const PAGES: [&str; 12] = [
     "/stacksz",
 ];
 
-/// Valid password. It is unlike any text that the server writes itself.
+/// Valid password, chosen so that it cannot appear in server output by coincidence.
 const PASSWORD: &str = "Kennwort-93751-richtig";
-/// Invalid password and token.
+/// Secret used as both an incorrect password and an incorrect token.
 const WRONG_SECRET: &str = "Kennwort-48210-falsch";
-/// Valid token.
+/// Authentication token that the server accepts.
 const TOKEN: &str = "Marke-66017-richtig";
 
-/// Server configuration, logins to try, and the secrets that must not appear.
+/// Server configuration, logins to try, and the secrets that must not leak.
 struct LoginCase {
     conf: String,
     args: Vec<String>,
@@ -179,8 +179,8 @@ fn try_login(mut client: RawClient, login: &str, secrets: &mut Vec<String>) {
     client.read_to_end();
 }
 
-/// Returns monitoring pages, thread names, the command line and the log, with the source of each
-/// text.
+/// Collects the server's monitoring responses, thread names, command line and log, each labelled
+/// with its source.
 fn visible_texts(server: &Server) -> Vec<(String, String)> {
     let mut shown: Vec<_> = PAGES
         .map(|page| (page.to_owned(), server.http(page).text()))
@@ -208,9 +208,9 @@ fn visible_texts(server: &Server) -> Vec<(String, String)> {
     shown
 }
 
-/// Runs all logins of a case and then searches everything that the server shows for secrets.
+/// Runs a test case's logins, then searches all server output for leaked secrets.
 ///
-/// Returns the number of logins and a description of each secret that was found.
+/// Returns the number of logins and a description of each leak.
 fn run_case(
     builder: Builder,
     case: &LoginCase,
@@ -237,8 +237,8 @@ fn run_case(
     (ROUNDS * case.logins.len(), hits)
 }
 
-/// Searches the writable memory of the server. Returns each of `texts` that it contains, with the
-/// region. Returns `None` if the system does not allow this.
+/// Searches the server's writable memory for `texts` and returns each match with its memory region.
+/// Returns `None` if the system denies access.
 fn find_in_memory(server: &Server, texts: &[&str]) -> Option<Vec<String>> {
     let proc = format!("/proc/{}", server.pid());
     let memory = File::open(format!("{proc}/mem")).ok()?;
@@ -299,8 +299,7 @@ both_drivers! {
         assert_no_hits(driver, "over TLS", logins, &hits);
     }
 
-    /// The secrets of the old and the new file must not appear, and neither must those of a file
-    /// with errors.
+    /// A reload must not leak secrets from the old configuration, the new one, or an invalid one.
     fn a5_no_secret_is_shown_by_a_reload(driver) {
         let user = |secret: &str| format!("authorization {{ user: u, password: \"{secret}\" }}\n");
         let server = Server::with(driver).conf(&user(PASSWORD)).args(&["-DV"]).monitor().start();

@@ -23,10 +23,10 @@ const CLIENTS_WITHOUT_LOGIN: usize = 2000;
 /// Login timeout of the server in test case A1.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Maximum memory that the server may use for a client without a login, in bytes.
+/// Maximum server memory per unauthenticated client, in bytes.
 const BYTES_PER_CLIENT: u64 = 8 * 1024;
 
-/// Interval at which some clients send another byte of an endless CONNECT.
+/// Delay between bytes for clients that trickle a never-ending CONNECT.
 const SEND_INTERVAL: Duration = Duration::from_millis(100);
 
 /// JSON of a valid CONNECT in test case A1.
@@ -38,8 +38,8 @@ const LOGINS_PER_SECOND: u32 = 50;
 /// Maximum number of attempts for test case A7.
 const ATTEMPTS: usize = 5;
 
-/// Logs in [`LOGINS_PER_SECOND`] clients per second for a while, and checks the answers. Returns
-/// how many were let in.
+/// Attempts [`LOGINS_PER_SECOND`] logins per second for a while and checks the responses. Returns
+/// the number that succeeded.
 fn run_a7(driver: Driver, cores: usize) -> usize {
     let conf = format!(
         "authorization {{ timeout: 2, users = [{{user: probe, password: p}}, {{user: slow, password: \"{SLOW_HASH}\"}}] }}"
@@ -108,10 +108,9 @@ fn run_a7(driver: Driver, cores: usize) -> usize {
     in_time
 }
 
-/// Checks that a new client need not wait for those that have disconnected.
+/// Asserts that a new login is not held up by clients that have already disconnected.
 ///
-/// On a busy machine, it may need several attempts, because a hash can take longer than the login
-/// timeout.
+/// Retries several times, because bcrypt can outlast the login timeout on a busy machine.
 #[track_caller]
 fn assert_login_succeeds(server: &Server, login: &str) {
     let is_logged_in = (0..10).any(|_| {
@@ -182,8 +181,8 @@ on_shards! {
         assert_eq!(server.rescues(), 0);
     }
 
-    /// The server has too little CPU time for all logins. Clients that wait too long receive an
-    /// error.
+    /// Overloading the server with bcrypt logins must not delay other clients. Logins that wait too
+    /// long get an error.
     fn a7_bcrypt_logins_do_not_delay_other_clients(driver, cores) on one, two {
         let _alone = heavy();
         process::raise_nofile();

@@ -44,7 +44,7 @@ fn expect_tls_refused(server: &Server, tls: &TlsClient) -> u16 {
     port
 }
 
-/// Waits for the log line about a failed handshake from this port. The line must contain `text`.
+/// Waits for the server to log a handshake error containing `text` for the client on `port`.
 #[track_caller]
 fn wait_handshake_error(server: &Server, port: u16, text: &str) {
     let cid = format!("[ERR] 127.0.0.1:{port} - cid:");
@@ -297,7 +297,8 @@ both_drivers! {
         waiting.expect_closed();
     }
 
-    /// One client starts the handshake immediately, and another one waits for INFO.
+    /// The server must accept both a client that starts TLS immediately and one that waits for
+    /// INFO.
     fn handshake_first_or_after_info(driver) {
         let authority = Authority::new();
         for first in ["auto", "\"100ms\""] {

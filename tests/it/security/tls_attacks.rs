@@ -15,21 +15,21 @@ use crate::support::load::StopOnDrop;
 use crate::support::times::{Times, probe_until};
 use crate::support::{Authority, TlsClient, heavy, is_soak_run, long, on_shards};
 
-/// Number of clients that send forged certificates, one after the other.
+/// Number of clients that repeatedly send forged certificates.
 const ATTACKERS: usize = 4;
 
-/// Priority of a thread that uses only CPU time that no other thread needs.
+/// Nice value for a thread that should only use otherwise idle CPU time.
 const LOWEST_PRIORITY: i32 = 19;
 
-/// Number of authorities in a forged chain. Together with the certificate of the client, this is
-/// the maximum that the server considers.
+/// Number of CA certificates in a forged chain. Together with the leaf certificate, they make the
+/// longest chain that the server considers.
 const AUTHORITIES: usize = 9;
 
-/// Number of host names in a long certificate.
+/// Number of host names in an oversized certificate.
 const HOSTS: usize = 1000;
 
-/// Returns the configuration of a client with a certificate that `issuer` has signed for these host
-/// names. The client also sends the certificates of `others`.
+/// Returns a client configuration with a certificate signed by `issuer` for the given host names.
+/// The chain also includes the certificates of `others`.
 fn forged(
     trusted: &Authority,
     issuer: &Authority,
@@ -51,7 +51,7 @@ fn forged(
     Arc::new(config)
 }
 
-/// Returns clients whose certificates take long to refuse.
+/// Returns client configurations whose certificates are expensive to reject.
 fn attackers(trusted: &Authority) -> [Arc<ClientConfig>; ATTACKERS] {
     // The names of these authorities form a circle.
     let name = |at: usize| format!("authority {}", at % AUTHORITIES);

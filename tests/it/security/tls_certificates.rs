@@ -13,7 +13,7 @@ use crate::support::{Authority, Server, TlsClient, both_drivers, wait_until};
 /// Log line at the end of a successful reload.
 const RELOADED: &str = "Reloaded server configuration";
 
-/// Replaces a text in the configuration file, and reloads it.
+/// Replaces `old` with `new` in the configuration file and reloads the server.
 #[track_caller]
 fn reload(server: &Server, old: &str, new: &str) {
     let path = server.directory().join("server.conf");
@@ -26,8 +26,8 @@ fn reload(server: &Server, old: &str, new: &str) {
 }
 
 both_drivers! {
-    /// If session tickets outlived the configuration, an old ticket could restore access for a
-    /// removed user or authority.
+    /// A reload must invalidate session tickets. Otherwise an old ticket could restore access for a
+    /// removed user or certificate authority.
     fn session_tickets_end_with_the_configuration(driver) {
         let authority = Authority::new();
         let conf = "max_payload: 1000";
@@ -132,7 +132,7 @@ both_drivers! {
         }
     }
 
-    /// The handshake of this client starts before the reload and ends after it.
+    /// A handshake that spans a reload must be verified against the new certificate authorities.
     fn new_authorities_apply_to_unfinished_handshakes(driver) {
         let (authority, other) = (Authority::new(), Authority::new());
         let server = tls_builder(driver, &authority, "verify: true", "")
@@ -197,7 +197,8 @@ both_drivers! {
         }
     }
 
-    /// Other threads run the steps of these handshakes.
+    /// Handshakes must succeed with a slow signing key, which makes the server offload them to
+    /// other threads.
     fn handshakes_with_a_slow_key(driver) {
         let authority = Authority::new();
         let builder = tls_builder(driver, &authority, "verify: true", "");

@@ -29,7 +29,7 @@ use crate::support::{
     repeat_if_delayed, wait_until,
 };
 
-/// Handshake timeout of the server in most of these tests.
+/// TLS handshake timeout used by most tests in this module.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Number of clients that connect and send nothing.
@@ -38,26 +38,26 @@ const SILENT_CLIENTS: usize = 1000;
 /// Maximum memory that the server may use for a client that has sent nothing, in bytes.
 const BYTES_PER_SILENT_CLIENT: u64 = 4 * 1024;
 
-/// Number of unfinished handshakes. It exceeds the limit of a shard.
+/// Number of handshakes to leave unfinished, chosen to exceed the per-shard limit.
 const UNFINISHED_HANDSHAKES: usize = 1300;
 
-/// Maximum growth of the server's memory after many failed handshakes, in bytes.
+/// Maximum server memory growth after many failed handshakes, in bytes.
 ///
-/// It consists of 8 MiB of freed memory that the server may keep, and 4 MiB for everything else.
+/// Allows 8 MiB for freed memory that the server retains, and 4 MiB for everything else.
 const MEMORY_GROWTH_MAX: u64 = (8 + 4) * 1024 * 1024;
 
-/// Number of clients that send their certificates only in part.
+/// Number of clients that send an incomplete certificate message.
 const CERTIFICATE_CLIENTS: usize = 2000;
 
 /// Maximum memory that the server may use for an unfinished handshake, in bytes.
 const BYTES_PER_HANDSHAKE: u64 = 32 * 1024;
 
-/// Number of clients that start a handshake while the server is stopped.
+/// Number of clients that start a handshake while the server process is suspended.
 const WAITING_CLIENTS: usize = 40;
 
 const NOT_TLS: &str = "tls: first record does not look like a TLS handshake";
 
-/// Log text for a handshake that exceeded the timeout.
+/// Error logged when a TLS handshake times out.
 const TIMED_OUT: &str = "i/o timeout";
 
 /// Starts a server that requires TLS and uses [`HANDSHAKE_TIMEOUT`].
@@ -66,7 +66,7 @@ fn start_server(driver: Driver, authority: &Authority, cores: usize) -> Server {
     builder.cores(cores).monitor().args(&["-D"]).start()
 }
 
-/// Returns the first handshake message of a client.
+/// Returns the encoded `ClientHello` for a client configuration.
 fn client_hello(config: &Arc<ClientConfig>) -> Vec<u8> {
     let name = ServerName::try_from("localhost").expect("a name");
     let mut tls = ClientConnection::new(Arc::clone(config), name).expect("a connection");
@@ -77,7 +77,7 @@ fn client_hello(config: &Arc<ClientConfig>) -> Vec<u8> {
     bytes
 }
 
-/// Returns a TLS record of maximum size with the start of an even longer handshake message.
+/// Returns a maximum-size TLS record containing the first part of an even longer handshake message.
 fn partial_client_hello() -> Vec<u8> {
     let mut record = vec![22, 3, 1, 0x40, 0, 1, 0, 0xff, 0xf0, 3, 3];
     record.resize(5 + 0x4000, b'a');
@@ -97,11 +97,11 @@ fn partial_certificates() -> Vec<u8> {
     records.collect::<Vec<_>>().concat()
 }
 
-/// Invalid or unfinished handshake, and the log text for it.
+/// Invalid or unfinished TLS handshake, with the log message that it should produce.
 struct Fault {
     name: &'static str,
     bytes: Vec<u8>,
-    /// Whether the client shuts down its sending direction after it has sent the data.
+    /// Whether the client shuts down its write half after sending.
     is_closed_after: bool,
     log_text: &'static str,
 }
@@ -184,7 +184,7 @@ fn read_until_closed(stream: &mut TcpStream) {
     }
 }
 
-/// Returns the log lines about the TLS handshake of the client with this port.
+/// Returns the TLS handshake log lines for the client on `port`.
 fn handshake_log_lines(server: &Server, port: u16) -> String {
     let prefix = format!(" 127.0.0.1:{port} - cid:");
     let log = server.log();
@@ -230,7 +230,7 @@ on_shards! {
         server.tls_client(&config).ping();
     }
 
-    /// The server must refuse the handshake message like any other invalid operation.
+    /// A TLS handshake on a plaintext port must be rejected like any other invalid operation.
     fn t1_tls_on_a_port_without_tls(driver, cores) on one {
         let authority = Authority::new();
         for args in [&[][..], &["--auth", "x"]] {
@@ -246,7 +246,8 @@ on_shards! {
         }
     }
 
-    /// The server must close all connections after the timeout and use little memory for them.
+    /// Clients that send nothing must use little memory and be disconnected after the handshake
+    /// timeout.
     fn t1_silent_clients(driver, cores) on one, two {
         let _alone = heavy();
         process::raise_nofile();
@@ -317,7 +318,8 @@ on_shards! {
         assert_eq!(server.rescues(), 0);
     }
 
-    /// The server must accept handshakes that have arrived in time, even if it reads them too late.
+    /// Handshake data that arrives on time must be accepted, even if the server only reads it after
+    /// the deadline.
     fn t1_handshakes_while_the_server_is_stopped(driver, cores) on one, two {
         let _alone = heavy();
         let authority = Authority::new();
@@ -397,7 +399,7 @@ on_shards! {
         assert!(members.iter().all(|member| member.ended.is_none()));
     }
 
-    /// Each byte arrives long before the timeout of the handshake.
+    /// Trickling data one byte at a time must not extend the handshake timeout.
     fn t1_data_does_not_extend_the_timeout(driver, cores) on one {
         let authority = Authority::new();
         let server = start_server(driver, &authority, cores);
@@ -414,7 +416,7 @@ on_shards! {
         server.wait_log_count(TIMED_OUT, 2);
     }
 
-    /// The server must free all resources of these connections.
+    /// Clients that disconnect mid-handshake must not leak server resources.
     fn t1_clients_disconnect_during_the_handshake(driver, cores) on two {
         let authority = Authority::new();
         let server = start_server(driver, &authority, cores);

@@ -38,7 +38,7 @@ fn supported_combinations(server: &Server, authority: &Authority) -> BTreeSet<St
     spoken
 }
 
-/// Returns the first handshake message of an old client, with the protocol version 3.`minor`.
+/// Returns a legacy `ClientHello` for protocol version 3.`minor`.
 pub(super) fn old_client_hello(minor: u8) -> Vec<u8> {
     // The message contains the version, random bytes, the session id, two cipher suites and no
     // compression.
@@ -63,9 +63,10 @@ fn accepts_old_version(server: &Server, minor: u8) -> bool {
     !matches!(answer.first(), None | Some(21))
 }
 
-/// Returns the combinations that a server with an RSA or ECDSA certificate must accept.
+/// Returns the version, cipher suite and group combinations that a server with an RSA or ECDSA
+/// certificate must accept.
 ///
-/// `suites` limits the cipher suites of TLS 1.2. If it is empty, all of them are expected.
+/// `suites` restricts the TLS 1.2 cipher suites. An empty list allows all of them.
 fn expected_combinations(is_rsa: bool, suites: &[&str], groups: &[&str]) -> BTreeSet<String> {
     let kind = if is_rsa { "_RSA_" } else { "_ECDSA_" };
     let mut all = BTreeSet::new();
@@ -108,7 +109,8 @@ both_drivers! {
         }
     }
 
-    /// The cipher suites of TLS 1.3 cannot be disabled.
+    /// The server must only accept the configured cipher suites and curves, except that TLS 1.3
+    /// suites cannot be disabled.
     fn cipher_suites_and_curves_limit_the_policy(driver) {
         let authority = Authority::new();
         let suites = [

@@ -10,7 +10,7 @@ use crate::support::{
     Authority, Body, Checker, RawClient, TlsClient, is_soak_run, long, on_shards,
 };
 
-/// Returns the record sizes to test, in bytes of content.
+/// Returns the TLS record sizes to test, in plaintext bytes.
 fn record_sizes() -> Vec<usize> {
     if is_soak_run() {
         (1..=64).collect()
@@ -49,7 +49,7 @@ on_shards! {
         println!("T4 {} x{cores}: {number} conversations, 0 differences", driver.name());
     }
 
-    /// Sends numbered messages and PINGs in records with 1 to 64 bytes of content.
+    /// Sends numbered messages and PINGs in TLS records of 1 to 64 plaintext bytes.
     fn t4_messages_and_pings_in_records(driver, cores) on one, two {
         let authority = Authority::new();
         let server = tls_builder(driver, &authority, "", "").cores(cores).start();

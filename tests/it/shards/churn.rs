@@ -18,28 +18,27 @@ use crate::support::{
 /// Number of connections that subscribe and unsubscribe.
 const CONNECTIONS: usize = 50;
 
-/// Number of subscriptions that each of these connections keeps during the whole test.
+/// Number of subscriptions that each churning connection keeps for the whole test.
 const PERMANENT_SUBSCRIPTIONS: u64 = 20;
 
 /// Pause after each batch of subscriptions.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// Highest allowed growth of the 99th percentile of response times while subscriptions change, as a
-/// ratio.
+/// Maximum factor by which subscription churn may increase p99 latency.
 const P99_RATIO_MAX: f64 = 1.2;
 
-/// Interval for checking the stop flag.
+/// How often to check the stop flag.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Connections that subscribe and unsubscribe, and the next unused sid.
+/// Load generator that keeps subscribing and unsubscribing on a set of connections.
 struct Churn {
     clients: Vec<RawClient>,
     next: u64,
 }
 
 impl Churn {
-    /// Creates and ends `per_second` subscriptions per second in total. Waits until the server has
-    /// processed them, and returns their number.
+    /// Creates and removes subscriptions at a total rate of `per_second`. Returns how many were
+    /// created, once the server has processed them all.
     fn run(&mut self, per_second: u64, time: Duration) -> u64 {
         let (begin, first) = (Instant::now(), self.next);
         let mut turn = 0;
@@ -83,7 +82,7 @@ fn reply_until_stopped(client: &mut RawClient, stop: &AtomicBool) {
     }
 }
 
-/// Requester on shard 0 and responder on the last shard.
+/// Pair of clients: a requester on the first shard and a responder on the last.
 struct RequestReplyPair {
     requester: RawClient,
     responder: RawClient,
@@ -101,7 +100,7 @@ impl RequestReplyPair {
         }
     }
 
-    /// Measures the response times of requests while `meanwhile` runs.
+    /// Measures request latency while `meanwhile` runs.
     fn measure<T>(&mut self, meanwhile: impl FnOnce() -> T) -> (Times, T) {
         let (stop, is_over) = (AtomicBool::new(false), AtomicBool::new(false));
         let Self {

@@ -13,7 +13,7 @@ use crate::support::{
     repeat_if_delayed, wait_until,
 };
 
-/// Longest time for a start or an exit of the server in a soak run.
+/// Maximum server startup or shutdown time in a soak run.
 const START_STOP_MAX: Duration = Duration::from_secs(1);
 
 /// Returns the longest time that the server may take to exit.
@@ -21,15 +21,15 @@ fn exit_limit() -> Duration {
     long(LIMIT, START_STOP_MAX)
 }
 
-/// Number of messages that a publisher sends before it waits for the server.
+/// Number of messages that a publisher sends before waiting for the server.
 const BATCH: u64 = 100;
 
-/// Maximum number of messages that a reader of E3 has not received yet. With more of them, it would
-/// reply to the PINGs of the server too late.
+/// Maximum number of messages that a subscriber may fall behind in test case E3. A larger backlog
+/// would make it answer the server's PINGs too late.
 const UNREAD_MAX: u64 = 5 * BATCH;
 
-/// Reads until all published messages have arrived, or until none arrives for [`LIMIT`]. Counts
-/// them in `taken`.
+/// Reads until all published messages have arrived or none arrives within [`LIMIT`]. Counts the
+/// received messages in `taken`.
 fn read_until_complete(
     client: &mut RawClient,
     run: u64,
@@ -102,8 +102,8 @@ on_shards! {
         println!("X8 {} x{cores}: {times} inputs, longest {worst:.1?}", driver.name());
     }
 
-    /// Starts and stops the server with different numbers of clients, also directly after a
-    /// message.
+    /// Repeatedly starts and stops the server with varying numbers of clients, sometimes right
+    /// after a publish.
     fn x10_many_starts_and_stops(driver, cores) on four {
         let times: usize = long(20, 500);
         let (mut start_max, mut stop_max) = (Duration::ZERO, Duration::ZERO);
@@ -140,8 +140,8 @@ on_shards! {
         }
     }
 
-    /// Suspends the process under load for longer than all its timeouts. No client may be closed
-    /// for this.
+    /// Suspending a loaded server for longer than all of its timeouts must not disconnect any
+    /// client.
     fn e3_suspended_under_load(driver, cores) on four {
         let _alone = heavy();
         repeat_if_delayed(Duration::from_millis(100), || {

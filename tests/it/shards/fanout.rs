@@ -9,16 +9,15 @@ use crate::support::{Case, Checker, RawClient, Report, heavy, long, on_shards};
 
 const CONNECTIONS: usize = 100;
 
-/// Number of subscriptions of each connection.
+/// Number of subscriptions per connection.
 const SUBSCRIPTIONS: usize = 100;
 
 /// Number of threads that read from the connections.
 const READERS: usize = 4;
 
-/// Reads and checks all messages. `shares` contains the number of messages of each publisher.
+/// Reads and verifies all messages. `shares` holds each publisher's message count.
 ///
-/// It reads one message for each subscription at a time, so that no client lags behind the others
-/// by more than one message.
+/// Subscriptions are read in lockstep, so no client falls more than one message behind.
 fn read_lockstep(clients: &mut [RawClient], run: u64, shares: &[u64]) -> Report {
     let count: u64 = shares.iter().sum();
     let mut checker = Checker::new(run);

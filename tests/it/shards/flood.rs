@@ -19,26 +19,26 @@ use crate::support::load::{Publisher, StopOnDrop};
 use crate::support::soak::long_time;
 use crate::support::{Case, Checker, RawClient, Report, heavy, is_soak_run, on_shards, wait_until};
 
-/// Number of connections that receive the flood of one shard.
+/// Number of consumer connections per flooding shard.
 const CONSUMERS: usize = 3;
 
-/// Number of subscriptions of each consumer.
+/// Number of subscriptions per consumer.
 const SUBSCRIPTIONS: usize = 4;
 
-/// Number of bytes that a flooder writes to its socket at once.
+/// Number of bytes that a flooding publisher sends per write.
 const FLOOD_BYTES: usize = 64 * 1024;
 
-/// Number of messages that a checked publisher sends before it waits for the server.
+/// Number of verifiable messages that a publisher sends before waiting for the server.
 const BATCH: u64 = 100;
 
-/// Longest time without progress on any connection in a soak run.
+/// Longest that any connection may go without progress in a soak run.
 const STANDSTILL_MAX: Duration = Duration::from_secs(1);
 
-/// Pseudorandom numbers that are the same in every run.
+/// Deterministic pseudorandom number generator.
 struct Random(u64);
 
 impl Random {
-    /// Returns a number less than `count`.
+    /// Returns a pseudorandom number in `0..count`.
     fn below(&mut self, count: u64) -> u64 {
         // This is Xorshift. A state of 0 would never change, so no seed is 0.
         self.0 ^= self.0 << 13;
@@ -71,8 +71,7 @@ fn flood(client: &RawClient, shard: usize, sent: &AtomicU64, stop: &AtomicBool) 
     }
 }
 
-/// Reads the flood of `shard` with random pauses. Sometimes it reconnects or replaces its
-/// subscriptions.
+/// Consumes the message flood from `shard`, pausing, reconnecting and resubscribing at random.
 fn consume_irregularly(
     mut client: RawClient,
     address: SocketAddr,
@@ -132,8 +131,7 @@ fn discard_until(mut stream: &TcpStream, until: Instant) -> bool {
     true
 }
 
-/// Observes all counters for the duration `time`. Returns the longest time that one of them did not
-/// change.
+/// Watches `counters` for `time` and returns the longest period for which any of them stalled.
 fn watch_progress(counters: &[&AtomicU64], time: Duration) -> Duration {
     let begin = Instant::now();
     let mut last: Vec<(u64, Instant)> = counters.iter().map(|_| (0, begin)).collect();
@@ -151,8 +149,8 @@ fn watch_progress(counters: &[&AtomicU64], time: Duration) -> Duration {
     longest
 }
 
-/// Checks the messages of one checked publisher. `all` is their number, or `u64::MAX` while it
-/// still publishes.
+/// Reads and verifies one publisher's numbered messages. `all` holds the total count, or `u64::MAX`
+/// until the publisher has finished.
 fn read_checked(
     client: &mut RawClient,
     run: u64,

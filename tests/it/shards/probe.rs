@@ -10,13 +10,13 @@ use crate::support::load::{Publisher, StopOnDrop};
 use crate::support::soak::long_time;
 use crate::support::{Body, Case, Checker, RawClient, Report, Server, heavy, on_shards};
 
-/// Number of messages that a publisher sends before it waits for the server.
+/// Number of messages that a publisher sends before waiting for the server.
 const BATCH: u64 = 200;
 
-/// Pause between two requests of a probe, and between two batches of a publisher.
+/// Pause between probe requests, and between publish batches.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// Interval for checking the stop flags.
+/// How often to check the stop flags.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// State that all threads of the test share.
@@ -24,7 +24,7 @@ struct MixedLoad<'a> {
     server: &'a Server,
     run: u64,
     stop: AtomicBool,
-    /// Number of published messages by publisher. Each reader must receive all of them.
+    /// Number of messages sent by each publisher. Every subscriber must receive all of them.
     published: Vec<AtomicU64>,
     is_over: AtomicBool,
 }
@@ -59,7 +59,7 @@ impl MixedLoad<'_> {
         }
     }
 
-    /// Receives and checks all published messages through a wildcard.
+    /// Receives and verifies all published messages on a wildcard subscription.
     fn read(&self, client: &mut RawClient) -> Report {
         let mut checker = Checker::new(self.run);
         let watch = checker.watch(format!("reader {}", client.cid()));
@@ -85,7 +85,8 @@ impl MixedLoad<'_> {
         checker.finish()
     }
 
-    /// Opens and closes connections that subscribe to a part of the messages, also in queue groups.
+    /// Repeatedly opens and closes connections with plain and queue subscriptions to some of the
+    /// traffic.
     fn churn(&self) {
         let mut round = 0_u64;
         while !self.is_stopped() {
@@ -117,7 +118,7 @@ impl MixedLoad<'_> {
         }
     }
 
-    /// Replies to each request with its own payload until the test stops.
+    /// Echoes each request's payload until the test stops.
     fn reply_until_stopped(&self, client: &mut RawClient) {
         while !self.is_stopped() {
             if let Some(request) = client.message_within(STOP_CHECK_INTERVAL) {
@@ -130,8 +131,8 @@ impl MixedLoad<'_> {
         }
     }
 
-    /// Sends requests to a responder on another shard until the test stops. Every second request
-    /// creates a new subscription for its reply.
+    /// Sends requests to a responder on another shard until the test stops. Every other request
+    /// uses a new inbox subscription.
     fn probe(&self, client: &mut RawClient, probe: u32) -> ProbeResult {
         client.subscribe(&format!("_INBOX.{probe}.>"), 0);
         let mut result = ProbeResult::default();

@@ -7,31 +7,31 @@ use super::{LIMIT, run_id, server};
 use crate::support::load::Publisher;
 use crate::support::{Body, Case, Checker, RawClient, long, on_shards};
 
-/// Number of members in each queue group of L4. Each accepts one message, and as many messages are
-/// published.
+/// Number of members per queue group in test case L4. Each accepts one message, so this is also the
+/// message count.
 const MEMBERS: u64 = 200;
 
-/// Names of the queue groups of L4.
+/// Queue group names used in test case L4.
 const GROUPS: [&str; 2] = ["one", "two"];
 
-/// Largest relative difference between a member's share of the messages and an equal share.
+/// Maximum relative deviation from an even share of messages per queue group member.
 const SHARE_TOLERANCE: f64 = 0.2;
 
-/// Returns the index of every shard, `times` times each.
+/// Returns a list in which each shard index appears `times` times.
 fn all_shards(cores: usize, times: usize) -> Vec<usize> {
     (0..cores * times).map(|at| at % cores).collect()
 }
 
-/// Returns the value that [`chi_square`] exceeds only once in a million times if all members have
-/// the same chance.
+/// Returns the critical value for [`chi_square`], which a uniform distribution exceeds once in a
+/// million runs.
 ///
-/// `freedom` is the number of degrees of freedom. The approximation is by Wilson and Hilferty.
+/// Uses the Wilson-Hilferty approximation with `freedom` degrees of freedom.
 fn chi_square_limit(freedom: f64) -> f64 {
     let spread = 2.0 / (9.0 * freedom);
     freedom * (1.0 - spread + 4.75 * spread.sqrt()).powi(3)
 }
 
-/// Returns the chi-square statistic, which is higher for more unequal counts.
+/// Returns the chi-square statistic, which measures how far `counts` deviate from `mean`.
 fn chi_square(counts: &[u64], mean: f64) -> f64 {
     let square = |count: &u64| (*count as f64 - mean).powi(2) / mean;
     counts.iter().map(square).sum()
@@ -51,8 +51,8 @@ fn limits_are_those_of_the_tables() {
 }
 
 on_shards! {
-    /// Every member accepts one message, and there are as many messages as members. Each message
-    /// must reach a member that is still free, on any shard.
+    /// Publishes one message per queue group member, where each member accepts only one. Every
+    /// message must find an available member, on whichever shard.
     fn l4_each_member_gets_one_message(driver, cores) on two, four {
         let rounds: u64 = long(5, 50);
         let server = server(driver, cores);
@@ -109,7 +109,8 @@ on_shards! {
         assert_eq!(report.received, inputs);
     }
 
-    /// Members on all shards must get equal shares, whichever shard a message is published on.
+    /// Queue group members on all shards must get an even share of the messages, regardless of the
+    /// publisher's shard.
     fn l6_shares_are_even(driver, cores) on two, four {
         let count: u64 = long(6_000, 50_000);
         let server = server(driver, cores);

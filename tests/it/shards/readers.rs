@@ -19,27 +19,27 @@ const MIB: usize = 1024 * 1024;
 /// Additional memory that the server may use for buffers under load, in bytes.
 const SLACK_BYTES: u64 = 64 * MIB as u64;
 
-/// Longest delay of a publisher by subscribers that never read.
+/// Longest that subscribers that never read may stall a publisher.
 const STALL_MAX: Duration = Duration::from_millis(50);
 
-/// Longest delay outside of soak runs, where other programs may keep all CPUs busy. It is much less
-/// than the time in [`CONF`], for which a publisher must not wait.
+/// Relaxed limit on publisher stalls for regular test runs, where the machine may be busy. It is
+/// still well below the write deadline in [`CONF`], which a publisher must never have to wait out.
 const STALL_MAX_BUSY: Duration = Duration::from_secs(10);
 
-/// Configuration of S1 and S2.
+/// Server configuration for the slow consumer tests S1 and S2.
 const CONF: &str = "max_pending: 1048576\nwrite_deadline: \"60s\"";
 
-/// Size of the message bodies of S1 and S2, in bytes.
+/// Message size for the slow consumer tests S1 and S2, in bytes.
 const BODY_BYTES: usize = 64 * KIB;
 
-/// Maximum number of messages that a healthy subscriber of S1 and S2 has not read yet. It
-/// corresponds to a quarter of `max_pending`.
+/// Maximum number of messages that a healthy subscriber may fall behind in tests S1 and S2. This
+/// amounts to a quarter of `max_pending`.
 const UNREAD_MAX: u64 = 4;
 
-/// Number of subscribers of S2 that never read. There are as many healthy ones.
+/// Number of subscribers of each kind, stalled and healthy, in test case S2.
 const READERS: usize = 16;
 
-/// Creates subscribers on the given shards that never read. Their subscriptions have sid 1.
+/// Creates a subscriber that never reads on each of the given shards. Each subscribes with sid 1.
 fn dead_readers(server: &Server, shards: &[usize], subject: &str) -> Vec<RawClient> {
     let mut clients = server.clients_on_with(shards, || {
         let mut client = RawClient::connect_rcvbuf(server.address(), TINY_RCVBUF);
@@ -88,7 +88,7 @@ pub(crate) fn read_then_check(
 
 /// Waits until all healthy subscribers have read nearly all of the `published` messages.
 ///
-/// Without this, a busy machine could turn them into slow ones.
+/// This keeps them from becoming slow consumers on a busy machine.
 fn wait_for_readers(taken: &[AtomicU64], published: u64) {
     wait_until(LIMIT, "healthy readers that keep up", || {
         let slowest = taken
@@ -99,8 +99,8 @@ fn wait_for_readers(taken: &[AtomicU64], published: u64) {
     });
 }
 
-/// Publishes `each` messages from every publisher in turn, each followed by a PING. Returns the
-/// longest time until a PONG.
+/// Has the publishers take turns sending `each` messages apiece, with a PING after every message.
+/// Returns the longest round-trip time.
 pub(crate) fn publish_in_turn(
     publishers: &mut [RawClient],
     run: u64,
@@ -135,8 +135,8 @@ pub(crate) fn assert_not_stalled(longest: Duration) {
     assert!(longest <= limit, "a publisher waited {longest:?}");
 }
 
-/// Checks that the server has closed these clients as slow consumers, and that it has counted and
-/// logged each of them once.
+/// Asserts that each client in `dead` was closed as a slow consumer, and was counted and logged
+/// exactly once.
 fn assert_closed_as_slow(server: &Server, dead: &[RawClient]) {
     for client in dead {
         let entry = closed_entry(server, client.cid());
@@ -146,11 +146,11 @@ fn assert_closed_as_slow(server: &Server, dead: &[RawClient]) {
     server.wait_log_count("Slow Consumer Detected: ", dead.len());
 }
 
-/// Publishes on the first shard to a subscriber on every other shard. They read at half the speed
-/// of the publisher, or at `pace_max` bytes per second if that is less.
+/// Publishes from the first shard to one subscriber on each of the other shards. The subscribers
+/// read at half the publisher's rate, capped at `pace_max` bytes per second.
 ///
-/// Returns how often the server has slowed down the publisher. Returns `None` if the machine was so
-/// busy that the server closed a subscriber as stuck.
+/// Returns the number of times the publisher was throttled, or `None` if the machine was so busy
+/// that the server closed a subscriber as stuck.
 fn run_s9(driver: Driver, cores: usize, pace_max: f64) -> Option<u64> {
     let (bytes, max_pending) = (4 * KIB, 8 * MIB);
     let server = server_with(driver, cores, &format!("max_pending: {max_pending}"));
@@ -221,8 +221,8 @@ fn run_s9(driver: Driver, cores: usize, pace_max: f64) -> Option<u64> {
 }
 
 on_shards! {
-    /// One subscriber never reads and one is healthy, on the same shard as the publisher or on
-    /// others.
+    /// A subscriber that never reads must not affect a healthy one, whether or not they share the
+    /// publisher's shard.
     fn s1_dead_and_healthy_reader(driver, cores) on two, four {
         let _alone = heavy();
         let count = 200;
@@ -246,7 +246,8 @@ on_shards! {
         }
     }
 
-    /// Subscribers that never read, healthy subscribers and publishers are on all shards.
+    /// Subscribers that never read must not affect healthy subscribers or publishers, with all
+    /// three spread across every shard.
     fn s2_dead_and_healthy_readers(driver, cores) on two, four {
         let _alone = heavy();
         let each = long(128, 400) / cores as u64;
@@ -279,8 +280,8 @@ on_shards! {
         }
     }
 
-    /// The subscribers are much slower than the publisher. The server must slow it down and must
-    /// not close them.
+    /// When subscribers are much slower than the publisher, the server must throttle the publisher
+    /// rather than disconnect them.
     fn s9_publisher_is_slowed(driver, cores) on two, four {
         let _alone = heavy();
         // On a busy machine, the publisher may be too slow or the subscribers may stop for too
@@ -292,8 +293,7 @@ on_shards! {
         assert!(failed.len() < ATTEMPTS, "the publisher was never slowed: {failed:?}");
     }
 
-    /// The subscribers read at half the speed of the publisher. No message may be lost, and no
-    /// client may be closed.
+    /// Subscribers that read at half the publisher's rate must stay connected and lose no messages.
     fn s9_readers_at_half_speed(driver, cores) on two {
         let _alone = heavy();
         let stalls = (0..ATTEMPTS).find_map(|_| run_s9(driver, cores, f64::INFINITY));

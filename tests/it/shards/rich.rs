@@ -14,17 +14,17 @@ use crate::support::{
     wait_until,
 };
 
-/// Longest time for the removal of all subscriptions of a closed connection in a soak run.
+/// Time allowed in a soak run for removing all of a closed connection's subscriptions.
 const REMOVAL_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Highest 99.9th percentile of the response times of a probe in a soak run.
+/// Maximum p99.9 probe latency in a soak run.
 const P999_MAX: Duration = Duration::from_millis(50);
 
-/// Highest 99th percentile of the response times of a probe in a soak run, while the server removes
-/// the subscriptions of a closed connection.
+/// Maximum p99 probe latency in a soak run while a closed connection's subscriptions are being
+/// removed.
 const P99_MAX_AFTER_RESET: Duration = Duration::from_millis(10);
 
-/// Maximum memory for a subscription on each shard, in bytes.
+/// Maximum memory per subscription per shard, in bytes.
 const BYTES_PER_SUBSCRIPTION: u64 = 512;
 
 /// Number of bytes that the client writes to its socket at once.
@@ -59,8 +59,8 @@ fn unsubscribe(client: &mut RawClient, count: u64) {
     });
 }
 
-/// Runs `what` while a probe on each shard measures response times. Returns these times and the
-/// duration of `what`.
+/// Runs `what` while measuring latency on every shard. Returns the latencies and how long `what`
+/// took.
 fn probe_during(probes: &mut [RawClient], what: impl FnOnce()) -> (Vec<Times>, Duration) {
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -81,8 +81,8 @@ fn probe_during(probes: &mut [RawClient], what: impl FnOnce()) -> (Vec<Times>, D
     })
 }
 
-/// Prints the response times of the probes on each shard and returns the longest. In a soak run,
-/// also checks the percentiles.
+/// Prints each shard's probe latencies and returns the worst one. In a soak run, also checks the
+/// percentiles.
 fn check_probe_times(what: &str, took: Duration, times: &[Times], p99: Duration) -> Duration {
     for (shard, times) in times.iter().enumerate() {
         println!("S8 {what} in {took:.2?}: PING on shard {shard}: {times}");
@@ -96,8 +96,8 @@ fn check_probe_times(what: &str, took: Duration, times: &[Times], p99: Duration)
     times.iter().map(Times::worst).max().unwrap_or_default()
 }
 
-/// Creates the subscriptions on shard 0 and removes them with `end`. `how` describes the removal in
-/// the output.
+/// Creates many subscriptions on shard 0, then calls `end` to remove them. `how` labels the removal
+/// method in the output.
 ///
 /// `end` returns the client if its connection stays open.
 fn run_s8(

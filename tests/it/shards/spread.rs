@@ -9,7 +9,8 @@ use crate::support::{Case, RawClient, Report, Server, on_shards, wait_until};
 const CONNECTIONS: usize = 1000;
 
 on_shards! {
-    /// Opens 1000 connections, closes half of those on the last shard and opens as many new ones.
+    /// Connections must stay balanced across shards. Opens 1000, then closes and replaces half of
+    /// those on the last shard.
     fn x4_connections_are_spread(driver, cores) on two, four {
         let builder = Server::with(driver).cores(cores).monitor();
         let server = builder.ulimit_nofile(4096).start();

@@ -19,24 +19,24 @@ use crate::support::{
 
 const MIB: usize = 1024 * 1024;
 
-/// Limit for the private memory of the server, in KiB. An allocation beyond it ends the process.
+/// Limit on the server's private memory, in KiB. Exceeding it terminates the process.
 const DATA_MAX_KIB: u32 = 512 * 1024;
 
 /// Number of subscribers that never read.
 const STALLED: usize = 50;
 
-/// Maximum number of subscribers whose sockets the test keeps, including those that the server has
-/// closed.
+/// Maximum number of subscriber sockets that the test retains, including those closed by the
+/// server.
 ///
 /// The server closes the oldest ones first, so the latest few hundred include all that are still
 /// open.
 const OPEN_MAX: usize = 400;
 
-/// Pause between two checks for closed connections.
+/// Interval between checks for closed connections.
 const ROUND_PAUSE: Duration = Duration::from_millis(10);
 
-/// Environment variable with the directory of a control group. Its memory limit then also applies
-/// to the server.
+/// Environment variable that names a cgroup directory whose memory limit should also apply to the
+/// server.
 const CGROUP_VARIABLE: &str = "GNATSD_SOAK_CGROUP";
 
 fn stalled_client(server: &Server) -> RawClient {

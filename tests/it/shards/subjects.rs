@@ -17,8 +17,8 @@ use crate::support::{
 /// Number of bytes that the publisher writes to its socket at once.
 const BATCH_BYTES: usize = 64 * 1024;
 
-/// Publishes one message on each of `count` subjects that start with `prefix`. Returns the number
-/// of bytes that a subscriber to all of them receives.
+/// Publishes one message to each of `count` subjects under `prefix`. Returns the number of bytes
+/// that a wildcard subscriber should receive.
 fn publish_once_each(client: &mut RawClient, prefix: &str, count: u64) -> u64 {
     client.set_timeout(Duration::from_secs(60));
     let (mut batch, mut bytes) = (String::new(), 0);

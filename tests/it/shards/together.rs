@@ -13,19 +13,20 @@ use crate::support::{
     wait_until,
 };
 
-/// Number of publishers, and number of subscribers in [`check_delivery`].
+/// Number of publishers. [`check_delivery`] uses the same number of subscribers.
 const PUBLISHERS: usize = 4;
 
 /// Payload size in bytes.
 const BYTES: usize = 128;
 
-/// Highest allowed ratio of the CPU time per delivery, compared with one publisher.
+/// Maximum CPU cost per delivery with several publishers, relative to a single publisher.
 ///
-/// The goal is 1.1. With two CPUs for two shards and the load generator, 1.2 to 1.35 was measured.
+/// The goal is 1.1. Measured values range from 1.2 to 1.35 when two shards and the load generator
+/// share two CPUs.
 const COST_RATIO_MAX: f64 = 1.5;
 
-/// Publishes `each` messages from every publisher at the same time. Returns the CPU time of the
-/// server per delivery in nanoseconds, and the number of deliveries per second.
+/// Publishes `each` messages from every publisher concurrently. Returns the server's CPU time per
+/// delivery in nanoseconds, and the deliveries per second.
 fn measure_cost(
     server: &Server,
     publishers: &mut [RawClient],
@@ -66,7 +67,7 @@ fn median(mut values: Vec<f64>) -> f64 {
     values[values.len() / 2]
 }
 
-/// Checks that every subscriber receives all messages of all publishers once and in order.
+/// Checks that every subscriber receives each publisher's messages exactly once and in order.
 fn check_delivery(driver: Driver, cores: usize, server: &Server) {
     let (run, each) = (run_id(server), 5000);
     let shards: Vec<usize> = (0..PUBLISHERS).map(|at| at * cores / PUBLISHERS).collect();

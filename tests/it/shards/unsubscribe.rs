@@ -9,13 +9,13 @@ use super::{LIMIT, run_id, server};
 use crate::support::load::{Publisher, StopOnDrop};
 use crate::support::{Case, Checker, heavy, long, on_shards, wait_until};
 
-/// Number of connections that publish.
+/// Number of publisher connections.
 const PUBLISHERS: usize = 8;
 
-/// Maximum number of messages of each subscription.
+/// Auto-unsubscribe limit for each subscription, in messages.
 const MAX: u64 = 250;
 
-/// Number of messages that a publisher sends before it waits for the server.
+/// Number of messages that a publisher sends before waiting for the server.
 const BATCH: u64 = 50;
 
 on_shards! {

@@ -9,17 +9,17 @@ use crate::support::load::StopOnDrop;
 use crate::support::shards::ordered_pairs;
 use crate::support::{Body, Case, Checker, RawClient, Report, Server, long, on_shards};
 
-/// CONNECT options of a client that supports the status "no responders".
+/// CONNECT options that enable "no responders" replies.
 const CONNECT_WITH_NO_RESPONDERS: &str =
     r#"{"verbose":false,"pedantic":false,"headers":true,"no_responders":true}"#;
 
-/// Interval for checking the stop flag.
+/// How often to check the stop flag.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Subscribes on one shard and publishes on another after the PONG, `rounds` times. Returns the
-/// longest time from PUB to the message, and the result of the checks.
+/// Subscribes on one shard, waits for the PONG, then publishes on another, `rounds` times. Returns
+/// the worst delivery latency and the delivery report.
 ///
-/// `pair` is the number of this pair of shards and of its publisher.
+/// `pair` is the index of the shard pair and doubles as the publisher ID.
 fn subscribe_then_receive(
     subscriber: &mut RawClient,
     publisher: &mut RawClient,
@@ -78,19 +78,19 @@ fn subscribe_then_receive(
     (worst, checker.finish())
 }
 
-/// Settings and results of all requesters.
+/// Settings and counters shared by all requesting clients.
 struct Requests {
     run: u64,
     rounds: u64,
-    /// Number of requests that got the status "no responders" although there was a responder.
+    /// Number of requests that got a "no responders" status even though a responder existed.
     refused: AtomicU64,
 }
 
 impl Requests {
-    /// Sends one request after the other, each with a new subscription for its reply. Returns the
-    /// longest response time and the result of the checks.
+    /// Sends requests sequentially, each with a new inbox subscription. Returns the worst latency
+    /// and the delivery report.
     ///
-    /// `pair` is the number of this pair of shards.
+    /// `pair` is the index of the shard pair under test.
     fn send(&self, requester: &mut RawClient, pair: u32) -> (Duration, Report) {
         let mut checker = Checker::new(self.run);
         let replies = checker.watch(format!("replies to pair {pair}"));
@@ -128,7 +128,7 @@ impl Requests {
     }
 }
 
-/// Replies to each request with its own payload until `stop` is set.
+/// Echoes each request's payload until `stop` is set.
 fn reply_until_stopped(responder: &mut RawClient, stop: &AtomicBool) {
     while !stop.load(Ordering::Relaxed) {
         let Some(request) = responder.message_within(STOP_CHECK_INTERVAL) else {
@@ -142,14 +142,14 @@ fn reply_until_stopped(responder: &mut RawClient, stop: &AtomicBool) {
     }
 }
 
-/// Connects a client that supports the status "no responders".
+/// Connects a client with "no responders" replies enabled.
 fn client_with_no_responders(server: &Server) -> RawClient {
     let mut client = server.bare_client();
     client.connect_with(CONNECT_WITH_NO_RESPONDERS);
     client
 }
 
-/// Returns the longest time and the sum of the reports.
+/// Merges partial results into the worst latency and a combined delivery report.
 fn combine(parts: Vec<(Duration, Report)>) -> (Duration, Report) {
     let worst = parts.iter().map(|(worst, _)| *worst).max();
     let reports = parts.into_iter().map(|(_, report)| report);
@@ -157,8 +157,8 @@ fn combine(parts: Vec<(Duration, Report)>) -> (Duration, Report) {
 }
 
 on_shards! {
-    /// For all pairs of shards at the same time: a client subscribes on one shard and receives the
-    /// PONG. A message from the other shard must then reach it.
+    /// Once a PONG confirms a subscription, messages published on another shard must reach it.
+    /// Tests all shard pairs concurrently.
     fn l1_sub_holds_after_pong(driver, cores) on two, four {
         let rounds = long(4_000, 100_000);
         let server = server(driver, cores);
@@ -184,8 +184,8 @@ on_shards! {
         Case { id: "L1", driver, cores, inputs, worst }.finish(&server, &report);
     }
 
-    /// The subscription for the reply is sent together with the request. The responder is on
-    /// another shard or is any member of a queue group on all shards.
+    /// A reply must reach an inbox whose SUB was sent together with the request. The responder is
+    /// either on another shard or in a queue group that spans all shards.
     fn l7_new_inbox_receives_the_reply(driver, cores) on two, four {
         let rounds = long(5_000, 100_000);
         let server = server(driver, cores);

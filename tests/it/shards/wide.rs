@@ -23,12 +23,13 @@ use crate::support::{
 /// Number of subscriptions that receive every message.
 const SUBSCRIPTIONS: usize = 1000;
 
-/// Returns the duration of the flood.
+/// Returns how long the test floods the server with messages.
 fn flood_time() -> Duration {
     long_time(Duration::from_millis(700), 1.0)
 }
 
-/// Returns the number of bytes that a connection with these sids receives for one message.
+/// Returns the number of bytes that a connection subscribed with `sids` receives per published
+/// message.
 fn bytes_of(sids: Range<usize>, payload: usize) -> u64 {
     let lines = sids.map(|sid| format!("MSG x2 {sid} {payload}\r\n").len());
     lines.map(|line| (line + payload + 2) as u64).sum()

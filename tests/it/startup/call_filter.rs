@@ -12,12 +12,11 @@ use crate::support::{
     Authority, RawClient, Server, TlsClient, both_drivers, builder, http, wait_until,
 };
 
-/// Python program that sets a filter for system calls and then executes a command.
+/// Python script that installs a seccomp filter and then executes a command. It needs no
+/// privileges.
 ///
-/// The arguments of the program are the answer to the listed system calls, the answer to all
-/// others, the numbers of the listed ones, and the command. The numbers are separated by commas,
-/// and `5-8` is a range.
-/// The program needs no privileges.
+/// Its arguments are the action for the listed system calls, the default action, the list itself,
+/// and the command. The list holds comma-separated system call numbers or ranges such as `5-8`.
 const FILTER: &str = r#"
 import ctypes, os, struct, sys
 SET_NO_NEW_PRIVS, SET_SECCOMP, MODE_FILTER = 38, 22, 2
@@ -38,14 +37,14 @@ assert prctl(SET_SECCOMP, MODE_FILTER, ctypes.addressof(program), 0, 0) == 0
 os.execv(command[0], command)
 "#;
 
-/// System calls that a unit with these settings allows:
+/// System calls allowed by a systemd unit with these settings:
 ///
 /// ```text
 /// SystemCallFilter=@system-service
 /// SystemCallFilter=~@privileged @resources
 /// ```
 ///
-/// Source: `systemd-analyze syscall-filter` of systemd 252. The numbers depend on the processor.
+/// Source: `systemd-analyze syscall-filter` in systemd 252. The numbers are architecture-specific.
 const SERVICE_CALLS: &str = if cfg!(target_arch = "x86_64") {
     "0-26,28-91,95-100,102,104,106-112,114-115,118-121,123-125,127-133,135,137-138,140,\
      143,145-152,157-158,162,186-202,204-211,213-226,228-235,239-245,247-250,252-255,\
@@ -58,23 +57,23 @@ const SERVICE_CALLS: &str = if cfg!(target_arch = "x86_64") {
      439-441,449"
 };
 
-/// Answer to all system calls that a filter does not refuse: the system executes them.
+/// Seccomp action that allows a system call.
 const ALLOW: u32 = 0x7fff_0000;
 
 /// bcrypt hash of `s3cret` with cost 4.
 const HASH: &str = "$2a$04$abcdefghijklmnopqrstuuLZYjhNQAOdpbzt4WxWlUHjv1wsyH5DG";
 
-/// Answer of the system to a call that the filter refuses.
+/// Action that a seccomp filter takes on a denied system call.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Answer {
     /// The call fails with EPERM, as in most containers.
     Error,
-    /// The process is killed, as by systemd.
+    /// The process is killed, as under systemd.
     Kill,
 }
 
 impl Answer {
-    /// Returns the result of a filter program for this answer.
+    /// Returns the seccomp return value for this action.
     fn code(self) -> u32 {
         match self {
             Answer::Error => 0x0005_0001,
@@ -83,27 +82,25 @@ impl Answer {
     }
 }
 
-/// Command that sets a filter and executes the arguments behind it. `listed` and `others` are the
-/// answers to the system calls in `calls` and to all others.
+/// Returns a wrapper command that installs a seccomp filter. The action `listed` applies to the
+/// system calls in `calls`, and `others` to the rest.
 fn filter(calls: &str, listed: u32, others: u32) -> Vec<String> {
     let (listed, others) = (listed.to_string(), others.to_string());
     let words = ["python3", "-c", FILTER, &listed, &others, calls];
     words.map(str::to_owned).to_vec()
 }
 
-/// Command that sets a filter which refuses these system calls, and executes the arguments behind
-/// it.
+/// Returns a wrapper command that runs a program with the given system calls denied.
 pub(super) fn refuse(calls: &str, answer: Answer) -> Vec<String> {
     filter(calls, answer.code(), ALLOW)
 }
 
-/// Command that sets a filter which refuses all other system calls, and executes the arguments
-/// behind it.
+/// Returns a wrapper command that runs a program with only the given system calls allowed.
 fn allow_only(calls: &str, answer: Answer) -> Vec<String> {
     filter(calls, ALLOW, answer.code())
 }
 
-/// Returns why a filter cannot be used here, or `None` if it can.
+/// Returns why seccomp filters are unavailable on this machine, or `None` if they work.
 pub(super) fn reason_without_filter() -> Option<&'static str> {
     if builder::is_other_server() {
         return Some("another server is under test");
@@ -119,7 +116,7 @@ pub(super) fn reason_without_filter() -> Option<&'static str> {
     (!is_set).then_some("no python3 that can set a seccomp filter")
 }
 
-/// Returns the address that the server logs behind `text`.
+/// Parses the address that follows `text` in the server's log.
 fn logged_address(log: &str, text: &str) -> SocketAddr {
     let line = log.lines().find_map(|line| line.split_once(text));
     let (_, address) = line.expect("a line with the address");
@@ -127,8 +124,8 @@ fn logged_address(log: &str, text: &str) -> SocketAddr {
 }
 
 both_drivers! {
-    /// systemd kills a process that makes a system call which its unit does not allow. This test
-    /// uses everything that a server does between its start and its end.
+    /// The server must only make system calls that its systemd unit allows, or systemd would kill
+    /// it. Exercises the whole life cycle from startup to shutdown.
     fn server_needs_only_the_system_calls_of_a_service(driver) {
         if let Some(reason) = reason_without_filter() {
             println!("skipped: {reason}");

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use super::run_gnatsd;
 
-/// Invalid arguments, and the first line of the error output.
+/// Invalid command-line arguments, each paired with the expected first line of error output.
 const INVALID_ARGUMENTS: [(&[&str], &str); 10] = [
     (&["-bogus"], "flag provided but not defined: -bogus"),
     (&["--bogus"], "flag provided but not defined: -bogus"),
@@ -26,7 +26,7 @@ const INVALID_ARGUMENTS: [(&[&str], &str); 10] = [
     (&["-v", "-bogus"], "flag provided but not defined: -bogus"),
 ];
 
-/// Invalid configuration files, and the expected errors without the path of the file.
+/// Invalid configuration files, each paired with the expected errors (minus the file path).
 const INVALID_FILES: [(&str, &[&str]); 6] = [
     (
         "port: 4222\nmax_payload: \"abc\"\n",

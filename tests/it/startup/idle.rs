@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use crate::support::{Server, both_drivers, process};
 
-/// Duration of a measurement.
+/// Duration of each CPU usage measurement.
 const MEASURED_TIME: Duration = Duration::from_secs(3);
 
-/// Maximum CPU time of an idle server, as a part of the elapsed time.
+/// Maximum CPU usage of an idle server, as a fraction of elapsed time.
 const LOAD_MAX: f64 = 0.01;
 
 both_drivers! {
-    /// The server has handled messages before the measurement, and its clients stay connected.
+    /// A server must use almost no CPU once traffic stops, even with clients still connected.
     fn idle_server_uses_almost_no_cpu_time(driver) {
         let server = Server::start(driver);
         let mut clients: Vec<_> = (0..20).map(|_| server.raw_client()).collect();

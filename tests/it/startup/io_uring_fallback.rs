@@ -6,7 +6,7 @@ use super::call_filter::{Answer, reason_without_filter, refuse};
 use super::{EXIT_TIMEOUT, LOG_TIMEOUT, parse_log};
 use crate::support::{Builder, Driver, Server, builder};
 
-/// Number of the system call `io_uring_setup`. Container engines refuse it by default.
+/// System call number of `io_uring_setup`, which container engines block by default.
 const IO_URING_SETUP: &str = "425";
 
 /// Returns a builder for a server that selects its driver automatically.
@@ -14,7 +14,7 @@ fn builder_with_automatic_driver() -> Builder {
     Server::with(Driver::Uring).args(&["--driver", "auto"])
 }
 
-/// Checks that the server works and has logged one warning about io_uring, which contains `reason`.
+/// Asserts that the server works and has logged a single io_uring warning containing `reason`.
 #[track_caller]
 fn assert_runs_on_epoll(server: &Server, reason: &str) {
     server.wait_log("Server is ready", LOG_TIMEOUT);
@@ -84,7 +84,8 @@ fn io_uring_blocked_by_memlock_limit() {
     assert_start_fails(Server::with(Driver::Uring).ulimit_memlock_kib(64));
 }
 
-/// Runs the server as the user `nobody`. The test is skipped if this is not possible.
+/// Checks the epoll fallback when the locked memory limit blocks io_uring. Skipped if the server
+/// cannot be run as user `nobody`.
 #[test]
 fn io_uring_blocked_by_memlock_limit_without_root() {
     let become_nobody = [

@@ -75,7 +75,7 @@ both_drivers! {
         assert!(failed.log.contains(&text), "{}", failed.log);
     }
 
-    /// The clients are still connected when the server is killed. Their sockets must not block the
+    /// Sockets left behind by a killed server's clients must not keep a new server from binding the
     /// port.
     fn client_port_can_be_reused_after_a_crash(driver) {
         let port = reserve_port();
@@ -193,7 +193,8 @@ both_drivers! {
     }
 }
 
-/// If another server uses the port, the test checks the port number in the error.
+/// The default client port must be 4222. If it is already in use, the test looks for it in the
+/// error message instead.
 #[test]
 fn default_port_is_4222() {
     let server = Server::with(Driver::Epoll).without_default_args().args(&[

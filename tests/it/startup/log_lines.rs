@@ -5,7 +5,7 @@ use rustix::process::Signal;
 use super::{EXIT_TIMEOUT, LOG_TIMEOUT, parse_log};
 use crate::support::{Builder, Server, both_drivers};
 
-/// Waits until the server is ready, and returns the texts of its `[INF]` lines.
+/// Waits until the server is ready and returns its `[INF]` log messages.
 #[track_caller]
 fn wait_info_texts(server: &Server) -> Vec<String> {
     server.wait_log("Server is ready", LOG_TIMEOUT);
@@ -109,7 +109,8 @@ both_drivers! {
         }
     }
 
-    /// The arrow `->>` marks incoming operations, as in gnatsd 1.x.
+    /// The trace log must show operations with passwords redacted. As in gnatsd 1.x, `->>` marks
+    /// incoming operations.
     fn trace_log_shows_operations_without_passwords(driver) {
         let server = Server::with(driver).args(&["-DV"]).start();
         let mut client = server.bare_client();

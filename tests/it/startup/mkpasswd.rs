@@ -14,7 +14,7 @@ fn mkpasswd(args: &[&str]) -> Command {
     command
 }
 
-/// Runs the command with `input` in a pipe.
+/// Runs `mkpasswd` with `input` piped to standard input.
 fn run_with_input(args: &[&str], input: &str) -> Output {
     let mut child = mkpasswd(args)
         .stdin(Stdio::piped())
@@ -28,8 +28,8 @@ fn run_with_input(args: &[&str], input: &str) -> Output {
     child.wait_with_output().expect("wait for mkpasswd")
 }
 
-/// Runs `mkpasswd -p -c 4` in a terminal and types `lines`, each after its prompt. Returns what the
-/// terminal shows, and the exit code.
+/// Runs `mkpasswd -p -c 4` in a terminal, answering its prompts with `lines`. Returns the terminal
+/// output and the exit code.
 fn run_in_terminal(lines: [&str; 2]) -> (String, Option<i32>) {
     let terminal = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).expect("a terminal");
     grantpt(&terminal).expect("access to the terminal");
@@ -63,7 +63,7 @@ fn text(bytes: &[u8]) -> &str {
     str::from_utf8(bytes).expect("output in UTF-8")
 }
 
-/// Checks that the server accepts the password if the configuration contains the hash.
+/// Asserts that a server configured with `hash` accepts `password`.
 #[track_caller]
 fn assert_logs_in(password: &str, hash: &str) {
     let conf = format!("authorization {{ user: u, password: {hash} }}");

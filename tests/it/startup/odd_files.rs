@@ -10,28 +10,27 @@ use tempfile::TempDir;
 
 use crate::support::{Authority, Builder, Driver, FailedStart, Server, TIMEOUT, process};
 
-/// Maximum time of a start, or of its failure. The server gives up within 1 s if the machine is not
-/// busy.
+/// Timeout for startup to succeed or fail. On an idle machine, the server gives up within 1 s.
 const LIMIT: Duration = TIMEOUT;
 
-/// Memory that no start exceeds, in bytes.
+/// Maximum memory that the server may use during startup, in bytes.
 const MEMORY_MAX: u64 = 100 << 20;
 
-/// What the path of a file leads to.
+/// Kind of unusual file system entry that the server is given in place of a regular file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     /// Named pipe that no other program opens.
     Pipe,
     Directory,
     Socket,
-    /// Device without an end.
+    /// Device that never reaches EOF (`/dev/zero`).
     Device,
-    /// Link to an ordinary file.
+    /// Symbolic link to a regular file.
     Link,
     /// File without any permissions.
     Unreadable,
     Missing,
-    /// File of 1 GiB.
+    /// A 1 GiB file.
     Large,
 }
 
@@ -70,7 +69,8 @@ const USES: [Use; 8] = [
     Use::Ports,
 ];
 
-/// Creates the file, and returns its path. `good` is an ordinary file.
+/// Creates a file of the given kind and returns its path. `good` is a regular file to copy or link
+/// to.
 fn create(kind: Kind, folder: &TempDir, good: &str) -> String {
     let path = folder.path().join("odd");
     match kind {
@@ -90,7 +90,7 @@ fn create(kind: Kind, folder: &TempDir, good: &str) -> String {
     path.to_str().expect("a path in UTF-8").to_owned()
 }
 
-/// Returns whether the server starts with such a file.
+/// Returns whether the server should start when given this kind of file for the purpose `used`.
 fn starts(kind: Kind, used: Use) -> bool {
     // The permissions of files do not apply to root.
     let is_readable = kind == Kind::Unreadable && rustix::process::geteuid().is_root();
@@ -112,7 +112,8 @@ fn starts(kind: Kind, used: Use) -> bool {
     }
 }
 
-/// Lets a server use the file at `path`. The other files are in the folder of the server.
+/// Configures a server to use `path` for the purpose `used`. All other files are in the server's
+/// own directory.
 fn with_file(server: Builder, used: Use, path: &str) -> Builder {
     let tls = |name: &str| {
         let file = |key: &str, good: &str| match key == name {

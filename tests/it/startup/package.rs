@@ -33,7 +33,8 @@ fn run(command: &mut Command) -> String {
     text
 }
 
-/// Starts the server of an installed package with its configuration on free ports, and connects.
+/// Starts the installed server with its packaged configuration, using free ports, and connects to
+/// it.
 fn check_installed(root: &Path) {
     let program = root.join("usr/bin/gnatsd");
     let conf = root.join("etc/gnatsd.conf");
@@ -119,7 +120,8 @@ fn repository_file(path: &str) -> String {
     fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
 }
 
-/// Building the image needs a container engine, so only its parts are tested.
+/// Tests the container image's parts separately, since building the image would require a container
+/// engine.
 #[test]
 fn container_image_uses_existing_files_and_notices_a_stopped_server() {
     let image = repository_file("configs/Dockerfile");
@@ -164,7 +166,8 @@ fn flags_of_the_containers_are_valid() {
         .arg(conf.path()));
 }
 
-/// The default profiles of container engines allow the first two calls, and not io_uring.
+/// The bundled seccomp profile must allow `setpriority`, `sched_setaffinity` and io_uring. Default
+/// container profiles allow only the first two.
 #[test]
 fn profile_for_containers_allows_priorities_and_io_uring() {
     let profile: serde_json::Value =

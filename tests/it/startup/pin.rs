@@ -16,8 +16,8 @@ fn two_cpus() -> CpuSet {
     two
 }
 
-/// Starts a server that may use the CPUs of [`two_cpus`]. Counts the CPUs that each shard thread
-/// may use, and returns the distinct counts. With io_uring, a shard has a second thread.
+/// Starts a server restricted to [`two_cpus`] and returns the distinct sizes of its shard threads'
+/// CPU affinity masks. With io_uring, each shard has two threads.
 fn cpus_of_shards(driver: Driver, shards: usize, pin: &str) -> BTreeSet<u32> {
     let builder = Server::with(driver).cores(shards).args(&["--pin", pin]);
     let start = || {
@@ -50,7 +50,8 @@ both_drivers! {
         assert_eq!(cpus_of_shards(driver, 2, "off"), all);
     }
 
-    /// Other servers on the machine would be pinned to the same CPUs.
+    /// Shards must not be pinned automatically if they leave CPUs unused, since other servers on
+    /// the machine would pick the same CPUs.
     fn shards_that_leave_cpus_to_others_are_not_pinned(driver) {
         let all = BTreeSet::from([two_cpus().count()]);
         for shards in [1, 3] {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{EXIT_TIMEOUT, LOG_TIMEOUT, run_gnatsd};
 use crate::support::{Driver, Server};
 
-/// Runs `-sl` with this value, and returns the first line of the error output.
+/// Runs `gnatsd -sl` with `request` and returns the first line of error output.
 ///
 /// # Panics
 /// Panics if `request` names no process. Such a request looks for servers on the whole machine.
@@ -77,8 +77,8 @@ fn invalid_requests() {
     assert_eq!(server.wait_exit(Duration::ZERO), None);
 }
 
-/// Runs a shell script that sees only its own processes. `$0` is the path of gnatsd. Returns the
-/// output, or `None` if the system does not allow new PID namespaces.
+/// Runs a shell script in a new PID namespace, with the path to gnatsd as `$0`. Returns its output,
+/// or `None` if PID namespaces are unavailable.
 fn run_in_pid_namespace(script: &str) -> Option<String> {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let unshare = |arguments: &[&str]| {
@@ -101,7 +101,8 @@ fn run_in_pid_namespace(script: &str) -> Option<String> {
     Some(String::from_utf8(output.stdout).expect("output in UTF-8"))
 }
 
-/// Script for [`run_in_pid_namespace`]. `send` prints the error without the usage text.
+/// Script for [`run_in_pid_namespace`] that runs `-sl` without a process ID. Its `send` helper
+/// prints errors without the usage text.
 const SEND_WITHOUT_PROCESS_ID: &str = r#"
     send() { "$0" -sl "$1" 2>&1 | sed '/^$/,$d'; }
     wait_for() {

@@ -73,7 +73,7 @@ fn run_under_load(driver: Driver, then: impl FnOnce(&mut Server)) {
     });
 }
 
-/// Guard that sets a flag when it is dropped. This ends the threads of a failed test.
+/// Guard that sets a flag on drop, so that a failed test's threads stop.
 struct SetOnDrop<'a>(&'a AtomicBool);
 
 impl Drop for SetOnDrop<'_> {
@@ -90,7 +90,7 @@ both_drivers! {
         }
     }
 
-    /// The server must close the connections without an error message.
+    /// On shutdown, the server must close idle connections without sending an error.
     fn stops_with_idle_clients(driver) {
         for signal in [Signal::INT, Signal::TERM] {
             let mut server = Server::start(driver);

@@ -12,12 +12,12 @@ use crate::support::{
     Authority, Driver, RawClient, Server, TlsClient, heavy, on_shards, wait_until,
 };
 
-/// Number of messages that are confirmed before the signal.
+/// Number of messages that the server confirms before it is told to stop.
 const MESSAGES: usize = 20_001;
 /// Length of each message body in bytes.
 const BODY_BYTES: usize = 1000;
 
-/// Starts a server that does not close a subscriber before the signal.
+/// Starts a server configured to keep slow subscribers connected until shutdown.
 fn start(driver: Driver, cores: usize) -> Server {
     let builder = Server::with(driver).cores(cores).monitor();
     builder.conf("write_deadline: \"60s\"").start()
@@ -30,7 +30,7 @@ fn publish(mut client: RawClient) {
     client.ping();
 }
 
-/// Reads until the server closes the connection. All messages must have arrived before that.
+/// Asserts that all messages arrive before the server closes the connection.
 #[track_caller]
 fn expect_all_messages(client: &mut RawClient) {
     client.set_timeout(LIMIT);
@@ -59,7 +59,8 @@ on_shards! {
         }
     }
 
-    /// One subscriber reads nothing, and another one reads too slowly to get everything.
+    /// On shutdown, a healthy subscriber must receive all confirmed messages, even if other
+    /// subscribers are stalled or too slow.
     fn confirmed_messages_arrive_beside_slow_readers(driver, cores) on one, two, four {
         let _heavy = heavy();
         let mut server = start(driver, cores);
@@ -80,8 +81,8 @@ on_shards! {
         });
     }
 
-    /// A client may send a lot before it reads. The server must not reset its connection because
-    /// of the input that is left.
+    /// A client that sends a lot before reading must still get its messages on shutdown. Its unread
+    /// input must not cause a connection reset.
     fn busy_publisher_receives_its_messages(driver, cores) on two {
         let _heavy = heavy();
         let mut server = start(driver, cores);

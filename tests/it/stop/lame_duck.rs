@@ -17,7 +17,7 @@ fn start(driver: Driver, cores: usize, duration: &str, grace: &str) -> Server {
         .start()
 }
 
-/// Connects a client that accepts INFO at any time.
+/// Connects a client that supports asynchronous INFO updates.
 fn client(server: &Server) -> RawClient {
     let mut client = server.bare_client();
     client.connect_with("{\"verbose\":false,\"pedantic\":false,\"protocol\":1}");
@@ -25,7 +25,7 @@ fn client(server: &Server) -> RawClient {
     client
 }
 
-/// Reads the INFO that announces the lame duck mode.
+/// Reads the INFO that announces lame duck mode.
 #[track_caller]
 fn expect_announcement(client: &mut RawClient) {
     let line = client.line();
@@ -95,7 +95,8 @@ both_drivers! {
         assert_eq!(server.wait_exit(LIMIT), Some(0), "{}", server.log());
     }
 
-    /// Clients of the other servers in a cluster must not connect to a server that is about to end.
+    /// Cluster peers must stop advertising a server in lame duck mode, so that their clients do not
+    /// connect to it.
     fn other_servers_leave_out_the_address(driver) {
         let cluster = |routes: &str| {
             format!("host: 127.0.0.1, cluster {{ listen: \"127.0.0.1:-1\", routes: [{routes}] }}")

@@ -15,24 +15,23 @@ use crate::support::{
     Body, Case, Checker, Driver, Server, WatchId, both_drivers, heavy, long, wait_until,
 };
 
-/// Time between two attempts of a client to connect.
+/// Delay between a client's reconnect attempts.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
-/// Time after which a client no longer waits for the reply to a request. Replies of a closed
-/// connection never arrive.
+/// Request timeout. It is needed because replies on a closed connection never arrive.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// Number of shards of each server.
+/// Number of shards per server.
 const CORES: usize = 2;
-/// How much the share of closed connections may differ from a constant rate.
+/// Maximum deviation from a constant disconnect rate, as a fraction of all connections.
 const DEVIATION_MAX: f64 = 0.2;
 
-/// What a client has noticed of the end of its server.
+/// Shutdown events observed by a client: the lame duck notice and the disconnect.
 #[derive(Debug, Default)]
 struct Notices {
     is_told: AtomicBool,
     closed: OnceLock<Instant>,
 }
 
-/// Starts a member of a cluster that closes its clients within `duration`, after `grace`.
+/// Starts a cluster member with the given lame duck duration and grace period.
 fn start(driver: Driver, seed: Option<&Server>, duration: Duration, grace: Duration) -> Server {
     let route = seed.map(|seed| format!("\"nats-route://{}\"", seed.route_address()));
     let conf = format!(
@@ -51,7 +50,7 @@ fn lock(checker: &Mutex<Checker>) -> MutexGuard<'_, Checker> {
     checker.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Connects a client that records what it notices.
+/// Connects a client that records lame duck and disconnect events in `notices`.
 async fn connect(server: String, notices: Arc<Notices>) -> Client {
     let options = ConnectOptions::new().request_timeout(Some(REQUEST_TIMEOUT));
     let options = options.reconnect_delay_callback(|_| RECONNECT_PAUSE);
@@ -68,8 +67,8 @@ async fn connect(server: String, notices: Arc<Notices>) -> Client {
     options.connect(server).await.expect("async-nats connects")
 }
 
-/// Publishes numbered messages until `is_over`, with a `pause` after each. The checker requires
-/// those that a server has confirmed, and allows the others.
+/// Publishes numbered messages at intervals of `pause` until `is_over` is set. Messages confirmed
+/// by a server must be delivered; the rest are optional.
 async fn publish(
     client: Client,
     publisher: u32,
@@ -105,8 +104,8 @@ async fn publish(
     }
 }
 
-/// Checks that all clients were notified of lame duck mode, and that their connections were closed
-/// at a constant rate between `grace` and `duration`. Returns the time of the last one.
+/// Checks that all clients were notified of lame duck mode and then disconnected at a constant rate
+/// between `grace` and `duration`. Returns the time of the last disconnect.
 fn check_times(
     notices: &[Arc<Notices>],
     begin: Instant,

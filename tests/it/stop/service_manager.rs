@@ -7,8 +7,8 @@ use rustix::process::Signal;
 use super::LIMIT;
 use crate::support::{Server, both_drivers};
 
-/// Receives notifications until one contains `text`, and returns it. The only others may be those
-/// for the watchdog.
+/// Waits for a service manager notification containing `text` and returns it. Only watchdog
+/// notifications may precede it.
 #[track_caller]
 fn expect(socket: &UnixDatagram, text: &str) -> String {
     let mut buffer = [0; 1024];

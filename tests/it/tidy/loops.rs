@@ -6,7 +6,7 @@
 
 use super::{TextFile, assert_no_findings, has_word, sources, without_comment};
 
-/// Folders whose code runs in the turns of a shard and handles the data of clients.
+/// Folders whose code handles client data inside a shard's event loop.
 const FOLDERS: [&str; 2] = ["src/core/src/engine/", "src/core/src/interest/"];
 
 /// Files that are only compiled for the simulator.
@@ -29,7 +29,8 @@ const LOOP_METHODS: [&str; 13] = [
     ".sum",
 ];
 
-/// Code that marks a loop over shards, lanes, or a fixed number of items.
+/// Code snippets that identify a short loop: one over shards, cross-shard queues or a fixed number
+/// of items.
 const SHORT_LOOPS: [&str; 7] = [
     "|&shard|",
     "for shard in",
@@ -40,10 +41,11 @@ const SHORT_LOOPS: [&str; 7] = [
     "(0..shards)",
 ];
 
-/// Names that show that a function accounts for its work.
+/// Identifiers indicating that a function charges its work to a budget.
 const METER_WORDS: [&str; 4] = ["meter", "budget", "charge_interest", "work_max"];
 
-/// Functions that a running shard does not call: constructors and the statistics for tests.
+/// Functions exempt from the loop check because a running shard never calls them: constructors and
+/// test-only statistics.
 const UNCHECKED_FUNCTIONS: [&str; 6] = [
     "new",
     "check_entry",
@@ -62,7 +64,7 @@ fn is_loop(line: &str) -> bool {
     is_loop && !SHORT_LOOPS.iter().any(|part| line.contains(part))
 }
 
-/// Returns the names of the functions that contain a loop and do not account for its work.
+/// Returns the names of functions that loop without charging the work to a budget.
 fn unmetered_functions(source: &TextFile) -> Vec<&str> {
     let lines: Vec<&str> = source
         .text

@@ -6,8 +6,7 @@ use std::path::Path;
 
 use super::{TextFile, assert_no_findings, sources};
 
-/// Packages of the workspace: the folder with their modules, and the file whose documentation lists
-/// their layers.
+/// For each workspace package, its source folder and the file that documents its module layers.
 const PACKAGES: [(&str, &str); 5] = [
     ("src/", "src/lib.rs"),
     ("src/core/src/", "src/core/src/lib.rs"),
@@ -19,8 +18,8 @@ const PACKAGES: [(&str, &str); 5] = [
 /// Maximum number of lines in a function, from its signature to its closing brace.
 const FUNCTION_LINES_MAX: usize = 70;
 
-/// Longer functions that existed before the rule. Remove a function from the list when it is short
-/// enough, and add none.
+/// Functions exempt from the length limit because they predate it. Remove entries as they are
+/// shortened, and do not add new ones.
 const LONG_FUNCTIONS: &[(&str, &str)] = &[
     ("perf/tests/compare.rs", "a_relay_is_compared_with_itself"),
     (
@@ -42,8 +41,8 @@ const LONG_FUNCTIONS: &[(&str, &str)] = &[
     ("tests/support/shards.rs", "run"),
 ];
 
-/// Packages from crates.io, with the only modules that may use them. Tests, examples and the
-/// packages that are everyday tools (`log`, `serde`) are not restricted.
+/// External crates, each paired with the only modules allowed to use it. Tests, examples and
+/// ubiquitous crates (`log`, `serde`) are exempt.
 const HOMES: &[(&str, &[&str])] = &[
     (
         "ahash",
@@ -98,8 +97,8 @@ fn package_of(path: &str) -> Option<&'static str> {
         .max_by_key(|folder| folder.len())
 }
 
-/// Returns the names of the modules that a source file is in, from the top-level module downwards.
-/// The list is empty for `lib.rs` and `main.rs`.
+/// Returns a source file's module path, outermost module first. The path is empty for `lib.rs` and
+/// `main.rs`.
 fn module_path(path: &str, folder: &str) -> Vec<String> {
     let inside = Path::new(path.strip_prefix(folder).unwrap_or(path)).with_extension("");
     let names = inside
@@ -111,8 +110,8 @@ fn module_path(path: &str, folder: &str) -> Vec<String> {
         .collect()
 }
 
-/// Reads a path such as `a::{b, c::d}` and adds the paths it stands for to `found`, each behind
-/// `start`. Returns the code behind the path.
+/// Expands a use tree such as `a::{b, c::d}` into `found`, prefixing each path with `start`.
+/// Returns the remaining input.
 fn read_path<'a>(code: &'a str, start: &[&'a str], found: &mut Vec<Vec<&'a str>>) -> &'a str {
     let code = code.trim_start();
     if let Some(mut rest) = code.strip_prefix('{') {
@@ -137,7 +136,7 @@ fn read_path<'a>(code: &'a str, start: &[&'a str], found: &mut Vec<Vec<&'a str>>
     rest.trim_start_matches(|c: char| c != ',' && c != '}' && c != ';' && c != '{')
 }
 
-/// Returns all paths in the code that start with `root`, which is a word such as `crate`.
+/// Returns all paths in `code` whose first segment is `root`, such as `crate`.
 fn paths_from<'a>(code: &'a str, root: &'a str) -> Vec<Vec<&'a str>> {
     let mut paths = Vec::new();
     for (at, _) in code.match_indices(&format!("{root}::")) {
@@ -150,8 +149,7 @@ fn paths_from<'a>(code: &'a str, root: &'a str) -> Vec<Vec<&'a str>> {
     paths
 }
 
-/// Returns everything that a module uses from its own package, as paths from the top of the
-/// package.
+/// Returns everything that a module uses from its own crate, as paths from the crate root.
 fn imports(code: &str, module: &[String]) -> Vec<Vec<String>> {
     let mut imports = Vec::new();
     for path in [paths_from(code, "crate"), paths_from(code, "super")].concat() {
@@ -170,14 +168,14 @@ fn imports(code: &str, module: &[String]) -> Vec<Vec<String>> {
     imports
 }
 
-/// Returns the code of a file without comments and without its test module.
+/// Returns a file's source code with comments and the test module removed.
 fn code_of(source: &TextFile) -> String {
     let lines: Vec<&str> = source.code().map(|(_, line)| line).collect();
     lines.join("\n")
 }
 
-/// Returns the layers in the documentation of a package, from the top downwards. They are in a
-/// paragraph such as `main > server > parser, log > text`.
+/// Parses the module layers from a package's documentation, top layer first. The expected format is
+/// `main > server > parser, log > text`.
 fn layers(documentation: &TextFile) -> Vec<Vec<String>> {
     let lines = documentation.text.lines();
     let lines = lines.map_while(|line| line.strip_prefix("//!"));
@@ -236,8 +234,8 @@ fn modules_import_only_from_lower_layers() {
     assert_no_findings(&findings);
 }
 
-/// Repeatedly removes folders that import from no remaining folder. Returns the remaining graph,
-/// which is empty or contains an import cycle.
+/// Finds import cycles by repeatedly removing folders that import none of the remaining ones. The
+/// returned graph is empty if there is no cycle.
 fn circle(mut arrows: BTreeMap<String, BTreeSet<String>>) -> BTreeMap<String, BTreeSet<String>> {
     loop {
         let folders: BTreeSet<String> = arrows.keys().cloned().collect();
@@ -251,7 +249,7 @@ fn circle(mut arrows: BTreeMap<String, BTreeSet<String>>) -> BTreeMap<String, BT
     }
 }
 
-/// Folders in which import cycles between files are forbidden, too.
+/// Folders in which the ban on import cycles also applies to individual files.
 const FOLDERS_WITHOUT_CIRCLES: [&str; 7] = [
     "shards/src/",
     "src/core/src/client/",
@@ -342,7 +340,7 @@ fn packages_are_used_only_in_their_home() {
     assert_no_findings(&findings);
 }
 
-/// Returns the functions of a file with their numbers of lines. The code must be formatted.
+/// Returns the line count of each function in a file, keyed by name. Assumes `rustfmt` formatting.
 fn functions(source: &TextFile) -> BTreeMap<String, usize> {
     let lines: Vec<&str> = source.text.lines().collect();
     let mut functions = BTreeMap::new();

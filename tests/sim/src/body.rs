@@ -4,13 +4,13 @@
 //! the sequence number of the message, both as six hexadecimal digits. The receiver can verify the
 //! letters after the mark.
 
-/// Length of the text at the start of each message body that identifies the message, in bytes.
+/// Length of the identifying prefix in each message body, in bytes.
 pub(crate) const MARK_BYTES: usize = 14;
-/// Headers of those test messages that have any.
+/// Header block used for test messages with headers.
 pub(crate) const HEADERS: &str = "NATS/1.0\r\nA: b\r\n\r\n";
 
-/// Creates the body of a test message. It contains the connection `conn` and the sequence number
-/// `seq`. Its length is `len` bytes, or [`MARK_BYTES`] if `len` is smaller.
+/// Creates a test message body that encodes `conn` and `seq`. The body is `len` bytes long, but at
+/// least [`MARK_BYTES`].
 pub(crate) fn body(conn: usize, seq: usize, len: usize) -> Vec<u8> {
     let mut body = format!("@{conn:06x}{seq:06x};").into_bytes();
     for at in body.len()..len {
@@ -20,8 +20,8 @@ pub(crate) fn body(conn: usize, seq: usize, len: usize) -> Vec<u8> {
     body
 }
 
-/// Returns the connection and the sequence number in a message body, or `None` if the body was
-/// changed.
+/// Extracts the connection and sequence number from a message body. Returns `None` if the body is
+/// corrupt.
 pub(crate) fn parse(bytes: &[u8]) -> Option<(usize, usize)> {
     let (conn, seq) = mark(bytes)?;
     let (conn, seq) = (conn as usize, seq as usize);
@@ -37,15 +37,13 @@ fn mark(bytes: &[u8]) -> Option<(u32, u32)> {
     Some((hex(&mark[1..7])?, hex(&mark[7..13])?))
 }
 
-/// Returns the connection and the sequence number of each message in a batch between shards
-/// (threads).
+/// Returns the connection and sequence number of each message in a cross-shard batch.
 pub(crate) fn marks(bytes: &[u8]) -> impl Iterator<Item = (u32, u32)> {
     let starts = bytes.iter().enumerate().filter(|(_, b)| **b == b'@');
     starts.filter_map(|(at, _)| mark(&bytes[at..]))
 }
 
-/// Describes a batch between shards (threads) for the printed trace. The text contains its length
-/// and its messages.
+/// Formats a cross-shard batch for the trace, showing its length and messages.
 pub(crate) fn describe(batch: &[u8], has_messages: bool) -> String {
     let mut text = format!("{} bytes", batch.len());
     if has_messages {
@@ -56,7 +54,7 @@ pub(crate) fn describe(batch: &[u8], has_messages: bool) -> String {
     text
 }
 
-/// Returns the start of `bytes` as escaped text, for error messages.
+/// Returns an escaped prefix of `bytes` for use in error messages.
 pub(crate) fn excerpt(bytes: &[u8]) -> String {
     const MAX: usize = 160;
     let more = if bytes.len() > MAX { "…" } else { "" };

@@ -8,7 +8,7 @@ use crate::reader::Reader;
 use crate::scenario::{Action, Plan};
 use crate::sockets::SocketId;
 
-/// Name of the subscription that receives the replies to all requests of a simulated client.
+/// Name of the shared inbox subscription on which a simulated client receives replies.
 const INBOX_SLOT: &str = "_INBOX";
 
 /// Simulated client with its connection and its script.
@@ -17,14 +17,15 @@ pub(crate) struct Client {
     pub(crate) plan: Plan,
     /// Socket and connection of the client, or `None` if it is not connected.
     pub(crate) connection: Option<(SocketId, ConnId)>,
-    /// Sockets that the client has closed, and whose last bytes have not arrived at the server yet.
+    /// Sockets that the client has closed but that still have data in flight to the server.
     pub(crate) closing_sockets: Vec<SocketId>,
     pub(crate) reader: Reader,
-    /// Numbers of the PINGs on this connection, see [`Action::Ping`].
+    /// Tags of the PINGs sent on this connection. See [`Action::Ping`].
     pub(crate) tags: Vec<u32>,
-    /// Number of option changes that clients had observed when this client connected.
+    /// Number of configuration changes that any client had observed by the time this client
+    /// connected.
     pub(crate) seen_changes: usize,
-    /// Whether the client has stopped reading for a while.
+    /// Whether the client has temporarily stopped reading.
     pub(crate) is_reading_paused: bool,
     slots: BTreeMap<String, SubId>,
     inbox_base: String,
@@ -74,7 +75,7 @@ impl Client {
         out.extend(line.as_bytes());
     }
 
-    /// Performs an action of the client that sends data. All other actions are ignored.
+    /// Writes the protocol data for `act` to `out`. Ignores actions that send nothing.
     pub(crate) fn send(&mut self, history: &mut History, act: &Action, out: &mut VecDeque<u8>) {
         let Some((_, conn)) = self.connection else {
             return;
@@ -188,8 +189,7 @@ impl Client {
         self.publish(history, conn, subject, Some(&inbox), 0, out);
     }
 
-    /// Returns whether the client has nothing to do now: its script has ended, or the next action
-    /// has to wait.
+    /// Returns `true` if the client has finished its script or its next action has to wait.
     pub(crate) fn is_blocked(&self, history: &History) -> bool {
         match self.plan.script.front() {
             None | Some(Action::AwaitIdle) => true,
@@ -198,7 +198,7 @@ impl Client {
         }
     }
 
-    /// Returns whether the client still waits for a PONG.
+    /// Returns whether the client is still waiting for a PONG.
     pub(crate) fn awaits_pong(&self, history: &History) -> bool {
         self.connection.is_some_and(|(_, conn)| {
             history.conns[conn]
@@ -214,8 +214,8 @@ pub(crate) fn has_headers(history: &History, conn: ConnId, seq: usize) -> bool {
     history.conns[conn].kind.headers && seq % 3 == 1
 }
 
-/// Compares a received message with the published one and records it in the history. Returns
-/// `false` if they differ, or if there is no such message.
+/// Verifies a received message against what was published and records it in the history. Returns
+/// `false` if it was altered or never published.
 pub(crate) fn record_message(
     history: &mut History,
     conn: ConnId,

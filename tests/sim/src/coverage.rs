@@ -4,7 +4,7 @@ use gnatsd_core::engine::suspended::Suspended;
 
 use crate::shared::Step;
 
-/// Names of all kinds of steps, see [`kind`].
+/// Display name for each kind of step, indexed by [`kind`].
 const STEPS: [&str; 11] = [
     "Loop", "Receive", "Send", "Room", "Ask", "Publish", "Wake", "News", "Take", "Config",
     "Recheck",
@@ -27,16 +27,16 @@ fn kind(step: Step) -> usize {
     }
 }
 
-/// Situations in which new options took effect, or in which another shard (thread) began to stop.
+/// Records what the shards were doing when a reload took effect or a shutdown began.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Coverage {
-    /// For each kind of step, the shards that were suspended before it, as a bit set.
+    /// For each kind of step, a bit set of the shards that were interrupted just before it.
     shards: [u8; STEPS.len()],
-    /// Number of times that connections were waiting for room in a queue between shards.
+    /// Number of times a reload or shutdown found connections blocked on a full cross-shard queue.
     pub waits: u64,
-    /// Number of times that a message had been delivered to some of its subscriptions only.
+    /// Number of times a reload or shutdown found a message only partly delivered.
     pub deliveries: u64,
-    /// Number of times that some messages of a batch from another shard had been delivered.
+    /// Number of times a reload or shutdown found a cross-shard batch only partly delivered.
     pub batches: u64,
 }
 
@@ -46,14 +46,14 @@ impl Coverage {
         self.shards[kind(step)] |= 1 << shard;
     }
 
-    /// Records which operations a shard had begun.
+    /// Records which operations a shard had in progress.
     pub(crate) fn record_suspended(&mut self, suspended: Suspended) {
         self.waits += u64::from(suspended.waits);
         self.deliveries += u64::from(suspended.deliveries);
         self.batches += u64::from(suspended.batches);
     }
 
-    /// Adds the situations of another simulation.
+    /// Merges in the coverage from another simulation.
     pub(crate) fn add(&mut self, other: &Coverage) {
         for (shards, others) in self.shards.iter_mut().zip(other.shards) {
             *shards |= others;

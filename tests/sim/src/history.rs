@@ -15,9 +15,9 @@
 
 use std::collections::BTreeMap;
 
-/// Logical time in a simulation. Every event has its own, and later events have higher numbers.
+/// Logical timestamp of a simulation event. Timestamps are unique and strictly increasing.
 pub type Tick = u64;
-/// Time of an event that never happens. It is later than all others.
+/// Timestamp for an event that never happens. Compares greater than any real timestamp.
 pub const NEVER: Tick = Tick::MAX;
 
 /// Index of a simulated connection in [`History::conns`].
@@ -31,14 +31,14 @@ pub type MsgId = usize;
 /// Settings of a simulated connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ConnKind {
-    /// Whether the server may deliver a message of this client over several turns, because the work
-    /// budget of its shard (thread) is small.
+    /// Whether delivering one of this client's messages may span several event loop iterations,
+    /// because its shard has a small work budget.
     pub has_long_deliveries: bool,
-    /// Whether the client does not want to receive its own messages.
+    /// Whether the client has opted out of receiving its own messages.
     pub no_echo: bool,
     /// Whether the server confirms every operation with `+OK`.
     pub verbose: bool,
-    /// Whether the client supports headers and the status message for requests without responders.
+    /// Whether the client supports headers and "no responders" replies.
     pub headers: bool,
     /// Whether the server may close the connection because the client reads too slowly.
     pub may_be_cut: bool,
@@ -47,7 +47,7 @@ pub struct ConnKind {
 /// PING that a simulated client has sent.
 #[derive(Clone, Copy, Debug)]
 pub struct Ping {
-    /// Position of the PING among the operations of its connection.
+    /// Position of the PING in its connection's operation sequence.
     pub pos: u32,
     /// Time at which the PING was sent.
     pub sent: Tick,
@@ -62,14 +62,14 @@ pub struct Conn {
     pub kind: ConnKind,
     /// Number of operations that the client has sent.
     pub ops: u32,
-    /// Positions of operations that the server is known to have processed, with the time when the
-    /// client learned of it. Both values increase.
+    /// Operations known to have been processed, as `(position, time the client found out)` pairs.
+    /// Both values are in ascending order.
     pub evidence: Vec<(u32, Tick)>,
-    /// PINGs of the client, in order.
+    /// PINGs sent by the client, in order.
     pub pings: Vec<Ping>,
     /// Messages that the client has published, in order.
     pub messages: Vec<MsgId>,
-    /// Deliveries to the client, in order. Each has a subscription, a message and a time.
+    /// Deliveries to the client as `(subscription, message, time)`, in order of arrival.
     pub got: Vec<(SubId, MsgId, Tick)>,
     /// Positions of the operations for which the server must send `+OK`, in order.
     pub awaiting_ok: Vec<u32>,
@@ -82,8 +82,7 @@ pub struct Conn {
 }
 
 impl Conn {
-    /// Returns the time from which the operation at position `pos` is known to be in effect, or
-    /// [`NEVER`].
+    /// Returns when the operation at position `pos` was confirmed as processed, or [`NEVER`].
     pub fn confirmed(&self, pos: u32) -> Tick {
         let at = self.evidence.partition_point(|&(p, _)| p < pos);
         self.evidence.get(at).map_or(NEVER, |&(_, tick)| tick)
@@ -98,7 +97,7 @@ impl Conn {
 /// UNSUB that a simulated client has sent.
 #[derive(Clone, Copy, Debug)]
 pub struct Unsub {
-    /// Position of the UNSUB among the operations of its connection.
+    /// Position of the UNSUB in its connection's operation sequence.
     pub pos: u32,
     /// Time at which the UNSUB was sent.
     pub sent: Tick,
@@ -111,11 +110,11 @@ pub struct Unsub {
 pub struct Sub {
     /// Connection of the subscriber.
     pub conn: ConnId,
-    /// Subject or pattern of the subscription, as a number for [`History::name`].
+    /// Interned subject or wildcard pattern. Resolve it with [`History::name`].
     pub pattern: usize,
-    /// Queue group of the subscription, as a number for [`History::name`].
+    /// Interned queue group name, if any. Resolve it with [`History::name`].
     pub queue: Option<usize>,
-    /// Position of the SUB among the operations of its connection.
+    /// Position of the SUB in its connection's operation sequence.
     pub pos: u32,
     /// Time at which the SUB was sent.
     pub sent: Tick,
@@ -127,17 +126,16 @@ pub struct Sub {
     pub got: Vec<(MsgId, Tick)>,
 }
 
-/// Change of the server's options that forbids clients to use a subject.
+/// Configuration change that revokes the clients' access to a subject.
 #[derive(Clone, Copy, Debug)]
 pub struct Revocation {
-    /// Forbidden subject, as a number for [`History::name`].
+    /// Interned name of the revoked subject. Resolve it with [`History::name`].
     pub subject: usize,
-    /// Whether clients may no longer publish to the subject. Otherwise, they may no longer
-    /// subscribe to it.
+    /// `true` if publish permission is revoked, `false` if subscribe permission is.
     pub is_publish: bool,
-    /// Time at which the options were changed.
+    /// When the configuration was changed.
     pub sent: Tick,
-    /// Time at which a client first read something that depends on the new options, or [`NEVER`].
+    /// When a client first observed the new configuration, or [`NEVER`].
     pub seen: Tick,
 }
 
@@ -146,59 +144,60 @@ pub struct Revocation {
 pub struct Msg {
     /// Connection of the publisher.
     pub conn: ConnId,
-    /// Position of the message among the operations of its connection.
+    /// Position of the message in its connection's operation sequence.
     pub pos: u32,
     /// Time at which the message was sent.
     pub sent: Tick,
-    /// Subject of the message, as a number for [`History::name`].
+    /// Interned subject. Resolve it with [`History::name`].
     pub subject: usize,
-    /// Reply subject of the message, as a number for [`History::name`].
+    /// Interned reply subject, if any. Resolve it with [`History::name`].
     pub reply: Option<usize>,
-    /// Times at which the publisher read the status that there are no responders.
+    /// Times at which the publisher received a "no responders" status for this message.
     pub statuses: Vec<Tick>,
-    /// Whether the simulation was idle when the message was sent. All shards (threads) then know
-    /// the current subscriptions.
+    /// Whether the message was sent while the simulation was idle, when every shard has an
+    /// up-to-date view of the subscriptions.
     pub is_sent_while_idle: bool,
 }
 
 /// Kind of fault that the simulator can find in a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Fault {
-    /// A subscription has not received a message that it should have.
+    /// A subscription missed a message that it should have received.
     Gap,
     /// A message was delivered twice, or to two members of a queue group.
     Duplicate,
     /// A message arrived before an earlier one from the same publisher.
     Reorder,
-    /// A message differs from the published one.
+    /// A message was altered between publication and delivery.
     Corrupt,
     /// A client received a message or response that was not meant for it.
     Unexpected,
     /// A subscription received a message after it had ended.
     AfterUnsub,
-    /// A client observed the old options after another client had already observed the new options.
+    /// A client observed the old configuration after another client had already observed the new
+    /// one.
     OldOptions,
-    /// A publisher was told that there are no responders although there was one.
+    /// A publisher received a "no responders" status even though a responder existed.
     FalseNoResponders,
-    /// A publisher was not told that there are no responders.
+    /// A request had no responders, but its publisher was not told.
     MissingNoResponders,
-    /// The server has not answered a PING, or has not confirmed an operation.
+    /// The server failed to answer a PING or acknowledge an operation.
     Unanswered,
-    /// The server closed a connection or reported an error without a reason.
+    /// The server closed a connection or reported an error for no valid reason.
     UnexpectedClose,
     /// The messages to a queue group were not distributed evenly among its members.
     UnevenDistribution,
-    /// A message was sent to the same shard (thread) too often.
+    /// A message was forwarded to the same shard too many times.
     RepeatedVisit,
-    /// A shard (thread) slept although it had work.
+    /// A shard slept even though it had pending work.
     MissedWakeUp,
-    /// A message was sent to a shard (thread) that had no subscribers left.
+    /// A message was sent to a shard that had no subscribers left.
     StaleInterest,
-    /// A shard (thread) did too much in a single turn.
+    /// A shard did too much work in one event loop iteration.
     LongTurn,
     /// The simulation never became idle.
     Livelock,
-    /// Some work was not done at the end of the simulation.
+    /// Work was still pending when the simulation ended.
     Leftover,
     /// The server code panicked or violated an invariant.
     Panic,
@@ -207,7 +206,7 @@ pub enum Fault {
 /// Fault that the simulator found, with a description.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Kind of the fault.
+    /// Category of the fault.
     pub fault: Fault,
     /// Description of the fault.
     pub text: String,
@@ -222,9 +221,9 @@ pub struct History {
     pub subs: Vec<Sub>,
     /// Messages in the order in which they were sent.
     pub msgs: Vec<Msg>,
-    /// Changes of the options, in the order in which they were made.
+    /// Permission revocations, in chronological order.
     pub revocations: Vec<Revocation>,
-    /// Whether the server has stopped before it had handled all input. Some operations may then be
+    /// Whether the server stopped before handling all input, in which case some operations may be
     /// unanswered.
     pub is_stopped: bool,
     /// Faults that were found while recording the events.
@@ -235,7 +234,7 @@ pub struct History {
 }
 
 impl History {
-    /// Starts a new event and returns its logical time.
+    /// Advances the logical clock and returns the timestamp for a new event.
     pub fn tick(&mut self) -> Tick {
         self.now += 1;
         self.now
@@ -246,7 +245,8 @@ impl History {
         self.now
     }
 
-    /// Returns the number of a subject, pattern or queue group. A new name gets the next number.
+    /// Interns a subject, pattern or queue group name and returns its ID. IDs are assigned
+    /// sequentially.
     pub fn number(&mut self, name: &str) -> usize {
         if let Some(&number) = self.numbers.get(name) {
             return number;
@@ -257,12 +257,12 @@ impl History {
         number
     }
 
-    /// Returns the subject, pattern or queue group with this number.
+    /// Resolves an interned ID to its subject, pattern or queue group name.
     pub fn name(&self, number: usize) -> &str {
         &self.names[number]
     }
 
-    /// Returns how many different subjects, patterns and queue groups there are.
+    /// Returns the number of distinct subject, pattern and queue group names.
     pub fn names_len(&self) -> usize {
         self.names.len()
     }
@@ -272,7 +272,7 @@ impl History {
         self.findings.push(Finding { fault, text });
     }
 
-    /// Returns whether a subscription had certainly ended at the time `at`.
+    /// Returns whether a subscription is known to have ended by time `at`.
     pub fn is_over(&self, sub: &Sub, at: Tick) -> bool {
         let conn = &self.conns[sub.conn];
         let is_full = |max: usize| sub.got.get(max - 1).is_some_and(|&(_, tick)| tick < at);
@@ -335,8 +335,8 @@ impl History {
         }
     }
 
-    /// Records a change of the options that forbids clients to publish or to subscribe to
-    /// `subject`. Returns the number of changes so far.
+    /// Records that publish or subscribe permission for `subject` was revoked. Returns the number
+    /// of revocations so far.
     pub fn revoke(&mut self, subject: &str, is_publish: bool) -> usize {
         let (subject, sent) = (self.number(subject), self.tick());
         let seen = NEVER;
@@ -349,7 +349,7 @@ impl History {
         self.revocations.len()
     }
 
-    /// Records that a client has seen the effect of the options after `changes` changes.
+    /// Marks the first `changes` configuration changes as observed by a client.
     pub fn see_changes(&mut self, changes: usize) {
         let tick = self.tick();
         for revocation in &mut self.revocations[..changes] {
@@ -357,14 +357,13 @@ impl History {
         }
     }
 
-    /// Returns how many changes of the options clients have seen.
+    /// Returns the number of configuration changes that clients have observed.
     pub fn seen_changes(&self) -> usize {
         self.revocations.partition_point(|r| r.seen != NEVER)
     }
 
-    /// Records that a client has read the error for a subscription that is no longer allowed.
-    /// Returns
-    /// `false` if no change of the options explains it.
+    /// Records that a client received a permissions error for a subscription. Returns `false` if no
+    /// revocation explains the error.
     pub fn lose(&mut self, sub: SubId) -> bool {
         let Some(Sub { conn, pattern, .. }) = self.subs.get(sub).cloned() else {
             return false;
@@ -381,8 +380,8 @@ impl History {
         true
     }
 
-    /// Records that a client has read the error for a message that it may no longer publish.
-    /// Returns `false` if no change of the options explains it.
+    /// Records that a client received a permissions error for publishing to `subject`. Returns
+    /// `false` if no revocation explains the error.
     pub fn refuse(&mut self, subject: &str) -> bool {
         let subject = self.number(subject);
         let found = self.find_revocation(subject, true);
@@ -392,8 +391,7 @@ impl History {
         found.is_some()
     }
 
-    /// Returns the index of the change that forbids clients to publish or to subscribe to a
-    /// subject.
+    /// Returns the index of the change that revoked publish or subscribe permission for `subject`.
     fn find_revocation(&self, subject: usize, is_publish: bool) -> Option<usize> {
         let mut all = self.revocations.iter();
         all.position(|r| r.subject == subject && r.is_publish == is_publish)
@@ -479,7 +477,7 @@ impl History {
         self.add_evidence(conn, pos - u32::from(is_split), tick);
     }
 
-    /// Records that a publisher has read the status that there are no responders.
+    /// Records that a publisher received a "no responders" status.
     pub fn status(&mut self, msg: MsgId) {
         let tick = self.tick();
         self.msgs[msg].statuses.push(tick);

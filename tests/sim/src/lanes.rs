@@ -10,51 +10,52 @@ use std::collections::VecDeque;
 
 /// Number of queues (lanes) from one shard to another, one for each [`gnatsd_core::engine::Lane`].
 pub(crate) const KINDS: usize = 2;
-/// Index of the lane that transfers changed subscriptions.
+/// Index of the cross-shard queue that carries subscription changes.
 const INTEREST: usize = 0;
 
 /// Simulated queue of batches (lane) from one shard to another.
 #[derive(Debug, Default)]
 struct Ring {
-    /// Batches in the lane, oldest first. The number says how often the sender must have published
-    /// before the batch is visible.
+    /// Queued batches, oldest first. Each is tagged with the sender epoch at which it becomes
+    /// visible.
     entries: VecDeque<(u64, Vec<u8>)>,
-    /// Whether the sender wants to be woken up when the lane has room.
+    /// Whether the sender wants to be woken when the queue has room.
     need_room: bool,
-    /// Whether the sender has asked for room in the lane and has not found any since then. Only the
-    /// sender uses this flag.
+    /// Whether the sender has asked for queue space and has not found any since. Only used by the
+    /// sender.
     is_asked: bool,
-    /// Whether the sender has added a batch to the lane since it last published.
+    /// Whether the sender has pushed a batch since its last call to `publish`.
     is_pushed: bool,
-    /// Whether the receiver has removed a batch from the lane since it last published. Only the
-    /// receiver uses this flag.
+    /// Whether the receiver has taken a batch since its last call to `publish`. Only used by the
+    /// receiver.
     is_taken: bool,
 }
 
 /// Shard that may have to be woken up after [`Lanes::publish`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wake {
-    /// Receiver of a lane. It is woken up if enough batches are visible.
+    /// The receiving shard, which is woken if enough batches are visible.
     Receiver { to: usize, kind: usize },
-    /// Sender of a lane. It is woken up if it waits for room.
+    /// The sending shard, which is woken if it is waiting for queue space.
     Sender { from: usize, kind: usize },
 }
 
-/// All lanes of a simulation, which are queues of batches between shards (threads).
+/// All simulated lanes, the queues that carry batches between shards.
 #[derive(Debug)]
 pub(crate) struct Lanes {
     shards: usize,
     capacity: [usize; KINDS],
     wakes_at: [usize; KINDS],
     rings: Vec<Ring>,
-    /// Number of times that each shard has made its batches visible.
+    /// Per-shard counter, incremented whenever the shard makes its batches visible.
     epochs: Vec<u64>,
-    /// Value of `epochs` for each sender when a receiver last found its interest lane empty.
+    /// For each receiver and sender, the sender's epoch when the receiver last drained its
+    /// subscription changes.
     seen: Vec<u64>,
 }
 
 impl Lanes {
-    /// Returns the capacity of the largest lane (queue between two shards), in batches.
+    /// Returns the capacity of the largest cross-shard queue, in batches.
     pub(crate) fn entries(&self) -> usize {
         self.capacity.into_iter().max().unwrap_or(0)
     }
@@ -94,7 +95,7 @@ impl Lanes {
             .count()
     }
 
-    /// Returns how many batches the sender can add to a lane.
+    /// Returns how many more batches fit in a cross-shard queue.
     pub(crate) fn room(&mut self, from: usize, to: usize, kind: usize) -> usize {
         let capacity = self.capacity[kind];
         let ring = self.ring(from, to, kind);
@@ -106,15 +107,16 @@ impl Lanes {
         room
     }
 
-    /// Requests a wake-up when a lane has room. The sender must then call [`room`](Self::room).
+    /// Requests a wake-up when a cross-shard queue has space. The sender must recheck
+    /// [`room`](Self::room) afterwards.
     pub(crate) fn ask(&mut self, from: usize, to: usize, kind: usize) {
         let ring = self.ring(from, to, kind);
         ring.need_room = true;
         ring.is_asked = true;
     }
 
-    /// Adds a batch to a lane and leaves an empty buffer in its place. The batch is visible after
-    /// the next [`publish`](Self::publish).
+    /// Moves `batch` into a cross-shard queue, leaving an empty buffer in its place. The receiver
+    /// sees it after the next [`publish`](Self::publish).
     pub(crate) fn push(&mut self, from: usize, to: usize, kind: usize, batch: &mut Vec<u8>) {
         let epoch = self.epochs[from] + 1;
         let capacity = self.capacity[kind];
@@ -157,7 +159,7 @@ impl Lanes {
         wakes
     }
 
-    /// Returns the shard to wake up, or `None` if it can continue to sleep.
+    /// Returns the shard to wake, or `None` if no wake-up is needed.
     pub(crate) fn shard_to_wake(&mut self, shard: usize, wake: Wake) -> Option<usize> {
         match wake {
             Wake::Receiver { to, kind } => {
@@ -176,14 +178,14 @@ impl Lanes {
         }
     }
 
-    /// Returns whether other shards may have sent changed subscriptions since this one last looked.
+    /// Returns whether other shards may have sent subscription changes since `shard` last checked.
     pub(crate) fn has_news(&self, shard: usize) -> bool {
         (0..self.shards)
             .filter(|&from| from != shard)
             .any(|from| self.epochs[from] != self.seen[shard * self.shards + from])
     }
 
-    /// Removes the oldest visible batch from a lane and stores it in `batch`. Returns `false` if
+    /// Moves the oldest visible batch from a cross-shard queue into `batch`. Returns `false` if
     /// there is none.
     pub(crate) fn take(
         &mut self,
@@ -208,7 +210,8 @@ impl Lanes {
         false
     }
 
-    /// Returns whether the lanes contain work for a shard. It must not sleep in this case.
+    /// Returns whether the cross-shard queues hold work for `shard`, in which case it must not
+    /// sleep.
     pub(crate) fn has_inbound(&self, shard: usize) -> bool {
         (0..self.shards).filter(|&peer| peer != shard).any(|peer| {
             (0..KINDS).any(|kind| {
@@ -219,7 +222,7 @@ impl Lanes {
         })
     }
 
-    /// Returns whether any lane contains a batch of messages.
+    /// Returns whether any messages are still queued between shards.
     pub(crate) fn has_data(&self) -> bool {
         self.rings
             .iter()
@@ -228,7 +231,7 @@ impl Lanes {
             .any(|ring| !ring.entries.is_empty())
     }
 
-    /// Describes a lane that still contains batches. Returns `None` if all lanes are empty.
+    /// Describes a cross-shard queue that still holds batches, or returns `None` if all are empty.
     pub(crate) fn leftover(&self) -> Option<String> {
         let at = self.rings.iter().position(|r| !r.entries.is_empty())?;
         let (pair, kind) = (at / KINDS, at % KINDS);

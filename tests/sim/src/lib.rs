@@ -49,7 +49,8 @@ pub use world::{Moment, Options, Tally};
 
 use gnatsd_core::engine::Mutant;
 
-/// All mutants of the server that the simulator must detect. Each one ignores a rule.
+/// Deliberately broken server variants (mutants) that the simulator must detect. Each violates one
+/// rule.
 pub const MUTANTS: &[Mutant] = &[
     Mutant::HastyCheckpoint,
     Mutant::NoCredits,
@@ -78,7 +79,7 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant::HastyClose,
 ];
 
-/// Finds a mutant of the server by its name, ignoring case. See [`MUTANTS`].
+/// Looks up one of the [`MUTANTS`] by name, ignoring case.
 pub fn mutant_named(name: &str) -> Option<Mutant> {
     let mut all = MUTANTS.iter().copied();
     all.find(|m| format!("{m:?}").eq_ignore_ascii_case(name))

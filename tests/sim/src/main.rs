@@ -73,8 +73,8 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
     Ok(args)
 }
 
-/// Simulates servers that each ignore one of their rules (mutants). Returns whether the simulator
-/// detected all of them.
+/// Simulates each deliberately broken server variant (mutant). Returns `true` if all of them were
+/// detected.
 fn run_mutants(args: &Args) -> bool {
     let mut are_all_found = true;
     for &mutant in MUTANTS {

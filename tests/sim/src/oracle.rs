@@ -19,19 +19,19 @@ use gnatsd_core::subject;
 
 use crate::history::{Conn, Fault, Finding, History, Msg, MsgId, NEVER, Sub, SubId, Tick};
 
-/// History of a simulation, with data that is derived from it for the checks.
+/// Checks a simulation history against the delivery guarantees, using precomputed lookup tables.
 struct Judge<'a> {
     history: &'a History,
-    /// Whether a pattern matches a subject, for each pair of names in the history.
+    /// Precomputed match result for every pattern and subject pair in the history.
     matches: Vec<bool>,
-    /// Time from which the server is known to have processed each message.
+    /// For each message, the time by which the server is known to have processed it.
     confirmed: Vec<Tick>,
-    /// Time from which the server is known to have processed each subscription.
+    /// For each subscription, the time by which the server is known to have processed it.
     in_force_since: Vec<Tick>,
-    /// Messages that match each subscription, in the order of publication.
+    /// For each subscription, the matching messages in publish order.
     messages: Vec<Vec<MsgId>>,
-    /// Messages that each subscription has received, with the time of the first delivery. They are
-    /// in the order of publication.
+    /// For each subscription, the received messages in publish order, with their first delivery
+    /// times.
     received: Vec<Vec<(MsgId, Tick)>>,
     findings: Vec<Finding>,
 }
@@ -176,16 +176,15 @@ impl<'a> Judge<'a> {
         m.sent > self.in_force_since[sub] || m.conn == s.conn && m.pos > s.pos
     }
 
-    /// Returns whether the server had certainly processed the message when the subscriber sent an
-    /// operation. `pos` is the position of this operation on its connection, and `sent` is its
-    /// time.
+    /// Returns whether `msg` is known to have been processed before a given operation by the
+    /// subscriber. The operation is identified by its position `pos` and its send time `sent`.
     fn is_before(&self, sub: SubId, msg: MsgId, pos: u32, sent: Tick) -> bool {
         let (s, m) = (&self.history.subs[sub], &self.history.msgs[msg]);
         self.confirmed[msg] < sent || m.conn == s.conn && m.pos < pos
     }
 
-    /// Returns whether the subscription must receive the message. This does not consider its
-    /// maximum number of messages.
+    /// Returns whether the subscription must receive the message, ignoring any auto-unsubscribe
+    /// limit.
     fn is_expected(&self, sub: SubId, msg: MsgId) -> bool {
         let s = &self.history.subs[sub];
         self.confirmed[msg] != NEVER
@@ -195,8 +194,8 @@ impl<'a> Judge<'a> {
                 .is_none_or(|u| self.is_before(sub, msg, u.pos, u.sent))
     }
 
-    /// Returns whether the publisher may have lost the permission for the message before the server
-    /// processed it.
+    /// Returns whether the publisher's permission may have been revoked before the server processed
+    /// `msg`.
     fn may_be_refused(&self, msg: MsgId) -> bool {
         let (subject, confirmed) = (self.history.msgs[msg].subject, self.confirmed[msg]);
         let mut changes = self.history.revocations.iter();
@@ -210,7 +209,7 @@ impl<'a> Judge<'a> {
         at.map_or(NEVER, |at| received[at].1)
     }
 
-    /// Checks that a subscription has received no wrong messages and no message twice.
+    /// Checks that a subscription received no unexpected or duplicate messages.
     fn check_received(&mut self, id: SubId) {
         let sub = &self.history.subs[id];
         let conn = self.conn(id);
@@ -256,7 +255,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Checks that a subscription has received all messages that it must receive, and in time.
+    /// Checks that a subscription received every required message on time.
     fn check_complete(&mut self, id: SubId) {
         let sub = &self.history.subs[id];
         let conn = self.conn(id);
@@ -341,8 +340,8 @@ impl<'a> Judge<'a> {
         self.messages[id] = messages;
     }
 
-    /// Returns whether a possible receiver in the queue group left or unsubscribed before the time
-    /// `until`. The message may then have been reassigned to another member and arrive late.
+    /// Returns whether a matching queue group member may have left before `until`. If so, `msg` may
+    /// have been redirected to another member and arrive late.
     fn has_departures(&self, queue: usize, msg: MsgId, until: Tick) -> bool {
         let subject = self.history.msgs[msg].subject;
         self.history.subs.iter().any(|s| {
@@ -479,8 +478,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Checks that the publisher was told about missing responders if, and only if, there were
-    /// none.
+    /// Checks that a request got a "no responders" status if and only if it had no responders.
     fn check_statuses(&mut self, id: MsgId) {
         let msg = &self.history.msgs[id];
         let Some(reply) = msg.reply else {

@@ -3,7 +3,7 @@
 /// Protocol operation that a client receives from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ServerOp {
-    /// INFO with this server name.
+    /// An INFO message, reduced to its server name.
     Info(String),
     Ping,
     Pong,

@@ -1,6 +1,7 @@
 //! Random numbers for the simulator.
 
-/// Random number generator (splitmix64). All random choices of a simulation depend on one seed.
+/// SplitMix64 random number generator. A single seed determines every random choice in a
+/// simulation.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng(u64);
 

@@ -12,9 +12,9 @@ use crate::world::{Moment, Options, Tally, World};
 /// Simulation that has found a fault.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// Seed on which all random choices of the simulation depend.
+    /// Seed that reproduces the failure.
     pub seed: u64,
-    /// Options of the simulation.
+    /// Options that the simulation ran with.
     pub options: Options,
     /// Faults that were found. There is at least one.
     pub findings: Vec<Finding>,
@@ -39,7 +39,7 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Returns the command line flags that select the options of a simulation.
+/// Returns the command-line flags that reproduce `options`.
 fn flags(options: &Options) -> String {
     let moment = |name: &str, moment| match moment {
         Some(Moment::Random) => format!(" --{name}s"),
@@ -55,7 +55,7 @@ fn flags(options: &Options) -> String {
     mutant.into_iter().chain(shards).chain(events).collect()
 }
 
-/// Runs one simulation, whose random choices all depend on `seed`.
+/// Runs one deterministic simulation from `seed`.
 ///
 /// # Errors
 ///
@@ -64,7 +64,7 @@ pub fn run(seed: u64, options: &Options) -> Result<Tally, Failure> {
     Runner::default().run(seed, options)
 }
 
-/// Runs simulations one after the other and reuses the call stacks of their shards (threads).
+/// Runs simulations sequentially, reusing the shards' call stacks between runs.
 #[derive(Default)]
 struct Runner {
     stacks: Vec<corosensei::stack::DefaultStack>,
@@ -81,21 +81,21 @@ impl Runner {
     }
 }
 
-/// Results of many simulations.
+/// Aggregated results of multiple simulations.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
-    /// Number of simulations.
+    /// Number of simulations that were run.
     pub seeds: u64,
-    /// Total statistics of all simulations without faults. The field `digest` has no meaning here.
+    /// Combined statistics of all successful simulations. The `digest` field is meaningless here.
     pub tally: Tally,
-    /// Simulations with faults, in the order of their seeds.
+    /// Failed simulations, sorted by seed.
     pub failures: Vec<Failure>,
-    /// Elapsed time of all simulations together.
+    /// Total elapsed time for all simulations.
     pub took: Duration,
 }
 
-/// Runs `count` simulations on several threads, with consecutive seeds starting at `from`. It stops
-/// early after `failures_max` simulations with faults.
+/// Runs `count` simulations in parallel, with consecutive seeds starting at `from`. Stops early
+/// after `failures_max` failures.
 pub fn run_many(
     from: u64,
     count: u64,
@@ -113,12 +113,12 @@ pub fn run_many(
 pub enum Event {
     /// The server is told to stop.
     Stop,
-    /// The options of the server are reloaded.
+    /// The server reloads its configuration.
     Reload,
 }
 
-/// Simulates a seed once for each of its steps, on several threads. Each repetition triggers
-/// `event` at a different step.
+/// Reruns the simulation for `seed` once per step, injecting `event` at that step. The runs execute
+/// in parallel.
 pub fn run_each_step(seed: u64, threads: usize, event: Event, options: &Options) -> Summary {
     let at = |step| {
         let moment = Some(Moment::Step(step));

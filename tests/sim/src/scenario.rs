@@ -19,24 +19,24 @@ pub(crate) enum Action {
         pattern: String,
         queue: Option<String>,
     },
-    /// Sends UNSUB for the subscription with the name `slot`. It ends after `max` messages, or
+    /// Sends UNSUB for the subscription named `slot`, which then ends after `max` messages, or
     /// immediately if `max` is 0.
     Unsub { slot: String, max: usize },
     /// Publishes a message with a body of at least `len` bytes.
     Publish { subject: String, len: usize },
-    /// Sends a request. The reply goes to a new inbox or to the common inbox of the client.
+    /// Sends a request, using either a new inbox or the client's shared inbox for the reply.
     Request { subject: String, is_inbox_new: bool },
-    /// Sends PING. The number identifies the PONG in [`Trigger::Pong`].
+    /// Sends a PING. The tag identifies the matching PONG in [`Trigger::Pong`].
     Ping(u32),
-    /// Waits until the server has answered all PINGs of the client.
+    /// Waits until the server has answered all of the client's PINGs.
     AwaitPongs,
     /// Waits until the whole simulation is idle.
     AwaitIdle,
     /// Stops reading from the connection for a while.
     PauseReading,
-    /// Changes the options of the server, so that clients may no longer subscribe to this subject.
+    /// Reconfigures the server to deny subscriptions to this subject.
     Revoke(String),
-    /// Changes the options of the server, so that clients may no longer publish to this subject.
+    /// Reconfigures the server to deny publishing to this subject.
     Forbid(String),
     /// Closes the client's connection.
     Close,
@@ -44,20 +44,19 @@ pub(crate) enum Action {
     Kill,
 }
 
-/// PONG, message or error that starts a reaction when a client reads it.
+/// PONG, message or error that triggers a reaction when a client receives it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Trigger {
     Pong(u32),
     Message(String),
-    /// Error for the removed subscription to this subject, or for a message to it, see
-    /// [`Action::Revoke`] and [`Action::Forbid`].
+    /// Permissions error for this subject, caused by [`Action::Revoke`] or [`Action::Forbid`].
     Refused(String),
 }
 
-/// Actions that follow when a client reads something, each with the client that performs it.
+/// Actions to run when a trigger fires, each paired with the client that performs it.
 pub(crate) type Reaction = Vec<(ClientId, Action)>;
 
-/// Script of a simulated client, with its shard (thread) and connection settings.
+/// Script of a simulated client, with its shard and connection settings.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Plan {
     pub(crate) shard: usize,
@@ -65,16 +64,16 @@ pub(crate) struct Plan {
     pub(crate) script: VecDeque<Action>,
     /// Whether the client answers every request that it receives.
     pub(crate) responds: bool,
-    /// Whether the client logs in as a user that does not exist after the first reload.
+    /// Whether the client logs in as a user that the first reload removes.
     pub(crate) is_temporary: bool,
 }
 
-/// Expected distribution of a queue group's messages among the shards (threads).
+/// Expected distribution of a queue group's messages among the shards.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupDistribution {
     pub(crate) queue: String,
     pub(crate) publisher: ClientId,
-    /// Number of members on each shard (thread) that can receive the messages.
+    /// Number of eligible queue group members on each shard.
     pub(crate) weights: Vec<usize>,
 }
 
@@ -82,15 +81,14 @@ pub(crate) struct GroupDistribution {
 #[derive(Debug, Default)]
 pub(crate) struct Scenario {
     pub(crate) plans: Vec<Plan>,
-    /// Reactions that follow when a client reads a certain message or PONG. Each one is used once.
+    /// Pending reactions, keyed by client and trigger. Each reaction fires once.
     pub(crate) rules: BTreeMap<(ClientId, Trigger), VecDeque<Reaction>>,
     pub(crate) distributions: Vec<GroupDistribution>,
-    /// Limit for the data that waits for a slow subscriber, in bytes. `None` uses the server's
-    /// default.
+    /// Maximum number of bytes buffered for a slow subscriber. `None` uses the server's default.
     pub(crate) pending_bytes_max: Option<usize>,
-    /// Whether clients have permissions, which [`Action::Revoke`] changes.
+    /// Whether clients are subject to permissions, which [`Action::Revoke`] can change.
     pub(crate) has_permissions: bool,
-    /// Shard (thread) that often runs more slowly than the others.
+    /// Shard that often runs more slowly than the others.
     pub(crate) slow_shard: Option<usize>,
     /// Names of the traffic patterns in this scenario.
     pub(crate) plots: Vec<String>,
@@ -109,12 +107,12 @@ impl Scenario {
         self.plans.len() - 1
     }
 
-    /// Appends an action to the script of a client.
+    /// Appends an action to a client's script.
     pub(crate) fn push_action(&mut self, client: ClientId, act: Action) {
         self.plans[client].script.push_back(act);
     }
 
-    /// Adds actions that follow when a client reads the `trigger`. They are performed once.
+    /// Registers actions to run once when `client` receives `trigger`.
     pub(crate) fn react(&mut self, client: ClientId, trigger: Trigger, acts: Reaction) {
         self.rules
             .entry((client, trigger))

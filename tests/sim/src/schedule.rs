@@ -2,23 +2,24 @@
 
 use crate::rng::Rng;
 
-/// Shard (thread) or client that can run a step of the simulation.
+/// Shard or client that can run a step of the simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Actor {
     Shard(usize),
     Client(usize),
 }
 
-/// Method for choosing which shard or client runs the next step.
+/// Scheduling strategy that picks the shard or client to run next.
 #[derive(Clone, Debug)]
 enum Strategy {
-    /// All shards and clients are equally likely.
+    /// Every shard and client is equally likely to run next.
     Uniform,
-    /// Shards in total and clients in total run equally often, regardless of their numbers.
+    /// Steps are split evenly between shards and clients, however many there are of each.
     Balanced,
-    /// The same shard or client runs several steps in a row. The value is their average number.
+    /// The same shard or client runs a burst of steps, with the given average length.
     Bursts(usize),
-    /// One shard or client runs only if no other can, or with a probability of 1 in `one_in`.
+    /// Starves `victim`, which runs only when nothing else can, or with a probability of 1 in
+    /// `one_in`.
     Starve { victim: Actor, one_in: usize },
     /// Clients usually run before shards, so that they react immediately.
     ClientsFirst,
@@ -30,7 +31,7 @@ enum Strategy {
     },
 }
 
-/// Maximum number of steps in a row by one shard or client before its rank is lowered.
+/// Maximum number of consecutive steps that a shard or client runs before its priority is lowered.
 const REPEATS_MAX: usize = 2_000;
 
 /// Chooses the shard or client that runs each step of a simulation.
@@ -39,7 +40,7 @@ pub(crate) struct Schedule {
     rng: Rng,
     shards: usize,
     clients: usize,
-    /// Shard (thread) that is delayed more often than others.
+    /// Shard that is delayed more often than others.
     slow_shard: Option<usize>,
     strategy: Strategy,
     last: Actor,
@@ -61,7 +62,7 @@ impl Schedule {
         schedule
     }
 
-    /// Changes the method for choosing the next step, with a probability of 1 in 2.
+    /// Picks a new scheduling strategy with 50% probability.
     pub(crate) fn change(&mut self) {
         if self.rng.once_in(2) {
             self.strategy = self.random_strategy();
@@ -164,8 +165,7 @@ impl Schedule {
     }
 }
 
-/// Chooses a random element of `actors` for which `is_wanted` is true, or any element if there is
-/// none.
+/// Picks a random actor that satisfies `is_wanted`, falling back to any actor if none does.
 fn pick_where(rng: &mut Rng, actors: &[Actor], is_wanted: impl Fn(&Actor) -> bool) -> Actor {
     let wanted = actors.iter().filter(|a| is_wanted(a)).count();
     let at = rng.below(wanted);

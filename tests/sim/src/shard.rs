@@ -21,18 +21,18 @@ use gnatsd_core::meter::take_steps;
 use crate::body;
 use crate::shared::{Control, HEARTBEAT, Pause, Shared, Step};
 
-/// Size of the call stack of a simulated shard (thread), in bytes. The server code keeps its
-/// buffers on the heap.
+/// Stack size of a simulated shard, in bytes. It can be small because the server keeps its buffers
+/// on the heap.
 pub(crate) const STACK_BYTES: usize = 256 * 1024;
 
 type ShardCoroutine = Coroutine<(), Pause, Box<Engine>, DefaultStack>;
 
-/// Simulated shard, which is a thread of the server.
+/// Simulated shard, standing in for one server thread.
 pub(crate) struct Shard {
     stack: ShardCoroutine,
-    /// What the shard does when it continues. `None` if its loop has exited.
+    /// Point at which the shard is suspended, or `None` if its event loop has exited.
     pub(crate) pause: Option<Pause>,
-    /// Server logic of the shard. `None` until the loop has exited.
+    /// The shard's engine, handed back when its event loop exits. `None` until then.
     pub(crate) engine: Option<Box<Engine>>,
 }
 
@@ -53,7 +53,7 @@ impl Shard {
         }
     }
 
-    /// Runs the shard (thread) until it is suspended again.
+    /// Runs the shard until it is suspended again.
     pub(crate) fn step(&mut self) {
         match self.stack.resume(()) {
             CoroutineResult::Yield(pause) => self.pause = Some(pause),
@@ -70,8 +70,7 @@ impl Shard {
     }
 }
 
-/// Runs the loop of a simulated shard (thread). It has the same steps as the loop in
-/// `gnatsd-shards`.
+/// Runs a simulated shard's event loop, which mirrors the real one in `gnatsd-shards`.
 fn run_loop(
     setup: Setup,
     mutant: Option<Mutant>,
@@ -136,12 +135,12 @@ fn run_loop(
     }
 }
 
-/// Access to the sockets and lanes of one simulated shard (thread), as the server logic uses it.
+/// Simulated I/O layer through which a shard's engine reaches its sockets and the other shards.
 struct ShardEdge<'a> {
     shard: usize,
     shared: &'a Rc<RefCell<Shared>>,
     yielder: &'a Yielder<(), Pause>,
-    /// User of the clients that log in with a name. `None` if there are no such users any more.
+    /// User assigned to clients that log in by name, or `None` once a reload has removed it.
     temporary_user: Option<Arc<User>>,
 }
 
@@ -154,7 +153,7 @@ impl ShardEdge<'_> {
         self.shared.borrow_mut()
     }
 
-    /// Suspends the shard (thread) before `step`, so that others can run.
+    /// Suspends the shard before `step`, so that others can run.
     fn step(&self, step: Step) {
         // The steps of the other shards are counted separately.
         self.shared_mut().turn_steps[self.shard] += take_steps();
@@ -162,8 +161,8 @@ impl ShardEdge<'_> {
         take_steps();
     }
 
-    /// Sleeps until the shard is woken up or the time `until` is reached. The shard first announces
-    /// this and then checks again for work.
+    /// Sleeps until the shard is woken or the deadline `until` passes. The shard first announces
+    /// that it is going to sleep, then rechecks for work.
     fn park(&mut self, until: Option<gnatsd_core::time::Time>) {
         let shard = self.shard;
         let now = self.shared().now;

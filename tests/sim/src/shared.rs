@@ -13,38 +13,38 @@ use crate::lanes::Lanes;
 use crate::rng::Rng;
 use crate::sockets::{SocketId, Sockets};
 
-/// Maximum time that a shard (thread) sleeps, as in the real server. A correct server does not
-/// depend on it.
+/// Maximum time that a shard sleeps, as in the real server. Correctness must not depend on this
+/// periodic wake-up.
 pub(crate) const HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// Control message for a shard (thread).
+/// Control message for a shard.
 #[derive(Debug)]
 pub(crate) enum Control {
     /// A new connection was accepted.
     Open(SocketId, NewConnection),
-    /// New options were sent to all shards. The value is an index in [`Shared::rollouts`].
+    /// A new configuration was sent to all shards. The value is an index into [`Shared::rollouts`].
     Configure(usize),
-    /// The server stops. The loop of the shard must exit when its clients have received everything.
+    /// Graceful shutdown: the shard exits once its clients have received all pending data.
     Stop,
-    /// The loop of the shard must exit at once.
+    /// The shard must exit its event loop immediately.
     Exit,
 }
 
-/// What a suspended shard (thread) does when it continues.
+/// Point at which a simulated shard is suspended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pause {
-    /// The shard runs a step that affects other shards or depends on them.
+    /// The shard is about to run a step that interacts with other shards.
     Step(Step),
     /// The shard sleeps until it is woken up, a socket is ready, or a timer is due.
     Sleep {
-        /// Time at which the server logic wants to continue, if any.
+        /// Wake-up time requested by the engine, if any.
         asked: Option<Time>,
         /// Latest time at which the shard wakes up.
         heartbeat: Time,
     },
 }
 
-/// Step of a shard (thread) that affects other shards or depends on them.
+/// Operation in which a shard interacts with other shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Loop,
@@ -60,27 +60,27 @@ pub(crate) enum Step {
     Recheck,
 }
 
-/// New options, which all shards (threads) start to use at the same moment.
+/// Configuration update that takes effect on all shards at once.
 #[derive(Debug)]
 pub(crate) struct Rollout {
     pub(crate) config: Arc<EngineConfig>,
-    /// Number of shards that have not received the options yet.
+    /// Number of shards that have yet to receive the new configuration.
     pub(crate) missing: usize,
-    /// Whether the temporary users still exist, see
+    /// Whether the new configuration still includes the temporary users. See
     /// [`Plan::is_temporary`](crate::scenario::Plan::is_temporary).
     pub(crate) has_temporary_users: bool,
 }
 
-/// Sleep state of a shard (thread).
+/// Sleep state of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct Sleep {
-    /// Whether the shard sleeps or is about to sleep, and has not been woken up yet.
+    /// Whether the shard is asleep or about to sleep, and has not been woken yet.
     pub(crate) is_announced: bool,
-    /// Whether another shard has woken up this one.
+    /// Whether the shard has been woken by another shard.
     pub(crate) is_woken: bool,
 }
 
-/// State of a simulation that the shards (threads) share.
+/// Simulation state shared by all shards.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) now: Time,
@@ -89,31 +89,31 @@ pub(crate) struct Shared {
     pub(crate) control: Vec<VecDeque<Control>>,
     pub(crate) sleep: Vec<Sleep>,
     pub(crate) rollouts: Vec<Rollout>,
-    /// For each shard (thread), the rollouts that it has received and does not use yet.
+    /// For each shard, the configuration updates that it has received but not yet applied.
     pub(crate) received_rollouts: Vec<VecDeque<usize>>,
     /// Sockets of connections that the server has just closed.
     pub(crate) ended: Vec<SocketId>,
-    /// Number of times that each message was sent to each shard (thread). The key is the connection
-    /// and the sequence number of the message.
+    /// Number of times each message was forwarded to each shard, keyed by connection and sequence
+    /// number.
     pub(crate) visits: BTreeMap<(u32, u32), [u8; 4]>,
-    /// For each shard (thread), the number of steps in its present turn, see
+    /// For each shard, the steps taken in the current event loop iteration. See
     /// [`take_steps`](gnatsd_core::meter::take_steps).
     pub(crate) turn_steps: Vec<u64>,
-    /// For each shard (thread), the highest number of steps in a turn.
+    /// For each shard, the most steps taken in any one event loop iteration.
     pub(crate) turn_steps_max: Vec<u64>,
-    /// For each shard (thread), the operations that it had begun at the end of its last turn.
+    /// For each shard, the operations left unfinished by its last event loop iteration.
     pub(crate) suspended: Vec<Suspended>,
-    /// Number of times that new options took effect, or that a shard (thread) began to stop.
+    /// Number of times a reload took effect or a shard began shutting down.
     pub(crate) disruptions: u64,
-    /// Rule that the simulated server ignores on purpose.
+    /// Bug deliberately injected into the simulated server, if any.
     pub(crate) mutant: Option<Mutant>,
     pub(crate) steps: u64,
     pub(crate) is_traced: bool,
 }
 
 impl Shared {
-    /// Creates the state at the start of a simulation. `capacity` is the size of the lanes for
-    /// interest changes and for messages.
+    /// Creates the initial simulation state. `capacity` gives the sizes of the cross-shard queues
+    /// for subscription changes and for messages.
     pub(crate) fn new(
         shards: usize,
         capacity: [usize; 2],
@@ -141,20 +141,20 @@ impl Shared {
         }
     }
 
-    /// Records the number of steps in the turn of a shard (thread) that has just ended.
+    /// Records the step count for the event loop iteration that `shard` has just finished.
     pub(crate) fn end_turn(&mut self, shard: usize) {
         let steps = self.turn_steps[shard] + take_steps();
         let most = &mut self.turn_steps_max[shard];
         *most = steps.max(*most);
     }
 
-    /// Wakes up a shard (thread) if it has announced that it sleeps.
+    /// Wakes a shard if it has announced that it is going to sleep.
     pub(crate) fn wake(&mut self, shard: usize) {
         let sleep = &mut self.sleep[shard];
         sleep.is_woken |= std::mem::take(&mut sleep.is_announced);
     }
 
-    /// Returns whether a shard (thread) has work and must not sleep.
+    /// Returns whether a shard has work and must not sleep.
     pub(crate) fn has_work(&self, shard: usize) -> bool {
         !self.control[shard].is_empty()
             || self.lanes.has_inbound(shard)
@@ -167,8 +167,8 @@ impl Shared {
         next.is_some_and(|&at| is_early || self.rollouts[at].missing == 0)
     }
 
-    /// Records that a shard (thread) has received new options. The last shard to receive them wakes
-    /// up all shards.
+    /// Records that a shard has received a new configuration. Once every shard has it, all of them
+    /// are woken.
     pub(crate) fn receive_config(&mut self, shard: usize, rollout: usize) {
         self.received_rollouts[shard].push_back(rollout);
         self.rollouts[rollout].missing -= 1;
@@ -180,7 +180,7 @@ impl Shared {
         }
     }
 
-    /// Returns new options that a shard (thread) must use from now on, if there are any.
+    /// Takes the next configuration update that `shard` must apply, if any.
     pub(crate) fn take_config(&mut self, shard: usize) -> Option<&Rollout> {
         if !self.is_config_ready(shard) {
             return None;

@@ -16,14 +16,14 @@ use crate::rng::Rng;
 /// Index of a socket in [`Sockets::all`]. It is never reused.
 pub(crate) type SocketId = usize;
 
-/// Simulated socket with the data in both directions.
+/// Simulated socket that buffers data in both directions.
 #[derive(Debug, Default)]
 pub(crate) struct Socket {
-    /// Data from the client that has not arrived at the server yet.
+    /// Data in flight from the client to the server.
     pub(crate) outgoing: VecDeque<u8>,
     /// Whether the client has closed the connection. Data that it has already sent still arrives.
     pub(crate) is_closed: bool,
-    /// Data from the client that has arrived and that the server has not read yet.
+    /// Data that has reached the server but has not been read yet.
     pub(crate) arrived: VecDeque<u8>,
     arrived_max: usize,
     /// Whether the server can see that the client has closed the connection.
@@ -42,8 +42,8 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    /// Creates an open socket. The arguments are the sizes of its receive queues at the server and
-    /// at the client, in bytes.
+    /// Creates an open socket with the given server-side and client-side receive buffer sizes, in
+    /// bytes.
     pub(crate) fn new(arrived_max: usize, to_client_max: usize) -> Self {
         Socket {
             arrived_max,
@@ -52,13 +52,13 @@ impl Socket {
         }
     }
 
-    /// Returns how many bytes from the client can arrive at the server now.
+    /// Returns how many in-flight bytes can be delivered to the server right now.
     pub(crate) fn arrivals(&self) -> usize {
         let room = self.arrived_max.saturating_sub(self.arrived.len());
         self.outgoing.len().min(room)
     }
 
-    /// Returns whether data or the end of the connection can arrive at the server now.
+    /// Returns whether data or EOF can be delivered to the server right now.
     pub(crate) fn can_arrive(&self) -> bool {
         !self.is_broken
             && !self.is_cut
@@ -66,26 +66,26 @@ impl Socket {
                 || self.is_closed && !self.is_finished && self.outgoing.is_empty())
     }
 
-    /// Returns whether nothing more from the client can arrive at the server.
+    /// Returns `true` if the server will receive nothing more from the client.
     pub(crate) fn is_done(&self) -> bool {
         self.is_broken || self.is_cut || self.is_finished
     }
 
-    /// Lets up to `bytes` bytes from the client arrive at the server. The end of the connection
-    /// arrives after the last byte.
+    /// Delivers up to `bytes` in-flight bytes to the server. If the client has closed the
+    /// connection, EOF follows the last byte.
     pub(crate) fn arrive(&mut self, bytes: usize) {
         let n = bytes.min(self.arrivals());
         self.arrived.extend(self.outgoing.drain(..n));
         self.is_finished |= self.is_closed && self.outgoing.is_empty();
     }
 
-    /// Lets the client read up to `bytes` bytes. They are appended to `into`.
+    /// Reads up to `bytes` bytes on the client side and appends them to `into`.
     pub(crate) fn read(&mut self, bytes: usize, into: &mut Vec<u8>) {
         let n = bytes.min(self.to_client.len());
         into.extend(self.to_client.drain(..n));
     }
 
-    /// Resets the connection of this socket.
+    /// Simulates a connection reset.
     pub(crate) fn kill(&mut self) {
         self.is_broken = true;
         self.outgoing.clear();
@@ -161,11 +161,11 @@ impl Socket {
     }
 }
 
-/// All sockets of a simulation.
+/// All sockets in a simulation.
 #[derive(Debug)]
 pub(crate) struct Sockets {
     pub(crate) all: Vec<Socket>,
-    /// Socket for each shard (thread) and connection key.
+    /// Socket lookup table, indexed by shard and then by connection key.
     keys: Vec<Vec<Option<SocketId>>>,
     rng: Rng,
 }
@@ -179,7 +179,7 @@ impl Sockets {
         }
     }
 
-    /// Assigns the lowest free connection key of a shard (thread) to a socket.
+    /// Attaches a socket to a shard under the lowest free connection key.
     pub(crate) fn attach(&mut self, shard: usize, socket: SocketId) -> ConnKey {
         let keys = &mut self.keys[shard];
         let at = keys.iter().position(Option::is_none).unwrap_or(keys.len());
@@ -190,7 +190,7 @@ impl Sockets {
         ConnKey(u32::try_from(at).expect("few connections"))
     }
 
-    /// Returns the socket with this connection key on a shard (thread).
+    /// Looks up a socket by shard and connection key.
     pub(crate) fn id(&self, shard: usize, key: ConnKey) -> SocketId {
         let id = self.keys[shard].get(key.0 as usize).copied().flatten();
         id.unwrap_or_else(|| panic!("{key:?} of shard {shard} was let go"))
@@ -201,15 +201,14 @@ impl Sockets {
         &mut self.all[id]
     }
 
-    /// Returns whether sockets of a shard (thread) are ready and the server has not been notified
-    /// yet.
+    /// Returns whether `shard` has ready sockets that have not been reported to it yet.
     pub(crate) fn are_some_ready(&self, shard: usize) -> bool {
         let mut used = self.keys[shard].iter().flatten();
         used.any(|&id| self.all[id].readiness() != (false, false))
     }
 
-    /// Appends the sockets of a shard that have become ready to `ready`. Each one is reported only
-    /// once until the server requests it again.
+    /// Appends a shard's newly ready sockets to `ready`. A socket is not reported again until the
+    /// server re-arms it.
     pub(crate) fn take_ready(&mut self, shard: usize, ready: &mut Vec<Ready>) {
         for (key, id) in (0..).map(ConnKey).zip(&self.keys[shard]) {
             let Some(id) = *id else {

@@ -26,27 +26,27 @@ use crate::shared::{Control, Pause, Rollout, Shared, Step};
 use crate::{oracle, plots};
 use config::{SERVER_NAME, TURN_WORKS, config, turn_work};
 
-/// Maximum number of steps in a simulation. A simulation that needs more is considered endless.
+/// Maximum number of steps before a simulation is considered livelocked.
 const STEPS_MAX: u64 = 2_000_000;
 /// Simulated duration of one step.
 const STEP: Duration = Duration::from_nanos(500);
 
-/// Options of a simulation.
+/// Settings for a simulation run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
-    /// Rule that the simulated server ignores on purpose, to test the simulator.
+    /// Bug to inject into the simulated server, to verify that the simulator detects it.
     pub mutant: Option<Mutant>,
     /// Whether to print every step of the simulation.
     pub trace: bool,
-    /// Number of shards (threads) of the simulated server. If it is `None`, it depends on the seed.
+    /// Number of shards to simulate, or `None` to derive it from the seed.
     pub shards: Option<usize>,
     /// When to stop the server. `None` if it runs until all clients have finished.
     pub stop: Option<Moment>,
-    /// When to reload the options of the server. `None` if only the clients of some plots cause
-    /// changes.
+    /// When to reload the server's configuration. With `None`, it only changes when a client script
+    /// asks for it.
     ///
-    /// Each reload sends another INFO, and replaces the permissions and limits of all connections.
-    /// The first one also removes some users.
+    /// Each reload sends a new INFO and replaces every connection's permissions and limits. The
+    /// first reload also removes some users.
     pub reload: Option<Moment>,
 }
 
@@ -65,16 +65,16 @@ impl Options {
     }
 }
 
-/// Step of a simulation at which the server is told to stop or to reload its options.
+/// Point in a simulation at which a shutdown or reload is injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// A random step. Options are reloaded at several of them.
+    /// At a random step, or at several random steps in the case of reloads.
     Random,
-    /// The step with this number.
+    /// At the given step number.
     Step(u64),
 }
 
-/// Statistics of a simulation.
+/// Statistics collected during a simulation.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tally {
     /// Number of simulated steps.
@@ -83,18 +83,17 @@ pub struct Tally {
     pub messages: u64,
     /// Number of deliveries to subscribers.
     pub copies: u64,
-    /// Number of messages sent from one shard (thread) to another.
+    /// Number of messages sent from one shard to another.
     pub crossed: u64,
-    /// Number of times that a connection waited because a queue between shards (threads) was full.
+    /// Number of times that a connection waited because a queue between shards was full.
     pub lane_stalls: u64,
     /// Number of messages that were reassigned to another member of a queue group.
     pub rechosen: u64,
     /// Number of times that the server slowed down a publisher.
     pub slowed: u64,
-    /// Situations in which new options took effect, or in which another shard (thread) began to
-    /// stop.
+    /// What the shards were doing when a reload took effect or a shutdown began.
     pub coverage: Coverage,
-    /// Hash of all deliveries. It shows whether two simulations had the same result.
+    /// Hash of all deliveries, used to check that two simulations had the same outcome.
     pub digest: u64,
 }
 
@@ -116,16 +115,16 @@ impl Tally {
 /// Phase of a simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// The simulated clients run their scripts.
+    /// The simulated clients are running their scripts.
     Active,
     /// The client scripts have ended, and every client has sent a last PING.
     Quiet,
     /// The simulation is idle. The value is the number of heartbeats since the last PING.
     Idle(usize),
-    /// Test clients on all shards (threads) have sent requests, to check whether the shards know
-    /// the current subscriptions.
+    /// Probe requests have been sent from every shard to check that its view of the subscriptions
+    /// is up to date.
     Probed,
-    /// The test requests are finished. The value is the number of heartbeats since then.
+    /// The final probe requests have completed. The value is the number of heartbeats since then.
     Over(usize),
     /// The server was told to stop while its clients were active.
     Stopping,
@@ -141,18 +140,18 @@ pub(crate) struct World {
     history: History,
     schedule: Schedule,
     phase: Phase,
-    /// Index of the connection in the recorded history, for each socket.
+    /// Maps each socket to its connection's index in the history.
     conns: Vec<usize>,
-    /// Shard (thread) of each connection.
+    /// Maps each connection to its shard.
     conn_shards: Vec<usize>,
-    /// Data from clients arrives immediately with a probability of 1 in this number.
+    /// Odds (1 in N) that client data reaches the server without delay.
     instant_arrival_one_in: usize,
     socket_sizes: Vec<usize>,
     /// Step at which the server is told to stop. Empty if it runs until the end.
     stops_at: Vec<u64>,
-    /// Steps at which the options are reloaded.
+    /// Steps at which the server reloads its configuration.
     reloads_at: Vec<u64>,
-    /// Work budget for a turn of each shard (thread).
+    /// Each shard's work budget per event loop iteration.
     turn_works: Vec<usize>,
     findings: Vec<Finding>,
     tally: Tally,
@@ -288,8 +287,8 @@ impl World {
         }
     }
 
-    /// Sends new options to all shards (threads), so that clients may no longer publish or
-    /// subscribe to `subject`. Does nothing if the server is stopping.
+    /// Reconfigures all shards to revoke publish or subscribe permission for `subject`. Does
+    /// nothing if the server is shutting down.
     fn change_options(&mut self, subject: &str, is_publish: bool, keeps_users: bool) {
         if self.phase == Phase::Stopping {
             return;
@@ -401,8 +400,8 @@ impl World {
     }
 }
 
-/// Marks the clients whose messages may be delivered over several turns. `turn_works` contains the
-/// work budget of each shard (thread).
+/// Flags the clients whose messages may take several event loop iterations to deliver. `turn_works`
+/// holds each shard's work budget.
 fn mark_long_deliveries(scenario: &mut Scenario, turn_works: &[usize]) {
     for plan in &mut scenario.plans {
         let is_small = turn_works[plan.shard] < TURN_WORKS[0];
@@ -431,7 +430,7 @@ fn steps_of(moment: Option<Moment>, count_max: usize, rng: &mut Rng) -> Vec<u64>
     }
 }
 
-/// Lets some clients log in as users that the first reload removes. Their connections then end.
+/// Makes some clients log in as temporary users, so that the first reload disconnects them.
 fn add_temporary_users(scenario: &mut Scenario, rng: &mut Rng) {
     // The messages of these groups must be distributed evenly until the end.
     if !scenario.distributions.is_empty() {
@@ -443,8 +442,7 @@ fn add_temporary_users(scenario: &mut Scenario, rng: &mut Rng) {
     }
 }
 
-/// Returns the plan of a client that sends requests at the end of the simulation. There is one on
-/// each shard (thread).
+/// Returns the plan for a shard's probe client, which sends requests at the end of the simulation.
 fn probe_plan(shard: usize) -> Plan {
     Plan {
         shard,

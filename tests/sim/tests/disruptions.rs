@@ -3,7 +3,7 @@
 
 use gnatsd_sim::{Event, Moment, Options, Summary, run, run_each_step, run_many};
 
-/// Number of shards (threads) of the largest simulated server.
+/// Maximum number of shards in a simulated server.
 const SHARDS_MAX: u32 = 4;
 
 #[track_caller]
@@ -12,8 +12,8 @@ fn assert_without_faults(summary: &Summary) {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-/// Checks that the events happened before each step of a turn, on each shard (thread), and while
-/// operations of all kinds were suspended.
+/// Asserts that the injected reloads or shutdowns hit every event loop step on every shard, and
+/// every kind of unfinished operation.
 #[track_caller]
 fn assert_covered(summary: &Summary) {
     let coverage = summary.tally.coverage;
@@ -57,7 +57,7 @@ fn nothing_confirmed_is_lost_when_the_server_stops_during_a_reload() {
     assert_covered(&summary);
 }
 
-/// Repeats short simulations and stops or reloads the server at every step, one after the other.
+/// Replays short simulations, injecting a shutdown or reload at each step in turn.
 #[test]
 fn server_may_stop_or_reload_at_every_step() {
     const STEPS_MAX: u64 = 1_000;

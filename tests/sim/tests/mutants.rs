@@ -5,12 +5,11 @@ use gnatsd_core::engine::Mutant;
 use gnatsd_sim::history::Fault;
 use gnatsd_sim::{MUTANTS, Options, run_many};
 
-/// Maximum number of simulations that may be needed to detect a mutant, which is a server that
-/// ignores one of its rules.
+/// Maximum number of seeds within which an injected bug must be detected.
 const SEEDS_MAX: u64 = 1_000;
 
-/// Checks that the simulator detects a server that ignores one of its rules, and finds one of the
-/// expected `faults`. The first seed is `from`, which is close to one that is known to detect it.
+/// Asserts that the simulator reports the injected bug `mutant` as one of `faults`. The search
+/// starts at seed `from`, which is close to a seed known to expose the bug.
 #[track_caller]
 fn assert_found(mutant: Mutant, from: u64, faults: &[Fault]) {
     let options = Options::default().with_mutant(mutant);

@@ -17,9 +17,9 @@ fn promises_hold() {
     assert!(tally.slowed > 30, "{tally:?}");
 }
 
-/// Checks seeds that once found a fault: a shard (thread) that never slept, a queue message that
-/// was reassigned with outdated interest, and a false status 503. They only test this as long as
-/// the simulator makes the same choices for a seed.
+/// Replays seeds that exposed past bugs: a shard that never slept, a queue message redirected using
+/// stale subscriptions, and a spurious 503 status. The seeds only cover these bugs as long as the
+/// simulator's random choices stay the same.
 #[test]
 fn seeds_of_fixed_faults_pass() {
     for seed in [226, 1808, 2808, 29_188, 43_685] {

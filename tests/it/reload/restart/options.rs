@@ -7,32 +7,31 @@ use std::fmt::{self, Display, Write as _};
 
 use Kind::{Block, Users, Word};
 
-/// Names of all options that a reload can change, one option per line: the path of its block, its
-/// keys, and its default value.
+/// List of all reloadable options. Each line gives an option's block path, keys and default value.
 const OPTIONS: &str = include_str!("../options.txt");
 
 /// bcrypt hash of [`PASSWORDS`]`[0]` with the minimum cost.
 const HASH: &str = "\"$2a$04$abcdefghijklmnopqrstuuLZYjhNQAOdpbzt4WxWlUHjv1wsyH5DG\"";
-/// Names of users. The client certificates of the tests contain the first one.
+/// Test user names. The first one also appears in the client certificates.
 pub(super) const USERS: [&str; 3] = ["a", "b", "c"];
-/// Passwords and tokens of clients.
+/// Secrets that test clients use as passwords and tokens.
 pub(super) const PASSWORDS: [&str; 2] = ["s3cret", "other"];
 
-/// Kind of an option's values.
+/// Describes the values that a configuration option can take.
 #[derive(Clone, Copy, Debug)]
 enum Kind {
-    /// The value is one of these texts. [`Files`](super::server::Files) replaces names such as
-    /// `@NAME@` in it.
+    /// One of the given strings. [`Files`](super::server::Files) expands placeholders such as
+    /// `@NAME@`.
     Word(&'static [&'static str]),
-    /// Block with the options of this path.
+    /// Nested block containing the options under the given path.
     Block(&'static str),
     /// List of users.
     Users,
 }
 
-/// Boolean values in different forms.
+/// Various spellings of boolean values.
 const BOOL: Kind = Word(&["true", "false", "yes", "off"]);
-/// Subjects for permissions.
+/// Subjects to use in generated permission rules.
 const SUBJECTS: Kind = Word(&[
     "foo",
     "[foo, \"req.*\"]",
@@ -42,7 +41,7 @@ const SUBJECTS: Kind = Word(&[
     "[bar, inbox]",
 ]);
 
-/// Returns the kind of an option's values. `default` is its default value.
+/// Returns the kind of value that an option takes, given its block path, name and default.
 fn kind(path: &str, name: &str, default: &str) -> Option<Kind> {
     Some(match (path, name) {
         ("tls", "verify_cert_and_check_known_urls") => Word(&["false"]),
@@ -113,7 +112,7 @@ fn kind(path: &str, name: &str, default: &str) -> Option<Kind> {
     })
 }
 
-/// Returns the kind of the values of an option in the `cluster` block.
+/// Returns the kind of value that a `cluster` option takes.
 fn cluster_kind(name: &str) -> Option<Kind> {
     Some(match name {
         "authorization" => Word(&["{ user: r, password: s }", "{ timeout: 3 }"]),
@@ -125,7 +124,7 @@ fn cluster_kind(name: &str) -> Option<Kind> {
     })
 }
 
-/// Option as [`OPTIONS`] lists it.
+/// Parsed entry from [`OPTIONS`].
 struct Listed {
     path: &'static str,
     keys: Vec<&'static str>,
@@ -154,12 +153,12 @@ fn every_option_has_a_generator() {
     assert!(names.is_empty(), "add a line in `kind` for {names:?}");
 }
 
-/// Option with its value.
+/// Configuration option and its value.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Setting {
-    /// First name of the option.
+    /// The option's canonical name.
     name: &'static str,
-    /// Name that the configuration uses.
+    /// Name or alias under which the option appears in the configuration.
     key: &'static str,
     value: Value,
 }
@@ -171,7 +170,7 @@ enum Value {
     List(Vec<Vec<Setting>>),
 }
 
-/// Configuration or block.
+/// List of settings that make up a configuration or a nested block.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Config(pub(super) Vec<Setting>);
 
@@ -180,12 +179,12 @@ impl Config {
         self.0.iter().find(|setting| setting.name == name)
     }
 
-    /// Returns whether the option is in this configuration.
+    /// Returns whether this configuration sets the option `name`.
     pub(super) fn has(&self, name: &str) -> bool {
         self.find(name).is_some()
     }
 
-    /// Returns whether the option is in this block.
+    /// Returns whether `block` sets the option `name`.
     pub(super) fn has_option(&self, block: &str, name: &str) -> bool {
         match self.find(block).map(|setting| &setting.value) {
             Some(Value::Block(settings)) => settings.iter().any(|setting| setting.name == name),
@@ -193,8 +192,8 @@ impl Config {
         }
     }
 
-    /// Returns the value of an option in a block, as it is written. The path of the whole
-    /// configuration is empty.
+    /// Returns the literal value of option `name` in `block`. Pass an empty `block` for top-level
+    /// options.
     pub(super) fn word(&self, block: &str, name: &str) -> Option<&'static str> {
         let settings = match self.find(block).map(|setting| &setting.value) {
             Some(Value::Block(settings)) => settings,
@@ -208,7 +207,7 @@ impl Config {
         }
     }
 
-    /// Returns all configurations that have one setting less.
+    /// Returns every configuration obtained by removing a single setting.
     pub(super) fn smaller(&self) -> Vec<Config> {
         smaller(&self.0).into_iter().map(Config).collect()
     }
@@ -278,7 +277,7 @@ impl Display for Setting {
     }
 }
 
-/// Source of random configurations that can be repeated (xorshift).
+/// Reproducible generator of random configurations, based on xorshift.
 pub(super) struct Random(pub(super) u64);
 
 impl Random {
@@ -293,7 +292,7 @@ impl Random {
         items[self.below(items.len())]
     }
 
-    /// Returns a random configuration. Half of them have much in common with `last`.
+    /// Generates a random configuration. Half of the time, it is a variation of `last`.
     pub(super) fn config(&mut self, last: &Config, has_cluster: bool) -> Config {
         let mut config = self.block("");
         if self.below(2) == 0 {
@@ -383,7 +382,7 @@ impl Random {
         }
     }
 
-    /// Keeps one of the ways to log in, which exclude each other.
+    /// Removes all but one of the mutually exclusive authentication methods.
     fn choose_login(&mut self, settings: &mut Vec<Setting>) {
         let ways: [&[&str]; 4] = [&["user", "password"], &["token"], &["users"], &["users"]];
         let kept = self.choose(&ways);
@@ -393,8 +392,8 @@ impl Random {
         });
     }
 
-    /// Removes options that exclude others or need them. A few conflicts stay, because the server
-    /// must refuse them in the same way.
+    /// Removes options that conflict or lack a prerequisite. A few conflicts are kept, to check
+    /// that reload and startup reject them alike.
     fn remove_conflicts(&mut self, settings: &mut Vec<Setting>) {
         if self.below(20) == 0 {
             return;

@@ -10,7 +10,7 @@ use super::options::{PASSWORDS, USERS};
 use super::server::{Files, Subject};
 use crate::support::{RawClient, http};
 
-/// Fields of INFO and of monitoring pages that differ between servers with equal options.
+/// INFO and monitoring fields that vary even between identically configured servers.
 const VOLATILE: &str = "server_id id server_name client_id client_ip port http_port https_port now start \
     uptime mem cores cpu connections total_connections slow_consumers slow_consumer_stats in_msgs out_msgs \
     in_bytes out_bytes in_client_msgs in_client_bytes out_client_msgs out_client_bytes subscriptions \
@@ -18,11 +18,11 @@ const VOLATILE: &str = "server_id id server_name client_id client_ip port http_p
     cluster_port tls_cert_not_after connect_urls ip \
     routes remotes num_routes client_memory closed_for_memory refused_subscriptions";
 
-/// Name of a client certificate of the tests that identifies a user.
+/// Name of the test client certificate that maps to a user.
 const KNOWN: &str = "certificate of x";
-/// Subjects that each client uses.
+/// Subjects that each probe client subscribes and publishes to.
 const SUBJECTS: [&str; 5] = ["foo", "bar", "req.a", "req.secret", "inbox"];
-/// First subscription ID of a client that is connected during a reload.
+/// First subscription ID used by clients that stay connected across a reload.
 const EARLY_SID: usize = 100;
 /// Error that a client gets if there are too many connections.
 const TOO_MANY: &str = "-ERR 'Maximum Connections Exceeded'";
@@ -30,7 +30,8 @@ const TOO_MANY: &str = "-ERR 'Maximum Connections Exceeded'";
 /// Results of all probes, by name.
 pub(super) type Answers = BTreeMap<String, String>;
 
-/// Credentials of a client, as fields of CONNECT. `NKEY` stands for a signature of the nonce.
+/// Returns the credentials to try, as CONNECT fields. `NKEY` is a placeholder for the nonce
+/// signature.
 pub(super) fn credentials() -> Vec<String> {
     let mut all = vec!["{}".to_owned(), "NKEY".to_owned()];
     for secret in PASSWORDS {
@@ -43,8 +44,8 @@ pub(super) fn credentials() -> Vec<String> {
     all
 }
 
-/// Connects a client. `tls` is the name of its TLS options, or `None` for a connection without TLS.
-/// Returns the client with the content of INFO, or the reason if there is no INFO.
+/// Connects a client using the TLS configuration named `tls`, or plain TCP for `None`. Returns the
+/// client and the server's INFO, or the reason no INFO arrived.
 fn connect(subject: &Subject, tls: Option<&str>) -> Result<(RawClient, Value), String> {
     let mut client = RawClient::connect_without_info(subject.clients);
     let is_first = subject.is_handshake_first();
@@ -103,7 +104,8 @@ fn exchange(client: &mut RawClient, operations: &str) -> (String, bool) {
     (text, false)
 }
 
-/// Subscribes to all subjects, also in queue groups, and publishes to them. Returns all responses.
+/// Subscribes to every test subject, with and without a queue group, and publishes to each. Returns
+/// all responses.
 fn converse(client: &mut RawClient) -> String {
     let mut operations = String::new();
     for (at, subject) in SUBJECTS.iter().enumerate() {
@@ -131,12 +133,13 @@ fn converse(client: &mut RawClient) -> String {
     )
 }
 
-/// Returns how clients reach the server: over TLS if it is enabled.
+/// Returns the name of the default client TLS configuration, or `None` if the server has TLS
+/// disabled.
 fn usual_way(subject: &Subject) -> Option<&'static str> {
     subject.has_tls().then_some(KNOWN)
 }
 
-/// Probes a server.
+/// Runs all probes against a server and returns the results.
 pub(super) fn answers(subject: &mut Subject, files: &Files) -> Answers {
     let mut answers = Answers::new();
     let usual = usual_way(subject);
@@ -166,7 +169,7 @@ pub(super) fn answers(subject: &mut Subject, files: &Files) -> Answers {
     answers
 }
 
-/// Connects with and without TLS and client certificates.
+/// Records how the server responds to connections with and without TLS and client certificates.
 fn add_ways(subject: &Subject, files: &Files, login: &str, answers: &mut Answers) {
     let ways = subject
         .tls
@@ -191,7 +194,7 @@ fn add_ways(subject: &Subject, files: &Files, login: &str, answers: &mut Answers
     }
 }
 
-/// Exceeds the limits for messages and lines.
+/// Records how the server responds to oversized messages and control lines.
 fn add_limits(subject: &Subject, files: &Files, login: &str, answers: &mut Answers) {
     let usual = usual_way(subject);
     let payload = |size: usize| format!("PUB foo {size}\r\n{}\r\n", "x".repeat(size));
@@ -220,7 +223,7 @@ fn add_limits(subject: &Subject, files: &Files, login: &str, answers: &mut Answe
     }
 }
 
-/// Connects more clients than some configurations allow.
+/// Probes the connection limit by opening more connections than some configurations allow.
 fn add_connections(subject: &Subject, files: &Files, login: &str, answers: &mut Answers) {
     let usual = usual_way(subject);
     let mut clients: Vec<_> = (0..6)
@@ -234,7 +237,7 @@ fn add_connections(subject: &Subject, files: &Files, login: &str, answers: &mut 
     answers.insert("serves 6 clients".to_owned(), (served == 6).to_string());
 }
 
-/// Requests the monitoring pages, and INFO for other servers.
+/// Records the server's monitoring responses and the INFO that it sends to cluster peers.
 fn add_pages(subject: &Subject, answers: &mut Answers) {
     if let Some(address) = subject.routes {
         let mut client = Some(RawClient::connect_without_info(address));
@@ -283,7 +286,7 @@ fn add_fields(name: &str, mut fields: Value, answers: &mut Answers) {
     }
 }
 
-/// Adds the log's destination, its format and its lines about a client to `answers`.
+/// Records where the server logs, in what format, and what it logs about a client.
 fn add_log(subject: &mut Subject, files: &Files, login: &str, answers: &mut Answers) {
     let mark = "re-open";
     if let Ok((mut client, info)) = connect(subject, usual_way(subject)) {
@@ -341,17 +344,17 @@ fn add_files(subject: &Subject, answers: &mut Answers) {
     }
 }
 
-/// Client that is connected during a reload.
+/// Client that stays connected across a reload.
 pub(super) struct EarlyClient {
     credentials: String,
-    /// Whether the client can prove who it is. It cannot if it uses an nkey, but got no nonce.
+    /// Whether the client can prove its identity. `false` for an nkey client that received no nonce
+    /// to sign.
     has_signature: bool,
     has_tls: bool,
     client: RawClient,
 }
 
-/// Connects a client with each of the credentials that the server accepts. They subscribe to all
-/// subjects.
+/// Connects one client per accepted set of credentials and subscribes it to every test subject.
 pub(super) fn early_clients(subject: &Subject, files: &Files) -> Vec<EarlyClient> {
     let mut clients = Vec::new();
     for credentials in credentials() {
@@ -375,10 +378,10 @@ pub(super) fn early_clients(subject: &Subject, files: &Files) -> Vec<EarlyClient
     clients
 }
 
-/// Compares what a client that was connected during the reload may do with what a new client may
-/// do. Returns the difference.
+/// Checks that a client connected before a reload has the same permissions as a new client. Returns
+/// the difference, if any.
 ///
-/// `before` are the answers before the reload, and `now` those after it.
+/// `before` and `now` are the probe results from before and after the reload.
 pub(super) fn difference_of_early(
     early: EarlyClient,
     subject: &Subject,

@@ -19,18 +19,18 @@ use crate::reload::RELOAD_TIMEOUT;
 use crate::support::certs;
 use crate::support::{Authority, Driver, Identity, Nkey, Server, TlsClient, wait_until};
 
-/// How often the server is checked while a test waits for it.
+/// Polling interval while waiting for the server.
 const POLL_TIME: Duration = Duration::from_millis(20);
 
 /// Certificates and other values that the configurations refer to.
 pub(super) struct Files {
-    /// Two authorities, each with a certificate for the server.
+    /// Two named certificate authorities, each with a server certificate.
     authorities: [(&'static str, Authority, Identity); 2],
-    /// TLS options of clients, by name.
+    /// Client TLS options, keyed by name.
     clients: BTreeMap<&'static str, TlsClient>,
     pin: String,
     pub(super) nkey: Nkey,
-    /// Address that the server tries to open a route to. Nobody answers there.
+    /// Listener that stands in for a cluster peer and never responds.
     peer: TcpListener,
 }
 
@@ -69,7 +69,7 @@ impl Files {
         }
     }
 
-    /// Returns the text of a configuration.
+    /// Renders a configuration as text, expanding its placeholders.
     fn text(&self, config: &Config) -> String {
         let peer = self.peer.local_addr().expect("an address");
         let text = config.to_string().replace("@PIN@", &self.pin);
@@ -77,7 +77,7 @@ impl Files {
             .replace("@PEER@", &peer.to_string())
     }
 
-    /// Returns the name of a certificate in DER form: that of its authority.
+    /// Returns the name of the authority that issued a DER-encoded server certificate.
     pub(super) fn name_of(&self, certificate: &[u8]) -> &'static str {
         let mut all = self.authorities.iter();
         let found = all.find(|(_, _, identity)| &*identity.certificate == certificate);
@@ -85,23 +85,23 @@ impl Files {
     }
 }
 
-/// Log text by the place where it was written.
+/// Log output, keyed by destination.
 pub(super) type Log = BTreeMap<String, String>;
 
-/// Server that runs with a random configuration.
+/// Server under test, running a random configuration.
 pub(super) struct Subject {
     pub(super) server: Server,
-    /// Configuration in use.
+    /// The server's current configuration.
     pub(super) config: Config,
-    /// Address for clients.
+    /// Address that clients connect to.
     pub(super) clients: SocketAddr,
     /// Address of the monitoring port, if there is one.
     pub(super) monitor: Option<SocketAddr>,
-    /// Address for routes, if there is a cluster.
+    /// Address that cluster peers connect to, if clustering is enabled.
     pub(super) routes: Option<SocketAddr>,
-    /// TLS configurations of clients, by name. They keep their session tickets during a reload.
+    /// Client TLS configurations, keyed by name. They retain their session tickets across reloads.
     pub(super) tls: BTreeMap<&'static str, Arc<ClientConfig>>,
-    /// Warnings about the configuration, from their position in the file on.
+    /// Logged configuration warnings, each trimmed to its file position and message.
     pub(super) warnings: BTreeSet<String>,
     notifications: UnixDatagram,
     syslog: Arc<Mutex<String>>,
@@ -110,7 +110,7 @@ pub(super) struct Subject {
 }
 
 impl Subject {
-    /// Starts a server.
+    /// Starts a server with the given configuration.
     ///
     /// # Errors
     /// Returns the log if the server refuses the configuration.
@@ -160,7 +160,7 @@ impl Subject {
         Ok(subject)
     }
 
-    /// Reloads another configuration.
+    /// Reloads the server with a new configuration.
     ///
     /// # Errors
     /// Returns the log if the server refuses the configuration.
@@ -270,7 +270,7 @@ impl Drop for Subject {
     }
 }
 
-/// Finds the address behind `text` in the last line that contains it.
+/// Parses the address that follows `text` in the last matching log line.
 fn address(log: &Log, text: &str) -> Option<SocketAddr> {
     let lines = log.values().flat_map(|log| log.lines());
     let line = lines
@@ -281,7 +281,7 @@ fn address(log: &Log, text: &str) -> Option<SocketAddr> {
     address.replace("localhost", "127.0.0.1").parse().ok()
 }
 
-/// Runs a mock syslog server on this socket. It ends with the test program.
+/// Spawns a mock syslog server on the Unix socket at `path`. It runs until the test process exits.
 fn collect_syslog(path: &Path) -> Arc<Mutex<String>> {
     let listener = UnixListener::bind(path).expect("a socket");
     let log = Arc::new(Mutex::new(String::new()));

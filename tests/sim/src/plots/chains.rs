@@ -18,7 +18,7 @@ enum Op {
 
 use Op::{Ping, Pub, Sub, Unsub};
 
-/// Kind of the subscriptions in a [`Chain`] of reactions.
+/// Kind of subscription used in a [`Chain`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     Literal,
@@ -26,22 +26,22 @@ enum Form {
     Group,
 }
 
-/// Marker that stands for a PONG in place of a message subject.
+/// Pseudo-subject that represents a PONG.
 const PONG: &str = "PONG";
 
-/// Client, and what it reads: the subject of a message, or [`PONG`].
+/// Receive event: a client and the subject it received, or [`PONG`].
 type Read = (char, &'static str);
 
 /// Sequence of operations in which clients react to each other. Each client is identified by a
 /// letter.
 struct Chain {
     name: &'static str,
-    /// Shard (thread) of each client, relative to a random first one.
+    /// Each client's shard, as an offset from a randomly chosen base shard.
     client_shards: &'static [(char, usize)],
     /// Subscriptions that exist when the chain starts.
     subs: &'static [(char, &'static str)],
     start: &'static [(char, &'static [Op])],
-    /// Operations that follow when a client has read a certain message or a PONG.
+    /// Operations triggered when a client receives a given message or a PONG.
     react: &'static [(Read, &'static [(char, Op)])],
 }
 
@@ -177,8 +177,8 @@ const CHAINS: &[Chain] = &[
 ];
 
 impl PlotBuilder<'_> {
-    /// Adds clients that publish as soon as they learn of a new subscription. Several of them use
-    /// the same shard (thread), so it reads their messages in the middle of its work.
+    /// Adds clients that publish as soon as a new subscription is confirmed. They share a shard, so
+    /// their messages arrive while that shard is busy.
     pub(super) fn eager(&mut self) -> &'static str {
         let first = self.rng.below(self.shards);
         let kind = random_kind(self.rng);
@@ -261,9 +261,8 @@ impl PlotBuilder<'_> {
         chain.name
     }
 
-    /// Adds one round of a [`Chain`]. `pause` decides what the clients wait for after they have
-    /// started it: until the simulation is idle (0), until they have read a PONG (1), or nothing
-    /// (2).
+    /// Adds one round of a [`Chain`]. `pause` selects what the clients wait for after starting the
+    /// round: an idle simulation (0), a PONG (1) or nothing (2).
     fn add_round(
         &mut self,
         chain: &Chain,
@@ -319,7 +318,7 @@ impl PlotBuilder<'_> {
     }
 }
 
-/// Clients of a [`Chain`] by their letters.
+/// Maps the letters used in a [`Chain`] to client IDs.
 struct Clients(Vec<(char, ClientId)>);
 
 impl Clients {
@@ -332,10 +331,10 @@ impl Clients {
 /// Subjects of the messages and subscriptions in a [`Chain`].
 struct Subjects {
     prefix: String,
-    /// Whether all rounds share their subjects, instead of having their own. Shared subjects test
-    /// subscriptions that come and go.
+    /// Whether all rounds reuse the same subjects, which exercises repeated subscribing and
+    /// unsubscribing.
     is_same: bool,
-    /// Kind of the subscriptions. Shards announce each kind to each other in a different way.
+    /// Kind of subscription to create. Each kind is propagated between shards differently.
     form: Form,
 }
 
@@ -349,7 +348,7 @@ impl Subjects {
         }
     }
 
-    /// Returns the subject of a message.
+    /// Returns the full subject for `name` in the given round.
     fn subject(&self, name: &str, round: usize) -> String {
         match self.form {
             Form::Pattern => self.stem(name, round) + ".x",

@@ -5,11 +5,11 @@ use crate::history::ConnKind;
 use crate::scenario::{Action, ClientId, Trigger, publish, random_kind, sub};
 
 impl PlotBuilder<'_> {
-    /// Adds subscribers that lose the permission for one subject after the other.
+    /// Adds subscribers whose permissions are revoked one subject at a time.
     ///
-    /// The options change as soon as a publisher has read a PONG, so earlier messages must still
-    /// arrive. The first subscriber that notices the change makes others publish. Nobody may
-    /// receive these messages, and a new connection must get the new INFO.
+    /// Each revocation follows a publisher's PONG, so earlier messages must still arrive. Once a
+    /// subscriber notices the revocation, other clients publish again. Those messages must not be
+    /// delivered, and new connections must get the updated INFO.
     pub(super) fn revocations(&mut self) -> &'static str {
         self.scenario.has_permissions = true;
         if self.rng.once_in(3) {
@@ -60,10 +60,10 @@ impl PlotBuilder<'_> {
         "revocations"
     }
 
-    /// Adds publishers that lose the permission for one subject after the other.
+    /// Adds publishers whose permissions are revoked one subject at a time.
     ///
-    /// The first publisher that notices a change makes the others publish. Nobody may receive these
-    /// messages, although the subscriptions stay.
+    /// Once one publisher notices a revocation, the others publish. Their messages must not be
+    /// delivered, even though the subscriptions still exist.
     fn refusals(&mut self) -> &'static str {
         let mut add_clients = |most| -> Vec<ClientId> {
             let count = self.rng.between(2, most);

@@ -5,8 +5,8 @@ use crate::history::ConnKind;
 use crate::scenario::{Action, queue_sub, random_kind, unsub};
 
 impl PlotBuilder<'_> {
-    /// Adds a client with very many subscriptions that does not receive its own messages, and other
-    /// subscribers that come and go while it publishes.
+    /// Adds a publisher with echo disabled and a large number of subscriptions. Other subscribers
+    /// come and go while it publishes.
     pub(super) fn crowd(&mut self) -> &'static str {
         let subject = self.name("crowd");
         let kind = ConnKind {

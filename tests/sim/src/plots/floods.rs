@@ -94,7 +94,7 @@ impl PlotBuilder<'_> {
         "slow-readers"
     }
 
-    /// Adds two clients on different shards (threads) that send many messages to each other.
+    /// Adds two clients on different shards that send many messages to each other.
     pub(super) fn both_flood(&mut self) -> &'static str {
         let first = self.rng.below(self.shards);
         let mut all_clients = Vec::new();

@@ -7,7 +7,7 @@ use crate::scenario::{
 };
 
 impl PlotBuilder<'_> {
-    /// Adds a queue group whose members change while messages are on their way.
+    /// Adds a queue group whose membership changes while messages are in flight.
     pub(super) fn group(&mut self) -> &'static str {
         let (group, subject) = (self.name("group"), self.name("work"));
         let mut all_clients = Vec::new();
@@ -45,7 +45,7 @@ impl PlotBuilder<'_> {
         "group"
     }
 
-    /// Adds a member of a queue group. Unless it is staying, it may unsubscribe after some
+    /// Adds a queue group member. Unless `is_staying` is set, it may unsubscribe after a few
     /// messages.
     fn member(&mut self, subject: &str, group: &str, is_staying: bool) -> ClientId {
         let kind = random_kind(self.rng);
@@ -84,7 +84,7 @@ impl PlotBuilder<'_> {
         client
     }
 
-    /// Lets members of a queue group unsubscribe and subscribe again, and some of them disconnect.
+    /// Makes queue group members unsubscribe and resubscribe, and disconnects some of them.
     fn leave_and_join(&mut self, clients: &[ClientId], subject: &str, group: &str) {
         // Messages can be lost when a client disconnects, so most plots only unsubscribe.
         let is_calm = !self.rng.once_in(4);
@@ -109,9 +109,9 @@ impl PlotBuilder<'_> {
         }
     }
 
-    /// Adds a queue group whose members change while another shard (thread) is slow. Shards
-    /// announce removed members only when all queues between them have room. The other shards
-    /// therefore still choose members that have left.
+    /// Adds a queue group whose members leave while an unrelated shard is slow. Departures are only
+    /// announced once every cross-shard queue has room, so other shards keep picking members that
+    /// have already left.
     pub(super) fn exodus(&mut self) -> &'static str {
         let (group, subject) = (self.name("group"), self.name("work"));
         let slow_shard = self.rng.below(self.shards);
@@ -171,8 +171,8 @@ impl PlotBuilder<'_> {
         "exodus"
     }
 
-    /// Adds a queue group with the publisher as a member. If its echo is off, its own subscriptions
-    /// must not affect the distribution among the other members.
+    /// Adds a queue group that includes the publisher. With echo disabled, the publisher's
+    /// subscriptions must not skew the distribution among the other members.
     pub(super) fn weights(&mut self) -> &'static str {
         let (group, subject) = (self.name("group"), self.name("work"));
         let no_echo = !self.rng.once_in(3);
@@ -232,7 +232,7 @@ impl PlotBuilder<'_> {
         "weights"
     }
 
-    /// Adds subscriptions that end after a number of messages from several publishers.
+    /// Adds subscriptions with an auto-unsubscribe limit, fed by several publishers.
     pub(super) fn maxima(&mut self) -> &'static str {
         let subject = self.name("m");
         let mut all_clients = Vec::new();

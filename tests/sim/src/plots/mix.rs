@@ -108,7 +108,7 @@ impl PlotBuilder<'_> {
         }
     }
 
-    /// Adds a random action that follows when `client` has read the `trigger`.
+    /// Adds a random action to run when `client` receives `trigger`.
     fn push_random_reaction(
         &mut self,
         client: ClientId,

@@ -25,7 +25,7 @@ struct PlotBuilder<'a> {
 }
 
 impl PlotBuilder<'_> {
-    /// Adds a client on a random shard (thread).
+    /// Adds a client on a random shard.
     fn client(&mut self, kind: ConnKind) -> ClientId {
         let shard = self.rng.below(self.shards);
         self.scenario.add_client(shard, kind)
@@ -35,7 +35,7 @@ impl PlotBuilder<'_> {
         self.scenario.push_action(client, act);
     }
 
-    /// Adds a message of random length to the script of a client.
+    /// Appends a publish with a random payload size to a client's script.
     fn publish(&mut self, client: ClientId, subject: &str) {
         let act = crate::scenario::publish(self.rng, subject);
         self.scenario.push_action(client, act);
@@ -45,7 +45,7 @@ impl PlotBuilder<'_> {
         self.scenario.push_action(client, Action::Ping(0));
     }
 
-    /// Makes clients wait until all their earlier actions are in effect.
+    /// Makes clients wait until all their earlier actions have taken effect.
     fn wait_until_idle(&mut self, clients: &[ClientId]) {
         for &client in clients {
             self.scenario.push_action(client, Action::Ping(0));

@@ -7,8 +7,8 @@ use crate::history::{Fault, Finding, Sub};
 use crate::rng::Rng;
 use crate::shared::Pause;
 
-/// Number of steps that any turn may have, in addition to one for each unit of the work budget. An
-/// operation that has begun is finished, even if it exceeds the budget.
+/// Number of steps by which an event loop iteration may exceed its work budget, at one step per
+/// budget unit. The slack is needed because an operation, once started, runs to completion.
 const TURN_STEPS_BASE: u64 = 2_000;
 
 impl World {
@@ -54,11 +54,11 @@ impl World {
         }
     }
 
-    /// Checks how often messages were sent to a shard (thread).
+    /// Checks that no message was forwarded to a shard more often than necessary.
     ///
-    /// A shard may receive a message once for all plain subscriptions, and once for each queue
-    /// group. The message may come back for each member that has joined a group there. If the
-    /// simulation was idle when the message was sent, it must only go to shards with subscribers.
+    /// A shard may receive a message once for all plain subscriptions and once per queue group. It
+    /// may receive it again for each member that joined a group on that shard. A message sent while
+    /// the simulation was idle must only go to shards with subscribers.
     pub(super) fn check_visits(&mut self, findings: &mut Vec<Finding>) {
         let shared = self.shared.borrow();
         let history = &self.history;
@@ -114,7 +114,7 @@ impl World {
         }
     }
 
-    /// Checks that no turn of a shard (thread) had too many steps.
+    /// Checks that no shard took too many steps in a single event loop iteration.
     pub(super) fn check_turns(&mut self, findings: &mut Vec<Finding>) {
         if self.scenario.has_permissions {
             // New options also change the budgets.
@@ -132,8 +132,8 @@ impl World {
         }
     }
 
-    /// Records what the shards (threads) other than `shard` are doing, because new options have
-    /// just taken effect, or `shard` has begun to stop.
+    /// Records what the other shards are doing when `shard` applies a reload or begins shutting
+    /// down.
     pub(super) fn record_coverage(&mut self, shard: usize) {
         let shared = self.shared.borrow();
         for (at, other) in self.shards.iter().enumerate() {

@@ -172,7 +172,7 @@ impl World {
         }
     }
 
-    /// Parses the data that a simulated client has read, and starts its reactions.
+    /// Parses the data that a simulated client has received and runs any reactions it triggers.
     fn read(&mut self, at: ClientId) {
         while let Some((id, conn)) = self.clients[at].connection
             && let Some(received) = self.clients[at].reader.next()
@@ -256,7 +256,8 @@ impl World {
         None
     }
 
-    /// Checks that a client does not get an older INFO than one that was seen before it connected.
+    /// Checks that a new client's INFO reflects every configuration change observed before it
+    /// connected.
     fn check_info(&mut self, at: ClientId, server_name: &str) {
         let changes = server_name.trim_start_matches(SERVER_NAME).parse();
         let changes = changes.unwrap_or(0);
@@ -268,8 +269,7 @@ impl World {
         self.history.see_changes(changes);
     }
 
-    /// Records an error message. The only expected ones are those for subscriptions and messages
-    /// that are no longer allowed.
+    /// Records an error sent to a client. Only errors caused by revoked permissions are expected.
     fn record_error(&mut self, conn: usize, text: &str) -> Option<Trigger> {
         let mut words = text.split('"');
         let (what, subject, sid) = (words.next()?, words.next(), words.next());

@@ -11,19 +11,19 @@ use gnatsd_core::proto::info::ServerInfo;
 use crate::history::{History, Revocation};
 use crate::scenario::Scenario;
 
-/// Limits for the work that a shard (thread) does at a time. With a small limit, it stops in the
-/// middle of a batch.
+/// Per-iteration work budgets to choose from. The small ones force a shard to yield in the middle
+/// of a batch.
 pub(super) const TURN_WORKS: [usize; 4] = [2 * 1024 * 1024, 64, 500, 4000];
 
-/// Returns a random work budget for the turns of a shard (thread).
+/// Picks a random work budget for a shard's event loop iterations.
 pub(super) fn turn_work(seed: u64) -> usize {
     TURN_WORKS[(seed % 4) as usize]
 }
 
-/// Start of the server name in INFO. The number of changes of the options follows.
+/// Prefix of the server name in INFO. The number of configuration changes is appended to it.
 pub(super) const SERVER_NAME: &str = "r";
 
-/// Returns the options of the server after all changes in the `history`.
+/// Returns the server configuration with all changes in `history` applied.
 pub(super) fn config(seed: u64, scenario: &Scenario, history: &History) -> EngineConfig {
     let changes = history.revocations.len();
     let limits = Limits::default();
@@ -59,8 +59,7 @@ pub(super) fn config(seed: u64, scenario: &Scenario, history: &History) -> Engin
     }
 }
 
-/// Returns login rules that let every client do everything, except use the subjects that changes
-/// have forbidden.
+/// Returns authorization rules that allow everything except the subjects revoked so far.
 fn current_permissions(history: &History) -> AuthRules {
     let lists = |is_publish| {
         let changes = history.revocations.iter();

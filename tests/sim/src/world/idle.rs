@@ -10,16 +10,16 @@ use crate::history::Fault;
 use crate::scenario::Action;
 use crate::shared::{Control, HEARTBEAT, Pause};
 
-/// Maximum time for which the server pauses a publisher to slow it down.
+/// Longest pause that the server imposes on a throttled publisher.
 const SHORT_PAUSE: Duration = Duration::from_millis(20);
 /// Number of heartbeats within which the server completes all deferred work.
 const HEARTBEATS: usize = 4;
-/// Maximum number of subjects to which test requests are sent at the end of a simulation.
+/// Maximum number of subjects to probe at the end of a simulation.
 const PROBES_MAX: usize = 40;
 
 impl World {
-    /// Checks that no work is left, and starts the next phase of the simulation. Returns `false` at
-    /// its end.
+    /// Checks that no work is left and starts the next phase. Returns `false` once the simulation
+    /// is over.
     pub(super) fn start_next_phase(&mut self) -> bool {
         if self.phase == Phase::Stopping {
             return self.continue_stop();
@@ -80,8 +80,7 @@ impl World {
         true
     }
 
-    /// Describes a shard (thread) that sleeps although it has work. Returns `None` if there is no
-    /// such shard.
+    /// Describes a shard that is asleep despite having work, or returns `None` if there is none.
     fn find_missed_wake_up(&self) -> Option<String> {
         let shared = self.shared.borrow();
         let is_asleep = |s: &&usize| matches!(self.shards[**s].pause, Some(Pause::Sleep { .. }));
@@ -90,7 +89,7 @@ impl World {
         sleeper.map(|s| format!("shard {s} sleeps, and nobody woke it for the work it has"))
     }
 
-    /// Describes work that a client or shard (thread) still waits for. Returns `None` if there is
+    /// Describes work that a client or shard is still waiting for, or returns `None` if there is
     /// none.
     fn find_unfinished_work(&self) -> Option<String> {
         let shared = self.shared.borrow();
@@ -119,8 +118,8 @@ impl World {
         }
     }
 
-    /// Sends test requests from all shards (threads) to the subjects of the simulation. By now,
-    /// every shard must know which of them have subscribers.
+    /// Sends probe requests from every shard to check that it knows which subjects have
+    /// subscribers.
     fn probe(&mut self) {
         let mut subjects: Vec<usize> = self.history.msgs.iter().map(|m| m.subject).collect();
         subjects.extend(self.history.subs.iter().map(|s| s.pattern));
@@ -176,7 +175,7 @@ impl World {
         }
     }
 
-    /// Lets the clock advance to the next timer of a shard (thread). Returns `false` if the server
+    /// Advances the clock to the next shard timer during shutdown. Returns `false` once the server
     /// has stopped.
     fn continue_stop(&mut self) -> bool {
         let asked = self.shards.iter().filter_map(|s| match s.pause {
@@ -191,7 +190,7 @@ impl World {
         true
     }
 
-    /// Ends the loops of all shards (threads) and checks that no work is left.
+    /// Stops every shard's event loop and checks that no work is left.
     fn end(&mut self) -> bool {
         let leftover = self.shared.borrow().lanes.leftover();
         if let Some(text) = leftover {
@@ -214,8 +213,7 @@ impl World {
         false
     }
 
-    /// Adds up the statistics of the shards (threads), whose loops have exited, and checks their
-    /// state.
+    /// Sums the statistics of the stopped shards and checks their final state.
     fn count_stats(&mut self) {
         for shard in 0..self.shards.len() {
             let Some(engine) = &self.shards[shard].engine else {
