@@ -16,7 +16,7 @@ use blowfish::Blowfish;
 /// Maximum number of password bytes that bcrypt uses, including the NUL at the end. Source: bcrypt.
 const PASSWORD_BYTES_MAX: usize = 72;
 
-/// Valid bcrypt costs. Each step doubles the work. Source: bcrypt.
+/// Range of valid bcrypt costs. Each increment doubles the work. Source: bcrypt.
 pub(super) const COSTS: std::ops::RangeInclusive<u32> = 4..=31;
 
 /// Length of the prefix of a bcrypt hash, such as `$2a$10$`. The salt follows it.
@@ -26,14 +26,14 @@ const SALT_LEN: usize = 22;
 /// Length of the encoded checksum in a bcrypt hash. The decoded checksum has 23 bytes.
 const CHECKSUM_LEN: usize = 31;
 
-/// Text that bcrypt encrypts with the key that it has derived from the password. Source: bcrypt.
+/// Fixed plaintext that bcrypt encrypts with the password-derived key. Source: bcrypt.
 const PLAIN_TEXT: &[u8; 24] = b"OrpheanBeholderScryDoubt";
 
-/// Characters of bcrypt's variant of base64, ordered by their value.
+/// Alphabet of bcrypt's base64 variant.
 const DIGITS: &[u8; 64] = b"./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 
-/// Returns whether a password can match this bcrypt hash. It cannot if the text is incomplete, for
-/// example.
+/// Returns whether `text` is a well-formed bcrypt hash. A malformed hash, such as a truncated one,
+/// never matches any password.
 pub fn is_valid_hash(text: &str) -> bool {
     Hash::parse(text).is_some()
 }
@@ -79,18 +79,17 @@ impl Hash {
         }
     }
 
-    /// Returns the hash as text for the configuration. It starts with `$2a$` and the cost.
+    /// Formats the hash for use in a configuration file, starting with `$2a$` and the cost.
     pub(super) fn to_text(&self) -> String {
         let (salt, checksum) = (encode(&self.salt), encode(&self.checksum));
         format!("$2a${:02}${salt}{checksum}", self.cost)
     }
 
-    /// Parses a bcrypt hash for which [`is_hash`] is true. Returns `None` if no password can match
-    /// it.
+    /// Parses a bcrypt hash that has passed [`is_hash`].
     ///
-    /// This is the case if the text is too short, has an invalid cost or contains an invalid
-    /// character. As in Go, all four versions use the same function, and text after the 60th
-    /// character is ignored.
+    /// Returns `None` if `text` is too short or has an invalid cost or character, since no password
+    /// could match it. As in Go, all four bcrypt versions are treated alike, and anything after the
+    /// 60th character is ignored.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let bytes = text.as_bytes();
         let cost = text.get(4..6)?.parse().ok()?;
@@ -117,7 +116,7 @@ impl Hash {
         }
     }
 
-    /// Returns the cost of the bcrypt hash, from 4 to 31. It is the binary logarithm of the work.
+    /// Returns the bcrypt cost (4 to 31), the base-2 logarithm of the number of rounds.
     pub(super) fn cost(&self) -> u32 {
         self.cost
     }
@@ -131,10 +130,10 @@ impl Hash {
 
     /// Returns whether a password matches this bcrypt hash.
     ///
-    /// The time depends only on the cost. It is about 1 ms for cost 4 and 100 ms for cost 11.
+    /// The running time depends only on the cost: about 1 ms at cost 4 and 100 ms at cost 11.
     ///
-    /// `pause` is called about every 50 µs. It can give other threads time, or end the comparison
-    /// with an error.
+    /// `pause` is called about every 50 µs. It may yield to other threads, or return an error to
+    /// abort the comparison.
     pub(super) fn matches<E>(
         &self,
         key: &BcryptKey,
@@ -173,9 +172,9 @@ fn checksum<E>(
     Ok(checksum)
 }
 
-/// Password as input for bcrypt. It is cut to 72 bytes, including a NUL at the end.
+/// Password prepared for bcrypt: NUL-terminated, then truncated to 72 bytes.
 ///
-/// A NUL inside the password is an ordinary byte, as in Go.
+/// An embedded NUL is treated as an ordinary byte, as in Go.
 pub(super) struct BcryptKey(Vec<u8>);
 
 impl BcryptKey {
@@ -240,8 +239,8 @@ mod tests {
         Hash::parse(hash).is_some_and(|hash| hash.is_of(password))
     }
 
-    /// Bcrypt hash of `s3cret` with cost 4, without the version. Like the other hashes in these
-    /// tests, it was made with libxcrypt.
+    /// bcrypt hash of `s3cret` at cost 4, without the version prefix. Generated with libxcrypt,
+    /// like the other hashes in these tests.
     const REST: &str = "$04$abcdefghijklmnopqrstuuLZYjhNQAOdpbzt4WxWlUHjv1wsyH5DG";
 
     #[test]

@@ -10,8 +10,8 @@ use super::distinguished_name::DistinguishedName;
 /// are looked up directly.
 #[derive(Debug)]
 pub(super) struct CertificateUsers {
-    /// User names by their sorted parts. Names with the same parts in another order share an entry,
-    /// in the order of the configuration.
+    /// User names, keyed by distinguished name with its components sorted. Names that differ only
+    /// in component order share an entry and are listed in configuration order.
     subjects: HashMap<DistinguishedName, Vec<(DistinguishedName, Box<str>)>>,
 }
 
@@ -28,11 +28,10 @@ impl CertificateUsers {
         CertificateUsers { subjects }
     }
 
-    /// Returns the user that a certificate identifies. The function `user` looks up a name among
-    /// the configured users.
+    /// Maps a client certificate to a user, calling `user` to look up each candidate name.
     ///
-    /// The names are tried in this order: e-mail addresses, DNS names, URIs, the parts of the
-    /// subject, and the subject as text. Source: nats-server 2.x, `checkClientTLSCertSubject`.
+    /// Candidates are tried in this order: email addresses, DNS names, URIs, the parsed subject,
+    /// and the literal subject string. Source: nats-server 2.x, `checkClientTLSCertSubject`.
     pub(super) fn find<T>(
         &self,
         certificate: &PeerNames,
@@ -51,8 +50,8 @@ impl CertificateUsers {
             .or_else(|| certificate.candidates().find_map(&user))
     }
 
-    /// Returns the user name that has the same parts as a certificate's subject, in any order. A
-    /// name with the same order is preferred.
+    /// Finds the user name that matches a certificate subject. The components may be in any order,
+    /// but an exact match is preferred.
     fn by_subject(&self, subject: &str) -> Option<&str> {
         let subject = DistinguishedName::parse(subject)?;
         let same = self.subjects.get(&subject.sorted())?;

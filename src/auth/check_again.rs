@@ -11,13 +11,14 @@ use super::{Authenticator, Check, Entry, Method};
 use crate::tls::PeerNames;
 
 impl Authenticator {
-    /// Checks the credentials of a client that is logged in as `user`. `previous` is the
-    /// authenticator before the users were last replaced. The other arguments are those of
-    /// [`check`](Self::check).
+    /// Re-authenticates a client that is logged in as `user` after a configuration reload.
     ///
-    /// The result is the same as that of a new login. But a signature is not verified again, and a
-    /// password is only compared by bcrypt if the configured hash has changed. A change of the
-    /// options therefore causes little work, even if there are many clients.
+    /// `previous` is the authenticator that was in use before the reload. See
+    /// [`check`](Self::check) for the other arguments.
+    ///
+    /// The result is the same as for a new login, but signatures are not verified again, and bcrypt
+    /// runs only if the configured hash has changed. This keeps reloads cheap even with many
+    /// clients.
     pub fn check_again(
         &self,
         previous: Option<&Authenticator>,
@@ -60,8 +61,7 @@ impl Authenticator {
         }
     }
 
-    /// Returns whether clients log in with a token. The hash is then compared with their token, and
-    /// otherwise with their password.
+    /// Returns whether clients authenticate with a token rather than a password.
     fn has_token(&self) -> bool {
         matches!(self.method, Method::Token(_))
     }

@@ -3,16 +3,15 @@
 //! The parser follows nats-server's `internal/ldap`, with two differences. It refuses incomplete
 //! names, and it accepts `=` inside of a value.
 
-/// Parts of a distinguished name, such as `CN=alice` in `CN=alice,O=Acme`. There is at least one
-/// part.
+/// Parsed distinguished name, such as `CN=alice,O=Acme`. Always has at least one component.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) struct DistinguishedName(Vec<Part>);
 
-/// Part of a distinguished name. It usually has one attribute. Several attributes are joined by `+`
-/// and sorted here.
+/// Component of a distinguished name, such as `CN=alice`. Usually a single attribute; multiple
+/// attributes (joined by `+`) are stored sorted.
 type Part = Vec<Attribute>;
 
-/// Attribute of a distinguished name: its type in lower case, and its unchanged value.
+/// Attribute of a distinguished name, as a pair of lowercase type and verbatim value.
 type Attribute = (Vec<u8>, Vec<u8>);
 
 impl DistinguishedName {
@@ -43,8 +42,7 @@ impl DistinguishedName {
         }
     }
 
-    /// Returns the distinguished name with its parts sorted, for comparing names regardless of
-    /// their order.
+    /// Returns a copy of the name with its components sorted, for order-independent comparison.
     pub(super) fn sorted(&self) -> Self {
         let mut sorted = self.clone();
         sorted.0.sort();
@@ -93,8 +91,8 @@ fn parse_value(text: &[u8]) -> Option<(Vec<u8>, Option<u8>, &[u8])> {
     }
 }
 
-/// Decodes the escape sequence after a backslash in a distinguished name. It is a special character
-/// or two hexadecimal digits. Also returns the remaining text.
+/// Decodes the special character or two hex digits that follow a backslash. Returns the decoded
+/// byte and the remaining input.
 fn parse_escaped(text: &[u8]) -> Option<(u8, &[u8])> {
     let digit = |byte: u8| char::from(byte).to_digit(16);
     match text {

@@ -9,14 +9,14 @@ use gnatsd_core::auth::{Login, Refusal, User};
 use super::bcrypt_hash::{BcryptKey, Hash};
 use super::pool::{Cancelled, Work};
 
-/// Pending comparison of a password with a bcrypt hash, which completes a login.
+/// Pending bcrypt password check for a login.
 ///
-/// The job owns its data, which takes about 100 bytes for a password of any length.
+/// The job owns its data, about 100 bytes regardless of the password length.
 pub struct HashJob {
     hash: Arc<Hash>,
     key: BcryptKey,
-    /// User who is logged in if the password matches. `None` refuses the login in any case, and the
-    /// job only makes the refusal take the usual time.
+    /// User to authenticate the client as if the password matches. `None` marks a dummy job, which
+    /// always fails but takes as long as a real check.
     user: Option<Arc<User>>,
 }
 
@@ -29,8 +29,8 @@ impl HashJob {
         }
     }
 
-    /// Returns the approximate CPU time of the password comparison. It is 1 ms for cost 4 and
-    /// doubles with each step, which gives 100 ms for cost 11.
+    /// Estimates the CPU time of the password check: 1 ms at cost 4, doubling with each increment
+    /// to 100 ms at cost 11.
     pub(super) fn cpu_time(&self) -> Duration {
         Duration::from_micros(50 << self.hash.cost())
     }
@@ -40,13 +40,13 @@ impl HashJob {
         &self.hash
     }
 
-    /// Returns the user who is logged in if the password matches. `None` means that the login is
-    /// refused in any case.
+    /// Returns the user to authenticate the client as if the password matches, or `None` for a
+    /// dummy job that always fails.
     pub(super) fn user(&self) -> Option<&Arc<User>> {
         self.user.as_ref()
     }
 
-    /// Compares the password on this thread and returns the result of the login.
+    /// Verifies the password on the current thread and returns the login result.
     #[cfg(test)]
     pub(super) fn finish(self) -> Login {
         let result = self.run(&mut || Ok(()));
@@ -55,8 +55,7 @@ impl HashJob {
 }
 
 impl Work for HashJob {
-    /// Compares the password and returns the result of the login. The time does not depend on the
-    /// password.
+    /// Verifies the password in constant time and returns the login result.
     fn run(&self, pause: &mut dyn FnMut() -> Result<(), Cancelled>) -> Result<Login, Cancelled> {
         let matches = self.hash.matches(&self.key, pause)?;
         Ok(match &self.user {

@@ -6,7 +6,7 @@ use super::random::random_bytes;
 /// Number of characters in a random password. Source: mkpasswd of gnatsd 1.2.0.
 const PASSWORD_LEN: usize = 22;
 
-/// Characters of random passwords. Source: mkpasswd of gnatsd 1.2.0.
+/// Alphabet for generated passwords. Source: mkpasswd in gnatsd 1.2.0.
 const CHARACTERS: &[u8; 72] =
     b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789!@#$%^&*()";
 
@@ -14,11 +14,11 @@ const CHARACTERS: &[u8; 72] =
 /// `x/crypto/bcrypt`.
 const COST_DEFAULT: u32 = 10;
 
-/// Returns a random password of 22 characters.
+/// Generates a random 22-character password.
 ///
 /// # Panics
 ///
-/// Panics if the system provides no random bytes.
+/// Panics if the system's random number generator fails.
 pub fn random_password() -> String {
     // Bytes above the last multiple of 72 would make the first characters more likely.
     const BYTES_USED: usize = 256 / CHARACTERS.len() * CHARACTERS.len();
@@ -32,18 +32,18 @@ pub fn random_password() -> String {
     password
 }
 
-/// Returns the bcrypt hash of a password, with a random salt. bcrypt uses only the first 72 bytes
-/// of the password.
+/// Hashes a password with bcrypt and a random salt. Only the first 72 bytes are used.
 ///
-/// The cost is the binary logarithm of the work, from 4 to 31. A lower number selects 10, as in Go.
+/// `cost` is the base-2 logarithm of the number of rounds, from 4 to 31. Lower values fall back to
+/// 10, as in Go.
 ///
 /// # Errors
 ///
-/// Returns the error text of Go if the cost is above 31.
+/// Returns the same error message as Go if `cost` exceeds 31.
 ///
 /// # Panics
 ///
-/// Panics if the system provides no random bytes.
+/// Panics if the system's random number generator fails.
 pub fn hash_password(password: &str, cost: i64) -> Result<String, String> {
     let (least, greatest) = (*COSTS.start(), *COSTS.end());
     let cost = if cost < least.into() {

@@ -8,29 +8,29 @@ use std::fmt;
 use aws_lc_rs::signature::{ED25519, UnparsedPublicKey};
 use data_encoding::{BASE32_NOPAD, BASE64, BASE64URL_NOPAD};
 
-/// Length of an encoded public nkey. It contains a prefix byte, the key and a checksum, which are
-/// 35 bytes in base32 without padding. Source: nkeys.
+/// Length of an encoded public nkey: 35 bytes (prefix, key and checksum) in unpadded base32.
+/// Source: nkeys.
 const PUBLIC_LEN: usize = 56;
 
-/// First byte of a user's public nkey. The encoded key therefore starts with `U`. Source: nkeys,
+/// Prefix byte of a public user nkey, which encodes to a leading `U`. Source: nkeys,
 /// `PrefixByteUser`.
 const PREFIX_USER: u8 = 20 << 3;
 
 /// Polynomial of the CRC-16/XMODEM checksum in an nkey. Source: nkeys, `crc16.go`.
 const CRC_POLYNOMIAL: u16 = 0x1021;
 
-/// Error for a text that is not the public nkey of a user.
+/// Error returned when a string is not a valid public user nkey.
 ///
-/// It does not contain the text, which may be a secret such as a seed that was entered by mistake.
+/// The error omits the input, which could be a secret such as a seed entered by mistake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PublicKeyError {
-    /// The text does not have the 56 characters of a public nkey. The value is its length in bytes.
+    /// The key is not 56 characters long. Holds the actual length in bytes.
     Length(usize),
-    /// The text is not valid base32 in upper case, as an nkey must be.
+    /// The key is not valid uppercase base32.
     Encoding,
     /// The checksum in the nkey is wrong.
     Checksum,
-    /// The text is a valid nkey, but not the public key of a user.
+    /// The nkey is well-formed, but is not a public user key.
     NotUser,
 }
 
@@ -77,10 +77,9 @@ pub fn decode_public(text: &str) -> Result<[u8; 32], PublicKeyError> {
 
 /// Decodes the nonce signature in a CONNECT message. Returns `None` if it is not valid base64.
 ///
-/// The text may be URL-safe base64 without padding or standard base64 with padding, as in
-/// nats-server. nats-server also ignores line breaks and unused bits, which are refused here
-/// because no client sends them. The length is not checked, because [`verify`] refuses all
-/// signatures except those of 64 bytes.
+/// Like nats-server, this accepts unpadded URL-safe base64 and padded standard base64. Unlike
+/// nats-server, it rejects line breaks and non-zero trailing bits, which no client sends. Checking
+/// the length (64 bytes) is left to [`verify`].
 pub fn decode_signature(text: &str) -> Option<Vec<u8>> {
     BASE64URL_NOPAD
         .decode(text.as_bytes())
@@ -88,8 +87,7 @@ pub fn decode_signature(text: &str) -> Option<Vec<u8>> {
         .ok()
 }
 
-/// Returns whether `signature` is a valid signature of `nonce` by the owner of the key `public`.
-/// Takes about 50 µs.
+/// Verifies an Ed25519 signature of `nonce` against the key `public`. Takes about 50 µs.
 pub fn verify(public: &[u8; 32], nonce: &[u8], signature: &[u8]) -> bool {
     UnparsedPublicKey::new(&ED25519, public)
         .verify(nonce, signature)

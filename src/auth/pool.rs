@@ -37,23 +37,24 @@ pub use peer_state::PeerState;
 pub use waiting::client_network;
 pub(super) use worker::{Cancelled, Work};
 
-/// Number of CPUs for each thread that computes password hashes. Even if all these threads are
-/// busy, most of the machine remains for other processes with the same priority.
+/// Number of CPUs per password hashing thread. This leaves most of the machine to other processes
+/// of the same priority, even when the pool is fully busy.
 const CPUS_PER_THREAD: usize = 4;
 
 /// Thread pool that computes password hashes for all shards. The threads start with the first job.
 pub struct HashPool {
-    /// Sends jobs to the thread that distributes them. `None` before the first job.
+    /// Channel to the dispatcher thread. `None` until the first job is submitted.
     events: Mutex<Option<Sender<Event>>>,
     workers: usize,
-    /// CPUs on which the pool's threads may run. Without this, a thread that is started by a pinned
-    /// shard would share the CPU of that shard.
+    /// CPU affinity for the pool's threads. Without it, a thread spawned by a pinned shard would
+    /// inherit that shard's CPU.
     cpus: Option<CpuSet>,
 }
 
 impl HashPool {
-    /// Creates a thread pool without any threads. Call this before the current thread is pinned,
-    /// because the threads of the pool may run on the same CPUs.
+    /// Creates a pool without starting any threads.
+    ///
+    /// The pool inherits the calling thread's CPU affinity, so call this before pinning the thread.
     pub fn new() -> Self {
         let cpus = thread::available_parallelism().map_or(1, NonZero::get);
         HashPool {
@@ -63,22 +64,22 @@ impl HashPool {
         }
     }
 
-    /// Submits the password check of a client with the address `ip`. The pool runs it and calls
-    /// `done` once with the result, on another thread.
+    /// Queues a password check for the client at `ip`. `done` is called exactly once with the
+    /// result, on another thread.
     ///
-    /// The login is refused without a result in these cases:
+    /// The login is refused regardless of the password if:
     ///
-    /// - The job has not started before `deadline`.
-    /// - The client has disconnected.
-    /// - Too many jobs are waiting, in total or of this client address.
-    /// - The pool is dropped.
+    /// - the job has not started by `deadline`,
+    /// - the client has disconnected,
+    /// - too many jobs are queued, in total or for this address,
+    /// - the pool is dropped, or
+    /// - the job panics.
     ///
-    /// A job that panics is refused, too. `peer_state` is called before the job starts and when
-    /// room is needed. It is dropped when the job starts. `done` should return quickly, because it
-    /// delays other logins.
+    /// `peer_state` is polled before the job starts and when the queue needs room, and is dropped
+    /// once the job starts. `done` should return quickly, because it delays other logins.
     ///
     /// # Errors
-    /// Returns an error if no thread can be started. `done` is not called in that case.
+    /// Returns an error, without calling `done`, if no thread can be spawned.
     pub fn submit(
         &self,
         job: HashJob,
@@ -109,7 +110,7 @@ impl HashPool {
         Ok(())
     }
 
-    /// Starts the thread that distributes the jobs. That thread starts the workers.
+    /// Spawns the dispatcher thread, which in turn spawns the workers.
     fn start(&self) -> io::Result<Sender<Event>> {
         let (sender, events) = channel();
         let to_self = sender.clone();
@@ -121,7 +122,7 @@ impl HashPool {
     }
 }
 
-/// Starts a thread of the pool that may run on all `cpus`.
+/// Spawns a pool thread with its CPU affinity set to `cpus`.
 fn start_thread(cpus: Option<CpuSet>, run: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let builder = thread::Builder::new().name("hash".to_owned());
     let start = move || {
@@ -144,7 +145,7 @@ impl Default for HashPool {
     }
 }
 
-/// Refuses the logins of all jobs, including the running jobs.
+/// Refuses all pending logins, including those whose password check is already running.
 impl Drop for HashPool {
     fn drop(&mut self) {
         let events = self

@@ -3,10 +3,11 @@
 //! The cryptography library collects its own entropy when it is first asked for random bytes. This
 //! takes about 45 ms, which is longer than the rest of the start of the server. Only TLS needs it.
 
-/// Returns random bytes that cannot be predicted.
+/// Returns cryptographically secure random bytes.
 ///
 /// # Panics
-/// Panics if the system provides none. Without them, no login would be safe.
+/// Panics if the system's random number generator fails, since authentication would be insecure
+/// without it.
 pub(super) fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).expect("the system gives random bytes");

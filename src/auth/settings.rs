@@ -7,16 +7,17 @@ use gnatsd_core::permissions::Rules;
 
 use super::verifier::fingerprint;
 
-/// Default time that a client has to send CONNECT. Source: gnatsd 1.2.0.
+/// Default timeout for a client to send CONNECT. Source: gnatsd 1.2.0.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 
-/// Number of stack bytes to overwrite. This is well above what earlier function calls have used.
+/// Number of stack bytes to zero when wiping secrets. Well above the stack depth used to process
+/// them.
 const STACK_BYTES: usize = 64 * 1024;
 
-/// Credentials that clients need to log in.
+/// Client authentication settings.
 ///
-/// The file and the flags may set several methods. Only one applies: the list of users if there is
-/// one, else the token, else the single user. Source: gnatsd 1.2.0.
+/// If several methods are configured, only one applies: a user list takes precedence over a token,
+/// and a token over a single user. Source: gnatsd 1.2.0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Authorization {
     /// Name of the single configured user, or empty if there is none.
@@ -26,12 +27,12 @@ pub struct Authorization {
     pub password: Secret,
     /// Authentication token in clear text or as a bcrypt hash, or empty if there is none.
     pub token: Secret,
-    /// Time that a client has to send CONNECT. With zero, every connection is closed at once.
+    /// Timeout for a client to send CONNECT. If zero, every connection is closed immediately.
     pub timeout: Duration,
-    /// Configured users, in the order of the configuration. If a name occurs twice, the last entry
-    /// applies. With an empty list, no client can log in.
+    /// Users in configuration order. If a name appears twice, the last entry wins. An empty list
+    /// locks out all clients.
     pub users: Option<Vec<UserEntry>>,
-    /// Name of the configured user as which clients without credentials are logged in.
+    /// Name of the user assigned to clients that send no credentials.
     pub no_auth_user: Option<String>,
 }
 
@@ -49,8 +50,8 @@ impl Default for Authorization {
 }
 
 impl Authorization {
-    /// Replaces all passwords and tokens in clear text by fingerprints. They show whether a reload
-    /// changes a password, but nobody can log in with them.
+    /// Replaces all plaintext passwords and tokens with fingerprints. A fingerprint is enough to
+    /// detect a change on reload, but cannot be used to log in.
     pub fn forget_secrets(&mut self) {
         self.password = fingerprint(&self.password);
         self.token = fingerprint(&self.token);
@@ -61,8 +62,7 @@ impl Authorization {
     }
 }
 
-/// Overwrites what earlier functions have left on the stack. The computation of a digest leaves a
-/// part of the password there.
+/// Zeroes the unused stack, where computing a digest leaves fragments of the password.
 #[inline(never)]
 fn wipe_stack() {
     std::hint::black_box([0_u8; STACK_BYTES]);

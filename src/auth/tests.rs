@@ -96,8 +96,8 @@ fn with_nkey(text: &str, signature: &str) -> Credentials {
     }
 }
 
-/// Returns the result of a login: the user name, or the detail of the refusal. Compares the
-/// password hash if necessary.
+/// Resolves a credential check, running bcrypt if needed. Returns the user name or the reason for
+/// the refusal.
 fn outcome(check: Check) -> Result<String, Option<&'static str>> {
     let login = match check {
         Check::Granted(user) => Login::Granted(user),

@@ -15,16 +15,15 @@ use crate::auth::{Authorization, UserEntry};
 
 use super::Authenticator;
 
-/// Secret text that the measured logins try to guess.
+/// Secret that the timing tests try to guess.
 const TEXT: &str = "kX9vQ2mT7bR4wZ8pL1nC6sD3fG5hJ0yA";
 
-/// Number of time measurements for each class of passwords. Each one is the duration of [`CALLS`]
-/// logins.
+/// Number of timing samples per password class. Each sample covers [`CALLS`] logins.
 const SAMPLES: usize = 100_000;
 const CALLS: usize = 8;
 
-/// Percentage of the shortest measurements that are evaluated. The others were disturbed by other
-/// work of the machine.
+/// Percentage of timing samples to keep. The slowest are discarded as noise from other system
+/// activity.
 const KEPT_PERCENT: usize = 90;
 
 /// Value of Welch's `t` above which a time difference is significant. Source: dudect.
@@ -36,11 +35,11 @@ fn guess(right: usize) -> String {
     format!("{}{rest}", &TEXT[..right])
 }
 
-/// Compares the durations of each class of inputs with those of the first class. Returns Welch's
-/// `t` and both means in nanoseconds.
+/// Times each input class against the first. Returns Welch's `t` and the two mean durations in
+/// nanoseconds.
 ///
-/// Each sample has a new input, so that all classes use the same memory. The classes are measured
-/// in random order, so that slow changes of the machine affect all of them.
+/// Every sample uses a fresh input, so that all classes use the same memory. Classes are measured
+/// in random order, so that drift in machine speed affects them equally.
 fn differences<T>(
     classes: usize,
     make: impl Fn(usize) -> T,

@@ -13,27 +13,26 @@ use super::Entry;
 use super::certificate::CertificateUsers;
 use super::verifier::Digester;
 
-/// Maximum number of different permissions that are shared between users. Users with other
-/// permissions get their own copy, which only takes more memory.
+/// Maximum number of distinct permission sets to deduplicate across users. Beyond this limit, users
+/// get their own copy, which only costs memory.
 const SHARED_MAX: usize = 64;
 
-/// Configured users, which can be found by name, nkey or certificate.
+/// Configured users, indexed by name, nkey and certificate.
 ///
-/// The maps use a keyed hash of the whole name. The time of a look-up therefore does not depend on
-/// how much of a name is correct.
+/// The maps use a keyed hash of the whole name, so lookup time does not reveal how much of a
+/// guessed name is correct.
 #[derive(Debug, Default)]
 pub(super) struct Users {
     by_name: HashMap<Box<str>, Entry>,
     nkeys: HashMap<Box<str>, NkeyUser>,
-    /// Index for finding users by their certificate. `None` if certificates do not identify the
-    /// users.
+    /// Index that maps client certificates to users. `None` if certificate mapping is disabled.
     by_certificate: Option<CertificateUsers>,
 }
 
 /// User who logs in with an nkey, by signing a nonce.
 #[derive(Debug)]
 pub(super) struct NkeyUser {
-    /// User who is logged in if the signature is valid.
+    /// User to authenticate the client as if its signature is valid.
     pub(super) user: Arc<User>,
     /// Public Ed25519 key that verifies the user's signature.
     pub(super) key: [u8; 32],
@@ -93,7 +92,7 @@ impl Users {
         !self.nkeys.is_empty()
     }
 
-    /// Returns whether client certificates identify the users.
+    /// Returns whether users are identified by their client certificates.
     pub(super) fn use_certificates(&self) -> bool {
         self.by_certificate.is_some()
     }
@@ -108,7 +107,7 @@ impl Users {
         self.nkeys.get(text)
     }
 
-    /// Returns the user with this encoded public nkey, without the key.
+    /// Looks up a user by encoded public nkey.
     pub(super) fn nkey_user(&self, text: &str) -> Option<&Arc<User>> {
         self.nkey(text).map(|owner| &owner.user)
     }

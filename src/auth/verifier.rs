@@ -26,14 +26,14 @@ impl Digester {
     /// Creates a digester with a new random key.
     ///
     /// # Panics
-    /// Panics if the system provides no random bytes.
+    /// Panics if the system's random number generator fails.
     pub(super) fn new() -> Self {
         Digester {
             key: hmac::Key::new(hmac::HMAC_SHA256, &random_bytes::<32>()),
         }
     }
 
-    /// Returns the digest of a password or token. This takes about 1 µs, and more for long texts.
+    /// Computes the digest of a password or token. Takes about 1 µs, or longer for large inputs.
     pub(super) fn digest(&self, text: &str) -> Digest {
         #[cfg(test)]
         DIGESTS.set(DIGESTS.get() + 1);
@@ -46,13 +46,13 @@ impl Digester {
 pub(super) struct Digest(hmac::Tag);
 
 impl Digest {
-    /// Returns whether two digests belong to the same text. The time does not depend on the result.
+    /// Compares two digests in constant time.
     pub(super) fn equals(&self, other: &Digest) -> bool {
         verify_slices_are_equal(self.0.as_ref(), other.0.as_ref()).is_ok()
     }
 
-    /// Selects one of `choices` based on the digest, or returns `None` if there are none. The
-    /// result is always the same for the same text, but unpredictable without the key.
+    /// Uses the digest to pick one of `choices`, or returns `None` if the slice is empty. The
+    /// choice is deterministic, but unpredictable without the digest key.
     pub(super) fn pick<'a, T>(&self, choices: &'a [T]) -> Option<&'a T> {
         let number = self
             .0
@@ -70,7 +70,7 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// Condition that the password or token of a client must meet.
+/// Stored form of a configured password or token, used to verify client credentials.
 #[derive(Debug)]
 pub(super) enum Verifier {
     /// The password or token must have this digest.
@@ -83,7 +83,7 @@ pub(super) enum Verifier {
 }
 
 impl Verifier {
-    /// Creates the condition that corresponds to a configured password or token.
+    /// Creates a verifier for a configured password or token.
     pub(super) fn new(secret: &Secret, digester: &Digester) -> Self {
         let text = secret.reveal();
         if !is_hash(text) {
@@ -93,10 +93,10 @@ impl Verifier {
     }
 }
 
-/// Returns a fingerprint of a clear-text password or token. Equal secrets have equal fingerprints,
-/// but only within this process.
+/// Returns a fingerprint of a plaintext password or token. Fingerprints are comparable only within
+/// the same process.
 ///
-/// Hashes and empty texts are returned unchanged.
+/// bcrypt hashes and empty strings are returned unchanged.
 pub(super) fn fingerprint(secret: &Secret) -> Secret {
     static DIGESTER: LazyLock<Digester> = LazyLock::new(Digester::new);
     match Verifier::new(secret, &DIGESTER) {

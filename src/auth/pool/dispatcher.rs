@@ -11,26 +11,27 @@ use super::pace::Pace;
 use super::waiting::{Done, Job, WaitingJobs, call_done, late_login};
 use super::worker::{self, Task};
 
-/// Time without progress by the workers after which the dispatcher computes a hash itself. The CPU
-/// time of the longest running job is added to this time.
+/// How long the workers may go without progress before the dispatcher computes a hash itself.
+/// Extended by the estimated CPU time of the most expensive running job.
 const STARVED_AFTER: Duration = Duration::from_millis(100);
 
-/// Event for the thread that distributes the jobs.
+/// Event sent to the hash pool's dispatcher thread.
 pub(super) enum Event {
-    /// A shard has submitted a job.
+    /// A new password check was submitted.
     Submitted(Job),
-    /// The worker with this number is free again. The result is `None` if its task was cancelled.
+    /// The worker with the given index finished its task. The result is `None` if the task was
+    /// cancelled.
     Finished(usize, Option<Login>),
     /// The pool was dropped.
     Closed,
 }
 
-/// State of the thread that distributes the jobs.
+/// Dispatcher that assigns queued password checks to worker threads.
 pub(super) struct Dispatcher {
     events: Receiver<Event>,
     waiting: WaitingJobs,
     workers: Vec<Worker>,
-    /// Time at which a worker last finished a task, or at which a job arrived in an idle pool.
+    /// When a worker last finished a task, or a job last arrived while the pool was idle.
     last_progress: Instant,
     is_closed: bool,
 }
@@ -41,7 +42,7 @@ struct Worker {
     current: Option<Current>,
 }
 
-/// Task that a worker computes.
+/// Password check currently assigned to a worker.
 struct Current {
     task: Arc<Task>,
     /// Approximate CPU time of the password hash.
@@ -51,7 +52,8 @@ struct Current {
 }
 
 impl Dispatcher {
-    /// Starts the workers. `to_self` is the sender of `events`.
+    /// Creates a dispatcher and spawns its workers. `to_self` must be the sending half of the
+    /// `events` channel.
     pub(super) fn new(
         events: Receiver<Event>,
         to_self: &Sender<Event>,
@@ -136,15 +138,14 @@ impl Dispatcher {
         }
     }
 
-    /// Returns whether a client waits for its result, and no thread with normal priority computes
-    /// it.
+    /// Returns whether any queued or worker-assigned job has yet to report its result.
     fn has_unanswered(&self) -> bool {
         let mut running = self.workers.iter().filter_map(|w| w.current.as_ref());
         !self.waiting.is_empty() || running.any(|current| current.done.is_some())
     }
 
-    /// Returns the time at which the workers count as starved, if they make no progress until then.
-    /// Returns `None` if nobody waits for a result.
+    /// Returns when the workers will be considered starved unless they make progress, or `None` if
+    /// no login is pending.
     fn starved_at(&self) -> Option<Instant> {
         let running = self.workers.iter().filter_map(|w| w.current.as_ref());
         let longest = running.map(|current| current.cpu_time).max();
@@ -152,8 +153,8 @@ impl Dispatcher {
         self.has_unanswered().then(|| self.last_progress + patience)
     }
 
-    /// Computes one password hash on the dispatcher thread. Prefers an unanswered job that a worker
-    /// has started, and otherwise takes the next waiting job.
+    /// Computes one password hash on the dispatcher thread. Takes over a worker's unfinished job if
+    /// there is one, or else the next queued job.
     fn help(&mut self, now: Instant) {
         let mut running = self.workers.iter().filter_map(|w| w.current.as_ref());
         if let Some(current) = running.find(|current| current.done.is_some()) {
@@ -177,7 +178,7 @@ impl Dispatcher {
         }
     }
 
-    /// Computes a task on this thread, and handles all events in the meantime.
+    /// Runs a task on the dispatcher thread while continuing to handle events.
     fn compute(&mut self, task: &Task) -> Option<Login> {
         let mut pace = Pace::new(false);
         task.run(|| {
@@ -202,8 +203,8 @@ impl Worker {
 }
 
 impl Current {
-    /// Starts a job. This drops the connection state of the client, which may hold a file
-    /// descriptor.
+    /// Turns a queued job into a running task. Drops the job's `peer_state` callback, which may
+    /// hold a file descriptor.
     fn new(job: Job) -> Self {
         Current {
             task: Task::new(job.work),
@@ -212,8 +213,8 @@ impl Current {
         }
     }
 
-    /// Cancels all computations of the task, and reports the login result unless it was already
-    /// reported. If `login` is `None`, the login is refused.
+    /// Stops the task on all threads and reports the login result, unless already reported. If
+    /// `login` is `None`, the login is refused.
     fn finish(&mut self, login: Option<Login>) {
         self.task.cancel();
         if let Some(done) = self.done.take() {

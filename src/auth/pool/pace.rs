@@ -5,37 +5,37 @@ use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// Time after which a hashing thread yields the CPU. This bounds how long a shard waits for the
-/// CPU.
+/// How long a hashing thread runs before yielding. This bounds how long a shard waits for the CPU.
 ///
-/// The system itself interrupts a thread only after several milliseconds, even one with low
-/// priority.
+/// The kernel would take several milliseconds to preempt the thread, even at low priority.
 const BURST: Duration = Duration::from_micros(250);
 
-/// Divisor that limits a hashing thread's share of a busy CPU. With 4 (a quarter of the time), a
-/// hash of cost 11 takes about half a second.
+/// Limits a hashing thread to `1 / SHARE` of a busy CPU. At one quarter, a cost-11 hash takes about
+/// half a second.
 const SHARE: u32 = 4;
 
-/// Minimum gap between elapsed time and CPU time that shows that another thread has run.
+/// Threshold for detecting CPU contention. If elapsed time exceeds a thread's CPU time by this
+/// much, another thread is assumed to have run.
 const OTHERS_MIN: Duration = Duration::from_micros(30);
 
-/// Limiter for the CPU share of a thread that computes password hashes.
+/// Limits the CPU usage of a password hashing thread.
 ///
-/// On an idle CPU, the thread runs at full speed. If another thread has run in the meantime, a
-/// thread with normal priority sleeps until it has used only a quarter of the time. This needs no
-/// permission to change the priority of the thread.
+/// On an idle CPU, the thread runs at full speed. Under contention, a normal-priority thread sleeps
+/// enough to use only a quarter of the CPU. This works without permission to change thread
+/// priorities.
 #[derive(Debug)]
 pub(super) struct Pace {
-    /// Whether the thread has the lowest priority, so that the system limits its share.
+    /// Whether the thread runs at the lowest priority, in which case the kernel limits its CPU
+    /// usage.
     has_low_priority: bool,
-    /// Time at which the current burst began.
+    /// When the thread last resumed hashing.
     since: Instant,
-    /// CPU time of the thread at the beginning of the burst.
+    /// The thread's total CPU time when it last resumed hashing.
     cpu_time: Duration,
 }
 
 impl Pace {
-    /// Starts to measure the current thread.
+    /// Starts tracking the current thread's CPU usage.
     pub(super) fn new(has_low_priority: bool) -> Self {
         Pace {
             has_low_priority,
@@ -44,8 +44,8 @@ impl Pace {
         }
     }
 
-    /// Lets other threads run, and sleeps if this one has used more than its share. The thread must
-    /// call this often.
+    /// Periodically yields the CPU, and sleeps if the current thread has exceeded its share. Must
+    /// be called frequently.
     pub(super) fn keep(&mut self) {
         if self.since.elapsed() < BURST {
             return;
@@ -61,8 +61,8 @@ impl Pace {
     }
 }
 
-/// Returns how long a thread must sleep after using `used` of CPU time in the elapsed time
-/// `passed`.
+/// Returns how long a thread should sleep, given its CPU time (`used`) and the elapsed time
+/// (`passed`). Returns `None` if the CPU is uncontended.
 fn pause(passed: Duration, used: Duration) -> Option<Duration> {
     let is_alone = passed < used + OTHERS_MIN;
     (!is_alone).then(|| (used * SHARE).saturating_sub(passed))

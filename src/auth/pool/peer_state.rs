@@ -4,25 +4,24 @@ use std::os::fd::AsFd;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-/// Connection state of a client whose login waits for a password hash.
+/// Connection state of a client that is waiting for a password check.
 ///
-/// The shard does not read the socket during this time, so it does not notice a disconnect.
+/// The shard does not read from the socket in the meantime, so it would not notice a disconnect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerState {
     /// The client is connected.
     Connected,
-    /// The client has closed its write direction. Its login is still processed, because it may have
-    /// published messages before or may read on.
+    /// The client has shut down its write half. The login still proceeds, because the client may
+    /// have already sent messages or may still be reading.
     HalfClosed,
     /// The connection was reset by the client or closed by the server.
     Disconnected,
 }
 
 impl PeerState {
-    /// Returns the state of a connected TCP socket. This is one system call that does not block.
+    /// Polls the state of a TCP connection with a single non-blocking system call.
     ///
-    /// Unread data and TLS make no difference. If the system call fails, the result is
-    /// [`PeerState::Connected`].
+    /// Works regardless of unread data or TLS. Returns [`PeerState::Connected`] if the call fails.
     pub fn of(socket: impl AsFd) -> Self {
         let mut asked = [PollFd::new(&socket, PollFlags::RDHUP)];
         let at_once = Timespec::default();

@@ -11,7 +11,7 @@ use super::waiting::JOBS_WAITING_MAX;
 use super::worker::NICE;
 use super::*;
 
-/// Timeout that is longer than any of these tests takes.
+/// Timeout long enough that no test should reach it.
 const LONG: Duration = Duration::from_secs(60);
 
 fn pool(workers: usize) -> HashPool {
@@ -20,7 +20,8 @@ fn pool(workers: usize) -> HashPool {
     pool
 }
 
-/// Password check that calls a function. Other threads that compute it wait until it is cancelled.
+/// Mock password check that calls a closure once. Any other thread that runs the check blocks until
+/// it is cancelled.
 struct Call(Mutex<Option<Box<dyn FnOnce() -> Login + Send>>>);
 
 impl Work for Call {
@@ -91,7 +92,7 @@ fn occupy(pool: &HashPool) -> Sender<()> {
     release
 }
 
-/// Submits a login of a user called `number` to the thread pool. The result is sent to `answers`.
+/// Submits a login with `number` as the user name, and sends the result to `answers`.
 fn submit(pool: &HashPool, number: usize, deadline: Instant, answers: &Sender<(usize, Login)>) {
     let answers = answers.clone();
     pool.submit_work(
@@ -101,7 +102,7 @@ fn submit(pool: &HashPool, number: usize, deadline: Instant, answers: &Sender<(u
     );
 }
 
-/// Returns everything that the channel receives until all senders are dropped, ordered by number.
+/// Collects login results until the channel closes, and returns them sorted by job number.
 fn all(answers: &Receiver<(usize, Login)>) -> Vec<(usize, Login)> {
     let mut all: Vec<_> = std::iter::from_fn(|| answers.recv_timeout(LONG).ok()).collect();
     all.sort_by_key(|(number, _)| *number);
@@ -144,8 +145,8 @@ fn number_of_waiting_jobs_is_limited() {
     assert_eq!(numbers, expected, "each answered once, and none besides");
 }
 
-/// Checks that late jobs are refused even if no thread is free. The threads may be busy for days
-/// with hashes of a high cost.
+/// Checks that expired jobs are refused even when all workers are busy, since a high-cost hash can
+/// occupy a worker for days.
 #[test]
 fn late_jobs_are_refused_without_work() {
     let pool = pool(1);
@@ -292,8 +293,8 @@ fn workers_have_low_priority_and_are_not_pinned() {
     });
 }
 
-/// Password check that only a thread with normal priority completes, as if the others got no CPU
-/// time.
+/// Mock password check that simulates starved workers by completing only on a normal-priority
+/// thread.
 struct Starving;
 
 impl Work for Starving {

@@ -21,25 +21,25 @@ use gnatsd_core::auth::{Login, Refusal};
 use super::PeerState;
 use super::worker::Work;
 
-/// Maximum number of logins that wait for their password hash. With the usual cost of 11, a thread
-/// completes about 10 of them within the second that a client may wait.
+/// Maximum number of queued password checks. At the usual bcrypt cost of 11, a thread completes
+/// about 10 checks within the one-second login timeout.
 pub(super) const JOBS_WAITING_MAX: usize = 1024;
 
-/// Maximum number of logins per client address that wait for their password hash. It is three times
-/// what a thread can complete within the 2 s that clients usually wait.
+/// Maximum number of queued password checks per client address. This is three times what a thread
+/// can complete within a typical client timeout of 2 s.
 pub(super) const JOBS_PER_ADDRESS_MAX: usize = 64;
 
-/// Maximum number of waiting logins whose clients have closed their write direction.
+/// Maximum number of queued password checks for half-closed connections.
 pub(super) const JOBS_HALF_CLOSED_MAX: usize = 64;
 
-/// Number of started jobs after which a client address without waiting jobs may be forgotten. It is
-/// at least the number of addresses that can wait.
+/// How long an idle client address is remembered, measured in jobs started since it was last
+/// served. Must be at least the number of addresses that can be queued.
 const SERVED_REMEMBERED: u64 = JOBS_WAITING_MAX as u64;
 
-/// Number of known client addresses above which those without recent jobs are removed.
+/// Number of tracked client addresses above which inactive ones are pruned.
 const ADDRESSES_MAX: usize = 3 * JOBS_WAITING_MAX;
 
-/// Login that waits for its password hash, with the information about its client.
+/// Queued password check, with details of the client that requested it.
 pub(super) struct Job {
     pub(super) work: Arc<dyn Work>,
     /// Approximate CPU time of the password hash.
@@ -54,28 +54,28 @@ pub(super) struct Job {
 /// Function that receives the result of a login.
 pub(super) type Done = Box<dyn FnOnce(Login) + Send>;
 
-/// Logins that wait for their password hash, ordered so that client addresses take turns.
+/// Queue of pending password checks, served round-robin by client address.
 #[derive(Default)]
 pub(super) struct WaitingJobs {
-    /// Waiting jobs by arrival number.
+    /// Queued jobs, keyed by sequence number.
     jobs: BTreeMap<u64, Job>,
-    /// Jobs whose clients have closed their write direction, by arrival number. They run only if no
-    /// other job is waiting.
+    /// Jobs from half-closed connections, keyed by sequence number. They run only when no other job
+    /// is queued.
     half_closed: BTreeMap<u64, Job>,
-    /// Arrival number of the newest job.
+    /// Sequence number of the most recently queued job.
     arrivals: u64,
     addresses: HashMap<IpAddr, AddressQueue>,
-    /// Number of jobs that were started so far.
+    /// Number of jobs started so far.
     served: u64,
 }
 
 /// Waiting jobs of one client address, and when the address was last served.
 #[derive(Default)]
 struct AddressQueue {
-    /// Arrival numbers of the jobs, oldest first.
+    /// Sequence numbers of this address's queued jobs, oldest first.
     jobs: VecDeque<u64>,
-    /// Value of [`WaitingJobs::served`] when a job of this address was last started. 0 means never,
-    /// or long ago.
+    /// Value of [`WaitingJobs::served`] when this address last had a job started, or 0 if it has
+    /// not been served recently.
     last_served: u64,
 }
 
@@ -85,15 +85,15 @@ impl WaitingJobs {
         self.jobs.is_empty() && self.half_closed.is_empty()
     }
 
-    /// Adds a job to the queue. Jobs that are removed to make room are moved to `rejected`, and the
-    /// caller must refuse them.
+    /// Adds a job to the queue. Jobs evicted to make room are moved to `rejected`, and the caller
+    /// must refuse them.
     ///
-    /// If the address has reached its limit, jobs of disconnected clients are removed. This takes
-    /// one system call for each job of the address. If the queue is full, the oldest job of the
-    /// address with the most jobs is removed.
+    /// If the client address is at its limit, its disconnected clients are evicted, at the cost of
+    /// one system call per job from that address. If the whole queue is full, the address with the
+    /// most jobs loses its oldest one.
     ///
     /// # Errors
-    /// Returns the job if there is no room for it, in total or for this address.
+    /// Returns the job if the total or per-address limit still leaves no room for it.
     pub(super) fn push(&mut self, job: Job, rejected: &mut Vec<Job>) -> Result<(), Job> {
         let address = client_network(job.ip);
         if self.jobs_of(address) >= JOBS_PER_ADDRESS_MAX {
@@ -140,8 +140,8 @@ impl WaitingJobs {
         Some(job)
     }
 
-    /// Removes and returns the next job. Also returns whether to refuse it without any work,
-    /// because its deadline has passed or its client has disconnected.
+    /// Dequeues the next job. The returned flag is `true` if the job should be refused instead of
+    /// run, because it has expired or its client has disconnected.
     pub(super) fn next(&mut self, now: Instant) -> Option<(Job, bool)> {
         while let Some((number, job)) = self.take_next() {
             if job.deadline <= now {
@@ -202,8 +202,8 @@ impl WaitingJobs {
             .last_served = self.served;
     }
 
-    /// Moves a job to those of half-closed connections. If there are too many of them, returns the
-    /// oldest.
+    /// Moves a job to the low-priority queue for half-closed connections. If that queue overflows,
+    /// evicts and returns its oldest job.
     fn defer(&mut self, number: u64, job: Job) -> Option<Job> {
         self.half_closed.insert(number, job);
         if self.half_closed.len() <= JOBS_HALF_CLOSED_MAX {
@@ -212,8 +212,8 @@ impl WaitingJobs {
         self.half_closed.pop_first().map(|(_, job)| job)
     }
 
-    /// Removes the waiting jobs of disconnected clients with this address, and defers those of
-    /// half-closed connections.
+    /// Prunes the jobs queued for `address`, rejecting disconnected clients and deferring
+    /// half-closed ones.
     fn clear(&mut self, address: IpAddr, rejected: &mut Vec<Job>) {
         let Some(queue) = self.addresses.get_mut(&address) else {
             return;
@@ -250,7 +250,7 @@ impl WaitingJobs {
 }
 
 impl Job {
-    /// Refuses the login because it is too late, without checking the password.
+    /// Refuses the login as timed out, without checking the password.
     pub(super) fn refuse_late(self) {
         call_done(self.done, late_login());
     }
@@ -260,7 +260,7 @@ impl Job {
     }
 }
 
-/// Returns the result of a login that has not been checked in time.
+/// Returns the refusal for a login that timed out before its password was checked.
 pub(super) fn late_login() -> Login {
     Login::Refused(Refusal {
         detail: None,
@@ -274,8 +274,8 @@ pub(super) fn call_done(done: Done, login: Login) {
     let _ = catch_unwind(AssertUnwindSafe(|| done(login)));
 }
 
-/// Returns the address under which the logins and connections of a client are counted. For IPv6 it
-/// is the /64 network, because a client can usually use all addresses in it.
+/// Returns the key used to apply per-address limits to a client. IPv6 addresses are reduced to
+/// their /64 network, since a client usually controls all of it.
 pub fn client_network(ip: IpAddr) -> IpAddr {
     match ip.to_canonical() {
         IpAddr::V6(ip) => {

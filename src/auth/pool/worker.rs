@@ -13,21 +13,21 @@ use super::pace::Pace;
 use super::start_thread;
 use crate::scheduling;
 
-/// Nice value of the threads that compute password hashes. It means the lowest priority.
+/// Nice value for password hashing threads (the lowest priority).
 pub(super) const NICE: i32 = 19;
 
-/// Password check that a thread can compute.
+/// Password check that can run on the hash pool.
 pub(in crate::auth) trait Work: Send + Sync {
-    /// Returns the result of the login. `pause` is called often, and ends the computation if it
-    /// returns an error.
+    /// Runs the password check and returns the login result. `pause` is called frequently, and can
+    /// abort the check by returning an error.
     fn run(&self, pause: &mut dyn FnMut() -> Result<(), Cancelled>) -> Result<Login, Cancelled>;
 }
 
-/// The result of a computation is no longer needed.
+/// Error returned when a password check is aborted because its result is no longer needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::auth) struct Cancelled;
 
-/// Password check that has started. Several threads can compute it at the same time.
+/// Cancellable password check in progress. Several threads may run it concurrently.
 pub(super) struct Task {
     work: Arc<dyn Work>,
     is_cancelled: AtomicBool,
@@ -41,13 +41,13 @@ impl Task {
         })
     }
 
-    /// Ends all computations of this task soon.
+    /// Signals all threads running this task to stop.
     pub(super) fn cancel(&self) {
         self.is_cancelled.store(true, Ordering::Relaxed);
     }
 
-    /// Returns the result of the login, or `None` if the task is cancelled. If the computation
-    /// panics, the login is refused. `pause` is called often.
+    /// Runs the password check, calling `pause` frequently. Returns `None` if the task is
+    /// cancelled. A panic results in a refused login.
     pub(super) fn run(&self, mut pause: impl FnMut()) -> Option<Login> {
         let mut check = || {
             pause();
@@ -61,8 +61,8 @@ impl Task {
     }
 }
 
-/// Starts a thread that computes tasks until the returned sender is dropped. It sends the results
-/// together with `number`. Returns `None` if the system refuses the thread.
+/// Spawns a worker thread that runs tasks until the returned sender is dropped. Its results are
+/// tagged with `number`. Returns `None` if the thread cannot be spawned.
 pub(super) fn start(
     number: usize,
     cpus: Option<CpuSet>,
@@ -84,7 +84,7 @@ fn run(number: usize, tasks: &Receiver<Arc<Task>>, events: &Sender<Event>) {
     }
 }
 
-/// Gives the current thread the lowest priority. Returns whether this was possible.
+/// Sets the current thread to the lowest priority. Returns `true` on success.
 fn lower_priority() -> bool {
     // On Linux, each thread has its own priority, and `None` means the calling thread.
     scheduling::may_change() && rustix::process::setpriority_process(None, NICE).is_ok()

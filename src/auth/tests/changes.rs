@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// bcrypt hash that differs from [`HASH`], with cost 6. Its password is empty.
+/// bcrypt hash of the empty password at cost 6, for tests that need a hash other than [`HASH`].
 const OTHER_HASH: &str = "$2a$06$DCq7YPn5Rq63x1Lad4cll.TV4S6ytwfsfvkgY8jIucDrjc8deX1s.";
 
 /// Logs a client in with the old settings, and checks it again with the new ones.

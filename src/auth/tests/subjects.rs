@@ -7,7 +7,7 @@ use proptest::sample::{Index, select, subsequence};
 use super::super::certificate::CertificateUsers;
 use crate::tls::PeerNames;
 
-/// Types of attributes: name in a distinguished name, and identifier in DER.
+/// Attribute types for distinguished names, as pairs of short name and DER-encoded OID.
 const KINDS: &[(&str, &[u8])] = &[
     ("CN", &[0x55, 4, 3]),
     ("OU", &[0x55, 4, 11]),
@@ -20,10 +20,11 @@ const KINDS: &[(&str, &[u8])] = &[
     ("1.2.3.4", &[0x2a, 3, 4]),
 ];
 
-/// Attribute of a subject: index in [`KINDS`], and value.
+/// Attribute of a certificate subject: its type (an index into [`KINDS`]) and its value.
 type Attribute = (usize, String);
 
-/// Subject in the order of the certificate. Each part usually has one attribute.
+/// Certificate subject as a list of components, in certificate order. Most components have a single
+/// attribute.
 type Subject = Vec<Vec<Attribute>>;
 
 /// Encodes a value of less than 128 bytes in DER.
@@ -45,8 +46,8 @@ fn encoded(subject: &Subject) -> Vec<u8> {
     der(0x30, &subject.iter().flat_map(part).collect::<Vec<_>>())
 }
 
-/// Writes a subject as a user name. `style` decides about the free choices: lower case, blanks and
-/// the kind of escapes.
+/// Formats a certificate subject as a user name. `style` varies the letter case, spacing and
+/// escaping.
 fn written(subject: &Subject, style: &[Index]) -> String {
     let mut style = style.iter().cycle();
     let mut choose = |count| style.next().unwrap().index(count);
@@ -85,7 +86,7 @@ fn written(subject: &Subject, style: &[Index]) -> String {
     text
 }
 
-/// Returns the parts in a form that does not depend on their order.
+/// Returns a sorted copy of a certificate subject, for order-independent comparison.
 fn sorted(subject: &Subject) -> Subject {
     let mut subject = subject.clone();
     subject.iter_mut().for_each(|part| part.sort());
@@ -107,7 +108,7 @@ fn subjects() -> impl Strategy<Value = Subject> {
     proptest::collection::vec(part, 1..4)
 }
 
-/// Returns a subject and a user name that is often, but not always, equal to it.
+/// Generates pairs of a certificate subject and a user name that often, but not always, match.
 fn pairs() -> impl Strategy<Value = (Subject, Subject)> {
     subjects().prop_flat_map(|subject| {
         let same = Just(subject.clone());

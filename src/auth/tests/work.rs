@@ -85,9 +85,8 @@ fn refusals_do_the_same_work() {
     }
 }
 
-/// Checks that only three lines of the module access the text of a secret. They pass it to the
-/// digest, the hash or the signature check. Any other use could compare it in a time that depends
-/// on its content.
+/// Checks that secrets are exposed in only three places: the digest, bcrypt and signature checks.
+/// Any other use could introduce a timing leak.
 #[test]
 fn secrets_are_revealed_in_three_places() {
     let mut revealing = Vec::new();

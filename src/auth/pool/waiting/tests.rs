@@ -9,11 +9,11 @@ use super::*;
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// There was no room for a job.
+/// Error returned when the job queue is full.
 #[derive(Debug, PartialEq, Eq)]
 struct QueueFull;
 
-/// Password check that no thread computes.
+/// Placeholder password check that is never run.
 struct NoWork;
 
 impl Work for NoWork {
@@ -22,12 +22,12 @@ impl Work for NoWork {
     }
 }
 
-/// Reports a wrong password.
+/// Completes a job as if the password were wrong.
 fn answer(job: Job) {
     call_done(job.done, Login::Refused(Refusal::default()));
 }
 
-/// Returns the test address of the client with this number.
+/// Returns a distinct IP address for each test client number.
 fn address(number: usize) -> IpAddr {
     Ipv4Addr::from_bits(0x0a00_0000 + u32::try_from(number).unwrap()).into()
 }
@@ -148,7 +148,7 @@ fn a_flood_delays_another_address_by_one_job() {
     }
 }
 
-/// Checks that a client address does not count as new again after its last waiting job.
+/// Checks that a client address does not regain top priority when its queue becomes empty.
 #[test]
 fn addresses_are_remembered_after_their_last_job() {
     let mut world = World::default();
