@@ -18,41 +18,41 @@ pub(super) use unknown::{Unknown, lost_login};
 mod repeated;
 mod unknown;
 
-/// Definition of an option: its names, description, default value, effect and tests.
+/// Definition of a configuration option: its names, description, default, effect and tests.
 ///
-/// `T` is the block that the option belongs to. The pages for operators are generated from the
-/// descriptions (see `reference.rs`).
+/// `T` is the block that the option belongs to. The operator reference is generated from these
+/// definitions (see `reference.rs`).
 #[cfg_attr(not(test), allow(dead_code, reason = "the pages need all fields"))]
 pub(super) struct Opt<T: 'static> {
-    /// Names of the configuration key, in lower case. Names in the file may use upper case, too.
-    /// The list is empty if only a flag sets the option.
+    /// Configuration keys that set this option, in lowercase. Matching is case-insensitive. Empty
+    /// for options that exist only as a flag.
     pub(super) keys: &'static [&'static str],
-    /// Command line flag that has the same effect as the key.
+    /// Command-line flag that sets this option, if any.
     pub(super) flag: Option<Flag>,
-    /// Description for operators, in complete sentences.
+    /// Description of the option for the operator reference, in complete sentences.
     pub(super) about: &'static str,
     /// Default value as written in the configuration file. Empty if the option is not set by
     /// default.
     pub(super) default: &'static str,
-    /// Example for an option that is not set by default. It can have several lines.
+    /// Usage example for an option with no default. May span several lines.
     pub(super) example: &'static str,
-    /// Whether the value is a secret, which must not stay visible in the list of processes.
+    /// Whether the value is a secret that must be hidden from the process list.
     pub(super) is_secret: bool,
-    /// Whether the value is a duration. A number with a suffix, such as `2m`, gets a warning.
+    /// Whether the value is a duration. If so, an unquoted value such as `2m` triggers a warning.
     pub(super) is_duration: bool,
-    /// For a block, the function that finds the options inside. Several blocks of this option are
-    /// then merged.
+    /// Resolves the keys nested in this option, if it is a block. When set, repeated occurrences of
+    /// the block are merged.
     pub(super) inside: Option<NameOf>,
-    /// When a changed value takes effect.
+    /// When a change to this option takes effect in a running server.
     pub(super) change: Change,
     pub(super) effect: Effect<T>,
-    /// Examples with their results.
+    /// Test cases for this option, as inputs with their expected results.
     #[cfg(test)]
     pub(super) tests: &'static [super::test_support::Test],
 }
 
 impl<T> Opt<T> {
-    /// Values of the fields that a definition leaves out.
+    /// Default field values for option definitions, for use as `..Opt::NEW`.
     pub(super) const NEW: Opt<T> = Opt {
         keys: &[],
         flag: None,
@@ -72,51 +72,51 @@ impl<T> Opt<T> {
 /// When a changed value takes effect in a running server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
-    /// The value applies at once, also to existing connections.
+    /// The new value applies immediately, including to existing connections.
     Live,
-    /// The value applies to connections that are opened later.
+    /// The new value applies only to new connections.
     NewConnections,
-    /// The value applies after a restart of the server.
+    /// The new value requires a server restart.
     Restart,
 }
 
-/// Effect of an option.
+/// Action to take when an option appears in the configuration.
 pub(super) enum Effect<T: 'static> {
     /// Set an option from a simple value. Only options with this effect can have a flag.
     Set(fn(&mut T, &Value) -> Result<(), Reason>),
-    /// Set an option from a nested value, or from one that needs its position.
+    /// Set the option from the whole entry, for nested values or when the source position is
+    /// needed.
     Read(fn(&mut T, &Entry, &mut Findings)),
-    /// Do nothing, because the server always does what the option asks for.
+    /// Accept the option and do nothing, because the requested behavior is always enabled.
     Granted,
     /// Refuse the option, because this version does not support it. Ignoring it could leave the
     /// server unprotected.
     Unsupported,
-    /// Ignore the option with a warning, which contains this text about the consequence.
+    /// Ignore the option and log a warning. The string explains the consequences.
     Missing(&'static str),
 }
 
-/// Function that returns the first name of the option that a key sets. It returns `None` if the key
-/// is not an option.
+/// Function that maps a configuration key to its option's canonical name, or to `None` for an
+/// unknown key.
 pub(super) type NameOf = fn(&str) -> Option<&'static str>;
 
-/// Returns the first name of the option that a key sets. See [`NameOf`].
+/// Returns the canonical name of the option set by `key`. See [`NameOf`].
 pub(super) fn option_name<T>(tables: &[&'static [Opt<T>]], key: &str) -> Option<&'static str> {
     find_option(tables, key).map(|option| option.keys[0])
 }
 
-/// Returns the option that a key sets, or `None` if the key is not an option.
+/// Looks up an option definition by key, ignoring case.
 fn find_option<T>(tables: &[&'static [Opt<T>]], key: &str) -> Option<&'static Opt<T>> {
     let name = key.to_lowercase();
     let mut options = tables.iter().copied().flatten();
     options.find(|option| option.keys.contains(&name.as_str()))
 }
 
-/// Positions of the values in a block, by the first name of their option. The positions of
-/// variables are left out.
+/// Source positions of a block's values, keyed by canonical option name. Variables are omitted.
 pub(super) type Positions = HashMap<&'static str, Position>;
 
-/// Applies the entries of a block in the order of the file. If an option is set several times, the
-/// last value applies. Returns the positions of the values.
+/// Applies a block's entries in file order and returns the source positions of their values. If an
+/// option is set more than once, the last value wins.
 pub(super) fn apply<T>(
     tables: &[&'static [Opt<T>]],
     unknown: Unknown,
@@ -147,11 +147,11 @@ pub(super) fn apply<T>(
     positions
 }
 
-/// Returns whether a key that is used as a variable is only a variable, and does not also set the
-/// option of the same name.
+/// Returns whether a variable that shares its name with an option should leave that option
+/// untouched.
 ///
-/// gnatsd 1.2.0 always sets the option. The variable may have been meant for something else if
-/// another key sets the option, or if the option does not take such a value.
+/// The clash is treated as accidental if another key sets the option, or if the option cannot take
+/// the value. gnatsd 1.2.0 always sets the option.
 fn is_only_variable<T>(option: &Opt<T>, entry: &Entry, positions: &Positions) -> bool {
     let is_block = matches!(entry.value.value, Value::Map(_) | Value::Array(_));
     match option.effect {
@@ -197,11 +197,11 @@ fn apply_option<T>(option: &'static Opt<T>, entry: &Entry, into: &mut T, finding
     }
 }
 
-/// Warns about a duration that is a number with a suffix. If the suffix is `m`, returns the entry
-/// as if the value had quotes.
+/// Warns about an unquoted duration such as `2m`. For the suffix `m`, returns a corrected entry
+/// that is read as minutes.
 ///
-/// `2m` is two million in the configuration language, and nobody means 23 days by it. Servers have
-/// run with such files, so they must still start.
+/// Unquoted, `2m` means two million seconds (23 days), which is never intended. It is not an error,
+/// because existing configurations must keep working.
 fn unquoted_minutes(entry: &Entry, findings: &mut Findings) -> Option<Entry> {
     let Value::Integer(seconds) = entry.value.value else {
         return None;
@@ -222,8 +222,8 @@ fn unquoted_minutes(entry: &Entry, findings: &mut Findings) -> Option<Entry> {
     None
 }
 
-/// Sets an option from a value. If the option needs a string, a variable's value such as `12345` or
-/// an unquoted word such as `3#4` or `5k` is taken as written.
+/// Sets an option from a parsed value. String options receive the original source text of
+/// number-like values, such as `12345` from a variable or an unquoted `3#4` or `5k`.
 fn set_value<T>(
     set: fn(&mut T, &Value) -> Result<(), Reason>,
     into: &mut T,

@@ -10,12 +10,12 @@ use super::options::{Advertise, Authorization, ClusterOptions, Options, TlsOptio
 use super::url::Url;
 use crate::text::{duration_text, host_port};
 
-/// Returns a log line for each option that differs, in the order of gnatsd 1.2.0. The lines contain
-/// no secrets.
+/// Returns a log line for each changed option, in the same order as gnatsd 1.2.0. Secrets are
+/// omitted.
 ///
 /// # Errors
 ///
-/// Returns an error text for each changed option that a running server cannot apply.
+/// Returns an error message for each change that requires a restart.
 pub fn changes(old: &Options, new: &Options) -> Result<Vec<String>, Vec<String>> {
     let mut changes = Changes::default();
     changes.compare(old, new);
@@ -33,7 +33,8 @@ struct Changes {
 }
 
 impl Changes {
-    /// Compares all options. The pattern lists each field, so that none is forgotten.
+    /// Records all differences between the old and new options. Destructures `Options` exhaustively
+    /// so that no field can be missed.
     fn compare(&mut self, old: &Options, new: &Options) {
         let Options {
             host,
@@ -223,7 +224,7 @@ impl Changes {
         }
     }
 
-    /// Compares the options for routes. A running server can neither join nor leave a cluster.
+    /// Records changes to the cluster options. Enabling or disabling clustering requires a restart.
     fn compare_clusters(&mut self, old: Option<&ClusterOptions>, new: Option<&ClusterOptions>) {
         let alone = ClusterOptions::default();
         let (old, new) = (old.unwrap_or(&alone), new.unwrap_or(&alone));

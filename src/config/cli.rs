@@ -9,9 +9,9 @@ use gnatsd_core::conf::Value;
 
 use super::flags::{self, Flag};
 
-/// Parsed command line. `F` identifies a flag of the program.
+/// Parsed command line. `F` is the type that identifies a flag.
 pub(crate) struct CommandLine<F = &'static Flag> {
-    /// All flags in their order, including repeated ones. The last value of a flag applies.
+    /// Flags in command-line order, including repeats. For a repeated flag, the last value wins.
     pub(crate) given: Vec<GivenFlag<F>>,
     /// First argument that is not a flag.
     pub(crate) command: Option<String>,
@@ -23,8 +23,8 @@ pub(crate) struct GivenFlag<F = &'static Flag> {
     /// Name of the flag as typed, with its dashes.
     pub(crate) typed: String,
     pub(crate) value: FlagValue,
-    /// Index of the argument that ends with the value. The first argument after the program name
-    /// has the index 0.
+    /// Zero-based index of the argument that contains the flag's value, not counting the program
+    /// name.
     pub(crate) argument: usize,
 }
 
@@ -54,7 +54,7 @@ impl FlagValue {
         }
     }
 
-    /// Returns the value as the configuration file would contain it.
+    /// Converts the flag value to the equivalent configuration file value.
     pub(super) fn to_value(&self) -> Value {
         match self {
             FlagValue::Bool(value) => Value::Bool(*value),
@@ -74,23 +74,23 @@ impl fmt::Display for FlagValue {
     }
 }
 
-/// Parses the command line of the server without the program name.
+/// Parses the server's command-line arguments, excluding the program name.
 ///
 /// # Errors
 ///
-/// Returns the error text that Go prints.
+/// Returns the same error message as Go's `flag` package.
 pub(super) fn parse(arguments: Vec<String>) -> Result<CommandLine, String> {
     let find = |name: &str| flags::find(name).map(|flag| (flag, flag.kind));
     parse_flags(arguments, find)
 }
 
-/// Parses the command line of any program without the program name.
+/// Parses command-line arguments, excluding the program name, against a custom set of flags.
 ///
-/// `find` returns the flag with the given name and the type of its value.
+/// `find` looks up a flag and its value type by name.
 ///
 /// # Errors
 ///
-/// Returns the error text that Go prints.
+/// Returns the same error message as Go's `flag` package.
 pub(crate) fn parse_flags<F>(
     arguments: Vec<String>,
     find: impl Fn(&str) -> Option<(F, ValueKind)>,
@@ -169,7 +169,7 @@ fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
-/// Parses a decimal number, a hexadecimal one after `0x`, or an octal one after `0`.
+/// Parses a decimal, hexadecimal (`0x` prefix) or octal (`0` prefix) integer.
 fn parse_int(text: &str) -> Result<i64, &'static str> {
     let (sign, digits) = match text.as_bytes().first() {
         Some(b'-') => (-1, &text[1..]),
@@ -204,8 +204,8 @@ mod tests {
         )
     }
 
-    /// Parses a command line. Returns its flags as `name=value`, and then the command, such as
-    /// `stop`, in brackets.
+    /// Parses a command line and renders it as `name=value` pairs, followed by any command in
+    /// brackets.
     fn shown(line: &str) -> String {
         let parsed = parsed(line).unwrap();
         let mut words: Vec<String> = Vec::new();

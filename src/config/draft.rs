@@ -9,21 +9,22 @@ use super::options::commands::Request;
 use super::options::logins::Logins;
 use super::options::tls::TlsFlags;
 
-/// Options that are still being read. `load.rs` completes them.
+/// Partially parsed server options. `load.rs` turns them into the final options.
 #[derive(Default)]
 pub(super) struct Draft {
     pub(super) options: Options,
-    /// What the flags ask for besides running the server.
+    /// Actions requested on the command line, such as printing the version.
     pub(super) request: Request,
-    /// Address for monitoring. `None` means the address for clients, which may be set later.
+    /// Host for the monitoring listener. If `None`, the client listener's host is used once it is
+    /// known.
     pub(super) http_host: Option<String>,
     pub(super) logins: Logins,
-    /// Position of the last block that configures logins.
+    /// Source position of the last `authorization` block.
     pub(super) logins_position: Option<Position>,
-    /// Name of the user for clients without credentials.
+    /// Name of the user assigned to clients that send no credentials.
     pub(super) no_auth_user: Option<String>,
     pub(super) tls_flags: TlsFlags,
     pub(super) cluster: ClusterDraft,
-    /// Positions of the options at the top level of the file.
+    /// Source positions of the top-level options.
     pub(super) positions: Positions,
 }

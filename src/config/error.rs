@@ -19,44 +19,44 @@ pub struct ConfigError {
     pub reason: Reason,
 }
 
-/// Reason for refusing a setting in the file or on the command line.
+/// Reason why a configuration setting or command-line flag is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// The file has a syntax error.
     Syntax(Problem),
-    /// A value has the wrong type. Both types are given by their Go names.
+    /// A value has the wrong type. Types are reported using their Go names.
     WrongType {
-        /// Type of the value.
+        /// Actual type of the value.
         found: &'static str,
-        /// Type that the option requires.
+        /// Type expected by the option.
         wanted: &'static str,
     },
     /// This version does not support the option.
     Unsupported(String),
-    /// The key is not an option, but resembles one.
+    /// An unknown key looks like a misspelled or misplaced option.
     Misspelled {
-        /// Error or warning for any unknown key.
+        /// Base message reporting the unknown key.
         problem: String,
-        /// Name of the option that the key resembles.
+        /// Name of the option that was probably intended.
         known: &'static str,
-        /// Block that the option belongs to, or an empty text for the top level of the file. `None`
-        /// means the block of the key.
+        /// Block in which the intended option belongs: empty for the top level, or `None` for the
+        /// current block.
         home: Option<&'static str>,
     },
-    /// The key is not an option, and its value contains an option that must not be ignored.
+    /// A security option is nested under an unknown key, where it would have no effect.
     Lost {
-        /// Key in the file.
+        /// The unknown key, as written in the configuration file.
         key: String,
-        /// Key of the option inside.
+        /// Name of the security option nested under the unknown key.
         inner: String,
-        /// Block that the option belongs to, or an empty text for the top level of the file.
+        /// Block in which the nested option belongs, or an empty string for the top level.
         home: &'static str,
     },
-    /// An option has another value in a second block of the same name.
+    /// Two blocks with the same name set an option to conflicting values.
     Contradiction {
-        /// Key in the file.
+        /// The conflicting key, as written in the configuration file.
         key: String,
-        /// Position of the first value.
+        /// Source position at which the option was first set.
         first: Position,
     },
     /// An address is not of the form `host:port`.
@@ -67,11 +67,11 @@ pub enum Reason {
     PortRange(i64),
     /// The address to advertise is invalid.
     Advertise {
-        /// Name of the option in the error text of gnatsd 1.2.0.
+        /// Option name to show in the error message, matching gnatsd 1.2.0.
         option: &'static str,
         /// Invalid address.
         text: String,
-        /// Error text of Go for this address.
+        /// Why the address is invalid, using Go's error message.
         why: &'static str,
     },
     /// A number is negative, but the option requires a positive one.
@@ -98,9 +98,9 @@ pub enum Reason {
     WriteTimeout,
     /// The server name contains white space.
     ServerName,
-    /// The I/O driver does not exist.
+    /// The I/O driver name is not recognized.
     Driver(String),
-    /// The mode for pinning shards does not exist.
+    /// The CPU pinning mode is not recognized.
     Pin(String),
     /// The number of shards is out of range.
     Cores(i64),
@@ -196,7 +196,7 @@ impl fmt::Display for Reason {
     }
 }
 
-/// Writes the place of an option for an error text.
+/// Writes the part of an error message that says which block an option belongs in.
 fn write_home(f: &mut fmt::Formatter<'_>, home: &str) -> fmt::Result {
     match home {
         "" => f.write_str(" at the top level"),
@@ -204,19 +204,19 @@ fn write_home(f: &mut fmt::Formatter<'_>, home: &str) -> fmt::Result {
     }
 }
 
-/// Reason for refusing cluster settings. The texts are those of gnatsd 1.2.0, or of nats-server 2.x
-/// for newer settings.
+/// Error in the cluster settings. Messages match gnatsd 1.2.0, or nats-server 2.x for newer
+/// settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClusterError {
-    /// The name of the cluster contains spaces.
+    /// The cluster name contains spaces.
     NameSpaces,
-    /// The name of the cluster has a special meaning in nats-server 2.x.
+    /// The cluster name is reserved by nats-server 2.x.
     NameReserved,
-    /// Other servers log in with a single user, but the block has a list.
+    /// The cluster authorization has a user list, but routes support only a single user.
     Users,
-    /// The file sets a token for other servers.
+    /// The cluster authorization has a token, which routes do not support.
     Token,
-    /// The text is not the URL of a route. It contains no password.
+    /// A route URL is invalid. Holds the URL with its password redacted.
     Route(String),
 }
 

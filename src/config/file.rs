@@ -15,12 +15,11 @@ use super::findings::Findings;
 use super::options::{TOP_LEVEL, logins};
 use crate::files;
 
-/// Reads a configuration file and the files it includes. `variable` returns the value of an
-/// environment variable.
+/// Reads a configuration file and its includes, using `variable` to look up environment variables.
 ///
 /// # Errors
 ///
-/// Returns all errors, in the order of the file.
+/// Returns all errors in file order.
 pub(super) fn read(
     path: &Path,
     variable: &dyn Fn(&str) -> Option<String>,
@@ -41,7 +40,8 @@ pub(super) fn read(
     Ok((draft, findings))
 }
 
-/// Returns the errors of the parser, and those in the options if it has read all of them.
+/// Combines parse errors with option validation errors. Options are validated only if the whole
+/// file could be parsed.
 pub(super) fn all_errors(found: ConfErrors) -> Vec<ConfigError> {
     let errors = found.errors.into_iter().map(ConfigError::from);
     let mut errors: Vec<ConfigError> = errors.collect();
@@ -102,10 +102,10 @@ fn check_payload_limit(draft: &Draft) -> Option<ConfigError> {
     None
 }
 
-/// Access to the files and environment variables of the machine.
+/// Gives the configuration parser access to the file system and environment variables.
 struct SystemSources<'a> {
     variable: &'a dyn Fn(&str) -> Option<String>,
-    /// Warnings of the parser, one line each.
+    /// Parser warnings, one line each.
     warnings: Vec<String>,
 }
 

@@ -7,20 +7,21 @@ use super::error::{ConfigError, Reason};
 /// Errors and warnings about a configuration file.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
-    /// Errors. The file is refused if there are any.
+    /// Errors found so far. Any error causes the configuration to be rejected.
     pub(super) errors: Vec<ConfigError>,
     /// Warnings to log, one line each. They contain no secrets.
     pub(super) warnings: Vec<String>,
     /// Lines to print to standard output before the log is started, as gnatsd does.
     pub(super) stdout_notes: Vec<String>,
-    /// Consequences that [`Findings::missing`] has reported.
+    /// Explanations already reported by [`Findings::missing`], kept to avoid duplicate warnings.
     consequences: Vec<&'static str>,
-    /// Errors that are only warnings if clients have to log in, with the texts of the warnings.
+    /// Problems that are fatal only if authentication is disabled, each paired with the warning to
+    /// log otherwise.
     doubtful: Vec<(ConfigError, String)>,
 }
 
 impl Findings {
-    /// Adds an error at a position.
+    /// Records an error at the given source position.
     pub(super) fn refuse(&mut self, position: &Position, reason: Reason) {
         self.errors.push(ConfigError {
             position: Some(position.clone()),
@@ -28,8 +29,8 @@ impl Findings {
         });
     }
 
-    /// Records a problem that is an error if the server requires no login. Otherwise the problem is
-    /// reported as the warning `text`.
+    /// Records a problem that is fatal only if authentication is disabled. Otherwise, `text` is
+    /// logged as a warning.
     pub(super) fn refuse_if_open(&mut self, position: &Position, reason: Reason, text: &str) {
         let error = ConfigError {
             position: Some(position.clone()),
@@ -50,13 +51,13 @@ impl Findings {
         }
     }
 
-    /// Adds a warning about a position.
+    /// Records a warning at the given source position.
     pub(super) fn warn(&mut self, position: &Position, text: &str) {
         self.warnings.push(format!("{position}: {text}"));
     }
 
-    /// Adds a warning about an option that this server does not support, and says what does not
-    /// work without it. Options with the same consequence are reported once.
+    /// Warns that `option` is unsupported and explains the consequence. Each distinct consequence
+    /// is reported only once.
     pub(super) fn missing(&mut self, option: &str, consequence: &'static str) {
         if !self.consequences.contains(&consequence) {
             self.consequences.push(consequence);
@@ -65,7 +66,7 @@ impl Findings {
         }
     }
 
-    /// Returns the value of a successful result. Otherwise adds the error and returns `None`.
+    /// Converts `result` to an `Option`, recording any error at `position`.
     pub(super) fn take<T>(&mut self, position: &Position, result: Result<T, Reason>) -> Option<T> {
         result.map_err(|reason| self.refuse(position, reason)).ok()
     }

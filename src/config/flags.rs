@@ -8,29 +8,29 @@ use super::draft::Draft;
 use super::findings::Findings;
 use super::options::PARTS;
 
-/// Command line flag of an option.
+/// Definition of a command-line flag.
 #[derive(Debug)]
 pub(crate) struct Flag {
     /// All names of the flag, without dashes. Each can be typed with one dash or two.
     pub(super) names: &'static [&'static str],
     pub(super) kind: ValueKind,
-    /// Whether the flag takes effect after all others.
+    /// Whether the flag is applied after all other flags.
     pub(super) is_last: bool,
-    /// Entry in the usage text. `None` for flags that gnatsd 1.2.0 does not list either, and for
-    /// flags that have no effect.
+    /// The flag's entry in the usage text. `None` if the flag has no effect or is also hidden in
+    /// gnatsd 1.2.0.
     help: Option<Help>,
 }
 
-/// Line of the usage text.
+/// A flag's entry in the usage text.
 #[derive(Debug)]
 struct Help {
     section: Section,
-    /// Names of the flag, and the form of its value.
+    /// Flag syntax as shown to the user, such as `-c, --config <file>`.
     form: &'static str,
     text: &'static str,
 }
 
-/// Section of the usage text, in the order of gnatsd 1.2.0.
+/// Section of the usage text. The order matches gnatsd 1.2.0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Section {
     Server,
@@ -51,8 +51,8 @@ const SECTIONS: [(Section, &str); 6] = [
     (Section::Common, "\n\nCommon Options:\n"),
 ];
 
-/// First names of the flags that gnatsd 1.2.0 lists, in its order. Further flags of the same
-/// section follow in the order of the tables.
+/// Order of the flags in the usage text, matching gnatsd 1.2.0. Flags not listed here go at the end
+/// of their section, in definition order.
 const ORDER: [&str; 25] = [
     "a",
     "p",
@@ -82,7 +82,7 @@ const ORDER: [&str; 25] = [
 ];
 
 impl Flag {
-    /// Creates a flag that the usage text does not list.
+    /// Creates a flag that is hidden from the usage text.
     pub(super) const fn hidden(names: &'static [&'static str], kind: ValueKind) -> Flag {
         Flag {
             names,
@@ -92,7 +92,7 @@ impl Flag {
         }
     }
 
-    /// Creates a flag with its line in the usage text.
+    /// Creates a flag that is listed in the usage text.
     pub(super) const fn new(
         names: &'static [&'static str],
         kind: ValueKind,
@@ -112,13 +112,13 @@ impl Flag {
         }
     }
 
-    /// Lets the flag take effect after all others.
+    /// Marks the flag to be applied after all other flags.
     pub(super) const fn last(mut self) -> Flag {
         self.is_last = true;
         self
     }
 
-    /// Returns what the usage text calls the value of the flag, such as `file`.
+    /// Returns the flag's value placeholder from the usage text, such as `file`.
     #[cfg(test)]
     pub(super) fn value_name(&self) -> Option<&'static str> {
         let (_, rest) = self.help.as_ref()?.form.split_once('<')?;
@@ -132,20 +132,20 @@ impl Flag {
     }
 }
 
-/// Options of a block whose values can also be set by flags.
+/// Configuration block whose options can also be set by command-line flags.
 pub(super) struct Part<T: 'static> {
     pub(super) tables: &'static [&'static [Opt<T>]],
-    /// Returns the block in the draft that the flags change.
+    /// Accessor for this block within the draft options.
     pub(super) of: fn(&mut Draft) -> &mut T,
 }
 
-/// Part of the options, independent of the type of its block.
+/// Type-erased interface to the flags of one configuration block.
 pub(super) trait FlagTable: Sync {
-    /// Returns all flags, and whether their values are secrets.
+    /// Returns the block's flags, each paired with whether its value is secret.
     fn flags(&self) -> Vec<(&'static Flag, bool)>;
 
-    /// Applies a flag to the draft. Returns `None` if the flag belongs to another part. An error is
-    /// the text for the operator.
+    /// Applies a flag to the draft options. Returns `None` if the flag is not in this table, or an
+    /// error message if its value is invalid.
     fn apply(
         &self,
         given: &GivenFlag,
@@ -197,8 +197,10 @@ pub(super) fn find(name: &str) -> Option<&'static Flag> {
         .map(|(flag, _)| flag)
 }
 
-/// Finds the secrets in the arguments after the program name. For each secret, returns the index of
-/// its argument and the secret's length in bytes. A secret is always at the end of its argument.
+/// Locates secrets in the command-line arguments, excluding the program name.
+///
+/// Returns the argument index and byte length of each secret. A secret is always a suffix of its
+/// argument.
 pub fn secret_values(arguments: Vec<String>) -> Vec<(usize, usize)> {
     let is_secret =
         |flag: &Flag| all().any(|(one, is_secret)| is_secret && one.names == flag.names);
@@ -210,16 +212,17 @@ pub fn secret_values(arguments: Vec<String>) -> Vec<(usize, usize)> {
         .collect()
 }
 
-/// Returns all flags, and whether their values are secrets.
+/// Returns every server flag, paired with whether its value is secret.
 pub(super) fn all() -> impl Iterator<Item = (&'static Flag, bool)> {
     PARTS.iter().flat_map(|part| part.flags())
 }
 
-/// Applies all flags in their order, then those that must come last. An invalid flag is skipped.
+/// Applies flags in command-line order, deferring those marked `is_last`. Invalid flags are
+/// skipped.
 ///
 /// # Errors
 ///
-/// Returns the text of the first error.
+/// Returns the first error message.
 pub(super) fn apply(
     given: &[GivenFlag],
     draft: &mut Draft,
@@ -236,7 +239,7 @@ pub(super) fn apply(
     result
 }
 
-/// Returns the usage text, which includes the usage text of gnatsd 1.2.0.
+/// Returns the usage text, a superset of the one printed by gnatsd 1.2.0.
 pub fn usage() -> String {
     let mut flags: Vec<&Flag> = all().map(|(flag, _)| flag).collect();
     let order = |flag: &&Flag| ORDER.iter().position(|name| *name == flag.names[0]);

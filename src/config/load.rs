@@ -15,21 +15,19 @@ use super::options::{Options, logins};
 use super::prepare::Prepared;
 use super::{Outcome, VERSION, file, help_tls};
 
-/// Reads the command line and the configuration file that it names. The first argument is the
-/// program name.
+/// Loads the configuration from the command line and the configuration file, if any.
 ///
-/// `env` returns the value of an environment variable. The configuration file can use these
-/// variables.
+/// `args` starts with the program name. `env` looks up environment variables referenced by the
+/// file.
 pub fn load(args: impl Iterator<Item = OsString>, env: impl Fn(&str) -> Option<String>) -> Outcome {
     let mut args = args;
     let program = program_name(args.next());
     outcome(&program, args, &env).unwrap_or_else(|end| end)
 }
 
-/// Returns what the program does after it has read the command line.
+/// Processes the command line and decides what the program should do.
 ///
-/// An `Err` is an outcome, too. It means that an early step, such as `--help`, has ended the
-/// processing.
+/// `Err` signals an early exit, such as for `--help`, and is not necessarily a failure.
 fn outcome(
     program: &str,
     args: impl Iterator<Item = OsString>,
@@ -95,7 +93,7 @@ fn outcome(
     })
 }
 
-/// Parses the arguments behind the program name.
+/// Parses the command-line arguments, excluding the program name.
 fn parse(args: impl Iterator<Item = OsString>) -> Result<CommandLine, String> {
     let text = |argument: OsString| {
         argument
@@ -126,19 +124,19 @@ fn resolve(
     finish(given, draft, findings)
 }
 
-/// Configuration file and flags of a running server, which a reload reads again.
+/// Configuration file path and command-line flags, retained for reloads.
 pub struct ConfigSource {
     path: Option<PathBuf>,
     given: Vec<GivenFlag>,
 }
 
 impl ConfigSource {
-    /// Reads the configuration file again, and prepares its options for use. The flags take
-    /// precedence over the file, as at the start of the server.
+    /// Reloads the configuration file and prepares the new options. As at startup, flags override
+    /// the file.
     ///
     /// # Errors
     ///
-    /// Returns all errors, one text for each.
+    /// Returns one message per error.
     pub fn read(&self, env: &dyn Fn(&str) -> Option<String>) -> Result<Prepared, Vec<String>> {
         let Some(path) = &self.path else {
             let text = "Can only reload config when a file is provided using -c or --config";
@@ -156,7 +154,7 @@ impl ConfigSource {
     }
 }
 
-/// Leaves the flags out, because they can contain passwords.
+/// Omits the command-line flags, which may contain passwords.
 impl fmt::Debug for ConfigSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ConfigSource")
@@ -165,16 +163,16 @@ impl fmt::Debug for ConfigSource {
     }
 }
 
-/// Error in the options of the file or in the flags.
+/// Error returned when the configuration file or the command-line flags are invalid.
 #[derive(Debug)]
 pub(super) enum FinishError {
-    /// Error in the flags.
+    /// A command-line flag is invalid.
     Flag(String),
-    /// Errors in the file.
+    /// The configuration file contains errors.
     File(Vec<ConfigError>),
 }
 
-/// Applies the flags to the options of the file, and completes them.
+/// Applies command-line flags on top of the file's settings to produce the final options.
 pub(super) fn finish(
     given: &[GivenFlag],
     mut draft: Draft,
@@ -223,8 +221,8 @@ pub(super) fn finish(
     })
 }
 
-/// Returns the outcome of `--test_reload`: the changes between the configuration file `old` and the
-/// options of `new`.
+/// Implements `--test_reload` by reporting what would change if a server running with the
+/// configuration file `old` reloaded to `new`.
 fn tested_reload(
     program: &str,
     given: &[GivenFlag],
@@ -272,22 +270,22 @@ fn usage_error(message: &str) -> Outcome {
     }
 }
 
-/// Returns the outcome for an error that the usage text would not help with.
+/// Returns a failure outcome that prints `message` without the usage text.
 fn fail(program: &str, message: &str) -> Outcome {
     Outcome::Fail {
         stderr: format!("{program}: {message}\n"),
     }
 }
 
-/// Returns the outcome for errors in the configuration file, one per line. Each line starts with
-/// the position, so that editors can find it.
+/// Returns a failure outcome that prints one configuration error per line. Each line starts with
+/// the source position, so that editors can jump to it.
 fn file_error(errors: &[impl std::fmt::Display]) -> Outcome {
     Outcome::Fail {
         stderr: errors.iter().map(|error| format!("{error}\n")).collect(),
     }
 }
 
-/// Returns the program name without its directory. `first` is the first argument of the process.
+/// Extracts the program name, without its directory, from `argv[0]`.
 pub fn program_name(first: Option<OsString>) -> String {
     let path = first.unwrap_or_default();
     let name = Path::new(&path)

@@ -43,23 +43,22 @@ pub use url::Url;
 /// Version of the server, as sent in INFO.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// What the program does after it has read the command line. Texts to print end with a newline
-/// unless they are empty.
+/// Action to take after processing the command line. Any non-empty output ends with a newline.
 #[derive(Clone, Debug)]
 pub enum Outcome {
     /// Run the server.
     Run {
-        /// Options of the server, ready for use.
+        /// Validated server options, ready for use.
         prepared: Box<Prepared>,
         /// Lines to print to standard output before the log is started.
         stdout_notes: Vec<String>,
-        /// Where the options come from, for a reload.
+        /// Configuration file path and flags, retained for reloads.
         source: Arc<ConfigSource>,
     },
-    /// Send a signal to a running server and exit. The text is the value of `-sl`, such as
-    /// `reload` or `quit=1234`.
+    /// Send a signal to a running server and exit. Holds the `-sl` argument, such as `reload` or
+    /// `quit=1234`.
     Signal(String),
-    /// Print a text and exit with code 0.
+    /// Print a message and exit with code 0.
     Print {
         /// Text for standard output.
         stdout: String,

@@ -30,7 +30,7 @@ pub use cluster::ClusterOptions;
 pub use listen::Advertise;
 pub use runtime::Pin;
 
-/// Options at the top level of the file, one table for each topic.
+/// Top-level configuration options, grouped by topic.
 pub(super) const TOP_LEVEL: &[&[Opt<Draft>]] = &[
     listen::OPTIONS,
     monitor::OPTIONS,
@@ -44,7 +44,7 @@ pub(super) const TOP_LEVEL: &[&[Opt<Draft>]] = &[
     commands::OPTIONS,
 ];
 
-/// Blocks with options that flags can set.
+/// Configuration blocks whose options can be set by command-line flags.
 pub(super) const PARTS: &[&dyn FlagTable] = &[
     &Part {
         tables: TOP_LEVEL,
@@ -74,7 +74,7 @@ pub const PORT_DEFAULT: i32 = 4222;
 /// Port number that lets the system choose a free port.
 pub const PORT_RANDOM: i32 = -1;
 
-/// Default limit of client connections. Source: gnatsd 1.2.0.
+/// Default maximum number of client connections. Source: gnatsd 1.2.0.
 pub const CONNECTIONS_MAX_DEFAULT: i64 = 64 * 1024;
 
 /// Defines a struct whose fields can have a default value. Other fields use the default of their
@@ -111,9 +111,9 @@ with_defaults! {
         pub host: String = HOST_DEFAULT.to_owned(),
         /// Port for client connections: 1 to 65535, or [`PORT_RANDOM`].
         pub port: i32 = PORT_DEFAULT,
-        /// Address that INFO contains instead of the one that the server listens on.
+        /// Address to advertise to clients in INFO instead of the listen address.
         pub client_advertise: Option<Advertise>,
-        /// Address or host name for monitoring.
+        /// IP address or host name of the monitoring listener.
         pub http_host: String = HOST_DEFAULT.to_owned(),
         /// Port for monitoring over HTTP: 1 to 65535, [`PORT_RANDOM`], or 0 for none.
         pub http_port: i32,
@@ -124,9 +124,9 @@ with_defaults! {
         pub pid_file: Option<PathBuf>,
         /// File to append the log to. `None` means standard error.
         pub log_file: Option<PathBuf>,
-        /// Log to the syslog daemon of the machine.
+        /// Whether to log to the local syslog daemon.
         pub syslog: bool,
-        /// Address of a remote syslog server, such as `udp://host:514`. It replaces the local
+        /// Address of a remote syslog server, such as `udp://host:514`, to use instead of the local
         /// daemon.
         pub remote_syslog: Option<String>,
         /// Size in bytes at which the log file is rotated. 0 means no limit.
@@ -136,36 +136,36 @@ with_defaults! {
         /// Maximum length in bytes of a payload or protocol line in the trace log. 0 means no
         /// limit.
         pub traced_bytes_max: usize,
-        /// Directory for the file that lists the ports of the server.
+        /// Directory in which to write a file listing the server's ports.
         pub ports_file_dir: Option<PathBuf>,
-        /// Log debug lines.
+        /// Whether debug logging is enabled.
         pub debug: bool,
         /// Log every protocol line.
         pub trace: bool,
-        /// Start log lines with the time.
+        /// Whether to prefix log lines with a timestamp.
         pub logtime: bool = true,
         /// Log the time in UTC instead of local time.
         pub logtime_utc: bool,
-        /// Name of the server in INFO and monitoring. `None` means its id.
+        /// Server name reported in INFO and monitoring. Defaults to the server ID.
         pub server_name: Option<String>,
         /// Number of shards, 1 to 64. `None` means one for each CPU that the process may use.
         pub cores: Option<usize>,
-        /// I/O driver of the shards.
+        /// I/O driver to use for network connections.
         pub driver: DriverChoice,
         /// Whether each shard is pinned to a CPU.
         pub pin: Pin,
-        /// Configuration file that was read.
+        /// Path of the configuration file, if any.
         pub config_file: Option<PathBuf>,
         /// Maximum number of client connections. A negative number means no limit. The value is
         /// never
         /// 0.
         pub max_connections: i64 = CONNECTIONS_MAX_DEFAULT,
-        /// Maximum memory of all clients in bytes. 0 means a value for this machine, and a negative
-        /// number means no limit.
+        /// Total memory limit for all clients, in bytes. 0 derives the limit from the available
+        /// memory, and a negative value disables it.
         pub max_client_memory: i64,
-        /// Time from the start of the lame duck mode until all clients are closed.
+        /// Time from entering lame duck mode until all clients have been disconnected.
         pub lame_duck_duration: Duration = Duration::from_secs(120),
-        /// Time from the start of the lame duck mode until the first client is closed.
+        /// Delay between entering lame duck mode and disconnecting the first client.
         pub lame_duck_grace_period: Duration = Duration::from_secs(10),
         /// Limits for each connection.
         pub limits: Limits,
@@ -173,9 +173,9 @@ with_defaults! {
         pub authorization: Authorization,
         /// TLS settings for client connections. `None` disables TLS.
         pub tls: Option<TlsOptions>,
-        /// Clients may connect without TLS although it is enabled.
+        /// Whether to accept plaintext clients even when TLS is enabled.
         pub allow_non_tls: bool,
-        /// Connections to other servers. `None` means that the server runs alone.
+        /// Cluster settings, or `None` for a standalone server.
         pub cluster: Option<ClusterOptions>,
     }
 }

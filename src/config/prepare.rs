@@ -13,37 +13,36 @@ use crate::system_memory;
 use crate::text::{SyslogAddress, log_error_line};
 use crate::tls::{CertificateWatch, RouteTls, TlsServer};
 
-/// Options of the server, with all certificates loaded and all users compiled.
+/// Server options that are ready for use, with certificates loaded and authenticators built.
 #[derive(Clone, Debug)]
 pub struct Prepared {
-    /// Options that the other parts were prepared from. They no longer contain the passwords of
-    /// clients.
+    /// Resolved server options, with plaintext client passwords removed.
     pub options: Arc<Options>,
     /// TLS configuration for client connections. `None` means that TLS is disabled.
     pub client_tls: Option<TlsServer>,
-    /// TLS configuration for the monitoring port. `None` means that it does not use HTTPS.
+    /// TLS configuration for the monitoring port, or `None` if HTTPS is disabled.
     ///
-    /// The monitoring port does not ask for client certificates, as in gnatsd 1.2.0. It does not
-    /// accept session tickets of the client port.
+    /// As in gnatsd 1.2.0, client certificates are not requested. Session tickets issued on the
+    /// client port are not accepted.
     pub monitor_tls: Option<TlsServer>,
-    /// TLS configuration for routes to other servers. `None` means that TLS is disabled there.
+    /// TLS configuration for cluster routes, or `None` if routes are unencrypted.
     pub route_tls: Option<RouteTls>,
-    /// Remote syslog server. `None` if the log goes elsewhere.
+    /// Address of the remote syslog server, if one is used.
     pub remote_syslog: Option<SyslogAddress>,
-    /// Users and their credentials.
+    /// Authenticator for client connections.
     pub authenticator: Arc<Authenticator>,
-    /// Credentials of other servers. `None` if there is no cluster.
+    /// Authenticator for cluster peers, or `None` for a standalone server.
     pub route_authenticator: Option<Arc<Authenticator>>,
     /// Warnings to log when the server starts, one line each.
     pub warnings: Vec<String>,
 }
 
 impl Prepared {
-    /// Prepares the options for use.
+    /// Validates the options, loads certificates and builds the authenticators.
     ///
     /// # Errors
     ///
-    /// Returns all errors, one text for each.
+    /// Returns one message per error.
     pub fn new(mut options: Options, mut warnings: Vec<String>) -> Result<Prepared, Vec<String>> {
         let mut errors = conflicts(&options);
         let tls = options.tls.as_ref();
@@ -113,8 +112,7 @@ impl Prepared {
     }
 }
 
-/// Returns the maximum memory of all clients in bytes. `configured` is the value of
-/// `max_client_memory`.
+/// Resolves the `max_client_memory` setting to a limit in bytes.
 fn client_memory_max(configured: i64) -> usize {
     let by_machine = || system_memory::available_bytes().map(|bytes| bytes / 4 * 3);
     let max = match configured {
@@ -125,7 +123,7 @@ fn client_memory_max(configured: i64) -> usize {
 }
 
 impl Prepared {
-    /// Returns a watch for the certificates of all ports.
+    /// Returns a watcher for the certificate files of all TLS listeners.
     pub fn certificate_watch(&self) -> CertificateWatch {
         let mut watch = CertificateWatch::default();
         if let Some(tls) = &self.options.tls {
@@ -144,7 +142,7 @@ impl Prepared {
     }
 }
 
-/// Returns the TLS settings of the monitoring port, which asks for no client certificates.
+/// Derives the monitoring port's TLS settings from `tls` by disabling client certificate checks.
 fn monitor_tls_options(tls: &TlsOptions) -> TlsOptions {
     TlsOptions {
         verify: false,
@@ -154,7 +152,7 @@ fn monitor_tls_options(tls: &TlsOptions) -> TlsOptions {
     }
 }
 
-/// Returns an error for each group of options that exclude or need each other.
+/// Returns an error message for each invalid combination of options.
 pub(super) fn conflicts(options: &Options) -> Vec<String> {
     let mut errors = Vec::new();
     match (options.http_port, options.https_port) {
@@ -181,7 +179,8 @@ fn tls_warnings(options: &Options, tls: &TlsOptions, server: &TlsServer) -> Vec<
     warnings
 }
 
-/// Loads the files of a `tls` block. An error text begins with the position of the block.
+/// Loads the certificates and key named in a `tls` block. Errors are prefixed with the block's
+/// source position.
 fn load_tls(tls: &TlsOptions) -> Result<TlsServer, String> {
     TlsServer::new(tls).map_err(|error| tls.located(&error))
 }

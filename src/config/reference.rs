@@ -21,7 +21,7 @@ use super::test_support::{Expected, Test, errors, read_options, resolve, resolve
 mod command_files;
 mod go_names;
 
-/// Definition of an option, independent of the type of its block.
+/// Type-erased option definition, used to generate the reference documentation.
 #[derive(Clone, Copy)]
 struct Row {
     keys: &'static [&'static str],
@@ -37,20 +37,20 @@ struct Row {
 /// Level of support that this server has for an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Support {
-    /// The option has its effect.
+    /// The option is supported.
     Works,
-    /// The option causes a warning with this consequence.
+    /// The option is ignored with a warning. The string explains the consequences.
     Warns(&'static str),
-    /// The server does not start with the option.
+    /// The server refuses to start if the option is set.
     Refused,
 }
 
-/// Options of one topic or block.
+/// Section of the option reference, covering one topic or block.
 struct Table {
     title: &'static str,
-    /// Keys in front of the options in this table, joined by dots.
+    /// Dotted path of the block that contains these options, such as `authorization.users`.
     path: &'static str,
-    /// Paragraph above the table, with an empty line at its end. Empty if there is none.
+    /// Introductory paragraph for the table, including a trailing blank line. May be empty.
     note: &'static str,
     rows: Vec<Row>,
 }
@@ -78,7 +78,7 @@ fn table<T>(title: &'static str, path: &'static str, options: &'static [Opt<T>])
     }
 }
 
-/// Returns all definitions, in the order of the pages.
+/// Returns all option tables in documentation order.
 fn tables() -> Vec<Table> {
     vec![
         table("Listening", "", listen::OPTIONS),
@@ -129,8 +129,8 @@ const FULL_CONF_HEAD: &str = "\
 # to this one.
 ";
 
-/// Options of blocks that exclude others in the same block, or that need a special value. The
-/// example file contains them as comments.
+/// Options that are commented out in the example configuration, because they conflict with other
+/// options in their block or need a special value.
 const ALTERNATIVES: [&str; 4] = ["user", "password", "token", "pinned_certs"];
 
 /// Returns the content of `configs/full.conf`.
@@ -155,8 +155,8 @@ fn full_conf() -> String {
     text
 }
 
-/// Returns the lines for an option of the block at `path`. They are empty if the option has no
-/// value to show.
+/// Renders an option of the block at `path` for the example configuration. Returns an empty string
+/// if there is no value to show.
 fn conf_option(row: &Row, path: &str, tables: &[Table]) -> String {
     let Some(&key) = row.keys.first().filter(|_| row.support == Support::Works) else {
         return String::new();
@@ -199,7 +199,7 @@ fn conf_option(row: &Row, path: &str, tables: &[Table]) -> String {
     text
 }
 
-/// Breaks a text into lines of at most `width` characters.
+/// Wraps text into lines of at most `width` characters.
 fn wrapped(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split_whitespace() {
@@ -286,7 +286,7 @@ fn table_row(row: &Row) -> String {
     format!("| {keys} | {flags} | {default} | {reload} | {about} |\n")
 }
 
-/// Returns the names of the keys in code style, behind the path of their block.
+/// Formats an option's keys as Markdown code spans, each prefixed with the block path.
 fn keys(row: &Row, path: &str) -> Vec<String> {
     let dot = if path.is_empty() { "" } else { "." };
     row.keys
@@ -295,7 +295,8 @@ fn keys(row: &Row, path: &str) -> Vec<String> {
         .collect()
 }
 
-/// Returns the names of the flags in code style, with their usual number of dashes.
+/// Formats an option's flags as Markdown code spans, with one dash for short flags and two for long
+/// ones.
 fn flags(row: &Row) -> Vec<String> {
     let names = row.flag.map_or(&[][..], |flag| flag.names);
     let is_short = |name: &str| name.len() <= 2 || name.chars().all(|c| c.is_uppercase());
@@ -303,7 +304,7 @@ fn flags(row: &Row) -> Vec<String> {
     names.iter().map(shown).collect()
 }
 
-/// Compares a generated text with a file, or writes the file if `UPDATE_PAGES` is set.
+/// Asserts that a generated file is up to date, or rewrites it if `UPDATE_PAGES` is set.
 fn check_page(path: &str, expected: &str) {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
     if std::env::var_os("UPDATE_PAGES").is_some() {
@@ -318,8 +319,8 @@ fn check_page(path: &str, expected: &str) {
     );
 }
 
-/// Returns the names of all options that a reload can change, one option per line: the path of its
-/// block, its keys, and its default value. The integration tests generate values for them.
+/// Lists the reloadable options, so that the integration tests can generate values for them. Each
+/// line holds one option's block path, keys and default value.
 fn reloadable_options() -> String {
     let tables = tables();
     let mut text = String::new();
@@ -381,7 +382,7 @@ fn options_have_the_effects_in_their_tests() {
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));
 }
 
-/// Returns what is wrong if the test fails.
+/// Runs an option test case and returns a description of the failure, if any.
 fn failure(test: &Test) -> Option<String> {
     let is_command_line = test.text.starts_with('-');
     let result = if is_command_line {

@@ -13,9 +13,10 @@ use super::load::{self, FinishError, Resolved};
 use super::options::{Options, TOP_LEVEL, cluster, logins, permissions, tls};
 use super::{cli, file, prepare};
 
-/// Example of an option with its result.
+/// Test case for an option: an input and its expected result.
 ///
-/// The text is a configuration file called `t.conf`, or a command line if it starts with a dash.
+/// The input is parsed as a command line if it starts with a dash, and otherwise as a configuration
+/// file named `t.conf`.
 #[derive(Clone, Copy)]
 pub(super) struct Test {
     pub(super) text: &'static str,
@@ -25,17 +26,17 @@ pub(super) struct Test {
 /// Expected result of a [`Test`].
 #[derive(Clone, Copy)]
 pub(super) enum Expected {
-    /// The text is valid, and the function returns `true` for its options.
+    /// The input is accepted, and the resulting options satisfy the predicate.
     Options(fn(&Options) -> bool),
-    /// The text has only this error. In a file, its position is `line:column`.
+    /// The input is rejected with exactly this error. File errors start with `line:column`.
     Error(&'static str),
-    /// The text is valid, and it causes a warning that contains this text.
+    /// The input is accepted with a warning that contains this string.
     Warning(&'static str),
-    /// The text is valid. It has no effect and causes no warning.
+    /// The input is accepted and silently ignored.
     Nothing,
 }
 
-/// Expects that a text is valid and that its options pass a check.
+/// Creates a test case that expects `text` to produce options that satisfy `check`.
 pub(super) const fn reads(text: &'static str, check: fn(&Options) -> bool) -> Test {
     Test {
         text,
@@ -43,7 +44,7 @@ pub(super) const fn reads(text: &'static str, check: fn(&Options) -> bool) -> Te
     }
 }
 
-/// Expects that a text is refused with an error.
+/// Creates a test case that expects `text` to be rejected with `error`.
 pub(super) const fn fails(text: &'static str, error: &'static str) -> Test {
     Test {
         text,
@@ -51,7 +52,7 @@ pub(super) const fn fails(text: &'static str, error: &'static str) -> Test {
     }
 }
 
-/// Expects that a text is valid and causes a warning.
+/// Creates a test case that expects `text` to be accepted with `warning`.
 pub(super) const fn warns(text: &'static str, warning: &'static str) -> Test {
     Test {
         text,
@@ -59,7 +60,7 @@ pub(super) const fn warns(text: &'static str, warning: &'static str) -> Test {
     }
 }
 
-/// Expects that a text is valid but has no effect, not even a warning.
+/// Creates a test case that expects `text` to be accepted and silently ignored.
 pub(super) const fn does_nothing(text: &'static str) -> Test {
     Test {
         text,
@@ -67,7 +68,7 @@ pub(super) const fn does_nothing(text: &'static str) -> Test {
     }
 }
 
-/// Sources with two files and one environment variable.
+/// Mock environment for the configuration parser, with two files and one environment variable.
 struct TestSources;
 
 impl Sources for TestSources {
@@ -97,21 +98,21 @@ pub(super) fn read_text(text: impl AsRef<[u8]>) -> Result<(Draft, Findings), Vec
     file::apply(&map.map_err(file::all_errors)?)
 }
 
-/// Resolves a configuration text without any flags.
+/// Resolves the contents of a configuration file into options, without applying any flags.
 ///
 /// # Errors
 ///
-/// Returns all errors, one per line.
+/// Returns one message per error.
 pub(super) fn resolve(text: impl AsRef<[u8]>) -> Result<Resolved, Vec<String>> {
     let (draft, findings) = read_text(text).map_err(|errors| shown(&errors))?;
     finish(&[], draft, findings)
 }
 
-/// Resolves a command line of words that are separated by spaces.
+/// Resolves a space-separated command line into options.
 ///
 /// # Errors
 ///
-/// Returns the error as the only element.
+/// Returns a list with a single error message.
 pub(super) fn resolve_line(line: &str) -> Result<Resolved, Vec<String>> {
     let arguments = line.split(' ').map(str::to_owned).collect();
     let given = cli::parse(arguments).map_err(|error| vec![error])?.given;
@@ -131,7 +132,7 @@ fn finish(given: &[GivenFlag], draft: Draft, findings: Findings) -> Result<Resol
     }
 }
 
-/// Returns whether a key is an option in a block about security.
+/// Returns whether `key` is a valid option at the top level or in a security-related block.
 pub(super) fn is_security_option(key: &str) -> bool {
     let names = [
         option_name(TOP_LEVEL, key),
@@ -150,20 +151,20 @@ fn shown(errors: &[ConfigError]) -> Vec<String> {
     errors.iter().map(ToString::to_string).collect()
 }
 
-/// Returns the options from a valid configuration text.
+/// Parses a configuration and returns its options. Panics if it is invalid.
 pub(super) fn read_options(text: &str) -> Options {
     resolve(text)
         .unwrap_or_else(|errors| panic!("{text:?}: {errors:?}"))
         .options
 }
 
-/// Returns all errors in a configuration text, one per line.
+/// Parses a configuration and returns its error messages.
 pub(super) fn errors(text: &str) -> Vec<String> {
     resolve(text).err().unwrap_or_default()
 }
 
-/// Returns the warnings about a valid configuration text. Those about the resulting logins are left
-/// out.
+/// Parses a valid configuration and returns its warnings, excluding those about the final
+/// authentication settings.
 pub(super) fn warnings(text: &str) -> Vec<String> {
     let fail = |errors: Vec<ConfigError>| panic!("{text:?}: {}", errors[0]);
     read_text(text).unwrap_or_else(fail).1.warnings

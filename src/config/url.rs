@@ -6,10 +6,10 @@ use gnatsd_core::auth::Secret;
 
 use super::values::split_address;
 
-/// Address of another server, with the credentials for it.
+/// Route URL: the address of a cluster peer, with optional credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Url {
-    /// Name and password. The password is `None` if the URL has no colon behind the name.
+    /// User name and password. The password is `None` if no colon follows the user name.
     pub user: Option<(String, Option<Secret>)>,
     /// Address or host name, without brackets.
     pub host: String,
@@ -17,7 +17,7 @@ pub struct Url {
     pub port: u16,
 }
 
-/// Error in a URL. The text contains the URL but not its password.
+/// Error returned for an invalid URL. The message quotes the URL with its password redacted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct UrlError(String);
 
@@ -59,7 +59,7 @@ impl Url {
         })
     }
 
-    /// Replaces the password of a URL by `xxxxx`, as Go does.
+    /// Redacts a URL's password as `xxxxx`, as Go does.
     pub(super) fn without_password(text: &str) -> String {
         let start = text.find("//").map_or(0, |slashes| slashes + 2);
         let Some(end) = text.rfind('@').filter(|end| *end >= start) else {
@@ -72,7 +72,8 @@ impl Url {
     }
 }
 
-/// Returns the part of a URL between `//` and the path. It is empty if the URL has none.
+/// Returns a URL's authority (the part between `//` and the path), or an empty string if it has
+/// none.
 fn authority(text: &str) -> Result<&str, String> {
     let is_scheme = |scheme: &str| {
         scheme.starts_with(|c: char| c.is_ascii_alphabetic())
@@ -109,7 +110,7 @@ fn authority(text: &str) -> Result<&str, String> {
     }
 }
 
-/// Decodes the escape sequences of a URL, such as `%40` for `@`. Invalid ones stay as they are.
+/// Decodes percent escapes, such as `%40` for `@`. Invalid escapes are left unchanged.
 fn unescaped(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

@@ -8,7 +8,7 @@ use gnatsd_core::conf::{DurationError, Located, Map, Position, Value, parse_go_d
 use super::error::{Reason, TimeoutError};
 use super::findings::Findings;
 
-/// Returns whether the value is `false`, 0 or an empty text.
+/// Returns whether the value is `false`, 0 or an empty string.
 pub(super) fn is_zero_value(value: &Value) -> bool {
     match value {
         Value::Bool(value) => !value,
@@ -24,7 +24,7 @@ pub(super) fn is_disabled(value: &Value) -> bool {
     matches!(value, Value::String(text) if is_off(text))
 }
 
-/// Returns the error for a value whose Go type is not `wanted`.
+/// Creates a type mismatch error. `wanted` is the Go name of the expected type.
 pub(super) fn wrong_type(value: &Value, wanted: &'static str) -> Reason {
     Reason::WrongType {
         found: value.go_type(),
@@ -49,10 +49,11 @@ pub(super) fn int(value: &Value) -> Result<i64, Reason> {
     number.ok_or_else(|| wrong_type(value, "int64"))
 }
 
-/// Parses a number with a unit. Units with `b` or `i` are powers of 1024, others of 1000.
+/// Parses a size with a unit suffix. Suffixes containing `b` or `i` are powers of 1024, and the
+/// rest are powers of 1000.
 ///
-/// The configuration language itself knows only `k`, `m` and `g`, with or without `b`. It reads a
-/// longer unit as text, because the value can also be a password.
+/// The configuration parser itself handles only `k`, `m` and `g`, with an optional `b`. It leaves
+/// other values as strings, since they could be passwords.
 fn size(text: &str) -> Option<i64> {
     let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic())?);
     let unit = unit.to_ascii_lowercase();
@@ -96,10 +97,9 @@ pub(super) fn listen(value: &Value) -> Result<(Option<String>, i64), Reason> {
     }
 }
 
-/// Reads a timeout in seconds, or a duration in Go's syntax.
+/// Parses a timeout given in seconds or as a Go duration string.
 ///
-/// 0 means the default. A negative number gives a timeout of zero, which has already passed when it
-/// starts (gnatsd 1.2.0).
+/// 0 selects `default`. A negative value expires immediately, as in gnatsd 1.2.0.
 pub(super) fn timeout(value: &Value, default: Duration) -> Result<Duration, TimeoutError> {
     let too_long = |text: String| TimeoutError::Duration(DurationError::Invalid(text));
     let duration = match value {
@@ -166,7 +166,7 @@ pub(super) fn port(number: i64) -> Result<i32, Reason> {
     i32::try_from(number).map_err(|_| Reason::PortRange(number))
 }
 
-/// Returns the path, or `None` if the text is empty.
+/// Converts a string to a path, or returns `None` if it is empty.
 pub(super) fn path(text: &str) -> Option<PathBuf> {
     (!text.is_empty()).then(|| PathBuf::from(text))
 }

@@ -12,7 +12,8 @@ use super::{NameOf, Opt, find_option};
 use crate::config::error::Reason;
 use crate::config::findings::Findings;
 
-/// Merges blocks of the same option. Reports an error if they set an option to different values.
+/// Merges repeated blocks, such as two `authorization` blocks. Reports an error if their values
+/// conflict.
 pub(super) fn merge_blocks<'a, T>(
     tables: &[&'static [Opt<T>]],
     map: &'a Map,
@@ -59,8 +60,8 @@ pub(super) fn merge_blocks<'a, T>(
     Cow::Owned(merged)
 }
 
-/// Merges the content of blocks of the same option into one entry, which has the position of the
-/// first. `name_of` returns the options inside.
+/// Merges repeated blocks into a single entry, located at the first block. `name_of` maps nested
+/// keys to option names.
 fn merge(name_of: NameOf, blocks: &[&Entry], findings: &mut Findings) -> Entry {
     let mut merged = Map::default();
     // Option inside the blocks, with the number of its block.
@@ -91,7 +92,7 @@ fn merge(name_of: NameOf, blocks: &[&Entry], findings: &mut Findings) -> Entry {
     entry
 }
 
-/// Returns whether two values are equal, regardless of their positions.
+/// Returns whether two configuration values are equal, ignoring source positions.
 fn is_same_value(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Array(a), Value::Array(b)) => {

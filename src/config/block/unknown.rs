@@ -12,19 +12,19 @@ use super::{Effect, Opt};
 use crate::config::error::Reason;
 use crate::config::findings::Findings;
 
-/// How to handle a key that is neither in the table nor used as a variable.
+/// How to handle a configuration key that is neither a known option nor used as a variable.
 #[derive(Clone, Copy)]
 pub(in crate::config) enum Unknown {
-    /// Log a warning, unless the key resembles an option of this block or is about security.
+    /// Log a warning, or fail if the key looks like a misspelled option or a security setting.
     Warn,
-    /// Log a warning as for [`Unknown::Warn`], unless the value contains permissions. The block is
-    /// an entry of `users`.
+    /// Policy for `users` entries: like [`Unknown::Warn`], but also fail if the value contains
+    /// permissions.
     WarnInUser,
-    /// Log a warning as for [`Unknown::Warn`], unless the value contains a login or TLS settings.
-    /// The block is `cluster`.
+    /// Policy for the `cluster` block: like [`Unknown::Warn`], but also fail if the value contains
+    /// credentials or TLS settings.
     WarnInCluster,
-    /// Log a warning, unless the key or its value seems to be about security. The block is the file
-    /// as a whole.
+    /// Policy for top-level keys: log a warning, or fail if the key or its value looks
+    /// security-related.
     WarnAtTop,
     /// Report an error, as gnatsd 1.2.0 does.
     Refuse(fn(&str) -> Reason),
@@ -57,8 +57,8 @@ const SECURITY: [(&str, &str); 22] = [
     ("curve_preferences", "tls"),
 ];
 
-/// Options with subjects. Unlike those in [`SECURITY`], they can be in a block that is meant as a
-/// variable and not used.
+/// Subject permission options, each paired with its parent block. Kept separate from [`SECURITY`]
+/// because they may legitimately appear in an unused variable.
 const SUBJECTS: [(&str, &str); 7] = [
     ("publish", "permissions"),
     ("pub", "permissions"),
@@ -90,7 +90,7 @@ const ALIASES: [(&str, &str); 16] = [
 ];
 
 impl Unknown {
-    /// Returns the names in the table of a block that an unknown key could stand for.
+    /// Returns the option names to compare an unknown key against when looking for typos.
     pub(super) fn names<T>(
         self,
         tables: &[&'static [Opt<T>]],
@@ -107,8 +107,8 @@ impl Unknown {
         options.flat_map(|option| option.keys.iter().copied())
     }
 
-    /// Reports a key that is not in the table of its block. `names` are the names in the table that
-    /// it could stand for.
+    /// Reports an unknown key as a warning or an error. `names` lists the options that may have
+    /// been intended.
     pub(super) fn report(
         self,
         entry: &Entry,
@@ -164,7 +164,8 @@ impl Unknown {
         }
     }
 
-    /// Returns an error if the value contains options that must not be ignored.
+    /// Returns an error if an unknown key's value contains security options that would otherwise be
+    /// ignored.
     fn contained(self, entry: &Entry) -> Option<Reason> {
         let (inner, home) = match self {
             Unknown::WarnAtTop | Unknown::WarnInCluster => {
@@ -186,8 +187,8 @@ pub(in crate::config) fn lost_login(entry: &Entry) -> Option<Reason> {
     Unknown::WarnAtTop.contained(entry)
 }
 
-/// Returns an error if the key is followed by a comment instead of a value. The key may be the rest
-/// of a value that a line end has split.
+/// Returns an error if a key is followed by a comment instead of a value, as can happen when a
+/// stray line break splits the previous value.
 fn without_value(entry: &Entry) -> Option<Reason> {
     let Value::String(text) = &entry.value.value else {
         return None;
@@ -196,9 +197,9 @@ fn without_value(entry: &Entry) -> Option<Reason> {
     is_comment.then_some(Reason::Syntax(Problem::KeyWithoutValue))
 }
 
-/// Returns an error if a blank has split the name of an option.
+/// Returns an error if an option name contains a stray space.
 ///
-/// In `pass word:x`, the key is `pass`, and its value begins with the rest of the name.
+/// For example, `pass word:x` would otherwise parse as the key `pass` with the value `word:x`.
 pub(super) fn split_name<T>(tables: &[&'static [Opt<T>]], entry: &Entry) -> Option<Reason> {
     let Value::String(text) = &entry.value.value else {
         return None;
@@ -219,7 +220,8 @@ pub(super) fn split_name<T>(tables: &[&'static [Opt<T>]], entry: &Entry) -> Opti
     })
 }
 
-/// Finds one of the options in a value, also in inner blocks, and returns its key and block.
+/// Searches `value` recursively for any of `options`. Returns the matching key and the block it
+/// belongs in.
 fn find_inside<'a>(
     value: &'a Value,
     options: &[(&'static str, &'static str)],
@@ -240,11 +242,10 @@ fn find_inside<'a>(
     }
 }
 
-/// Returns whether a key contains the name of an option after a comma or a similar separator.
+/// Returns whether `key` contains the option `name` after a comma or similar separator.
 ///
-/// Such a key begins with the rest of a value that a line end has split, as between the two lines
-/// `user: der` and `ek,password: x`. In other formats, `authorization.user` is an option of a
-/// block.
+/// This catches values split by a line break (`user: der` followed by `ek,password: x`) and dotted
+/// keys borrowed from other formats (`authorization.user`).
 fn is_behind_comma(key: &str, name: &str) -> bool {
     let ends = [',', ';', '{', '}', '[', ']', '\'', '"', '.'];
     key.split(ends).skip(1).any(|part| part == name)
@@ -259,13 +260,13 @@ fn letters(text: &str) -> impl Iterator<Item = char> + Clone {
     text.chars().filter(|c| c.is_alphanumeric())
 }
 
-/// Returns whether a key is probably a misspelling or another usual name of an option.
+/// Returns whether `key` is a likely misspelling or a common synonym of the option `name`.
 fn resembles(key: &str, name: &str) -> bool {
     edits(key, name) <= edits_max(name) || is_alias(key, name)
 }
 
-/// Returns whether a key is probably a misspelling of an option of another block. A short name must
-/// be exact.
+/// Returns whether `key` is a likely misspelling of `name`, an option from a different block. Short
+/// names must match exactly.
 fn is_close(key: &str, name: &str) -> bool {
     is_same(key, name) || name.len() > 4 && edits(key, name) <= edits_max(name)
 }
@@ -275,7 +276,7 @@ fn is_alias(key: &str, name: &str) -> bool {
     aliases.any(|(alias, _)| letters(key).eq(alias.chars()))
 }
 
-/// Returns how many letters may be wrong in a misspelled name.
+/// Returns the maximum edit distance at which a key counts as a misspelling of `name`.
 fn edits_max(name: &str) -> usize {
     if name.len() < 8 { 1 } else { 2 }
 }

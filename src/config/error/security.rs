@@ -7,8 +7,8 @@ use std::fmt;
 
 use gnatsd_core::conf::DurationError;
 
-/// Reason for refusing login settings. The texts are those of gnatsd 1.2.0, or of nats-server 2.x
-/// for newer settings.
+/// Error in the authentication settings. Messages match gnatsd 1.2.0, or nats-server 2.x for newer
+/// settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LoginError {
     /// The file configures both a single user and a token.
@@ -17,21 +17,21 @@ pub enum LoginError {
     UserAndUsers,
     /// The file configures both a token and a list of users.
     TokenAndUsers,
-    /// `users` is not an array but a value of this Go type.
+    /// `users` is not an array. Holds the Go name of the actual type.
     UsersForm(&'static str),
-    /// An entry of `users` is not a map but a value of this Go type.
+    /// A `users` entry is not a map. Holds the Go name of the actual type.
     UserForm(&'static str),
     /// An entry of `users` has no name or no password.
     UserWithoutPassword,
     /// The file sets a password, but there is no user name.
     PasswordWithoutUser,
-    /// Two entries of `users` have this name or nkey.
+    /// The given user name or nkey appears more than once in `users`.
     Duplicate(String),
-    /// An entry of `users` has an nkey and also a name or password.
+    /// A `users` entry combines an nkey with a user name or password.
     NkeyAndPassword,
-    /// The text is not the public nkey of a user.
+    /// The value is not a valid public user nkey.
     Nkey,
-    /// The connection types of a user contain unknown names.
+    /// A user entry lists unknown connection types.
     ConnectionTypes(Vec<String>),
     /// The login timeout is invalid.
     Timeout(TimeoutError),
@@ -86,27 +86,28 @@ impl fmt::Display for LoginError {
     }
 }
 
-/// Reason for refusing permissions. The texts have the same sources as those of [`LoginError`].
+/// Error in a `permissions` block. As with [`LoginError`], messages match those of the Go servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PermissionError {
     /// The permissions are not a map.
     Form {
-        /// Owner of the permissions: `user` or `default`.
+        /// Which kind of permissions is invalid: `user` or `default`.
         owner: &'static str,
-        /// Go type of the value.
+        /// Go name of the value's actual type.
         got: &'static str,
     },
     /// The permissions contain an unknown key.
     Field(String),
-    /// The permissions for publishing or subscribing contain a key other than `allow` and `deny`.
+    /// A `publish` or `subscribe` map contains a key other than `allow` or `deny`.
     SideField(String),
-    /// The value is neither a subject nor an array of subjects, but has this Go type.
+    /// The value is neither a subject nor an array of subjects. Holds the Go name of the actual
+    /// type.
     Subjects(&'static str),
     /// An array of subjects contains a value that is not a string.
     SubjectType,
     /// The subject is invalid.
     Subject(String),
-    /// The pattern for queue groups is invalid.
+    /// A queue group pattern is invalid.
     Queue(String),
     /// `allow_responses` is neither a boolean nor a map.
     Responses,
@@ -152,34 +153,33 @@ impl fmt::Display for PermissionError {
     }
 }
 
-/// Reason for refusing TLS settings. The texts have the same sources as those of [`LoginError`].
+/// Error in the TLS settings. As with [`LoginError`], messages match those of the Go servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TlsError {
     /// A value has the wrong type.
     Expected {
-        /// Name of the key.
+        /// Name of the invalid TLS option.
         field: &'static str,
-        /// Type that the key requires.
+        /// Type expected by the option.
         wanted: &'static str,
     },
-    /// The list of this key is empty.
+    /// The named option was given an empty list.
     Empty(&'static str),
     /// The `tls` block contains an unknown key.
     Field(String),
-    /// The timeout of the TLS handshake is invalid.
+    /// The TLS handshake timeout is invalid.
     Timeout(TimeoutError),
-    /// Any other invalid setting, such as an unknown cipher suite. The value is the complete error
-    /// text.
+    /// Any other invalid setting, such as an unknown cipher suite. Holds the full error message.
     Other(String),
     /// An entry of `pinned_certs` is not a SHA-256 hash in hexadecimal.
     Pin,
-    /// The text is not a valid value for `handshake_first`.
+    /// `handshake_first` has an unrecognized value.
     HandshakeFirst(String),
-    /// `handshake_first` is neither a boolean nor a string, but has this Go type.
+    /// `handshake_first` is neither a boolean nor a string. Holds the Go name of the actual type.
     HandshakeFirstType(&'static str),
 }
 
-/// Required format of `pinned_certs`, as named in the error text. Source: nats-server 2.x.
+/// Description of the `pinned_certs` format, for use in error messages. Source: nats-server 2.x.
 const PIN: &str = "hex-encoded sha256 of DER encoded SubjectPublicKeyInfo";
 
 impl fmt::Display for TlsError {
@@ -207,7 +207,7 @@ impl fmt::Display for TlsError {
     }
 }
 
-/// Reason for refusing a timeout.
+/// Error returned for an invalid timeout value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TimeoutError {
     /// The value is neither a number nor a string.

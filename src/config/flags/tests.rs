@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use super::*;
 
-/// Option block in the README of gnatsd 1.2.0.
+/// Usage text from the gnatsd 1.2.0 README.
 const USAGE_1_2_0: &str = "\
 Server Options:
     -a, --addr <host>                Bind to host address (default: 0.0.0.0)

@@ -17,7 +17,7 @@ fn run(line: &[&str]) -> Outcome {
     load(program.iter().chain(line).map(OsString::from), |_| None)
 }
 
-/// Returns the options and warnings of a command line. No certificates are loaded.
+/// Resolves a command line into options and warnings, without loading certificates.
 fn resolved(line: &[&str]) -> Resolved {
     let given = parse(line.iter().map(OsString::from)).unwrap().given;
     let mut by_flags = Draft::default();

@@ -22,7 +22,7 @@ use crate::config::test_support::{does_nothing, fails, reads, warns};
 use crate::config::url::Url;
 use crate::config::values::{self, bool, int, listen, port, positive_or, text};
 
-/// Options for clusters at the top level of the file, and the flags that replace them.
+/// Top-level cluster options and the flags that override them.
 pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     Opt {
         keys: &["cluster"],
@@ -119,10 +119,10 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
 /// Warning about a `cluster` block without a port.
 const ALONE: &str = "the cluster has no port, so the server runs alone";
 
-/// Cluster options while they are read.
+/// Partially parsed cluster options.
 #[derive(Debug, Default)]
 pub(in crate::config) struct ClusterDraft {
-    /// Content of the `cluster` block, and the values of the flags for single options.
+    /// Settings from the `cluster` block and from flags that override individual options.
     pub(in crate::config) options: ClusterOptions,
     /// Position of the `cluster` block in the file.
     pub(in crate::config) position: Option<Position>,
@@ -133,13 +133,13 @@ pub(in crate::config) struct ClusterDraft {
 }
 
 impl ClusterDraft {
-    /// Applies the flags to the block of the file. Source: gnatsd 1.2.0.
+    /// Applies `--cluster` and `--routes` on top of the `cluster` block, as gnatsd 1.2.0 does.
     ///
-    /// Returns `None` if the server runs alone.
+    /// Returns `None` for a standalone server.
     ///
     /// # Errors
     ///
-    /// Returns the error text if the flags are invalid.
+    /// Returns an error message if the flags are invalid.
     pub(in crate::config) fn finish(
         self,
         findings: &mut Findings,
@@ -178,44 +178,42 @@ impl ClusterDraft {
     }
 }
 
-/// Options of a cluster.
+/// Settings for running the server as part of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterOptions {
-    /// Name of the cluster. `None` means that the servers agree on one.
+    /// Cluster name. If `None`, the servers negotiate a name.
     pub name: Option<String>,
     /// Address or host name that the server listens on for routes.
     pub host: String,
     /// Port for routes: 1 to 65535, or `PORT_RANDOM`.
     pub port: i32,
-    /// Address that other servers connect to, if it is not the one that the server listens on.
+    /// Address to advertise to cluster peers instead of the listen address.
     pub advertise: Option<Advertise>,
-    /// Whether clients are not told the addresses of other servers.
+    /// Whether to hide the addresses of cluster peers from clients.
     pub no_advertise: bool,
-    /// Number of connection retries for a server that was discovered through another server.
+    /// Number of times to retry connecting to a peer that was discovered rather than configured.
     pub connect_retries: u32,
-    /// Whether the time between failed attempts to connect may grow to 30 s, instead of 1 s.
+    /// Whether route reconnect attempts back off to a maximum delay of 30 s instead of 1 s.
     pub connect_backoff: bool,
-    /// Idle time after which a PING is sent to another server. `None` means that the setting for
-    /// clients applies.
+    /// Idle time before a PING is sent on a route. Defaults to the client setting.
     pub ping_interval: Option<Duration>,
-    /// Number of unanswered PINGs after which another server is disconnected. `None` means that the
-    /// setting for clients applies.
+    /// Number of unanswered PINGs before a route is closed. Defaults to the client setting.
     pub ping_max: Option<u32>,
-    /// Time limit for writing to another server. `None` means that the setting for clients applies.
+    /// Write timeout for routes. Defaults to the client setting.
     pub write_deadline: Option<Duration>,
-    /// Name that other servers log in with. Empty if none is required.
+    /// User name that cluster peers must authenticate with, or empty if none is required.
     pub user: String,
-    /// Password that other servers log in with.
+    /// Password that cluster peers must authenticate with.
     pub password: Secret,
-    /// Time limit for the login of other servers.
+    /// Authentication timeout for cluster peers.
     pub timeout: Duration,
-    /// Subjects that are exchanged with other servers. `None` means all.
+    /// Restricts which subjects are exchanged with cluster peers. `None` allows all subjects.
     pub permissions: Option<Rules>,
-    /// Servers to connect to.
+    /// URLs of the cluster peers to connect to.
     pub routes: Vec<Url>,
     /// TLS settings for routes. `None` disables TLS.
     pub tls: Option<TlsOptions>,
-    /// Position of the cluster in the file, or the flag that asks for it.
+    /// Where clustering was enabled: a position in the configuration file, or a flag name.
     pub origin: String,
 }
 
@@ -244,19 +242,19 @@ impl Default for ClusterOptions {
 }
 
 impl ClusterOptions {
-    /// Returns the subscriptions that other servers are told about, in the form for INFO and
-    /// monitoring. `None` means all.
+    /// Returns the import permissions as reported in INFO and monitoring, or `None` if
+    /// unrestricted. They limit which local subscriptions are announced to peers.
     pub fn import(&self) -> Option<SubjectLists> {
         subject_lists(&self.permissions.as_ref()?.publish)
     }
 
-    /// Returns the subscriptions of other servers that this one accepts, in the form for INFO and
-    /// monitoring. `None` means all.
+    /// Returns the export permissions as reported in INFO and monitoring, or `None` if
+    /// unrestricted. They limit which subscriptions are accepted from peers.
     pub fn export(&self) -> Option<SubjectLists> {
         subject_lists(&self.permissions.as_ref()?.subscribe)
     }
 
-    /// Replaces the address and the credentials by those of a URL.
+    /// Sets the cluster listen address and credentials from a URL.
     fn listen_on(&mut self, url: &str) -> Result<(), String> {
         let url = Url::parse(url).map_err(|error| error.to_string())?;
         (self.user, self.password) = match url.user {
@@ -269,8 +267,8 @@ impl ClusterOptions {
     }
 }
 
-/// Returns permissions in the form for INFO and monitoring. Returns `None` if all subjects are
-/// allowed.
+/// Converts permissions to the format used in INFO and monitoring. Returns `None` if all subjects
+/// are allowed.
 fn subject_lists(lists: &AccessLists) -> Option<SubjectLists> {
     let text = |entry: &Entry| match &entry.queue {
         None => entry.subject.to_string(),
@@ -683,6 +681,6 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
     },
 ];
 
-/// Warning text for options that ask for several connections to each server.
+/// Warning for the unsupported options that request multiple routes per peer.
 #[cfg(test)]
 const ONE_CONNECTION: &str = "there is one connection to each other server";

@@ -10,7 +10,7 @@ use crate::config::flags::{Flag, Section};
 use crate::config::test_support::reads;
 use crate::config::values::{bool, path, text};
 
-/// Flags that select what the program does. They have no keys in the configuration file.
+/// Command-line-only flags that control the program, such as `--config` and `--help`.
 pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     Opt {
         flag: Some(Flag::new(
@@ -123,16 +123,16 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     },
 ];
 
-/// What the program is asked to do instead of running the server.
+/// Actions requested on the command line instead of running the server.
 #[derive(Debug, Default)]
 pub(in crate::config) struct Request {
     pub(in crate::config) version: bool,
     pub(in crate::config) help: bool,
     pub(in crate::config) help_tls: bool,
-    /// Signal to send, and the process that gets it. Empty if no signal is sent.
+    /// Signal command to send, such as `reload` or `quit=1234`. Empty if none was requested.
     pub(in crate::config) signal: String,
-    /// Check the configuration file.
+    /// Whether to validate the configuration file and exit.
     pub(in crate::config) check: bool,
-    /// Configuration file that the checked one replaces in a running server.
+    /// Previous configuration file to compare against for `--test_reload`.
     pub(in crate::config) reload_from: Option<PathBuf>,
 }

@@ -13,7 +13,8 @@ use crate::config::error::Reason;
 use crate::config::test_support::{does_nothing, fails, reads, warns};
 use crate::config::values::{bool, duration_or, int, positive_or, seconds_or, text};
 
-/// Largest value of `max_payload`. Source: nats-server 2.x, where it is a signed number of 32 bits.
+/// Upper bound for `max_payload`. Source: nats-server 2.x, which stores it as a signed 32-bit
+/// integer.
 const PAYLOAD_BYTES_MAX: i64 = 2_147_483_647;
 
 /// Options that limit connections and messages.

@@ -166,7 +166,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     },
 ];
 
-/// Returns the host, or the default host if the text is empty.
+/// Returns `text` as the host, or the default host if it is empty.
 fn host(text: &str) -> String {
     let host = if text.is_empty() { HOST_DEFAULT } else { text };
     host.to_owned()
@@ -190,9 +190,10 @@ pub struct Advertise {
 }
 
 impl Advertise {
-    /// Parses `host`, `host:port` or `[v6]:port`. Without a port, or with port 0 or -1, the port
-    /// that the server listens on is advertised. Returns `None` for an empty text. Errors name the
-    /// `option`.
+    /// Parses an advertised address of the form `host`, `host:port` or `[v6]:port`.
+    ///
+    /// If the port is missing, 0 or -1, the listen port is used. Returns `None` for an empty
+    /// string. `option` is the name to use in error messages.
     pub(in crate::config) fn parse(
         option: &'static str,
         text: &str,

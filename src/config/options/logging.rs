@@ -8,7 +8,7 @@ use crate::config::flags::{Flag, Section};
 use crate::config::test_support::{fails, reads, warns};
 use crate::config::values::{bool, int, path, positive_or, text};
 
-/// Options for the log.
+/// Logging options.
 pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     Opt {
         keys: &["log_file", "logfile"],
@@ -304,7 +304,6 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     },
 ];
 
-/// Warning text for the unsupported options that control how failed connections to other servers
-/// are reported.
+/// Warning for the unsupported options that control logging of server-to-server connection errors.
 const ERROR_REPORTS: &str =
     "there are no connections to other servers whose errors could be logged";

@@ -23,7 +23,7 @@ pub(in crate::config) use warnings::{last_position, warnings};
 
 mod warnings;
 
-/// Options for logins at the top level of the file.
+/// Top-level authentication options.
 pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     Opt {
         keys: &["authorization"],
@@ -67,8 +67,8 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     },
 ];
 
-/// Returns whether a key is a user name, password or token, which may look like a number with a
-/// comment.
+/// Returns whether `key` sets a user name, password or token. Such values are strings even if they
+/// look like a number followed by a comment.
 pub(in crate::config) fn is_text(key: &str) -> bool {
     let is_login = |option: &str| ["user", "password", "token"].contains(&option);
     block::option_name(&[BLOCK], key).is_some_and(is_login)
@@ -78,7 +78,8 @@ pub(in crate::config) fn is_text(key: &str) -> bool {
 /// Content of the `authorization` block.
 #[derive(Default)]
 pub(in crate::config) struct Logins {
-    /// Login settings as the flags and the file set them. The list of users has its permissions.
+    /// Authentication settings from the configuration file and flags, including each user's
+    /// permissions.
     pub(in crate::config) authorization: Authorization,
     users: Vec<UserDraft>,
     /// Position and value of the default permissions. The value is `None` if it is invalid.
@@ -87,7 +88,7 @@ pub(in crate::config) struct Logins {
     without_password: Vec<(String, Position)>,
 }
 
-/// Reads an `authorization` block into `draft`. It replaces an earlier block.
+/// Parses an `authorization` block into `draft`, replacing any earlier block.
 fn read_block(draft: &mut Draft, value: &Located, findings: &mut Findings) {
     if let Some((mut logins, positions)) = Logins::read(value, findings) {
         logins.check(&positions, findings);
@@ -305,7 +306,8 @@ impl Logins {
         Some((logins, positions))
     }
 
-    /// Removes the user and the token if their keys are variables and another login is set.
+    /// Clears `user` and `token` if they were defined only as variables and a different
+    /// authentication method is configured.
     fn drop_variables(&mut self, positions: &Positions) {
         let authorization = &mut self.authorization;
         let has_users = authorization.users.is_some();
@@ -365,7 +367,7 @@ impl Logins {
         }
     }
 
-    /// Completes the list of users. Users without permissions of their own get the default ones.
+    /// Finalizes the user list, applying the default permissions to users that have none.
     fn resolve(&mut self, findings: &mut Findings) {
         let Some(list) = &mut self.authorization.users else {
             return;
@@ -413,7 +415,7 @@ impl Logins {
     }
 }
 
-/// Entry of the `users` list while it is read.
+/// Partially parsed entry of the `users` list.
 pub(in crate::config) struct UserDraft {
     position: Position,
     /// User name or public nkey.
@@ -545,7 +547,7 @@ pub(in crate::config) const USER: &[Opt<UserDraft>] = &[
     },
 ];
 
-/// Kinds of connections that nats-server 2.x knows.
+/// Connection types recognized by nats-server 2.x.
 const CONNECTION_TYPES: [&str; 7] = [
     "STANDARD",
     "WEBSOCKET",
@@ -556,7 +558,7 @@ const CONNECTION_TYPES: [&str; 7] = [
     "IN_PROCESS",
 ];
 
-/// Reads a kind of connection or an array of kinds, in upper case.
+/// Parses a connection type or an array of them, converting the names to uppercase.
 fn connection_types(value: &Value) -> Result<Vec<String>, Reason> {
     let names = match value {
         Value::Array(items) => items.iter().map(|item| text(&item.value)).collect(),
@@ -663,8 +665,8 @@ pub(in crate::config) fn check_name(draft: &Draft) -> Option<ConfigError> {
     })
 }
 
-/// Returns an error if there is only a password without a user name. The server would otherwise
-/// require no login.
+/// Returns an error if a password is set without a user name, which would leave authentication
+/// disabled.
 pub(in crate::config) fn lost_password(authorization: &Authorization) -> Option<LoginError> {
     let Authorization {
         user,

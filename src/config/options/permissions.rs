@@ -18,21 +18,20 @@ use crate::config::findings::Findings;
 use crate::config::test_support::{fails, reads};
 use crate::config::values;
 
-/// Permissions from the configuration file, and details for warnings about them.
+/// Parsed `permissions` block, with the details needed to warn about likely mistakes.
 #[derive(Clone, Debug)]
 pub(in crate::config) struct Permissions {
     pub(in crate::config) rules: Rules,
     position: Position,
     /// Keys (`publish` or `subscribe`) that deny everything because no subject is listed.
     deny_all: Vec<&'static str>,
-    /// Keys (`publish` or `subscribe`) that allow everything although their list of allowed
-    /// subjects is empty.
+    /// Keys (`publish` or `subscribe`) that allow everything despite having an empty `allow` list.
     allow_all: Vec<&'static str>,
 }
 
 impl Permissions {
-    /// Reads a `permissions` block. Returns `None` if the value is not a map. Error texts name the
-    /// `owner`, which is `user` or `default`.
+    /// Parses a `permissions` block, or returns `None` if the value is not a map. `owner` (`user`
+    /// or `default`) is used in error messages.
     pub(in crate::config) fn read(
         value: &Located,
         owner: &'static str,
@@ -56,8 +55,8 @@ impl Permissions {
         Some(draft.resolve(value.position.clone()))
     }
 
-    /// Warns about lists that may not have the intended effect. `owner` names the user in the
-    /// warning, such as `user "joe"`.
+    /// Warns about missing or empty subject lists, which may not have the intended effect. `owner`
+    /// describes whose permissions they are, such as `user "joe"`.
     pub(in crate::config) fn warn(&self, owner: &str, findings: &mut Findings) {
         let verbs: Vec<&str> = self.deny_all.iter().map(|key| verb(key)).collect();
         if !verbs.is_empty() {
@@ -85,7 +84,7 @@ impl Permissions {
 
 /// Permissions in a `cluster` block.
 impl Permissions {
-    /// Warns about an omitted list, because servers then exchange no subscriptions in that
+    /// Warns if the `import` or `export` list is missing, which blocks cluster traffic in that
     /// direction. Source: gnatsd 1.2.0.
     pub(in crate::config) fn warn_for_routes(&self, findings: &mut Findings) {
         for key in &self.deny_all {
@@ -101,8 +100,8 @@ impl Permissions {
         }
     }
 
-    /// Returns the rules of a block in which an omitted list allows all subjects. Source: gnatsd
-    /// 1.4.1, for `permissions` directly in the `cluster` block.
+    /// Converts the permissions to rules, treating a missing list as allowing all subjects. This is
+    /// how gnatsd 1.4.1 treats `cluster.permissions`.
     pub(in crate::config) fn into_open_rules(mut self) -> Rules {
         for key in self.deny_all {
             match key {
@@ -256,21 +255,21 @@ pub(in crate::config) const BLOCK: &[Opt<PermissionsDraft>] = &[
     },
 ];
 
-/// Whether a queue group can follow a subject.
+/// Whether a permission entry may name a queue group after the subject.
 #[derive(Clone, Copy, PartialEq)]
 enum Queues {
     No,
     Yes,
 }
 
-/// Map with `allow` and `deny` while it is read.
+/// Partially parsed `allow` and `deny` lists for publishing or subscribing.
 pub(in crate::config) struct SideDraft {
     queues: Queues,
     allow: Option<Vec<Entry>>,
     deny: Option<Vec<Entry>>,
 }
 
-/// Options in a map with allowed and denied subjects.
+/// Options in a `publish` or `subscribe` permission map.
 pub(in crate::config) const SIDE: &[Opt<SideDraft>] = &[
     Opt {
         keys: &["allow"],
@@ -350,10 +349,10 @@ fn read_subjects(value: &Located, queues: Queues, findings: &mut Findings) -> Op
     Some(entries)
 }
 
-/// Parses `subject`, or `subject queue` if queue groups are allowed.
+/// Parses a permission entry: `subject`, or `subject queue` if queue groups are allowed.
 ///
-/// Other white space is an error, as in nats-server 2.x. gnatsd 1.2.0 accepts it, but the entry
-/// then matches nothing. This would be dangerous in a `deny` list.
+/// Any other whitespace is an error, as in nats-server 2.x. gnatsd 1.2.0 accepts such entries but
+/// never matches them, which is dangerous in a `deny` list.
 fn parse_entry(text: &str, queues: Queues) -> Result<Entry, PermissionError> {
     let words: Vec<&str> = text.split_whitespace().collect();
     let (subject, queue) = match words.as_slice() {

@@ -191,8 +191,8 @@ const PROFILING: &str = "there is no port for the profiles of Go programs";
 /// Whether each shard is pinned to a CPU of its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Pin {
-    /// Shards are pinned if they use all CPUs that the process may use, and if no CPU quota
-    /// applies. Otherwise several servers could share one CPU while others are idle.
+    /// Pin shards only if they use every available CPU and no CPU quota applies. This avoids
+    /// pinning several servers to one CPU while other CPUs are idle.
     #[default]
     Auto,
     /// Shards are always pinned.

@@ -7,10 +7,10 @@ use crate::config::flags::Flag;
 #[cfg(test)]
 use crate::config::test_support::{does_nothing, fails, warns};
 
-/// Options of services that this server does not have.
+/// Options for unsupported nats-server features.
 ///
-/// Blocks that decide who may do what are refused, because the server would be open without them.
-/// Other options cause a warning that says what does not work.
+/// Access control options are rejected, because ignoring them would leave the server unprotected.
+/// The rest produce a warning that explains what will not work.
 pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     Opt {
         keys: &["accounts"],

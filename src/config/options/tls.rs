@@ -20,7 +20,7 @@ mod flags;
 
 pub(in crate::config) use flags::TlsFlags;
 
-/// Options for TLS at the top level of the file, and the flag that switches it.
+/// Top-level TLS options, including the `--tls` flag.
 pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     Opt {
         keys: &["tls"],

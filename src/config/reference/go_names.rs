@@ -1,8 +1,9 @@
 //! Names of the options of the Go servers.
 
-/// Keys of nats-server 2.15, by the path of their block. Those of gnatsd 1.2.0 are among them.
+/// Configuration keys accepted by nats-server 2.15, grouped by block path. Includes all gnatsd
+/// 1.2.0 keys.
 ///
-/// The blocks of accounts and of services that this server does not have are left out.
+/// Blocks for accounts and other unsupported features are omitted.
 pub(super) const KEYS: [(&str, &str); 8] = [
     (
         "",
@@ -57,7 +58,7 @@ pub(super) const KEYS: [(&str, &str); 8] = [
     ),
 ];
 
-/// Flags of nats-server 2.15. Those of gnatsd 1.2.0 are among them.
+/// Command-line flags accepted by nats-server 2.15, including all gnatsd 1.2.0 flags.
 pub(super) const FLAGS: &str = "h help port p n name server_name addr a net client_advertise D debug V VV trace DV DVV T \
          logtime logtime_utc user pass auth m http_port ms https_port c config t sl signal P pid \
          ports_file_dir l log log_size_limit s syslog r remote_syslog version v profile routes \
@@ -65,7 +66,7 @@ pub(super) const FLAGS: &str = "h help port p n name server_name addr a net clie
          help_tls tls tlsverify tlscert tlskey tlscacert max_traced_msg_len js jetstream sd \
          store_dir";
 
-/// Keys whose new values gnatsd 1.2.0 applies when it reloads its file, by the path of their block.
+/// Configuration keys that gnatsd 1.2.0 can reload, grouped by block path.
 pub(super) const RELOADABLE: [(&str, &str); 5] = [
     (
         "",

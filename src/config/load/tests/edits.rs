@@ -16,11 +16,11 @@ use proptest::sample::Index;
 use crate::config::test_support::{is_security_option, resolve};
 use crate::config::{Authorization, Options, TlsOptions};
 
-/// Number of changes in a normal test run.
+/// Number of mutated configuration files to test by default.
 const CASES: u32 = 4000;
 
-/// Configuration files, each in two parts: the blocks about security, and the rest of the file. A
-/// `^` marks the beginning of each key and is removed.
+/// Sample configuration files, each split into security settings and other settings. `^` marks the
+/// start of each key and is stripped before use.
 const FILES: [(&str, &str); 23] = [
     (
         "^authorization {\n  ^user: derek #admin\n  ^password: T0pS3cr3t //x\n  ^timeout: 1\n}\n",
@@ -141,12 +141,12 @@ const FILES: [(&str, &str); 23] = [
     ),
 ];
 
-/// Configuration file that can be changed.
+/// Sample configuration file to mutate.
 struct File {
     text: String,
-    /// Length of the blocks about security at the beginning.
+    /// Byte offset at which the file's leading security settings end.
     security_end: usize,
-    /// Ranges of all keys in the text.
+    /// Byte ranges of all configuration keys in `text`.
     keys: Vec<Range<usize>>,
 }
 
@@ -176,8 +176,8 @@ impl File {
         }
     }
 
-    /// Returns the places where the file can be cut: inside a block about security, and inside a
-    /// key.
+    /// Returns the byte offsets at which truncating the file would cut through a security block or
+    /// a key.
     fn cuts(&self) -> Vec<usize> {
         let is_in_key = |at: usize| self.keys.iter().any(|key| key.start < at && at <= key.end);
         let mut depth = 0;
@@ -195,7 +195,7 @@ impl File {
         cuts
     }
 
-    /// Returns the places outside of quoted texts.
+    /// Returns all byte offsets that lie outside quoted strings.
     fn unquoted(&self) -> Vec<usize> {
         let mut places = Vec::new();
         let mut quote = None;
@@ -213,7 +213,8 @@ impl File {
         places
     }
 
-    /// Returns the text with one wrong letter in a key, or `None` if the result is another option.
+    /// Returns the file with a typo in one key, or `None` if the typo happens to spell a valid
+    /// option.
     fn misspell(&self, key: Index, letter: Index, change: Index) -> Option<String> {
         let keys: Vec<_> = self
             .keys
@@ -236,7 +237,7 @@ impl File {
         (!is_security_option(&name)).then_some(text)
     }
 
-    /// Inserts a control character or a character that looks like a blank or like nothing.
+    /// Returns the file with a control, space-like or zero-width character inserted.
     fn insert(&self, place: Index, character: Index) -> String {
         let others = "\u{7f}\u{85}\u{9b}\u{a0}\u{ad}\u{1680}\u{2003}\u{2028}\u{202f}\u{3000}\u{200b}\u{2060}\u{feff}";
         let characters: Vec<char> = ('\0'..' ').chain(others.chars()).collect();
@@ -245,7 +246,7 @@ impl File {
         text
     }
 
-    /// Encodes the text in UTF-16 or UTF-32, with or without a mark at the beginning.
+    /// Encodes the file as UTF-16 or UTF-32, with or without a byte order mark.
     fn encode(&self, encoding: Index) -> Vec<u8> {
         let encoding = encoding.index(8);
         let (is_wide, is_big, has_mark) = (encoding & 1 > 0, encoding & 2 > 0, encoding & 4 > 0);
@@ -264,7 +265,7 @@ impl File {
     }
 }
 
-/// Settings that decide who may do what.
+/// Authentication, permission and TLS settings of a configuration.
 #[derive(Debug, PartialEq)]
 struct Security {
     logins: Authorization,

@@ -7,7 +7,7 @@ use gnatsd_core::permissions::Rules;
 
 use super::*;
 
-/// Configuration file with most options.
+/// Example configuration that uses most of the options.
 const FULL_EXAMPLE: &str = r#"
 listen: localhost:4242 # host/port to listen for client connections
 
@@ -73,7 +73,7 @@ max_payload: 65536
 write_deadline: "2s"
 "#;
 
-/// Users with permissions from variables.
+/// Example configuration that defines user permissions through variables.
 const USERS: &str = r#"
 authorization {
   ADMIN = {
@@ -103,7 +103,7 @@ authorization {
 }
 "#;
 
-/// Server that others connect to.
+/// Example configuration for a cluster seed server.
 const SEED: &str = "
 # Cluster Seed Node
 

@@ -6,13 +6,13 @@ use super::*;
 
 const PLAINTEXT: &str = "Plaintext passwords detected, use nkeys or bcrypt";
 
-/// Returns the options and warnings of a command line.
+/// Resolves a command line into options and warnings.
 fn started(line: &[&str]) -> (Options, Vec<String>) {
     let resolved = resolved(line);
     (resolved.options, resolved.warnings)
 }
 
-/// Returns the TLS options of a command line.
+/// Returns the TLS options that result from a command line.
 fn tls(line: &[&str]) -> TlsOptions {
     options(line).tls.unwrap()
 }

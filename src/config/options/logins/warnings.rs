@@ -9,19 +9,18 @@ use super::Authorization;
 use crate::auth::{is_hash, is_valid_hash};
 use crate::config::draft::Draft;
 
-/// Warning about passwords in clear text. It is logged once, however many there are. Source:
-/// nats-server 2.x.
+/// Warning logged once if any password is stored in plaintext. Source: nats-server 2.x.
 const PLAINTEXT: &str = "Plaintext passwords detected, use nkeys or bcrypt";
 
-/// bcrypt costs that cause a warning. 31 is the highest valid cost.
+/// bcrypt costs high enough to trigger a warning, up to the maximum of 31.
 ///
-/// From cost 15 on, a login takes longer than a second, which is the default login timeout.
+/// At cost 15 and above, a login exceeds the default timeout of one second.
 const COSTS_HIGH: std::ops::RangeInclusive<u32> = 15..=31;
 
-/// Recommended bcrypt cost. A login then takes about 0.1 s.
+/// Recommended bcrypt cost, at which a login takes about 0.1 s.
 const COST_RECOMMENDED: u32 = 11;
 
-/// Returns the position of the last block that configures logins.
+/// Returns the source position of the last `authorization` block.
 pub(in crate::config) fn last_position(map: &Map) -> Option<Position> {
     let of_logins = map
         .iter()
@@ -29,9 +28,10 @@ pub(in crate::config) fn last_position(map: &Map) -> Option<Position> {
     of_logins.last().map(|entry| entry.key_position.clone())
 }
 
-/// Returns the warnings about login settings, one per line.
+/// Returns warnings about the authentication settings, one line each.
 ///
-/// `flags` contains the login flags of the command line as typed, even those with an empty value.
+/// `flags` lists the authentication flags as typed on the command line, including those with empty
+/// values.
 pub(in crate::config) fn warnings(draft: &Draft, flags: &[&str]) -> Vec<String> {
     let Authorization {
         user,
@@ -77,8 +77,8 @@ pub(in crate::config) fn warnings(draft: &Draft, flags: &[&str]) -> Vec<String> 
     warnings
 }
 
-/// Returns a warning if a bcrypt hash is damaged or has a high cost. A high cost also delays other
-/// logins that need a hash.
+/// Returns a warning if a bcrypt hash is malformed, or so expensive that it would also delay other
+/// logins.
 pub(super) fn hash_warning(owner: &str, secret: &Secret) -> Option<String> {
     let text = secret.reveal();
     if is_hash(text) && !is_valid_hash(text) {

@@ -138,7 +138,7 @@ fn response_permissions() {
     );
 }
 
-/// A service that only answers requests needs no other permission.
+/// Checks that `allow_responses` is the only permission a service needs to answer requests.
 #[test]
 fn allow_responses_alone_allows_all_subscriptions() {
     for text in ["true", "{max: 3}"] {

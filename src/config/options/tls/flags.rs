@@ -8,20 +8,20 @@ use crate::config::options::{HandshakeFirst, Options, TlsOptions};
 pub(in crate::config) struct TlsFlags {
     /// Value of `--tls`.
     pub(in crate::config) enable: Option<bool>,
-    /// Values of the other TLS flags. `None` if none was given.
+    /// Settings from TLS flags other than `--tls`, or `None` if none were given.
     pub(in crate::config) tls: Option<TlsOptions>,
 }
 
 impl TlsFlags {
-    /// Applies the flags to the options from the file. Source: gnatsd 1.2.0.
+    /// Applies the TLS flags on top of the configuration file, as gnatsd 1.2.0 does.
     ///
     /// Any TLS flag, even `--tlsverify=false`, replaces the whole `tls` block except its timeout.
-    /// `--tls=false` disables TLS and makes the other TLS flags ineffective. Returns a warning if
-    /// this drops settings of the file, because they may have restricted access.
+    /// `--tls=false` disables TLS regardless of other flags. Returns a warning if settings from the
+    /// file are discarded, since they may have restricted access.
     ///
     /// # Errors
     ///
-    /// Returns the error text of gnatsd 1.2.0 if the certificate or the key is missing.
+    /// Returns the same message as gnatsd 1.2.0 if the certificate or key is missing.
     pub(in crate::config) fn apply(
         self,
         options: &mut Options,
@@ -48,7 +48,7 @@ impl TlsFlags {
     }
 }
 
-/// Returns the warning that `--tls=false` drops the block of the file.
+/// Returns a warning that `--tls=false` discards the configuration file's `tls` block.
 fn disabled(file_tls: &TlsOptions) -> String {
     let dropped_settings = dropped_settings(file_tls, &TlsOptions::default());
     let with = if dropped_settings.is_empty() {
@@ -61,8 +61,8 @@ fn disabled(file_tls: &TlsOptions) -> String {
     ))
 }
 
-/// Returns the names of the settings in `file_tls` that `now` does not replace. The server's
-/// certificate and key are ignored, because replacing them is the purpose of the flags.
+/// Lists the settings that are lost when the flag settings in `now` replace `file_tls`. The
+/// certificate and key are not listed, since the flags are meant to replace them.
 fn dropped_settings(file_tls: &TlsOptions, now: &TlsOptions) -> String {
     let TlsOptions {
         cert_file: _,
