@@ -8,26 +8,27 @@ use std::{fs, io};
 
 use rustix::process::geteuid;
 
-/// Maximum number of links in a path. Source: Linux.
+/// Maximum number of symlinks to follow when resolving a path. Source: Linux.
 const LINKS_MAX: usize = 40;
-/// Folder whose links lead to files of processes, for example `/dev/stdout`. They have no real
-/// path, and only the system can create them.
+/// Mount point of procfs. Its symlinks, such as the target of `/dev/stdout`, are not resolved: only
+/// the kernel can create them, and they may have no real path.
 const PROCESSES: &str = "/proc";
 
-/// Path without links, and whether its last part may be a link of the system.
+/// Path with all symlinks resolved, except for kernel-provided links under `/proc`.
 pub(super) struct Resolved {
     pub(super) path: PathBuf,
     pub(super) is_of_process: bool,
 }
 
-/// Resolves all links in a path. Missing files are not an error.
+/// Resolves all symlinks in a path. The file does not have to exist.
 ///
-/// In folders such as `/tmp`, another user can place a link to a file that only this process may
-/// write to. Links there are not followed.
+/// Symlinks in shared directories such as `/tmp` are not followed, because another user could point
+/// them at a file that only this process can write.
 ///
 /// # Errors
 ///
-/// Returns an error if another user may have created a link, or if there are too many.
+/// Returns an error if a symlink may have been created by another user, or if there are too many
+/// symlinks.
 pub(super) fn resolve(path: &Path) -> io::Result<Resolved> {
     let mut rest = parts(path).collect::<VecDeque<OsString>>();
     let mut resolved = PathBuf::new();
@@ -73,14 +74,16 @@ pub(super) fn resolve(path: &Path) -> io::Result<Resolved> {
     })
 }
 
-/// Returns the names in a path, with `/` and `..`.
+/// Splits a path into components, keeping the root and `..` but dropping `.`.
 fn parts(path: &Path) -> impl Iterator<Item = OsString> {
     let parts = path.components().filter(|part| *part != Component::CurDir);
     parts.map(|part| part.as_os_str().to_owned())
 }
 
-/// Returns whether an untrusted user may have created the link. The user of this process, root and
-/// the folder's owner are trusted. Always returns `true` in a world-writable folder.
+/// Returns whether an untrusted user could have created a symlink.
+///
+/// The current user, root and the directory's owner are trusted. Always returns `true` in a
+/// world-writable directory.
 fn may_be_foreign(link: &fs::Metadata, folder: &fs::Metadata) -> bool {
     let trusted = [0, geteuid().as_raw(), folder.uid()];
     let (is_open_to_all, is_open_to_group) =

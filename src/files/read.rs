@@ -12,24 +12,24 @@ use rustix::termios::isatty;
 
 use crate::text::error_text;
 
-/// Time in which a program must open a pipe for writing. A shell starts the program of `<(...)`
-/// before the server.
+/// How long to wait for a writer to open a pipe. This can be short, because the shell starts a
+/// `<(...)` command before the server.
 const WRITER_TIMEOUT: Duration = Duration::from_millis(500);
-/// Maximum pause between two parts of the data in a pipe. The program that writes it may have to
-/// ask another machine first.
+/// Idle timeout for reading from a pipe. It is generous because the writer may be fetching data
+/// over the network.
 const DATA_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Room for data in addition to the size of the file. The size of a pipe is unknown.
+/// Extra buffer capacity beyond a file's reported size, since the size of a pipe is unknown.
 const SPARE_BYTES: usize = 64 * 1024;
 
 /// Reads a file of at most `bytes_max` bytes.
 ///
-/// The file can also be a pipe, for example `<(...)` in a shell, or a terminal. Other devices are
-/// refused, except for `/dev/null`.
+/// Pipes (such as a shell's `<(...)`), terminals and `/dev/null` are accepted. Other devices are
+/// rejected.
 ///
 /// # Errors
 ///
-/// Returns an error text in the form of Go, such as `open P: no such file or directory`.
+/// Returns a Go-style message, such as `open P: no such file or directory`.
 pub fn read(path: &Path, bytes_max: usize) -> Result<Vec<u8>, String> {
     let shown = path.display();
     // Opening a pipe would otherwise wait until a program opens it for writing.
@@ -87,12 +87,12 @@ fn read_all(file: &File, bytes_max: usize) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Returns whether a program has written to a pipe and closed it.
+/// Returns whether the writer has closed the pipe.
 fn has_ended(pipe: &File) -> bool {
     wait(pipe, Duration::ZERO).contains(PollFlags::HUP)
 }
 
-/// Waits until a pipe has data or has ended, for at most `limit`. Returns its state.
+/// Waits up to `limit` for a pipe to become readable or be closed, and returns the poll events.
 fn wait(pipe: &File, limit: Duration) -> PollFlags {
     let mut watched = [PollFd::new(pipe, PollFlags::IN)];
     let limit = Timespec::try_from(limit).ok();
@@ -113,7 +113,7 @@ mod tests {
 
     use super::*;
 
-    /// Limit for the files in these tests, in bytes.
+    /// File size limit used in these tests, in bytes.
     const LIMIT: usize = 2 << 20;
 
     fn fifo(folder: &TempDir) -> std::path::PathBuf {

@@ -9,14 +9,13 @@ use rustix::fs::OFlags;
 
 use super::links::resolve;
 
-/// Opens a file for new content, or creates it with these permissions. The system subtracts the
-/// umask from them.
-///
-/// A pipe that nobody reads is an error.
+/// Creates or truncates a file for writing. A new file gets the permissions `mode`, subject to the
+/// umask.
 ///
 /// # Errors
 ///
-/// Returns the error of the system, or an error that names a link that other users can change.
+/// Returns an error if the file cannot be opened, is a pipe with no reader, or is reached through a
+/// symlink that other users can modify.
 pub fn create(path: &Path, mode: u32) -> io::Result<File> {
     open(
         path,
@@ -28,15 +27,15 @@ pub fn create(path: &Path, mode: u32) -> io::Result<File> {
     )
 }
 
-/// Opens a file for appending, or creates it with these permissions. The system subtracts the umask
-/// from them.
+/// Opens a file for appending, creating it with `mode` (subject to the umask) if needed.
 ///
-/// A named pipe is opened for reading, too. This way it needs no reader now, and later readers can
-/// come and go. Writing to a full pipe returns an error.
+/// A named pipe is opened read-write, so that readers can attach and detach at any time. Writes
+/// fail while the pipe is full.
 ///
 /// # Errors
 ///
-/// Returns the error of the system, or an error that names a link that other users can change.
+/// Returns an error if the file cannot be opened, or is reached through a symlink that other users
+/// can modify.
 pub fn append(path: &Path, mode: u32) -> io::Result<File> {
     let mut options = File::options();
     options.append(true).mode(mode);
@@ -68,7 +67,7 @@ mod tests {
 
     use super::*;
 
-    /// Writes `text` to the end of a file.
+    /// Appends `text` to a file.
     fn log(path: &Path, text: &str) -> io::Result<()> {
         append(path, 0o640)?.write_all(text.as_bytes())
     }
