@@ -15,15 +15,15 @@ use super::open_counts::OpenCounts;
 use super::socket::is_shut_down;
 use crate::text::error_text;
 
-/// Pause after the first failed accept. It doubles with each further failure, up to [`PAUSE_MAX`].
-/// Source: gnatsd 1.2.0.
+/// Initial backoff after `accept` fails. Doubles with each failure, up to [`PAUSE_MAX`]. Source:
+/// gnatsd 1.2.0.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// Longest pause after a failed accept. Source: gnatsd 1.2.0.
+/// Maximum backoff after `accept` fails. Source: gnatsd 1.2.0.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Interval for checking during a pause whether a connection has ended.
+/// How often to check for closed connections while backing off after a failed `accept`.
 const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// Maximum number of file descriptors that client connections leave free. Monitoring needs one for
-/// each of its connections, and a reload or a new log file a few more.
+/// Maximum number of file descriptors reserved for monitoring connections, reloads and log files.
+/// Clients cannot use them.
 const RESERVED_MAX: u64 = 64;
 
 /// New connection that the acceptor hands over to a shard.
@@ -35,16 +35,16 @@ pub struct Accepted {
     pub cid: u64,
     /// Address of the client. An IPv4-mapped IPv6 address is converted to IPv4.
     pub peer: SocketAddr,
-    /// The connection exceeds the connection limit and must be refused.
+    /// Whether the connection must be refused because the server is at its connection limit.
     pub is_refused: bool,
 }
 
-/// Source of connection ids, which are unique in the server.
+/// Generator of connection IDs that are unique across the server.
 #[derive(Debug, Default)]
 pub struct ConnectionIds(AtomicU64);
 
 impl ConnectionIds {
-    /// Returns a new id. The first one is 1.
+    /// Returns the next connection ID, starting at 1.
     pub fn next(&self) -> u64 {
         self.0.fetch_add(1, Ordering::Relaxed) + 1
     }
@@ -52,11 +52,11 @@ impl ConnectionIds {
 
 /// Accepts client connections and hands each to the shard with the fewest connections.
 pub struct Acceptor {
-    /// Number of open connections of each shard, and their limit.
+    /// Per-shard connection counts and the server-wide connection limit.
     pub counts: Arc<OpenCounts>,
-    /// Sends a connection to the shard with this number.
+    /// Callback that hands a connection to the shard with the given index.
     pub send_to_shard: Box<dyn Fn(usize, Accepted) + Send>,
-    /// Source of the ids of connections.
+    /// Generator of connection IDs.
     pub ids: Arc<ConnectionIds>,
 }
 
@@ -149,26 +149,27 @@ impl Acceptor {
     }
 }
 
-/// Prepares a connection for the shards.
+/// Puts a new connection into non-blocking mode and enables `TCP_NODELAY`.
 ///
-/// Keepalive probes stay disabled, as in nats-server 2.x. The server finds broken connections by
-/// its own PINGs.
+/// TCP keepalive stays disabled, as in nats-server 2.x, because PINGs already detect dead
+/// connections.
 pub(super) fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nonblocking(true)?;
     stream.set_nodelay(true)
 }
 
-/// Returns the number of file descriptors that the process may have open when a client connects.
+/// Returns the file descriptor limit for accepting clients: the process limit minus a reserve.
 fn descriptors_max() -> u64 {
     // Without a limit, no descriptor is reserved.
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     limit - RESERVED_MAX.min(limit / 8)
 }
 
-/// Ensures that the connection uses a file descriptor below `max`. If no such descriptor is free,
-/// returns the unchanged connection as the error.
+/// Moves a connection to a file descriptor below `max` if necessary. If none is free, returns the
+/// connection in `Err`.
 ///
-/// The system always uses the lowest free number, so a higher one means that all others are in use.
+/// The kernel always allocates the lowest free descriptor, so getting a high one means that all
+/// lower ones are in use.
 fn leave_reserve(stream: TcpStream, max: u64) -> Result<TcpStream, TcpStream> {
     let is_below_max =
         |stream: &TcpStream| u64::try_from(stream.as_raw_fd()).is_ok_and(|number| number < max);
@@ -203,7 +204,8 @@ mod tests {
         assert!(descriptors_max() >= 32);
     }
 
-    /// nats-server disables TCP keepalive probes on purpose, and users compare the traffic.
+    /// Checks that TCP keepalive is off. nats-server deliberately disables it, and users would
+    /// notice the difference in traffic.
     #[test]
     fn clients_get_no_keepalive_probes() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -7,14 +7,14 @@ use std::time::Duration;
 use super::acceptor::{Accepted, ConnectionIds, prepare};
 use crate::text::{error_text, host_port};
 
-/// Time limit for connecting to one address of a server. Source: gnatsd 1.2.0.
+/// Connect timeout for each of a peer's addresses. Source: gnatsd 1.2.0.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Connects to another server. Waits for the name service and for the server, so call this on a
-/// thread that has nothing else to do.
+/// Opens a TCP connection to a peer server. Blocks while resolving and connecting, so call it on a
+/// dedicated thread.
 ///
 /// # Errors
-/// Returns the error text of Go, such as `dial tcp H:P: connect: connection refused`.
+/// Returns a Go-style message, such as `dial tcp H:P: connect: connection refused`.
 pub fn connect(host: &str, port: u16, ids: &ConnectionIds) -> Result<Accepted, String> {
     let addresses: Vec<SocketAddr> = (host, port)
         .to_socket_addrs()

@@ -3,17 +3,17 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Number of open connections of each shard. The acceptor increments the counters, and the shards
-/// decrement them.
+/// Per-shard counts of open connections. The acceptor increments them, and the shards decrement
+/// them.
 #[derive(Debug)]
 pub struct OpenCounts {
     pub(super) shards: Vec<AtomicUsize>,
-    /// Maximum number of open connections of all shards.
+    /// Maximum number of open connections across all shards.
     max: AtomicUsize,
 }
 
 impl OpenCounts {
-    /// Creates the counters for this number of shards, without a limit.
+    /// Creates one counter per shard, with no connection limit.
     pub fn new(shards: usize) -> Self {
         OpenCounts {
             shards: (0..shards).map(|_| AtomicUsize::new(0)).collect(),
@@ -27,24 +27,24 @@ impl OpenCounts {
         self.max.store(max, Ordering::Relaxed);
     }
 
-    /// Returns whether no further connection may be opened.
+    /// Returns whether the connection limit has been reached.
     pub(super) fn is_full(&self) -> bool {
         self.total() >= self.max.load(Ordering::Relaxed)
     }
 
-    /// Records that a connection of this shard has ended.
+    /// Records that a connection on the given shard has closed.
     pub fn ended(&self, shard: usize) {
         if let Some(count) = self.shards.get(shard) {
             count.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
-    /// Returns the number of open connections of all shards.
+    /// Returns the number of open connections across all shards.
     pub fn total(&self) -> usize {
         self.shards.iter().map(|n| n.load(Ordering::Relaxed)).sum()
     }
 
-    /// Returns the number of the shard with the fewest connections.
+    /// Returns the index of the shard with the fewest connections.
     pub(super) fn least_loaded(&self) -> usize {
         let loads = self
             .shards

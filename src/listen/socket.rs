@@ -12,12 +12,10 @@ use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use crate::text::{bracketed, error_text, host_port};
 
-/// Maximum number of connections that wait to be accepted. The kernel limits it to
-/// `net.core.somaxconn`.
+/// Requested listen backlog. The kernel caps it at `net.core.somaxconn`.
 const BACKLOG: i32 = i32::MAX;
 
-/// Socket that is bound to a port but does not listen yet. It lets the server find out early that a
-/// port is in use.
+/// Socket that is bound but not yet listening. Used to detect port conflicts early.
 #[derive(Debug)]
 pub struct BoundSocket {
     socket: Socket,
@@ -28,7 +26,7 @@ impl BoundSocket {
     /// Binds a socket to a host and port. Port -1 selects a free port.
     ///
     /// # Errors
-    /// Returns the error text of Go, because scripts search for it: `listen tcp H:P: bind: address
+    /// Returns the same message as Go, which scripts rely on: `listen tcp H:P: bind: address
     /// already in use`.
     pub fn bind(host: &str, port: i64) -> Result<BoundSocket, String> {
         Self::bind_with(host, port, false)
@@ -63,21 +61,23 @@ impl BoundSocket {
         self.address.port()
     }
 
-    /// Starts to listen.
+    /// Starts listening for connections.
     ///
     /// # Errors
-    /// Returns the error of the system call.
+    /// Returns an error if the `listen` system call fails.
     pub fn listen(self) -> io::Result<TcpListener> {
         self.socket.listen(BACKLOG)?;
         Ok(self.socket.into())
     }
 }
 
-/// Opens a listener that is to replace `old`, which stays open. Their addresses may overlap, as
-/// `127.0.0.1:4222` and `0.0.0.0:4222` do. SO_REUSEPORT is then set for the duration of this call.
+/// Opens a replacement listener while `old` is still open.
+///
+/// SO_REUSEPORT is set temporarily if needed, so the addresses may overlap, like `127.0.0.1:4222`
+/// and `0.0.0.0:4222`.
 ///
 /// # Errors
-/// Returns the error text of Go, like [`BoundSocket::bind`].
+/// Returns a Go-style message, like [`BoundSocket::bind`].
 pub fn listen_in_place_of(
     old: Option<&TcpListener>,
     host: &str,
@@ -107,13 +107,13 @@ pub fn listen_in_place_of(
     new
 }
 
-/// Returns whether `accept` has failed because the listener was shut down. The same error number
-/// has other meanings, too.
+/// Returns whether `accept` failed because the listener was shut down. Also checks the socket's
+/// state, since the error code alone is ambiguous.
 pub fn is_shut_down(listener: &TcpListener, error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::InvalidInput && !socket_acceptconn(listener).unwrap_or(false)
 }
 
-/// Returns the address of a host. An empty name means all addresses, as in Go.
+/// Resolves a host name to a listen address. An empty name means all interfaces, as in Go.
 fn resolve(host: &str, port: u16) -> Option<SocketAddr> {
     if host.is_empty() {
         return Some((Ipv4Addr::UNSPECIFIED, port).into());
@@ -126,11 +126,10 @@ fn resolve(host: &str, port: u16) -> Option<SocketAddr> {
     Some(address)
 }
 
-/// Returns the address to listen on if a host name has several: the first IPv4 address, or else the
-/// first one.
+/// Picks the listen address for a host name: the first IPv4 address, or else the first address.
 ///
-/// Go selects it in the same way. So `127.0.0.1` reaches a server on `localhost`, even if
-/// `/etc/hosts` lists `::1` first.
+/// This matches Go, and keeps a server on `localhost` reachable at `127.0.0.1` even if `/etc/hosts`
+/// lists `::1` first.
 fn select_address(addresses: &[SocketAddr]) -> Option<SocketAddr> {
     let v4 = addresses.iter().find(|address| address.is_ipv4());
     v4.or(addresses.first()).copied()
