@@ -39,8 +39,7 @@ pub(super) fn time(at: &Zoned) -> String {
 
 /// Formats a duration in whole seconds, such as `1y2d3h4m5s`.
 ///
-/// The text starts with the largest unit that is not zero. A year has 365 days. Source: gnatsd
-/// 1.2.0.
+/// Leading zero units are omitted, and a year counts as 365 days. Source: gnatsd 1.2.0.
 pub(super) fn uptime(passed: Duration) -> String {
     let seconds = passed.as_secs();
     let (minutes, hours, all_days) = (seconds / 60, seconds / 3600, seconds / 86_400);

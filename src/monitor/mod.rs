@@ -44,7 +44,7 @@ const SHARD_UNAVAILABLE_BODY: &str = "a part of the server did not answer in tim
 /// once.
 #[derive(Clone, Debug)]
 pub struct ActiveConfig {
-    /// Options of the server.
+    /// Current server options.
     pub options: Arc<Options>,
     /// Information that clients receive in INFO.
     pub info: ServerInfo,
@@ -60,14 +60,14 @@ pub struct ActiveConfig {
     pub loaded: Time,
 }
 
-/// Starts to serve the monitoring pages on new threads, which run until the process ends.
+/// Serves the monitoring endpoints on background threads that run until the process exits.
 ///
-/// A listener is used until it is shut down, and then the next listener takes over. `clock`
-/// converts the times of the shards to wall-clock time.
+/// When the current listener is shut down, the next one is taken from `listeners`. `clock` converts
+/// shard timestamps to wall-clock time.
 ///
 /// # Errors
 ///
-/// Returns an error if a thread cannot be started.
+/// Returns an error if a thread cannot be spawned.
 pub fn serve(
     listeners: Receiver<TcpListener>,
     config: Arc<Published<ActiveConfig>>,

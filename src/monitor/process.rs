@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Time over which the CPU use is averaged.
+/// Interval over which CPU usage is averaged.
 const SAMPLE_TIME: Duration = Duration::from_secs(1);
 
 /// Returns the resident memory in bytes, or 0 if it cannot be read.
@@ -23,21 +23,21 @@ fn parse_resident_pages(statm: &str) -> Option<u64> {
     statm.split_ascii_whitespace().nth(1)?.parse().ok()
 }
 
-/// Measures the average CPU use of the process over the last second on a separate thread.
+/// Tracks the process's CPU usage over the last second, using a background thread.
 #[derive(Clone, Debug)]
 pub(super) struct CpuMeter {
-    /// CPU use in tenths of a percent. 1000 is one core.
+    /// CPU usage in tenths of a percent, where 1000 is one full core.
     tenths: Arc<AtomicU64>,
-    /// Number of logical CPUs that the process could use when it started.
+    /// Number of logical CPUs available to the process at startup.
     cores: usize,
 }
 
 impl CpuMeter {
-    /// Starts the measuring thread.
+    /// Spawns the thread that samples CPU usage.
     ///
     /// # Errors
     ///
-    /// Returns an error if the thread cannot be started.
+    /// Returns an error if the thread cannot be spawned.
     pub(super) fn start() -> io::Result<CpuMeter> {
         let tenths = Arc::new(AtomicU64::new(0));
         let cpu = CpuMeter {
@@ -66,12 +66,12 @@ impl CpuMeter {
         Ok(cpu)
     }
 
-    /// Returns the number of logical CPUs that the process could use when it started.
+    /// Returns the number of logical CPUs available to the process at startup.
     pub(super) fn cores(&self) -> usize {
         self.cores
     }
 
-    /// Returns the CPU use in percent, with one decimal. 100 is one core.
+    /// Returns CPU usage as a percentage of one core, to one decimal place.
     pub(super) fn percent(&self) -> f64 {
         f64::from(u32::try_from(self.tenths.load(Relaxed)).unwrap_or(u32::MAX)) / 10.0
     }

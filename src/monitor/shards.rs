@@ -13,12 +13,13 @@ use gnatsd_shards::Handle;
 
 use crate::shard::control::{Control, ShardReport};
 
-/// Maximum number of entries in one page. It is small enough not to block the shard for long.
+/// Maximum number of entries fetched from a shard per query. Kept small so that the shard is not
+/// blocked for long.
 const PAGE_ENTRIES: u32 = 512;
-/// Timeout for one response of a shard.
+/// How long to wait for a shard to answer a query.
 const PAGE_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Error for a shard that has ended or does not respond in time.
+/// Error returned when a shard has stopped or does not respond in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ShardUnavailable;
 
@@ -27,7 +28,7 @@ pub(super) fn sum(reports: &[ShardReport], read: fn(&ShardReport) -> u64) -> u64
     reports.iter().map(read).fold(0, u64::saturating_add)
 }
 
-/// Source of the data on the monitoring pages.
+/// Interface through which the monitoring endpoints query the shards.
 pub(super) trait ShardQueries: Send + Sync {
     /// Returns the counters of all shards, ordered by shard number.
     ///
@@ -36,8 +37,8 @@ pub(super) trait ShardQueries: Send + Sync {
     /// Returns an error if a shard does not respond.
     fn stats(&self) -> Result<Vec<ShardReport>, ShardUnavailable>;
 
-    /// Calls `take` for each connection that `query` selects. The cursor and the limit of `query`
-    /// are ignored.
+    /// Calls `take` for each connection that matches `query`, ignoring the query's cursor and
+    /// limit.
     ///
     /// # Errors
     ///
@@ -65,8 +66,7 @@ pub(super) trait ShardQueries: Send + Sync {
         take: &mut dyn FnMut(SubSnapshot) -> ControlFlow<()>,
     ) -> Result<(), ShardUnavailable>;
 
-    /// Fetches the remaining subjects of open connections whose subjects do not fit into one
-    /// response from a shard.
+    /// Fetches the full subscription list for each open connection whose snapshot was truncated.
     ///
     /// # Errors
     ///
@@ -200,9 +200,9 @@ mod tests {
     use super::*;
     use gnatsd_shards::{Config, DriverChoice, Io, Lanes, Next, Runtime, Service, ShardId};
 
-    /// Simulated shard with `count` connections, whose ids are `first`, `first + 2` and so on.
+    /// Mock shard with `count` connections, numbered `first`, `first + 2` and so on.
     ///
-    /// If `count` is 0, the shard does not respond to requests for its counters.
+    /// If `count` is 0, the shard ignores statistics requests.
     struct Shard {
         first: u64,
         count: u32,

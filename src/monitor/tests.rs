@@ -26,7 +26,7 @@ use crate::published::Published;
 use crate::shard::clock::Clock;
 use crate::shard::control::ShardReport;
 
-/// Returns an open connection without any traffic.
+/// Returns a snapshot of an open connection that has seen no traffic.
 pub(super) fn conn(cid: u64) -> ConnSnapshot {
     ConnSnapshot {
         cid,
@@ -64,9 +64,9 @@ pub(super) struct FakeShards {
     pub(super) subs: Vec<SubSnapshot>,
     pub(super) routes: Vec<RouteSnapshot>,
     pub(super) stats: Vec<ShardReport>,
-    /// Number of queries that requested a measurement of round-trip times.
+    /// Number of queries that asked for round-trip times to be measured.
     pub(super) rtt_queries: AtomicUsize,
-    /// Fault that the simulated shards currently have.
+    /// Fault currently injected into the mock shards, if any.
     pub(super) fault: Mutex<Option<Fault>>,
 }
 
@@ -74,7 +74,7 @@ pub(super) struct FakeShards {
 pub(super) enum Fault {
     Unavailable,
     Panics,
-    /// Queries do not return while this fault is set.
+    /// Shard queries block until the fault is cleared.
     Blocks,
 }
 
@@ -162,14 +162,14 @@ pub(super) fn pages() -> Pages {
     Pages::new(config, Clock::start(), shards, CpuMeter::start().unwrap())
 }
 
-/// Returns a socket that listens on a free port, and its address.
+/// Starts listening on a free port and returns the listener and its address.
 pub(super) fn listen() -> (TcpListener, SocketAddr) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let addr = listener.local_addr().unwrap();
     (listener, addr)
 }
 
-/// Returns a channel with a single listener.
+/// Returns a channel that yields `listener` and then closes.
 pub(super) fn only(listener: TcpListener) -> Receiver<TcpListener> {
     let (to_monitor, listeners) = bounded(1);
     to_monitor.send(listener).unwrap();
@@ -182,7 +182,7 @@ pub(super) fn serve(fake: FakeShards) -> (SocketAddr, Arc<FakeShards>) {
     (serve_config(&fake, config), fake)
 }
 
-/// Serves the pages with a configuration that the test can replace.
+/// Starts a test monitor with a replaceable configuration and returns its address.
 pub(super) fn serve_config(
     fake: &Arc<FakeShards>,
     config: Arc<Published<ActiveConfig>>,
@@ -242,7 +242,8 @@ pub(super) fn cids(page: &Value) -> Vec<u64> {
         .collect()
 }
 
-/// Returns the JSON text of a page without white space. The server id and times are replaced.
+/// Normalizes a JSON response for comparison by stripping whitespace and masking the server ID and
+/// timestamps.
 pub(super) fn compact(body: &str) -> String {
     let mut text = String::new();
     for line in body.lines() {
@@ -258,7 +259,7 @@ pub(super) fn compact(body: &str) -> String {
     text
 }
 
-/// Returns the field names of the outermost JSON object, in their order.
+/// Returns the top-level keys of a JSON object, in order.
 pub(super) fn keys(body: &str) -> Vec<&str> {
     let lines = body.lines().filter_map(|line| line.strip_prefix("  \""));
     lines

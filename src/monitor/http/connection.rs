@@ -14,20 +14,19 @@ use super::response::{ResponseFormat, encode_head_error};
 use super::stream::HttpStream;
 use crate::tls::TlsServer;
 
-/// Time limit for receiving a request head. It starts when the connection is accepted, or when the
-/// first byte of a later head arrives.
+/// Timeout for receiving a request's headers. Measured from accept for the first request, and from
+/// the first byte for later ones.
 pub(super) const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for the next request on an open connection. It exceeds the idle timeout of load
-/// balancers, which is 10 minutes at most. Otherwise a request could arrive just as the connection
-/// closes.
+/// Idle timeout for keep-alive connections. It exceeds load balancer idle timeouts (at most 10
+/// minutes), so that the server does not close a connection just as it is being reused.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(11 * 60);
 /// Timeout for sending a complete response.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long to discard further input before closing a connection. A close with unread input would
-/// reset the connection, and the client could lose the response.
+/// How long to drain input before closing a connection. Closing with unread input causes a TCP
+/// reset, which could make the client lose the response.
 const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
-/// Maximum length of a request body that is read and discarded, in bytes. After a request with a
-/// longer body, the connection is closed.
+/// Maximum request body size to read and discard, in bytes. A larger body causes the connection to
+/// be closed after the request.
 const BODY_BYTES_MAX: u64 = 64 * 1024;
 
 /// Serves the requests of one connection until the client or the server closes it.
@@ -101,7 +100,7 @@ pub(super) fn serve_connection(
 
 /// Result of reading a request head.
 enum HeadResult {
-    /// The buffer starts with a complete head of this length in bytes.
+    /// A complete request head is buffered. Holds its length in bytes.
     Head(usize),
     /// The head is longer than [`HEAD_BYTES_MAX`].
     TooLarge,

@@ -22,7 +22,7 @@ use super::silent::{SilentConnection, SilentConnections};
 use crate::auth::client_network;
 use crate::listen::is_shut_down;
 
-/// Maximum number of monitoring connections that are served at the same time.
+/// Maximum number of concurrently served monitoring connections.
 pub(super) const CONNECTIONS_MAX: usize = 32;
 /// Stack size of a monitoring thread, in bytes.
 const STACK_BYTES: usize = 256 * 1024;
@@ -37,13 +37,13 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The last argument is the time at which the connection was accepted.
 pub(super) type Serve = dyn Fn(&TcpStream, &IdleMarker<'_>, Instant) + Send + Sync;
 
-/// Starts the threads that accept and serve connections.
+/// Spawns the threads that accept and serve monitoring connections.
 ///
-/// Each listener is used until it is shut down. The next listener then takes over.
+/// When the current listener is shut down, the next one is taken from `listeners`.
 ///
 /// # Errors
 ///
-/// Returns an error if a thread cannot be started.
+/// Returns an error if a thread cannot be spawned.
 pub(super) fn start(listeners: Receiver<TcpListener>, serve: Arc<Serve>) -> io::Result<()> {
     let connections = Arc::new(OpenConnections::default());
     for number in 0..CONNECTIONS_MAX {
@@ -121,7 +121,7 @@ fn serve_connections(connections: &OpenConnections, serve: &Serve) {
     }
 }
 
-/// Monitoring connections that are served or wait for a thread, oldest first.
+/// Monitoring connections that are being served or waiting for a thread, oldest first.
 #[derive(Default)]
 struct OpenConnections {
     open: Mutex<Vec<OpenConnection>>,
@@ -131,23 +131,23 @@ struct OpenConnections {
     added: Condvar,
 }
 
-/// Monitoring connection whose client has sent something.
+/// Monitoring connection on which data has been received.
 struct OpenConnection {
     id: u64,
     stream: Arc<TcpStream>,
-    /// Address of the client, or its network.
+    /// Client's IPv4 address or IPv6 /64 network.
     network: IpAddr,
     accepted: Instant,
-    /// Whether a thread serves this connection.
+    /// Whether a thread is serving this connection.
     is_served: bool,
-    /// Time from which the connection counts as idle and may be replaced. `None` while a response
-    /// is prepared.
+    /// When the connection becomes idle and eligible for eviction. `None` while a response is being
+    /// prepared.
     idle_from: Option<Instant>,
 }
 
 impl OpenConnections {
-    /// Adds a connection whose client has sent something. If the limit is reached, this closes
-    /// another connection or the new one.
+    /// Queues a readable connection to be served. At the connection limit, either evicts an
+    /// existing connection or closes the new one.
     fn add(&self, connection: SilentConnection) {
         let SilentConnection {
             stream,
@@ -177,8 +177,7 @@ impl OpenConnections {
         self.added.notify_one();
     }
 
-    /// Waits for a connection that is not served yet. Returns its id, its stream and the time at
-    /// which it was accepted.
+    /// Blocks until a connection needs serving, then returns its ID, stream and accept time.
     fn next_unserved(&self) -> (u64, Arc<TcpStream>, Instant) {
         let mut open = self.lock();
         loop {
@@ -203,11 +202,11 @@ impl OpenConnections {
     }
 }
 
-/// Returns the position of the connection that makes room for a new one from `network`. Returns
-/// `None` if the new connection must be closed instead.
+/// Returns the index of the connection to evict for a new one from `network`, or `None` to reject
+/// the new connection.
 ///
-/// The network with the most connections gives up the one that has been idle longest. If it has no
-/// idle connection, it gives up the oldest one, but only for a network with fewer connections.
+/// Picks the longest-idle connection from the network with the most connections. If none is idle,
+/// picks that network's oldest connection, provided that `network` has fewer connections.
 fn replaceable(open: &[OpenConnection], network: IpAddr, now: Instant) -> Option<usize> {
     let count = |of: IpAddr| {
         let others = open.iter().filter(|open| open.network == of).count();
@@ -233,12 +232,12 @@ pub(super) struct IdleMarker<'a> {
 }
 
 impl IdleMarker<'_> {
-    /// Marks the connection as idle from `time` on. A new connection may then replace it.
+    /// Marks the connection as idle starting at `time`, making it eligible for eviction.
     pub(super) fn set_idle_from(&self, time: Instant) {
         self.set(Some(time));
     }
 
-    /// Marks the connection as busy, so that it is not replaced while a response is prepared.
+    /// Marks the connection as busy, to avoid evicting it while a response is being prepared.
     pub(super) fn set_busy(&self) {
         self.set(None);
     }
@@ -259,8 +258,8 @@ impl IdleMarker<'_> {
 mod tests {
     use super::*;
 
-    /// Position of the connection that makes room for one of client `new`. Each open connection is
-    /// given by the number of its client, and how many seconds it has been idle.
+    /// Returns the index of the connection evicted when client `new` connects. `open` lists the
+    /// existing connections as `(client, idle seconds)`.
     fn replaced(open: &[(u8, Option<u64>)], new: u8) -> Option<usize> {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let stream = Arc::new(TcpStream::connect(listener.local_addr().unwrap()).unwrap());

@@ -2,8 +2,8 @@
 
 use super::target::Target;
 
-/// Maximum length of a request head, in bytes. Behind the login page of a company, browsers send
-/// many cookies.
+/// Maximum size of a request head, in bytes. Large enough for the many cookies that browsers send
+/// when using corporate single sign-on.
 pub(super) const HEAD_BYTES_MAX: usize = 64 * 1024;
 
 /// Request line and header fields of an HTTP request.
@@ -21,14 +21,14 @@ pub(super) struct Head {
 /// Length of a request body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Body {
-    /// The body has this length in bytes.
+    /// The body length is known and given in bytes.
     Sized(u64),
     /// The length is unknown because the body is chunked, or the client waits for `100 Continue`
     /// before it sends the body.
     Unsized,
 }
 
-/// Status code and reason for an invalid request head. The texts are those of Go's HTTP server.
+/// Status code and reason phrase for a malformed request head, matching Go's HTTP server.
 pub(super) type HeadError = &'static str;
 
 const BAD_REQUEST: HeadError = "400 Bad Request";
@@ -59,7 +59,7 @@ pub(super) fn find_head_end(bytes: &[u8], searched: usize) -> Option<usize> {
 }
 
 impl Head {
-    /// Parses a complete request head. Its length comes from [`find_head_end`].
+    /// Parses a complete request head, as delimited by [`find_head_end`].
     ///
     /// # Errors
     ///
@@ -113,7 +113,7 @@ impl Head {
     }
 }
 
-/// Header fields that the server evaluates.
+/// Request headers that the server acts on.
 #[derive(Default)]
 struct Fields {
     hosts: usize,

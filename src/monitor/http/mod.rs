@@ -41,12 +41,13 @@ use request_handler::RequestHandler;
 pub(super) use request_handler::Site;
 pub(super) use response::HttpResponse;
 
-/// Starts to serve the pages of `site` on new threads, which run until the process ends. A listener
-/// is used until it is shut down, and then the next listener takes over.
+/// Serves `site` on background threads that run until the process exits.
+///
+/// When the current listener is shut down, the next one is taken from `listeners`.
 ///
 /// # Errors
 ///
-/// Returns an error if a thread cannot be started.
+/// Returns an error if a thread cannot be spawned.
 pub(super) fn serve(listeners: Receiver<TcpListener>, site: Arc<dyn Site>) -> io::Result<()> {
     let request_handler = RequestHandler::start(Arc::clone(&site))?;
     connection_limit::start(

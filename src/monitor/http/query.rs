@@ -9,16 +9,15 @@ use gnatsd_core::quote::Quoted;
 
 use super::target::unescape;
 
-/// Maximum number of list entries if the request has no `limit`. Source: gnatsd 1.2.0.
+/// Default value of the `limit` pagination parameter. Source: gnatsd 1.2.0.
 const LIMIT_DEFAULT: u64 = 1024;
 
-/// Error for an invalid request parameter. It contains the body of the response, which has status
-/// 400.
+/// Error for an invalid query parameter. Holds the body of the 400 response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::monitor) struct InvalidParameter(pub(in crate::monitor) Vec<u8>);
 
 impl InvalidParameter {
-    /// Creates an error that consists of `text` and the received value. The value is not escaped.
+    /// Creates an error whose message is `text` followed by the unescaped parameter value.
     pub(in crate::monitor) fn with_value(text: &str, sent: &[u8]) -> Self {
         InvalidParameter([text.as_bytes(), sent].concat())
     }
@@ -110,7 +109,7 @@ impl Query {
     }
 }
 
-/// Range of list entries that a response contains.
+/// Pagination range selected by the `offset` and `limit` query parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::monitor) struct Window {
     /// Number of entries to skip at the start of the list.
@@ -120,12 +119,12 @@ pub(in crate::monitor) struct Window {
 }
 
 impl Window {
-    /// Returns the position after the last entry of the window.
+    /// Returns the end index of the pagination range (exclusive).
     pub(in crate::monitor) fn end(self) -> usize {
         usize::try_from(self.offset.saturating_add(self.limit)).unwrap_or(usize::MAX)
     }
 
-    /// Returns the position of the first entry of the window.
+    /// Returns the start index of the pagination range.
     pub(in crate::monitor) fn start(self) -> usize {
         usize::try_from(self.offset).unwrap_or(usize::MAX)
     }

@@ -19,24 +19,25 @@ use super::query::Query;
 use super::response::{HttpResponse, ResponseFormat};
 use crate::tls::TlsServer;
 
-/// Maximum number of lists that wait to be created. It is half of the connection limit, so that the
-/// other connections can still request small pages.
+/// Maximum number of queued requests for list endpoints such as `/connz`. Set to half the
+/// connection limit, so that cheap endpoints stay available.
 const LISTS_WAITING_MAX: usize = CONNECTIONS_MAX / 2;
-/// Maximum total size of the lists that clients have not received yet, in bytes. A single list may
-/// be larger.
+/// Maximum total size of unsent responses from list endpoints such as `/connz`, in bytes. A single
+/// response may exceed it.
 const LIST_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// How long a new list waits until clients have received earlier ones.
+/// How long a large response waits for earlier responses to release buffer memory.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Body of the response if the limits do not allow another list.
+/// Error response body sent when too many requests for list endpoints are in progress.
 const TOO_MANY_LISTS: &str = "too many lists are being read, try again or set a limit\n";
 
-/// Pages that the HTTP server serves.
+/// Set of endpoints exposed by the HTTP server.
 pub(in crate::monitor) trait Site: Send + Sync {
     /// Returns the TLS configuration for a new connection. `None` means HTTP without TLS.
     fn tls(&self) -> Option<TlsServer>;
 
-    /// Returns whether the page at this path contains a list whose length depends on the clients.
+    /// Returns whether `path` is a list endpoint such as `/connz`, whose response can be very
+    /// large.
     fn is_list(&self, path: &[u8]) -> bool;
 
     /// Returns the response to a request for this path. The request method does not matter, as in
@@ -47,7 +48,7 @@ pub(in crate::monitor) trait Site: Send + Sync {
 /// Encoded response, ready to be sent.
 pub(super) struct EncodedResponse {
     bytes: Vec<u8>,
-    /// Memory reservation of a list, which is released together with the bytes.
+    /// Memory reserved for a large response, released when the response is dropped.
     _reservation: Option<Reservation>,
 }
 
@@ -70,13 +71,13 @@ impl EncodedResponse {
     }
 }
 
-/// Creates the responses for all connections.
+/// HTTP request handler shared by all monitoring connections.
 pub(super) struct RequestHandler {
     site: Arc<dyn Site>,
     lists: Sender<ListRequest>,
 }
 
-/// Request for a list, which the list thread handles.
+/// Request for a list endpoint such as `/connz`, queued for a dedicated thread.
 struct ListRequest {
     head: Head,
     format: ResponseFormat,
@@ -84,11 +85,11 @@ struct ListRequest {
 }
 
 impl RequestHandler {
-    /// Starts the list thread.
+    /// Creates the handler and spawns the thread that renders list endpoints such as `/connz`.
     ///
     /// # Errors
     ///
-    /// Returns an error if the thread cannot be started.
+    /// Returns an error if the thread cannot be spawned.
     pub(super) fn start(site: Arc<dyn Site>) -> io::Result<Self> {
         let (lists, requests) = bounded(LISTS_WAITING_MAX);
         let site_of_lists = Arc::clone(&site);
@@ -158,7 +159,7 @@ fn serve_lists(site: &dyn Site, requests: &Receiver<ListRequest>) {
     }
 }
 
-/// Limits the memory for long monitoring pages that HTTP clients have not received yet.
+/// Limits the memory held by large HTTP responses that are still being sent.
 #[derive(Default)]
 struct MemoryBudget {
     reserved_bytes: Mutex<usize>,
@@ -166,10 +167,10 @@ struct MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// Reserves `bytes` within [`LIST_BYTES_MAX`]. A reservation beyond the limit succeeds if it is
-    /// the only one.
+    /// Reserves `bytes` from the [`LIST_BYTES_MAX`] budget, waiting up to `time_max` for room.
+    /// Returns `None` on timeout.
     ///
-    /// Waits up to `time_max` for other reservations to end, and returns `None` after that.
+    /// An oversized reservation succeeds if nothing else is reserved.
     fn reserve(self: &Arc<Self>, bytes: usize, time_max: Duration) -> Option<Reservation> {
         let is_full =
             |reserved: &mut usize| *reserved > 0 && reserved.saturating_add(bytes) > LIST_BYTES_MAX;
@@ -192,7 +193,7 @@ impl MemoryBudget {
     }
 }
 
-/// Share of the memory budget, which is released on drop.
+/// Memory reserved for one HTTP response, returned to the budget on drop.
 struct Reservation {
     budget: Arc<MemoryBudget>,
     bytes: usize,

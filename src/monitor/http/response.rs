@@ -57,8 +57,8 @@ impl HttpResponse {
         HttpResponse::new(503, JSON, body.to_vec())
     }
 
-    /// Creates a response with status 200 that calls the JavaScript function `callback` with the
-    /// JSON value. The name of the function is not escaped.
+    /// Creates a 200 JSONP response that passes `json` to `callback`. The callback name is not
+    /// escaped.
     pub(in crate::monitor) fn jsonp(callback: &[u8], json: &[u8]) -> Self {
         HttpResponse::new(
             200,
@@ -72,7 +72,7 @@ impl HttpResponse {
         HttpResponse::new(200, HTML, body.into())
     }
 
-    /// Creates a response with status 400 and the text of the error.
+    /// Creates a 400 response with the error message as its body.
     pub(in crate::monitor) fn bad_request(error: InvalidParameter) -> Self {
         HttpResponse::new(400, TEXT, error.0)
     }
@@ -107,11 +107,11 @@ impl HttpResponse {
         }
     }
 
-    /// Encodes the head and the body of the response.
+    /// Serializes the response headers and body.
     ///
     /// # Errors
     ///
-    /// Returns an error if writing to the buffer fails, which does not happen in memory.
+    /// Propagates write errors, although writing to an in-memory buffer never fails.
     pub(super) fn encode(self, format: ResponseFormat) -> io::Result<Vec<u8>> {
         let mut fields = vec![("Content-Type", self.content_type), ("Server", "gnatsd")];
         if self.status == 400 || self.status == 404 || self.status >= 500 {

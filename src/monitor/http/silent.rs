@@ -15,14 +15,14 @@ use super::connection::HEAD_TIMEOUT;
 
 /// Maximum number of connections that have not sent anything yet.
 const SILENT_MAX: u64 = 512;
-/// Divisor of the open-file limit that gives the share for monitoring connections that have not
-/// sent anything yet. The remaining descriptors are for clients.
+/// Limits monitoring connections that have not sent any data to `1 / OPEN_FILES_DIVISOR` of the
+/// open-file limit, leaving the rest for clients.
 const OPEN_FILES_DIVISOR: u64 = 16;
 
 /// Accepted connection whose client has not sent anything yet.
 pub(super) struct SilentConnection {
     pub(super) stream: TcpStream,
-    /// Address of the client, or its network.
+    /// Client's IPv4 address or IPv6 /64 network.
     pub(super) network: IpAddr,
     pub(super) accepted: Instant,
 }
@@ -43,8 +43,8 @@ impl SilentConnections {
         }
     }
 
-    /// Adds a new connection. If there are too many, this closes the oldest connection of the
-    /// client network with the most connections.
+    /// Adds a connection. At the limit, first evicts the oldest one from the network with the most
+    /// connections.
     pub(super) fn add(&mut self, new: SilentConnection) {
         if self.waiting.len() >= self.max {
             let mut counts = HashMap::from([(new.network, 1)]);
@@ -60,7 +60,7 @@ impl SilentConnections {
         self.waiting.push_back(new);
     }
 
-    /// Closes the oldest connection, so that its descriptor can be used for another one.
+    /// Closes the oldest connection to free a file descriptor.
     pub(super) fn drop_oldest(&mut self) {
         self.waiting.pop_front();
     }
@@ -104,7 +104,7 @@ impl SilentConnections {
         ready
     }
 
-    /// Removes and returns all connections, when the listener has been shut down.
+    /// Removes and returns all connections. Called after the listener has been shut down.
     pub(super) fn take_all(&mut self) -> impl Iterator<Item = SilentConnection> {
         self.waiting.drain(..)
     }

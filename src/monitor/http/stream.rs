@@ -24,13 +24,12 @@ struct Tls {
 }
 
 impl<'a> HttpStream<'a> {
-    /// Creates the stream for an accepted connection. If `tls` is given, this includes the TLS
-    /// handshake.
+    /// Wraps an accepted connection, performing the TLS handshake if `tls` is set.
     ///
     /// # Errors
     ///
-    /// Returns an error if the handshake fails or takes too long. A client that does not use TLS
-    /// receives an HTTP error first.
+    /// Returns an error if the handshake fails or times out. A plaintext client is sent an HTTP
+    /// error first.
     pub(super) fn open(
         stream: &'a TcpStream,
         tls: Option<&TlsServer>,
@@ -115,7 +114,7 @@ impl<'a> HttpStream<'a> {
         Ok(())
     }
 
-    /// Closes the write direction of the connection. Data that was written before still arrives.
+    /// Shuts down the write half of the connection. Data already written is still delivered.
     ///
     /// # Errors
     ///
@@ -129,8 +128,8 @@ impl<'a> HttpStream<'a> {
     }
 }
 
-/// Returns whether to repeat the operation after this error. Socket timeouts are repeated, because
-/// the deadline is checked separately.
+/// Returns whether an I/O error is retryable. This includes socket timeouts, because the deadline
+/// is checked separately.
 fn is_transient(error: &io::Error) -> bool {
     matches!(
         error.kind(),

@@ -7,7 +7,7 @@ use super::response::HttpResponse;
 pub(super) struct Target {
     /// Path with all percent escapes decoded.
     pub(super) path: Vec<u8>,
-    /// Text after the first `?`, as received.
+    /// Raw query string, without the leading `?`.
     pub(super) query: Vec<u8>,
 }
 
@@ -29,8 +29,7 @@ impl Target {
         Some(Target { path, query })
     }
 
-    /// Returns a redirect if the path contains empty, `.` or `..` segments. The new location is the
-    /// same path without them.
+    /// Returns a redirect to the normalized path if the path contains empty, `.` or `..` segments.
     pub(super) fn redirect(&self) -> Option<HttpResponse> {
         let clean = clean_path(&self.path);
         if clean == self.path {
@@ -91,7 +90,7 @@ fn hex(digit: u8) -> Option<u8> {
         .and_then(|value| u8::try_from(value).ok())
 }
 
-/// Resolves empty, `.` and `..` segments of a path. A slash at the end is kept.
+/// Normalizes a path by resolving empty, `.` and `..` segments. A trailing slash is preserved.
 fn clean_path(path: &[u8]) -> Vec<u8> {
     let mut segments: Vec<&[u8]> = Vec::new();
     for segment in path.split(|&b| b == b'/') {

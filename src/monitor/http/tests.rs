@@ -9,8 +9,8 @@ use super::head::HEAD_BYTES_MAX;
 use crate::monitor::SHARD_UNAVAILABLE_BODY;
 use crate::monitor::tests::{FakeShards, Fault, cids, conn, connect, exchange, get, page, serve};
 
-/// Maximum time for a page that does not wait for other connections. An idle connection would delay
-/// it by 5 s.
+/// Upper bound on the response time in these tests. A request stuck behind an idle connection would
+/// take 5 s.
 const SOON: Duration = Duration::from_secs(4);
 
 #[test]
@@ -167,7 +167,7 @@ fn idle_connections_do_not_block_new_ones() {
     assert!(start.elapsed() < SOON, "{:?}", start.elapsed());
 }
 
-/// Tests that a program cannot lock out a slow client with the same address.
+/// Checks that a flood of idle connections cannot lock out a slow client from the same address.
 #[test]
 fn request_is_served_after_many_new_connections() {
     let (addr, _) = serve(FakeShards::default());

@@ -98,8 +98,7 @@ struct AccountStats {
     slow_consumers: u64,
 }
 
-/// Message counts for one direction: the total, and a count for each kind of connection except
-/// clients.
+/// Sent or received traffic: the total, plus separate counts for gateways, routes and leaf nodes.
 #[derive(Serialize)]
 struct Traffic {
     #[serde(flatten)]
@@ -109,14 +108,15 @@ struct Traffic {
     leafs: Messages,
 }
 
-/// Number of messages and of their payload bytes.
+/// Message count and total payload size in bytes.
 #[derive(Default, Serialize)]
 struct Messages {
     msgs: u64,
     bytes: u64,
 }
 
-/// Creates the `/accstatz` page. An account without connections is only listed on request.
+/// Renders `/accstatz`. Accounts with no connections are listed only if the `unused` parameter is
+/// set.
 pub(super) fn accstatz(request: &Request<'_>) -> Result<HttpResponse, PageError> {
     let includes_unused = request.query.boolean("unused")?;
     let account = AccountStats::new(&request.pages.shards.stats()?);

@@ -13,10 +13,11 @@ use crate::monitor::http::{HttpResponse, InvalidParameter, Query, Window};
 use crate::monitor::shards::{ShardUnavailable, sum};
 use crate::shard::control::ShardReport;
 
-/// Minimum number of connections that are collected before the list is sorted and truncated.
+/// Minimum number of connections that `/connz` buffers before sorting them and discarding the
+/// excess.
 const CANDIDATES_MIN: usize = 2048;
 
-/// Connection states that a request can select.
+/// Connection state filter for `/connz`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Open,
@@ -49,7 +50,7 @@ impl State {
     }
 }
 
-/// Sort key of the connection list.
+/// Sort order for the connections listed by `/connz`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SortKey {
     Cid,
@@ -102,9 +103,9 @@ impl SortKey {
         }
     }
 
-    /// Compares two connections by this key. Equal values are ordered by connection id.
+    /// Compares two connections by this key, breaking ties by connection ID.
     ///
-    /// Connection ids, uptimes and reasons are in ascending order, all other values in descending
+    /// IDs, uptimes and close reasons sort in ascending order, and everything else in descending
     /// order. Source: gnatsd 1.2.0, and nats-server 2.10 for `rtt`.
     fn compare(self, a: &ConnSnapshot, b: &ConnSnapshot, now: Time) -> Ordering {
         let end = |c: &ConnSnapshot| c.stop.map_or(now, |(at, _)| at);
@@ -167,8 +168,8 @@ impl Parameters {
     }
 }
 
-/// Returns whether `/varz` counts a request with these parameters. The sort key does not matter.
-/// Source: gnatsd 1.2.0.
+/// Returns whether a `/connz` request counts toward the request statistics in `/varz`. As in gnatsd
+/// 1.2.0, all parameters except the sort key must be valid.
 pub(super) fn is_counted(query: &Query) -> bool {
     Parameters::parse(query).is_ok()
 }
@@ -192,7 +193,7 @@ struct Connz<'a> {
     connections: Vec<ConnInfo>,
 }
 
-/// Connection in the list of `/connz`.
+/// Details of one connection in a `/connz` response.
 #[derive(Debug, Serialize)]
 struct ConnInfo {
     cid: u64,
@@ -229,7 +230,7 @@ struct ConnInfo {
 }
 
 impl<'a> Connz<'a> {
-    /// Creates the page from the connections of all shards.
+    /// Builds the `/connz` response from the connections on all shards.
     ///
     /// # Errors
     ///
@@ -237,8 +238,8 @@ impl<'a> Connz<'a> {
     ///
     /// # Cost
     ///
-    /// Reads every selected connection. Holds at most 2048 of them in memory, or twice `offset +
-    /// limit` if that is more.
+    /// Reads every selected connection, but holds at most `max(2048, 2 * (offset + limit))` of them
+    /// in memory.
     fn new(
         request: &'a Request<'_>,
         parameters: Parameters,

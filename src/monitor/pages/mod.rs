@@ -27,7 +27,7 @@ use crate::published::Published;
 use crate::shard::clock::Clock;
 use crate::tls::TlsServer;
 
-/// Response of `/healthz` in lame duck mode, in the form of nats-server 2.x.
+/// Response body for `/healthz` in lame duck mode, in the format used by nats-server 2.x.
 const LAME_DUCK_BODY: &[u8] = br#"{"status":"unavailable","error":"lame duck mode"}"#;
 
 /// All monitoring pages.
@@ -82,25 +82,26 @@ const PAGES: &[Page] = &[
     },
 ];
 
-/// Monitoring page.
+/// Definition of a monitoring endpoint.
 struct Page {
-    /// Path of the page.
+    /// URL path of the endpoint, such as `/varz`.
     path: &'static str,
-    /// Further paths of the page.
+    /// Alternative URL paths for the endpoint.
     aliases: &'static [&'static str],
-    /// Description of the page beside its link on the start page. `None` means that there is no
-    /// link. gnatsd 1.2.0 links to the same pages.
+    /// Description shown next to the endpoint's link on the index page, or `None` to omit the link.
+    /// The set of links matches gnatsd 1.2.0.
     summary: Option<&'static str>,
-    /// Whether the page contains a list whose length depends on the clients.
+    /// Whether the response contains a potentially large list, such as connections or
+    /// subscriptions.
     is_list: bool,
-    /// Requests that `http_req_stats` in `/varz` counts for the page.
+    /// Which requests to this endpoint count toward `http_req_stats` in `/varz`.
     counted: Counted,
-    /// Creates the page.
+    /// Handler that renders the response.
     make: fn(&Request<'_>) -> Result<HttpResponse, PageError>,
 }
 
 impl Page {
-    /// Creates an entry for a page with one path that the start page does not link to.
+    /// Defines an endpoint with no aliases and no link on the index page.
     const fn new(
         path: &'static str,
         make: fn(&Request<'_>) -> Result<HttpResponse, PageError>,
@@ -120,21 +121,22 @@ impl Page {
     }
 }
 
-/// Requests that `http_req_stats` in `/varz` counts for a page.
+/// Which requests to an endpoint count toward `http_req_stats` in `/varz`.
 enum Counted {
     /// No request is counted.
     Never,
-    /// Every request is counted. The page is listed after its first request, as in nats-server 2.x.
+    /// Count every request. The endpoint appears in the statistics after its first request, as in
+    /// nats-server 2.x.
     Always,
-    /// Requests for which the function returns `true` are counted. The page is always listed, as in
-    /// gnatsd 1.2.0.
+    /// Count requests that satisfy the predicate. The endpoint appears in the statistics from
+    /// startup, as in gnatsd 1.2.0.
     FromStart(fn(&Query) -> bool),
 }
 
-/// Request for a page, with everything that pages are created from.
+/// Monitoring request, with the server state needed to answer it.
 struct Request<'a> {
     query: &'a Query,
-    /// Configuration of the server. The whole page uses one version.
+    /// Snapshot of the server configuration, used for the entire request.
     config: Arc<ActiveConfig>,
     pages: &'a Pages,
 }
@@ -145,7 +147,7 @@ impl Request<'_> {
         Ok(self.json_text(http::pretty(page)?))
     }
 
-    /// Returns a response with this JSON text. The parameter `callback` turns it into JavaScript.
+    /// Wraps serialized JSON in a response, using JSONP if the request has a `callback` parameter.
     fn json_text(&self, text: Vec<u8>) -> HttpResponse {
         match self.query.text("callback") {
             Some(callback) => HttpResponse::jsonp(callback, &text),
@@ -153,7 +155,7 @@ impl Request<'_> {
         }
     }
 
-    /// Formats a timestamp from the clock of the shards.
+    /// Formats a shard timestamp as wall-clock time.
     fn time(&self, at: Time) -> String {
         format::time(&self.pages.clock.wall_at(at))
     }
@@ -164,7 +166,7 @@ impl Request<'_> {
     }
 }
 
-/// Response for a page that could not be created.
+/// Error response from a monitoring endpoint.
 struct PageError(HttpResponse);
 
 impl From<InvalidParameter> for PageError {
@@ -185,14 +187,14 @@ impl From<serde_json::Error> for PageError {
     }
 }
 
-/// Creates the monitoring pages and counts the requests for them.
+/// Serves the monitoring endpoints and tracks their request counts.
 pub(super) struct Pages {
     config: Arc<Published<ActiveConfig>>,
     clock: Clock,
     shards: Box<dyn ShardQueries>,
     cpu: CpuMeter,
     table: &'static [Page],
-    /// Number of counted requests for each page of the table.
+    /// Request count for each endpoint in `table`.
     request_counts: Vec<AtomicU64>,
 }
 
@@ -213,7 +215,7 @@ impl Pages {
         }
     }
 
-    /// Returns the path and the number of counted requests of each listed page, ordered by path.
+    /// Returns the request counts for `http_req_stats` in `/varz`, keyed by endpoint path.
     fn request_counts(&self) -> BTreeMap<&'static str, u64> {
         let counts = self.request_counts.iter().map(|count| count.load(Relaxed));
         let is_listed = |(page, count): &(&Page, u64)| match page.counted {

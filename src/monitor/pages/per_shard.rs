@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::shard::control::ShardReport;
 
-/// Function that reads a figure from the report of a shard.
+/// Function that extracts one metric from a shard's report.
 #[derive(Clone, Copy)]
 pub(super) enum ShardFigure {
     Number(fn(&ShardReport) -> u64),
@@ -23,9 +23,9 @@ impl ShardFigure {
     }
 }
 
-/// Entry of one shard.
+/// Entry in the `shards` array of `/varz`.
 pub(super) struct ShardInfo<'a> {
-    /// Names and values.
+    /// Metrics to report, as pairs of field name and accessor.
     pub(super) figures: &'a [(&'static str, ShardFigure)],
     pub(super) report: &'a ShardReport,
 }

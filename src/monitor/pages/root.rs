@@ -3,7 +3,7 @@
 use super::{PageError, Request};
 use crate::monitor::http::HttpResponse;
 
-/// Creates the start page.
+/// Renders the monitoring index page.
 pub(super) fn page(request: &Request<'_>) -> Result<HttpResponse, PageError> {
     let links = request.pages.table.iter().filter_map(|page| {
         let (path, name) = (page.path, page.path.trim_start_matches('/'));

@@ -15,18 +15,18 @@ struct Routez<'a> {
     server_id: &'a str,
     server_name: &'a str,
     now: String,
-    /// Subscriptions that other servers are told about.
+    /// Import permissions, which limit the subscriptions that the local server announces to peers.
     #[serde(skip_serializing_if = "Option::is_none")]
     import: Option<SubjectLists>,
-    /// Subscriptions of other servers that this one accepts.
+    /// Export permissions, which limit the subscriptions that the local server accepts from peers.
     #[serde(skip_serializing_if = "Option::is_none")]
     export: Option<SubjectLists>,
     num_routes: usize,
     routes: Vec<RouteInfo>,
 }
 
-/// Route in the list of `/routez`. The fields that gnatsd 1.2.0 does not have are those of
-/// nats-server 2.x.
+/// Details of one route in a `/routez` response. Fields added since gnatsd 1.2.0 follow nats-server
+/// 2.x.
 #[derive(Serialize)]
 struct RouteInfo {
     rid: u64,
@@ -43,10 +43,10 @@ struct RouteInfo {
     rtt: Option<String>,
     uptime: String,
     idle: String,
-    /// Subscriptions that the other server announces to this server on behalf of its clients.
+    /// The peer's import permissions, which limit the subscriptions it announces.
     #[serde(skip_serializing_if = "Option::is_none")]
     import: Option<SubjectLists>,
-    /// Subscriptions that the other server accepts.
+    /// The peer's export permissions, which limit the subscriptions it accepts.
     #[serde(skip_serializing_if = "Option::is_none")]
     export: Option<SubjectLists>,
     pending_size: u64,
@@ -90,7 +90,8 @@ impl RouteInfo {
     }
 }
 
-/// Returns whether `/varz` counts a request with these parameters. Source: gnatsd 1.2.0.
+/// Returns whether a `/routez` request counts toward the request statistics in `/varz`. Source:
+/// gnatsd 1.2.0.
 pub(super) fn is_counted(query: &Query) -> bool {
     query.boolean("subs").is_ok()
 }

@@ -77,7 +77,7 @@ struct Jsz<'a> {
     total: u64,
 }
 
-/// Number of requests to the `JetStream` API.
+/// `JetStream` API statistics reported by `/jsz`.
 #[derive(Default, Serialize)]
 struct JszApi {
     level: u64,
@@ -85,7 +85,7 @@ struct JszApi {
     errors: u64,
 }
 
-/// Limits of `JetStream`.
+/// `JetStream` resource limits reported by `/jsz`.
 #[derive(Default, Serialize)]
 struct JszConfig {
     max_memory: u64,

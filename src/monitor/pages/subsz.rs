@@ -65,14 +65,14 @@ pub(super) struct Subsz {
 /// Subscription list of the `/subsz` page. It is omitted if there are no entries.
 #[derive(Debug, Serialize)]
 struct Details {
-    /// Number of subscriptions on this page, not on the whole server.
+    /// Number of subscriptions in this response, rather than the server-wide total.
     total: usize,
     offset: u64,
     limit: u64,
     subscriptions_list: Vec<SubInfo>,
 }
 
-/// Subscription in the list of `/subsz`.
+/// Details of one subscription in a `/subsz` response.
 #[derive(Debug, Serialize)]
 struct SubInfo {
     subject: String,
@@ -97,7 +97,7 @@ pub(super) fn page(request: &Request<'_>) -> Result<HttpResponse, PageError> {
 }
 
 impl Subsz {
-    /// Returns the statistics of all subscriptions, without a list.
+    /// Aggregates subscription statistics across shards, without listing individual subscriptions.
     pub(super) fn figures(reports: &[ShardReport]) -> Self {
         let sum = |read| sum(reports, read);
         let cached = sum(|r| r.engine.interest.cache_entries);

@@ -21,14 +21,14 @@ use crate::text::host_port;
 use crate::tls::TlsServer;
 use Figure::{EachShard, EachShardText, Server, Sum, SumAndEachShard, SumByKind, SumOfClients};
 
-/// TLS handshake timeout that the page shows if TLS is not configured, in seconds. Source: default
-/// of nats-server 2.x.
+/// TLS handshake timeout reported by `/varz` when TLS is not configured, in seconds. Source: the
+/// nats-server 2.x default.
 const TLS_TIMEOUT_S: f64 = 2.0;
 
-/// Names and values of all fields, in the order of the page.
+/// All `/varz` fields, in output order.
 ///
-/// The fields of gnatsd 1.2.0 are first, in its order. Those that nats-server 2.x added follow, and
-/// those that only this server has are last.
+/// The gnatsd 1.2.0 fields come first, in their original order, followed by nats-server 2.x
+/// additions and then this server's own extensions.
 const FIGURES: &[(&str, Figure)] = &[
     ("server_id", Server(|v| v.info.server_id.as_str().into())),
     ("version", Server(|v| v.info.version.as_str().into())),
@@ -188,22 +188,21 @@ const FIGURES: &[(&str, Figure)] = &[
     ("rescues", EachShard(|r| r.run.rescues)),
 ];
 
-/// Value of a field, and where the page shows it.
+/// How a `/varz` field is computed and where it appears in the response.
 enum Figure {
-    /// Value that belongs to the whole server. The field is omitted if the value is `null`.
+    /// Server-wide value. The field is omitted if the value is `null`.
     Server(fn(&Varz<'_>) -> Value),
     /// Sum over all shards.
     Sum(fn(&ShardReport) -> u64),
-    /// Sum over all shards with clients.
+    /// Sum over the shards that serve clients.
     SumOfClients(fn(&ShardReport) -> u64),
-    /// Sums for each kind of connection: clients, routes, and others that this server does not
-    /// have.
+    /// Totals broken down by connection type. The gateway and leaf node totals are always zero.
     SumByKind(fn(&ShardReport) -> u64),
-    /// Numeric value for each shard, in the list `shards` at the end of the page.
+    /// Per-shard number, reported in the `shards` array.
     EachShard(fn(&ShardReport) -> u64),
-    /// Text value for each shard, in the list `shards` at the end of the page.
+    /// Per-shard string, reported in the `shards` array.
     EachShardText(fn(&ShardReport) -> &'static str),
-    /// Sum over all shards, and also the value for each shard in the list `shards`.
+    /// Number reported both as a server-wide total and per shard in the `shards` array.
     SumAndEachShard(fn(&ShardReport) -> u64),
 }
 
@@ -212,7 +211,7 @@ pub(super) fn page(request: &Request<'_>) -> Result<HttpResponse, PageError> {
     request.json(&Varz::new(request)?)
 }
 
-/// Content of the page, and the data that it is created from.
+/// Server state from which the `/varz` response is serialized.
 struct Varz<'a> {
     figures: &'a [(&'static str, Figure)],
     request: &'a Request<'a>,
@@ -224,7 +223,7 @@ struct Varz<'a> {
 }
 
 impl<'a> Varz<'a> {
-    /// Requests the statistics of all shards.
+    /// Collects statistics from all shards for a `/varz` response.
     fn new(request: &'a Request<'a>) -> Result<Self, ShardUnavailable> {
         Ok(Varz {
             figures: FIGURES,
@@ -279,7 +278,7 @@ impl Serialize for Varz<'_> {
     }
 }
 
-/// Number for each kind of connection.
+/// Counter broken down by connection type.
 #[derive(serde::Serialize)]
 struct ByKind {
     clients: u64,
@@ -304,7 +303,7 @@ impl ByKind {
     }
 }
 
-/// Returns the settings for routes to other servers. The object is empty if there is no cluster.
+/// Returns the `cluster` object for `/varz`, which is empty for a standalone server.
 fn cluster(page: &Varz<'_>) -> Value {
     let Some(cluster) = &page.options.cluster else {
         return json!({});
@@ -331,12 +330,12 @@ fn cluster(page: &Varz<'_>) -> Value {
     fields.collect()
 }
 
-/// Returns the end of the validity period of a port's certificate, or `null` without TLS.
+/// Returns the certificate's expiry time, or `null` if TLS is disabled.
 fn certificate_end(tls: Option<&TlsServer>) -> Value {
     tls.map(TlsServer::not_after_text).into()
 }
 
-/// Returns `null`, which omits the field, if the list is empty.
+/// Converts a list to JSON. An empty list becomes `null`, so that the field is omitted.
 fn if_not_empty(texts: &[String]) -> Value {
     if texts.is_empty() {
         Value::Null
@@ -345,12 +344,12 @@ fn if_not_empty(texts: &[String]) -> Value {
     }
 }
 
-/// Returns `null`, which omits the field, if the flag is not set.
+/// Converts a flag to JSON. `false` becomes `null`, so that the field is omitted.
 fn if_true(flag: bool) -> Value {
     if flag { flag.into() } else { Value::Null }
 }
 
-/// Returns `null`, which omits the field, if the number is 0.
+/// Converts a number to JSON. Zero becomes `null`, so that the field is omitted.
 fn if_not_0(number: usize) -> Value {
     if number == 0 {
         Value::Null
@@ -359,7 +358,7 @@ fn if_not_0(number: usize) -> Value {
     }
 }
 
-/// Returns `null`, which omits the field, if there is no limit.
+/// Converts a limit to JSON. `usize::MAX` (unlimited) becomes `null`, so that the field is omitted.
 fn if_limited(number: usize) -> Value {
     if number == usize::MAX {
         Value::Null

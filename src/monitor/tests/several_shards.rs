@@ -9,13 +9,14 @@ use gnatsd_shards::{Config, DriverChoice, Io, Lanes, Next, Runtime, Service, Sha
 use super::*;
 use crate::shard::control::{Control, ShardReport};
 
-/// Number of open connections on each shard. The first two shards need several pages for them.
+/// Number of open connections on each mock shard. The first two are large enough to require
+/// pagination.
 const CONNECTIONS: [u64; 3] = [1300, 700, 0];
 const ALL: u64 = 2000;
 /// Number of closed connections on each shard.
 const CLOSED: u64 = 600;
 
-/// Simulated shard that responds like an engine.
+/// Mock shard that answers monitoring queries like a real one.
 struct Shard {
     id: ShardId,
     open: Vec<ConnSnapshot>,

@@ -143,9 +143,9 @@ fn sort_orders() {
     assert_eq!(SortKey::Uptime.compare(&a, &c, s(30)), Ordering::Greater);
 }
 
-/// Parameters of a request, followed by the expected ids, `offset`, `limit` and `total`.
+/// Pagination test cases: a query string and the expected IDs, `offset`, `limit` and `total`.
 ///
-/// The connections 1 to 6 are open, and 7 and 8 are closed.
+/// Connections 1 to 6 are open, and 7 and 8 are closed.
 const WINDOWS: &[(&str, &[u64], u64, u64, u64)] = &[
     ("", &[1, 2, 3, 4, 5, 6], 0, 1024, 6),
     ("?limit=2", &[1, 2], 0, 2, 6),
@@ -238,8 +238,8 @@ fn many_connections_are_sorted() {
     assert_eq!(page["total"], 10_000);
 }
 
-/// Returns the monitoring address of a server with an open connection without optional fields, and
-/// a closed one with all of them.
+/// Starts a test monitor and returns its address. It reports an open connection with no optional
+/// fields and a closed connection with all of them.
 fn serve_optional_fields() -> SocketAddr {
     let full = ConnSnapshot {
         ip: "2001:db8::1".parse().unwrap(),
