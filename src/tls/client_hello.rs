@@ -3,22 +3,23 @@
 const HANDSHAKE: u8 = 22;
 const CLIENT_HELLO: u8 = 1;
 
-/// Length of the header of a TLS record, in bytes.
+/// Length of a TLS record header, in bytes.
 const RECORD_HEADER_BYTES: usize = 5;
 
-/// Client hello, which is the first message of a client.
+/// Partially parsed `ClientHello`, the first message of a TLS handshake.
 pub(super) struct ClientHello<'a> {
-    /// Highest TLS version that the client supports, unless there is an extension for it.
+    /// Highest TLS version offered by the client. Superseded by the `supported_versions` extension,
+    /// if present.
     pub(super) version: u16,
-    /// Bytes from the start of the message to the end of the received part.
+    /// Raw bytes of the `ClientHello` received so far.
     message: &'a [u8],
     /// Index of the first extension in `message`.
     extensions_at: usize,
 }
 
-/// Extension of a client hello.
+/// TLS extension in a `ClientHello` message.
 pub(super) struct Extension<'a> {
-    /// Index of the type of the extension in the message.
+    /// Offset of the extension's type field within the `ClientHello`.
     pub(super) at: usize,
     pub(super) kind: u16,
     pub(super) body: &'a [u8],
@@ -55,7 +56,7 @@ impl<'a> ClientHello<'a> {
         Self::read(record.get(RECORD_HEADER_BYTES..)?)
     }
 
-    /// Returns the extensions up to the first incomplete one.
+    /// Iterates over the TLS extensions, stopping at the first truncated one.
     pub(super) fn extensions(&self) -> impl Iterator<Item = Extension<'a>> + use<'a> {
         let message = self.message;
         let mut rest = Cursor(&message[self.extensions_at..]);
@@ -69,7 +70,7 @@ impl<'a> ClientHello<'a> {
     }
 }
 
-/// Reads values from the start of a TLS message. All methods return `None` at its end.
+/// Cursor for parsing a TLS message. Its methods return `None` when the input runs out.
 pub(super) struct Cursor<'a>(pub(super) &'a [u8]);
 
 impl<'a> Cursor<'a> {

@@ -11,23 +11,23 @@ use rustls::client::{ClientConnectionData, UnbufferedClientConnection};
 use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
 use rustls::unbuffered::{ConnectionState, EncryptError, UnbufferedStatus, WriteTraffic};
 
-/// One side of a TLS connection.
+/// A rustls connection in either the server or the client role.
 #[allow(
     clippy::large_enum_variant,
     reason = "a client connection should not need a second allocation"
 )]
 pub(super) enum Endpoint {
-    /// This process has accepted the connection.
+    /// Server side of an inbound TLS connection.
     Server(UnbufferedServerConnection),
-    /// This process has opened the connection.
+    /// Client side of an outbound TLS connection.
     Client(Box<UnbufferedClientConnection>),
 }
 
 impl Endpoint {
-    /// Returns the object that encrypts data to send.
+    /// Returns a writer for encrypting outgoing data.
     ///
-    /// `held` must contain the bytes that rustls has seen but not consumed. They may be the start
-    /// of a message.
+    /// `held` must contain any input that rustls has seen but not consumed, such as a partial
+    /// message.
     pub(super) fn writer<'a>(&'a mut self, held: &'a mut [u8]) -> io::Result<Writer<'a>> {
         match self {
             Endpoint::Server(tls) => writer(tls, held).map(Writer::Server),
@@ -36,7 +36,7 @@ impl Endpoint {
     }
 }
 
-/// Gives access to the state that both sides have, such as the negotiated version.
+/// Exposes the state common to TLS clients and servers, such as the negotiated version.
 impl Deref for Endpoint {
     type Target = CommonState;
 
@@ -48,9 +48,9 @@ impl Deref for Endpoint {
     }
 }
 
-/// Connection of rustls that processes received TLS records.
+/// Common interface for feeding received TLS records to a rustls client or server connection.
 pub(super) trait Records {
-    /// Type that rustls uses to tell the two sides apart.
+    /// rustls connection data type for this role (client or server).
     type Data;
 
     /// Processes records until rustls reports a new state.
@@ -82,7 +82,7 @@ impl Records for UnbufferedClientConnection {
     }
 }
 
-/// Encrypts data for the other side.
+/// Encrypts outgoing data on a TLS connection.
 pub(super) enum Writer<'a> {
     Server(WriteTraffic<'a, ServerConnectionData>),
     Client(WriteTraffic<'a, ClientConnectionData>),

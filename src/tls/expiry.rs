@@ -4,18 +4,18 @@ use jiff::Timestamp;
 
 const DAY_S: i64 = 24 * 60 * 60;
 
-/// Times before the expiry at which the log warns about it, in days. The last one is the expiry.
+/// Thresholds for certificate expiry warnings, in days remaining. 0 means that the certificate has
+/// expired.
 const DAYS: [i64; 4] = [30, 7, 1, 0];
 
-/// Returns how many of the warnings are due for a certificate that expires at `not_after`. Both
-/// times are in seconds since 1970.
+/// Returns how many expiry warning thresholds a certificate has crossed. `not_after` and `now` are
+/// Unix timestamps.
 pub(super) fn due(not_after: i64, now: u64) -> usize {
     let left = not_after.saturating_sub(i64::try_from(now).unwrap_or(i64::MAX));
     DAYS.iter().filter(|days| left <= **days * DAY_S).count()
 }
 
-/// Returns the warning for a certificate file, or `None` if the certificate is valid for more than
-/// 30 days.
+/// Returns an expiry warning for a certificate, or `None` if it has more than 30 days left.
 pub(super) fn warning(file: &str, not_after: i64, now: u64) -> Option<String> {
     let at = time_text(not_after);
     match DAYS.get(due(not_after, now).checked_sub(1)?)? {
@@ -29,7 +29,7 @@ pub(super) fn warning(file: &str, not_after: i64, now: u64) -> Option<String> {
     }
 }
 
-/// Formats a time in seconds since 1970 as in RFC 3339.
+/// Formats a Unix timestamp as an RFC 3339 string.
 pub(super) fn time_text(seconds: i64) -> String {
     Timestamp::from_second(seconds).map_or_else(|_| seconds.to_string(), |time| time.to_string())
 }

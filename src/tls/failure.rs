@@ -16,10 +16,10 @@ pub(super) const HEADER_BYTES: usize = 5;
 /// Maximum length of a TLS record without its header, in bytes. Source: RFC 5246, section 6.2.3.
 pub(super) const RECORD_BYTES_MAX: usize = 16 * 1024 + 2048;
 
-/// Error text for a client without a certificate.
+/// Error message used when a client does not present a required certificate.
 pub(super) const NO_CERTIFICATE: &str = "tls: client didn't provide a certificate";
 
-/// Error text for a client that cannot verify signatures of the server's key.
+/// Error message used when the client supports none of the server key's signature algorithms.
 const NO_COMMON_SIGNATURE: &str =
     "tls: peer doesn't support any of the certificate's signature algorithms";
 
@@ -28,10 +28,10 @@ const HANDSHAKE: u8 = 22;
 const EXTENSION_SUPPORTED_VERSIONS: u16 = 43;
 const TLS_1_2: u16 = 0x0303;
 
-/// Checks the first bytes of a connection. Returns an error text if they cannot be TLS data.
+/// Returns an error message if the first bytes received on a connection do not look like TLS.
 ///
-/// The checks are those of Go's crypto/tls and do not wait for a complete record. The client
-/// receives no alert.
+/// Applies the same checks as Go's crypto/tls, without waiting for a complete record. No alert is
+/// sent to the client.
 pub(super) fn check_first_bytes(bytes: &[u8]) -> Option<String> {
     let no_handshake = "tls: first record does not look like a TLS handshake";
     match *bytes {
@@ -43,10 +43,10 @@ pub(super) fn check_first_bytes(bytes: &[u8]) -> Option<String> {
     }
 }
 
-/// Returns the log text for a TLS error of rustls.
+/// Converts a rustls error to a log message.
 ///
-/// `received` is the data that rustls has not discarded yet. It must start at the beginning of a
-/// record. `has_dialled` says whether this process has opened the connection.
+/// `received` is the input that rustls has not yet discarded, starting at a record boundary.
+/// `has_dialled` is `true` for outbound connections.
 pub(super) fn text(error: &Error, received: &[u8], has_dialled: bool) -> String {
     if let Some(text) = versions_text(error, received) {
         return text;
@@ -95,8 +95,10 @@ pub(super) fn text(error: &Error, received: &[u8], has_dialled: bool) -> String 
     }
 }
 
-/// Returns Go's error text for a client that offers only unsupported TLS versions. rustls may
-/// report another missing feature of an old client before it checks the version.
+/// Returns Go's error message if the client offers only unsupported TLS versions.
+///
+/// Inspects the `ClientHello` directly, because rustls may reject an old client for another reason
+/// before it checks the version.
 fn versions_text(error: &Error, received: &[u8]) -> Option<String> {
     let is_about_versions = match error {
         Error::PeerIncompatible(reason) => matches!(
@@ -116,7 +118,7 @@ fn versions_text(error: &Error, received: &[u8]) -> Option<String> {
     ))
 }
 
-/// Returns the error text of rustls with the prefix `tls: `.
+/// Formats a rustls error with the prefix `tls: `.
 fn library_text(error: &Error) -> String {
     format!("tls: {error}")
 }
@@ -144,10 +146,10 @@ fn certificate_text(error: &CertificateError) -> String {
     }
 }
 
-/// Returns Go's text for a certificate without the name of the host that was connected to.
+/// Returns Go's error message for a certificate that is not valid for `host`.
 ///
-/// `presented` has the names in the certificate as webpki writes them, such as
-/// `DnsName("a.example")` and `IpAddress(10.0.0.1)`.
+/// `presented` lists the certificate's names in webpki's format, such as `DnsName("a.example")` or
+/// `IpAddress(10.0.0.1)`.
 fn name_text(host: &str, presented: &[String]) -> String {
     let is_ip = host.parse::<IpAddr>().is_ok();
     let kind = if is_ip { "IpAddress(" } else { "DnsName(" };
@@ -202,7 +204,7 @@ fn alert_text(alert: AlertDescription) -> Option<&'static str> {
     })
 }
 
-/// Returns the length of the first TLS record that is too long, as given in its header.
+/// Returns the declared length of the first oversized TLS record, if any.
 fn oversized_record_len(mut records: &[u8]) -> Option<usize> {
     loop {
         let len = content_len(records)?;

@@ -11,12 +11,12 @@ use super::pem::{self, Section};
 use super::trust::{self, TrustStore};
 use crate::tls::TlsOptions;
 
-/// Maximum size of a file with certificates or keys, in bytes. The authorities of a system need
-/// less than 1 MiB.
+/// Maximum size of a certificate or key file, in bytes. For comparison, a system CA bundle is under
+/// 1 MiB.
 const FILE_BYTES_MAX: usize = 16 << 20;
 
-/// Loads the certificate chain and its private key, and checks that they match. The error texts are
-/// those of nats-server.
+/// Loads the certificate chain and its private key, and checks that they match. Errors use the same
+/// wording as nats-server.
 pub(super) fn certified_key(
     options: &TlsOptions,
     provider: &CryptoProvider,
@@ -26,7 +26,7 @@ pub(super) fn certified_key(
     key.map_err(|error| format!("error parsing X509 certificate/key pair: {error}"))
 }
 
-/// Loads the certificate chain and its private key. The error texts are those of Go's
+/// Loads the certificate chain and its private key. Error messages match Go's
 /// `tls.LoadX509KeyPair`.
 fn load_key(
     options: &TlsOptions,
@@ -56,7 +56,7 @@ fn load_key(
     Ok(CertifiedKey::new(chain, key))
 }
 
-/// Returns the certificates in a PEM file. There is at least one.
+/// Parses the certificates in a PEM file. Returns an error if there are none.
 fn chain_in(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let (chain, others): (Vec<_>, Vec<_>) = pem::sections(pem)
         .into_iter()
@@ -117,8 +117,8 @@ fn labels(sections: &[Section]) -> String {
     labels.collect::<Vec<_>>().join(" ")
 }
 
-/// Parses a private key. The format is detected, because many tools write a label that does not
-/// match it. Go does the same.
+/// Parses a private key by trying each supported format, as Go does. The PEM label is ignored,
+/// because many tools get it wrong.
 fn parse_key(der: &[u8], provider: &CryptoProvider) -> Option<Arc<dyn SigningKey>> {
     let formats = [
         PrivateKeyDer::Pkcs8(der.to_vec().into()),
@@ -168,7 +168,7 @@ pub(super) fn trust_store(
     Ok(trusted)
 }
 
-/// Reads a file with certificates or keys.
+/// Reads a certificate or key file.
 pub(super) fn read(path: &str) -> Result<Vec<u8>, String> {
     crate::files::read(Path::new(path), FILE_BYTES_MAX)
 }

@@ -8,8 +8,8 @@ use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::{FromDer, X509Certificate};
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
-/// Attributes of a certificate subject that have a short name, in the order in which Go writes
-/// them. Source: Go's crypto/x509/pkix.
+/// OIDs and short names of the well-known subject attributes, in Go's output order. Source: Go's
+/// crypto/x509/pkix.
 const ATTRIBUTES: &[(&str, &str)] = &[
     ("2.5.4.5", "SERIALNUMBER"),
     (COMMON_NAME, "CN"),
@@ -28,22 +28,22 @@ const DOMAIN_COMPONENT: &str = "0.9.2342.19200300.100.1.25";
 /// Names in a verified client certificate that can identify a user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerNames {
-    /// E-mail addresses in the certificate, from its subject alternative names.
+    /// Email addresses from the certificate's subject alternative names.
     pub emails: Vec<String>,
-    /// DNS names in the certificate, from its subject alternative names.
+    /// DNS names from the certificate's subject alternative names.
     pub dns: Vec<String>,
-    /// URIs in the certificate, from its subject alternative names.
+    /// URIs from the certificate's subject alternative names.
     pub uris: Vec<String>,
-    /// Subject of the certificate in the format of nats-server, such as `CN=alice,OU=eng,O=Acme`.
+    /// Certificate subject as formatted by nats-server, such as `CN=alice,OU=eng,O=Acme`.
     ///
-    /// It contains only well-known attributes, most specific first, regardless of their order in
-    /// the certificate. It is empty if there are none.
+    /// Includes only well-known attributes, most specific first, regardless of their order in the
+    /// certificate. Empty if there are none.
     pub subject: String,
-    /// Subject of the certificate with all attributes in the order of RFC 2253, such as
-    /// `CN=alice,OU=eng,DC=acme,DC=com`. This is the reverse order of the certificate.
+    /// Full certificate subject in RFC 2253 order (the reverse of the encoded order), such as
+    /// `CN=alice,OU=eng,DC=acme,DC=com`.
     pub subject_in_order: String,
-    /// `subject` followed by the domain components in the order of the certificate. `None` if there
-    /// are no domain components.
+    /// `subject` with the domain components (`DC`) appended in certificate order, or `None` if
+    /// there are none.
     pub subject_with_domain: Option<String>,
 }
 
@@ -79,7 +79,7 @@ impl PeerNames {
         self.subject_with_domain = with_domain(subject, &self.subject);
     }
 
-    /// Returns the names in a certificate that has only a subject, which is given in DER.
+    /// Builds the peer names from a DER-encoded subject alone, with no alternative names.
     #[cfg(test)]
     pub(crate) fn of_subject(subject: &[u8]) -> PeerNames {
         let (_, subject) = X509Name::from_der(subject).expect("a valid subject");
@@ -88,11 +88,10 @@ impl PeerNames {
         names
     }
 
-    /// Returns all names in the certificate in the order in which they are compared with the user
-    /// names.
+    /// Returns the certificate's names in the order they are tried when mapping it to a user.
     ///
-    /// Source: nats-server 2.15, `checkClientTLSCertSubject`. The subject is compared as text here,
-    /// while nats-server compares its attributes.
+    /// Follows `checkClientTLSCertSubject` in nats-server 2.15, except that the subject is compared
+    /// as a string rather than attribute by attribute.
     pub fn candidates(&self) -> impl Iterator<Item = &str> {
         let alternatives = self.emails.iter().chain(&self.dns).chain(&self.uris);
         alternatives
@@ -104,10 +103,8 @@ impl PeerNames {
     }
 }
 
-/// Returns the SHA-256 digest of the public key in a DER-encoded certificate. Returns `None` if the
-/// certificate is invalid.
-///
-/// The digest covers the DER encoding of the key, as in `pinned_certs` of nats-server.
+/// Returns the SHA-256 digest of a certificate's DER-encoded public key, as used by nats-server's
+/// `pinned_certs`. Returns `None` if the certificate is not valid DER.
 pub(super) fn key_digest(certificate: &[u8]) -> Option<[u8; 32]> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
     digest(&SHA256, certificate.public_key().raw)
@@ -118,8 +115,8 @@ pub(super) fn key_digest(certificate: &[u8]) -> Option<[u8; 32]> {
 
 /// Formats a certificate subject like Go's `pkix.Name`, which nats-server uses.
 ///
-/// It contains only well-known attributes, grouped by type. Of several common names or serial
-/// numbers, only the last is included.
+/// Includes only well-known attributes, grouped by type. If the common name or serial number is
+/// repeated, only the last one is kept.
 fn well_known(subject: &X509Name<'_>) -> String {
     let mut parts = Vec::new();
     for (oid, name) in ATTRIBUTES {
@@ -139,8 +136,8 @@ fn well_known(subject: &X509Name<'_>) -> String {
     parts.join(",")
 }
 
-/// Formats a certificate subject with all attributes as described in RFC 2253. Attributes after the
-/// first `len_min` bytes are left out.
+/// Formats a certificate subject according to RFC 2253. Stops adding attributes once the output
+/// exceeds `len_min` bytes.
 pub(super) fn in_order(subject: &X509Name<'_>, len_min: usize) -> String {
     let parts: Vec<_> = subject.iter_rdn().collect();
     let mut text = String::new();
@@ -183,9 +180,9 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     }
 }
 
-/// Returns the value of an attribute as text. Returns `None` if it is not a text, or invalid.
+/// Decodes an attribute value, or returns `None` if it is not a valid string.
 ///
-/// As in Go, T61String is read as Latin-1, which is what the tools write.
+/// As in Go, T61String is decoded as Latin-1, which is how tools encode it in practice.
 fn text_of<'a>(attribute: &'a AttributeTypeAndValue<'_>) -> Option<Cow<'a, str>> {
     let value = attribute.attr_value();
     match value.tag() {

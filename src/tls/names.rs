@@ -6,7 +6,7 @@ use rustls::crypto::aws_lc_rs::{cipher_suite as suite, kx_group};
 
 use super::p521::P521;
 
-/// Names of the TLS cipher suites in the help text. They are the ones that gnatsd 1.2.0 knows.
+/// Cipher suite names recognized by gnatsd 1.2.0, as listed in the TLS help text.
 pub const CIPHER_NAMES: &[&str] = &[
     "TLS_RSA_WITH_RC4_128_SHA",
     "TLS_RSA_WITH_3DES_EDE_CBC_SHA",
@@ -31,8 +31,8 @@ pub const CIPHER_NAMES: &[&str] = &[
     "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305",
 ];
 
-/// Names of the TLS curves in the help text. The first four are those that gnatsd 1.2.0 knows. The
-/// others resist quantum computers.
+/// Curve names listed in the TLS help text: the four from gnatsd 1.2.0, followed by the
+/// post-quantum groups.
 pub const CURVE_NAMES: &[&str] = &[
     "CurveP256",
     "CurveP384",
@@ -42,11 +42,11 @@ pub const CURVE_NAMES: &[&str] = &[
     "SecP256r1MLKEM768",
 ];
 
-/// Supported TLS cipher suites with their Go names.
+/// Supported TLS cipher suites and their Go names.
 ///
-/// The suites of TLS 1.2 are in Go's order for machines with AES instructions. A gnatsd 1.2.0 that
-/// is built today uses this order, although its documentation lists another one. The suites of TLS
-/// 1.3 are always enabled, as in Go.
+/// TLS 1.2 suites follow Go's preference order for CPUs with AES instructions. This matches a
+/// current build of gnatsd 1.2.0, though not its documentation. TLS 1.3 suites are always enabled,
+/// as in Go.
 const SUITES: &[(&str, SupportedCipherSuite)] = &[
     ("TLS_AES_128_GCM_SHA256", suite::TLS13_AES_128_GCM_SHA256),
     ("TLS_AES_256_GCM_SHA384", suite::TLS13_AES_256_GCM_SHA384),
@@ -83,11 +83,11 @@ const SUITES: &[(&str, SupportedCipherSuite)] = &[
 /// Suffix that newer versions of Go use for two of the [`CIPHER_NAMES`].
 const CHACHA20_SUFFIX: &str = "CHACHA20_POLY1305_SHA256";
 
-/// Cipher suite that Go and nats-server 2.x know, but that is missing in gnatsd's list by mistake.
+/// Cipher suite recognized by Go and nats-server 2.x, but accidentally omitted from gnatsd's list.
 const OMITTED_CIPHER_NAME: &str = "TLS_RSA_WITH_AES_128_GCM_SHA256";
 
-/// Returns the supported key exchange groups in the order of nats-server 2.x. The first one resists
-/// quantum computers and is used if the client offers it.
+/// Returns the supported key exchange groups, in the same preference order as nats-server 2.x. A
+/// post-quantum group comes first, so it is used whenever the client offers it.
 fn groups() -> [(&'static str, &'static dyn SupportedKxGroup); 6] {
     [
         ("X25519MLKEM768", kx_group::X25519MLKEM768),
@@ -170,7 +170,7 @@ fn find_suite(name: &str) -> Result<Option<SupportedCipherSuite>, String> {
     }
 }
 
-/// Returns the error text for an unknown name. The text lists all known names.
+/// Builds the error message for an unknown cipher suite or curve, listing the valid names.
 fn unrecognized(kind: &str, name: &str, known: impl Iterator<Item = &'static str>) -> String {
     let known: Vec<_> = known.collect();
     format!("Unrecognized {kind} {name}, known are {}", known.join(", "))
@@ -207,7 +207,7 @@ pub(super) fn kx_groups(
     }
 }
 
-/// Returns Go's name of a TLS cipher suite, as nats-server 2.x logs it.
+/// Returns the Go name of a TLS cipher suite, as logged by nats-server 2.x.
 pub(super) fn suite_name(suite: SupportedCipherSuite) -> String {
     let name = SUITES.iter().find(|(_, known)| *known == suite);
     match name {

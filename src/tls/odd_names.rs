@@ -23,22 +23,25 @@ use super::client_hello::ClientHello;
 use super::failure::{HEADER_BYTES, content_len};
 use super::names;
 
-/// Type of the extension with the name of the server.
+/// TLS extension type for Server Name Indication (SNI).
 const SERVER_NAME: u16 = 0;
 
-/// Type of a hidden extension. It is reserved for private use, and rustls does not know it.
+/// Private-use extension type that replaces the SNI type to hide an invalid server name from
+/// rustls.
 const HIDDEN: u16 = 0xff5e;
 
-/// Type of a TLS record that has no effect in TLS 1.3.
+/// Content type of a `ChangeCipherSpec` record, which has no effect in TLS 1.3.
 const CHANGE_CIPHER_SPEC: u8 = 20;
 
-/// All cipher suites with hash functions that restore hidden names.
+/// Cipher suites modified to hash the original `ClientHello`, even if its SNI extension was hidden
+/// from rustls.
 static SUITES: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
     let restoring = |suite| with_hash(suite, |hash| Box::new(RestoringHash(hash)));
     names::all_suites().map(restoring).collect()
 });
 
-/// Returns a provider whose sessions accept hidden names.
+/// Returns a copy of `provider` that can complete handshakes in which the SNI extension was hidden
+/// from rustls.
 pub(super) fn provider(provider: &CryptoProvider) -> CryptoProvider {
     let suites = provider.cipher_suites.iter();
     let restoring = suites.filter_map(|suite| SUITES.iter().find(|known| *known == suite));
@@ -48,11 +51,10 @@ pub(super) fn provider(provider: &CryptoProvider) -> CryptoProvider {
     }
 }
 
-/// Hides the server name (SNI) from rustls if the name is odd, that is, not a valid host name. The
-/// client hello must be at the start of `received`.
+/// Hides the SNI extension from rustls if it does not contain a valid host name.
 ///
-/// Returns whether there was an odd name. Returns `None` if `received` does not start with a record
-/// that contains a whole client hello.
+/// Returns whether the extension was hidden, or `None` if `received` does not start with a record
+/// containing a complete `ClientHello`.
 pub(super) fn hide(received: &mut [u8]) -> Option<bool> {
     // A second client hello follows this record.
     let start = match received {
@@ -74,8 +76,8 @@ pub(super) fn hide(received: &mut [u8]) -> Option<bool> {
     Some(true)
 }
 
-/// Returns whether an extension contains exactly one name of a server, which rustls would refuse.
-/// Names with a dot at the end are refused by nats-server, too.
+/// Returns whether an SNI extension holds a single server name that rustls would reject. Names with
+/// a trailing dot are excluded, since nats-server also rejects them.
 fn is_odd(extension: &[u8]) -> bool {
     // The list of names and the name have a length of two bytes each, and the name has a type.
     let [list_high, list_low, 0, high, low, name @ ..] = extension else {
@@ -90,8 +92,8 @@ fn is_odd(extension: &[u8]) -> bool {
         && ServerName::try_from(name).is_err()
 }
 
-/// Returns handshake messages as the client has sent them, with the original type of a hidden
-/// extension.
+/// Restores any hidden SNI extension, returning the handshake messages exactly as the client sent
+/// them.
 pub(super) fn restored(messages: &[u8]) -> Cow<'_, [u8]> {
     let mut restored = Cow::Borrowed(messages);
     let mut at = 0;
@@ -112,8 +114,8 @@ fn set_type(extension: &mut [u8], kind: u16) {
     extension[..2].copy_from_slice(&kind.to_be_bytes());
 }
 
-/// Returns a cipher suite with another hash function for the handshake messages. The result is
-/// never freed, so this is called only once for each suite.
+/// Returns a copy of `suite` with a different transcript hash. The result is leaked, so call this
+/// only once per suite.
 pub(super) fn with_hash(
     suite: SupportedCipherSuite,
     hash: impl Fn(&'static dyn Hash) -> Box<dyn Hash>,
@@ -136,7 +138,7 @@ pub(super) fn with_hash(
     }
 }
 
-/// Hash function for handshake messages in which a name may be hidden.
+/// Transcript hash that restores a hidden SNI extension before hashing the handshake messages.
 struct RestoringHash(&'static dyn Hash);
 
 impl Hash for RestoringHash {
@@ -157,8 +159,8 @@ impl Hash for RestoringHash {
     }
 }
 
-/// Computation of a [`RestoringHash`]. rustls adds whole messages, except for a client hello that
-/// ends before its last extension.
+/// Incremental hashing context for [`RestoringHash`]. rustls feeds it whole messages, except that a
+/// `ClientHello` may be cut off at its last extension.
 struct RestoringContext(Box<dyn Context>);
 
 impl Context for RestoringContext {

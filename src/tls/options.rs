@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use gnatsd_core::conf::Position;
 
-/// Default time limit for a TLS handshake. Source: nats-server 2.x. The half second of gnatsd 1.2.0
-/// is too short for distant clients.
+/// Default TLS handshake timeout, matching nats-server 2.x. The 500 ms used by gnatsd 1.2.0 is too
+/// short for high-latency clients.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 
 /// TLS settings of a listening port, from the configuration file or the flags.
@@ -16,30 +16,30 @@ pub struct TlsOptions {
     pub cert_file: String,
     /// Path of the PEM file with the server's private TLS key.
     pub key_file: String,
-    /// Path of the PEM file with the certificate authorities for client certificates. `None` means
-    /// the authorities of the system.
+    /// Path of the PEM file with the CAs used to verify client certificates. Defaults to the
+    /// system's root certificates.
     pub ca_file: Option<String>,
     /// Whether clients must present a TLS certificate.
     pub verify: bool,
-    /// Whether client certificates identify the users. `verify` is always set in this case.
+    /// Whether to identify users by their client certificates. Implies `verify`.
     pub verify_and_map: bool,
-    /// Time limit for the TLS handshake. With zero, every handshake fails.
+    /// TLS handshake timeout. If zero, every handshake fails.
     pub timeout: Duration,
-    /// Go names of the TLS cipher suites in the order of preference. An empty list means the
-    /// default.
+    /// Cipher suites to enable, by Go name and in order of preference. If empty, the defaults are
+    /// used.
     pub cipher_suites: Vec<String>,
-    /// Go names of the TLS curves in the order of preference. An empty list means the default.
+    /// Curves to enable, by Go name and in order of preference. If empty, the defaults are used.
     pub curve_preferences: Vec<String>,
     /// Whether the TLS handshake comes before the INFO message.
     pub handshake_first: HandshakeFirst,
-    /// SHA-256 digests of the accepted public keys of clients. An empty list allows all keys.
+    /// SHA-256 digests of the allowed client public keys. An empty list allows any key.
     ///
-    /// If the list is not empty, clients without a certificate are refused. The digests cover the
-    /// SubjectPublicKeyInfo in DER. Source: nats-server 2.x.
+    /// A non-empty list also rejects clients without a certificate. Each digest covers the
+    /// DER-encoded SubjectPublicKeyInfo. Source: nats-server 2.x.
     pub pinned_certs: Vec<[u8; 32]>,
     /// Oldest TLS version that clients may use.
     pub min_version: TlsVersion,
-    /// Whether changed files are loaded while the server runs.
+    /// Whether to reload the certificate and key files automatically when they change.
     pub watch: bool,
     /// Whether a reload closes clients whose certificates are no longer trusted.
     pub recheck: bool,
@@ -49,8 +49,8 @@ pub struct TlsOptions {
 }
 
 impl TlsOptions {
-    /// Adds the position of the TLS settings in the configuration file to the start of a message.
-    /// Returns the message unchanged if the settings come from flags.
+    /// Prefixes `message` with the source position of the `tls` block. Returns it unchanged if the
+    /// settings come from flags.
     pub fn located(&self, message: &str) -> String {
         match &self.position {
             Some(position) => format!("{position}: {message}"),
@@ -80,8 +80,7 @@ impl Default for TlsOptions {
     }
 }
 
-/// Compares all TLS settings except the position. Moving a block within its file is therefore not a
-/// change.
+/// Ignores the source position, so that moving a `tls` block does not count as a change.
 impl PartialEq for TlsOptions {
     fn eq(&self, other: &Self) -> bool {
         let TlsOptions {
@@ -118,7 +117,7 @@ impl PartialEq for TlsOptions {
 
 impl Eq for TlsOptions {}
 
-/// Version of TLS.
+/// TLS protocol version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TlsVersion {
     /// TLS 1.2.
@@ -141,6 +140,6 @@ pub enum HandshakeFirst {
     After(Duration),
 }
 
-/// Time that the server waits for a client to start the TLS handshake before it sends INFO in clear
-/// text, for the setting `handshake_first: auto`. Source: nats-server 2.10.
+/// How long `handshake_first: auto` waits for the client to start TLS before falling back to a
+/// plaintext INFO. Source: nats-server 2.10.
 pub const HANDSHAKE_FIRST_AUTO: Duration = Duration::from_millis(50);

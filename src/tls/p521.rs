@@ -6,10 +6,10 @@ use rustls::crypto::{ActiveKeyExchange, GetRandomFailed, SharedSecret, Supported
 use rustls::ffdhe_groups::FfdheGroup;
 use rustls::{Error, NamedGroup, PeerMisbehaved};
 
-/// First byte of a public key with both coordinates. TLS allows no other form.
+/// Prefix byte of an uncompressed elliptic curve point, the only format TLS allows.
 const UNCOMPRESSED: u8 = 4;
 
-/// Key exchange with the curve P-521.
+/// ECDH key exchange over the P-521 curve.
 #[derive(Debug)]
 pub(super) struct P521;
 
@@ -30,7 +30,7 @@ impl SupportedKxGroup for P521 {
     }
 }
 
-/// Key exchange that waits for the public key of the other side.
+/// In-progress key exchange, waiting for the peer's public key.
 struct Exchange {
     private: EphemeralPrivateKey,
     public: PublicKey,

@@ -7,11 +7,11 @@
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
-/// Label of a section with a certificate.
+/// PEM label for certificates.
 pub(super) const CERTIFICATE: &str = "CERTIFICATE";
 
-/// End of the label of a section with a private key. The rest names the format, but many tools
-/// write a wrong one.
+/// Suffix shared by all PEM private key labels. The format prefix is ignored, because many tools
+/// get it wrong.
 pub(super) const PRIVATE_KEY: &str = "PRIVATE KEY";
 
 /// Section of a PEM file.
@@ -20,7 +20,7 @@ pub(super) struct Section {
     pub(super) label: String,
     /// Whether a passphrase is needed to read the contents.
     pub(super) is_encrypted: bool,
-    /// Decoded contents. They are empty if the label is unknown.
+    /// DER contents of the PEM section. Empty if the section is encrypted or its label is unknown.
     pub(super) der: Vec<u8>,
 }
 
@@ -34,7 +34,7 @@ impl Section {
     }
 }
 
-/// PEM section whose end has not been read yet.
+/// Partially parsed PEM section.
 #[derive(Default)]
 struct Unfinished {
     label: String,
@@ -71,14 +71,15 @@ pub(super) fn sections(file: &[u8]) -> Vec<Section> {
     sections
 }
 
-/// Returns whether a PEM file ends within a section, as it does while it is being written.
+/// Returns whether a PEM file ends in the middle of a section, for example because it is still
+/// being written.
 pub(super) fn is_cut_off(file: &[u8]) -> bool {
     let text = String::from_utf8_lossy(file);
     text.rfind("-----BEGIN ") > text.rfind("-----END ")
 }
 
 impl Unfinished {
-    /// Decodes the contents. Returns `None` if this fails.
+    /// Decodes the PEM section's base64 body, or returns `None` if it is invalid.
     fn finish(self) -> Option<Section> {
         let Unfinished {
             label,
@@ -105,8 +106,8 @@ impl Unfinished {
     }
 }
 
-/// Returns the name of the format of a file that has no PEM section, or `None` if the format is
-/// unknown.
+/// Guesses the format of a non-PEM file from its first bytes. Returns `None` if it is not
+/// recognized.
 pub(super) fn other_format(file: &[u8]) -> Option<&'static str> {
     match file {
         // This is the start of a sequence in DER with a length of one or two bytes.

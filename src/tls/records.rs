@@ -11,31 +11,32 @@ use super::endpoint::{Endpoint, Records};
 use super::failure::{self, HEADER_BYTES};
 use super::session::{End, Session};
 
-/// Work charged for each received TLS record, regardless of its length. [`Session::take_work`]
-/// describes the unit.
+/// Fixed processing cost charged per received TLS record, in the units of [`Session::take_work`]
+/// (about 1 ns).
 const RECORD_WORK: usize = 256;
 
-/// Number of data bytes that the peer must send to earn one key update or other record without
-/// data. Processing these bytes takes about as long as processing such a record.
+/// Bytes of application data a peer must send per control record, such as a key update. Chosen so
+/// that the data and the control record take about equally long to process.
 const DATA_PER_CONTROL_RECORD: usize = 2048;
 
-/// Initial value of [`Session::control_credit`]. It allows 150 key updates without any data.
+/// Initial value of [`Session::control_credit`], enough for 150 key updates with no application
+/// data.
 pub(super) const CONTROL_CREDIT_MIN: usize = 150 * DATA_PER_CONTROL_RECORD;
 
 /// Counts of the TLS records that rustls has processed in one call.
 #[derive(Default)]
 struct RecordCount {
-    /// Index of the first record that is not counted yet.
+    /// Byte offset of the first TLS record that has not been counted yet.
     at: usize,
     all: usize,
     with_data: usize,
-    /// Number of records without data that were subtracted from the credit.
+    /// Number of control records already charged against the peer's budget.
     charged: usize,
 }
 
 impl RecordCount {
-    /// Counts the records before `end`, and subtracts those without data from `credit`. Returns
-    /// `None` if there are too many.
+    /// Counts the TLS records up to offset `end` and charges control records against `credit`.
+    /// Returns `None` if the credit runs out.
     fn charge(&mut self, received: &[u8], end: usize, credit: &mut usize) -> Option<()> {
         while self.at < end {
             let len = received.get(self.at..).and_then(failure::content_len);
@@ -61,8 +62,7 @@ pub(super) struct Transfer {
 }
 
 impl Transfer {
-    /// Adds a decrypted record. Its plaintext is written to `into`, and to `spare` if there is no
-    /// room.
+    /// Copies a decrypted record to `into`, spilling any overflow into `spare`.
     fn add(&mut self, record: &AppDataRecord<'_>, into: &mut [u8], spare: &mut Vec<u8>) {
         let room = &mut into[self.filled..];
         let (fits, rest) = record
@@ -75,19 +75,20 @@ impl Transfer {
     }
 }
 
-/// Destination of the data that comes out of rustls.
+/// Output buffers for the plaintext and outgoing TLS records produced by rustls.
 struct Sink<'a> {
-    /// Room for plaintext in the caller's buffer.
+    /// Caller-provided buffer for decrypted data.
     into: &'a mut [u8],
     /// Plaintext that does not fit in `into`.
     spare: &'a mut Vec<u8>,
-    /// Encrypted data for the other side.
+    /// Ciphertext waiting to be sent to the peer.
     unsent: &'a mut Vec<u8>,
     end: &'a mut Option<End>,
     work: &'a mut usize,
-    /// See [`Session::control_credit`]. `None` during a handshake.
+    /// Remaining budget for control records (see [`Session::control_credit`]). `None` during the
+    /// handshake.
     control_credit: Option<&'a mut usize>,
-    /// Whether to continue when `into` is full.
+    /// Whether to keep decrypting records after the caller's buffer is full.
     to_the_end: bool,
 }
 
@@ -163,11 +164,11 @@ impl Sink<'_> {
 }
 
 impl Session {
-    /// Passes received ciphertext to rustls.
+    /// Feeds received ciphertext to rustls.
     ///
-    /// Plaintext is written to `into`, and to `spare` if there is no room. Data for the other side
-    /// is added to `unsent`. Processing stops if rustls needs more ciphertext, or if `into` is full
-    /// and `to_the_end` is not set.
+    /// Plaintext is written to `into` and overflows into `spare`. Outgoing records are appended to
+    /// `unsent`. Stops when rustls needs more input, or when `into` is full unless `to_the_end` is
+    /// set.
     pub(super) fn transfer(
         &mut self,
         received: &mut [u8],
@@ -200,8 +201,7 @@ impl Session {
         transfer
     }
 
-    /// Passes the received records that are still in the buffer to rustls. This is necessary before
-    /// sending, because rustls must have seen all received records first.
+    /// Feeds any buffered incoming records to rustls, which must process them before it can send.
     pub(super) fn process_held(&mut self) -> io::Result<()> {
         if let Some(End::Failed(text)) = &self.end {
             return Err(io::Error::new(ErrorKind::InvalidData, text.clone()));

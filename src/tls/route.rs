@@ -19,27 +19,27 @@ use super::verifier::Verifier;
 use crate::published::Published;
 use crate::tls::TlsOptions;
 
-/// TLS configuration for both directions in which routes are opened.
+/// TLS configuration for inbound and outbound cluster routes.
 #[derive(Clone)]
 pub struct RouteTls {
-    /// Configuration for the connections that other servers open.
+    /// TLS configuration for inbound routes.
     pub server: TlsServer,
     pub(super) client: Arc<Published<Client>>,
 }
 
-/// Contents of the files, ready for connections to other servers.
+/// TLS client configuration for outbound routes.
 pub(super) struct Client {
     config: Arc<ClientConfig>,
     policy: Arc<CertificatePolicy>,
 }
 
 impl RouteTls {
-    /// Loads the certificate, the key and the certificate authorities. The certificates of other
-    /// servers are always verified, even if the options do not say so.
+    /// Loads the certificate, key and CAs for cluster routes. Peer certificates are always
+    /// verified, regardless of `options`.
     ///
     /// # Errors
     ///
-    /// Returns an error text for the operator, as [`TlsServer::new`] does.
+    /// Returns the same error messages as [`TlsServer::new`].
     pub fn new(options: &TlsOptions) -> Result<RouteTls, String> {
         let options = verifying(options);
         Ok(RouteTls {
@@ -48,12 +48,12 @@ impl RouteTls {
         })
     }
 
-    /// Creates the TLS session for a new connection to another server. Its certificate must be
-    /// valid for `host`, which is a name or an IP address.
+    /// Creates a TLS session for an outbound route. The peer's certificate must be valid for
+    /// `host`, a DNS name or IP address.
     ///
     /// # Errors
     ///
-    /// Returns an error text for the log if no certificate can be valid for `host`.
+    /// Returns an error message if `host` is not a valid server name.
     pub fn connect(&self, host: &str) -> Result<Session, String> {
         let name = ServerName::try_from(host.to_owned())
             .map_err(|_| format!("tls: {host:?} is not a valid host name"))?;
@@ -95,7 +95,7 @@ impl Client {
     }
 }
 
-/// Returns the options with the verification that routes always have.
+/// Returns a copy of `options` with peer verification enabled, as required for routes.
 pub(super) fn verifying(options: &TlsOptions) -> TlsOptions {
     TlsOptions {
         verify: true,

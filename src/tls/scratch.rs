@@ -13,12 +13,11 @@ const OUT_RECORDS: usize = 8;
 /// and tag.
 pub(super) const RECORD_EXTRA: usize = 64;
 
-/// Room for TLS messages that rustls sends before the data, such as a key update or an alert, in
-/// bytes.
+/// Bytes reserved in the send buffer for TLS control messages, such as key updates and alerts.
 pub(super) const CONTROL_BYTES: usize = 512;
 
-/// Maximum length of the plaintext that is encrypted for one write, in bytes. It also limits the
-/// encrypted data that waits for the socket.
+/// Maximum number of plaintext bytes encrypted per socket write. This also bounds the unsent
+/// ciphertext that a session buffers.
 pub const SEND_BYTES_MAX: usize = OUT_RECORDS * PLAIN_BYTES;
 
 /// Size of the buffer for sending ciphertext, in bytes.
@@ -28,14 +27,14 @@ const OUT_BYTES: usize = SEND_BYTES_MAX + OUT_RECORDS * RECORD_EXTRA + CONTROL_B
 /// than the longest handshake message of 64 KiB.
 const IN_BYTES: usize = 8 * (PLAIN_BYTES + RECORD_EXTRA);
 
-/// Temporary buffers that all TLS sessions of a shard (thread) share. They contain no data that is
-/// needed after a call.
+/// Scratch buffers shared by all TLS sessions on a thread. Their contents are not preserved between
+/// calls.
 pub struct Scratch {
     /// Received ciphertext, which is decrypted in place.
     pub(super) inbound: Box<[u8]>,
     /// Ciphertext to send to the client.
     pub(super) outbound: Box<[u8]>,
-    /// Plaintext for one TLS record if it comes from several slices.
+    /// Buffer for assembling one TLS record's plaintext from multiple slices.
     pub(super) plain: Box<[u8]>,
 }
 
@@ -63,7 +62,7 @@ impl fmt::Debug for Scratch {
     }
 }
 
-/// Iterates over slices of plaintext in pieces that fill one TLS record each.
+/// Regroups plaintext slices into chunks the size of one TLS record.
 pub(super) struct Pieces<'a> {
     slices: std::slice::Iter<'a, IoSlice<'a>>,
     rest: &'a [u8],
@@ -77,10 +76,10 @@ impl<'a> Pieces<'a> {
         }
     }
 
-    /// Returns the next piece of plaintext, which is as long as `plain` if enough bytes are left.
-    /// The result is empty at the end.
+    /// Returns the next chunk of up to `plain.len()` bytes, or an empty slice at the end of the
+    /// input.
     ///
-    /// The bytes are copied to `plain` only if they come from several slices.
+    /// The chunk is copied into `plain` only if it spans multiple slices.
     pub(super) fn next<'p>(&mut self, plain: &'p mut [u8]) -> &'p [u8]
     where
         'a: 'p,

@@ -20,45 +20,44 @@ use crate::tls::{TlsOptions, TlsVersion};
 /// Number of session tickets that a client receives after a TLS handshake, as in Go.
 const TICKETS_PER_HANDSHAKE: usize = 1;
 
-/// Maximum length of an RSA key that signs within 1 ms, in bits.
+/// Largest RSA key size, in bits, for which signing takes less than 1 ms.
 const FAST_RSA_BITS_MAX: usize = 2048;
 
-/// Warning that version 1 certificates in a `ca_file` do not count as authorities with
-/// `verify_and_map`.
+/// Warning that `verify_and_map` does not accept X.509 v1 certificates as CAs.
 const VERSION_1_WARNING: &str = "With verify_and_map, certificates of version 1 in ca_file cannot sign others: \
     an authority needs CA:TRUE";
 
-/// Supported TLS versions. All cipher suites of the first one are always enabled.
+/// Supported TLS versions. TLS 1.3 comes first, and its cipher suites are always enabled.
 static VERSIONS: [&SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
 
-/// TLS configuration that all connections of a listening port share.
+/// TLS configuration shared by all connections on a listener.
 ///
-/// If the settings change, the port gets a new `TlsServer`. If only the files change, their
-/// contents are replaced here, see `watch.rs`. Existing sessions keep the old ones.
+/// Changing the settings creates a new `TlsServer`, while changed certificate files are reloaded in
+/// place (see `watch.rs`). Existing sessions keep their original configuration.
 #[derive(Clone)]
 pub struct TlsServer {
     pub(super) loaded: Arc<Published<Loaded>>,
     warnings: Arc<[String]>,
 }
 
-/// Contents of the certificate and key files, ready for new sessions.
+/// TLS server state built from the certificate and key files.
 pub(super) struct Loaded {
     config: Arc<ServerConfig>,
     /// TLS configuration for clients whose requested server name (SNI) is not a valid host name.
     for_odd_names: Arc<ServerConfig>,
     policy: Arc<CertificatePolicy>,
-    /// Verifies the certificates of clients. `None` if they need none.
+    /// Client certificate verifier, or `None` if client certificates are not required.
     verifier: Option<Arc<Verifier>>,
-    /// End of the validity period of the server's certificate, in seconds since 1970.
+    /// Expiry time of the server certificate, as a Unix timestamp.
     pub(super) not_after: i64,
-    /// Whether a step of a handshake can take more than 1 ms.
+    /// Whether a single handshake step can take more than 1 ms.
     is_slow: bool,
 }
 
-/// Requirements that the certificates of the other side must meet.
+/// Requirements for the peer's certificate.
 #[derive(Debug)]
 pub(super) struct CertificatePolicy {
-    /// Whether the other side must present a TLS certificate.
+    /// Whether the peer must present a certificate.
     pub(super) wants_certificate: bool,
     /// Whether the names in the client certificate identify the user.
     pub(super) maps: bool,
@@ -67,12 +66,12 @@ pub(super) struct CertificatePolicy {
 }
 
 impl TlsServer {
-    /// Loads the certificate and key files, and checks that they belong together.
+    /// Loads the certificate and private key, and checks that they match.
     ///
     /// # Errors
     ///
-    /// Returns an error text for the operator, which is that of gnatsd 1.2.0 where it has one. The
-    /// text contains file names, but no file contents.
+    /// Returns an error message, worded as in gnatsd 1.2.0 where possible. It may include file
+    /// names, but never file contents.
     pub fn new(options: &TlsOptions) -> Result<TlsServer, String> {
         let mut warnings = Vec::new();
         let loaded = Loaded::new(options, &mut warnings)?;
@@ -84,17 +83,17 @@ impl TlsServer {
         })
     }
 
-    /// Returns warnings about the files, one line each.
+    /// Returns the warnings produced while loading the certificates, one line each.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
-    /// Returns the end of the validity period of the server's certificate, as in RFC 3339.
+    /// Returns the server certificate's expiry time in RFC 3339 format.
     pub fn not_after_text(&self) -> String {
         expiry::time_text(self.not_after())
     }
 
-    /// Returns the end of the validity period in seconds since 1970.
+    /// Returns the server certificate's expiry time as a Unix timestamp.
     pub(super) fn not_after(&self) -> i64 {
         self.loaded.read().not_after
     }
@@ -108,13 +107,13 @@ impl TlsServer {
         Session::accepted(connection, Arc::clone(policy), Arc::clone(for_odd_names))
     }
 
-    /// Returns whether a step of a handshake can take more than 1 ms, because of the key of the
-    /// server or the certificates of the client.
+    /// Returns whether a handshake step can take more than 1 ms, due to an expensive server key or
+    /// client certificate verification.
     pub fn is_slow(&self) -> bool {
         self.loaded.read().is_slow
     }
 
-    /// Returns whether this is a copy of `other`, and not loaded separately.
+    /// Returns whether `self` and `other` are clones that share the same configuration.
     pub fn is_same(&self, other: &TlsServer) -> bool {
         Arc::ptr_eq(&self.loaded, &other.loaded)
     }
@@ -124,11 +123,11 @@ impl TlsServer {
         self.loaded.read().has_same_trust(&other.loaded.read())
     }
 
-    /// Checks the client of a new session again if the files were replaced during its handshake.
+    /// Re-verifies a client's certificate if the TLS files were reloaded during its handshake.
     ///
     /// # Errors
     ///
-    /// Returns the reason for the log.
+    /// Returns a log message if the certificate is no longer trusted.
     pub fn check_new(&self, session: &Session) -> Result<(), String> {
         if Arc::ptr_eq(&self.loaded.read().policy, &session.trust) {
             return Ok(());
@@ -137,12 +136,12 @@ impl TlsServer {
         result.map_err(|reason| format!("tls: failed to verify client certificate: {reason}"))
     }
 
-    /// Checks whether the client of an existing session could connect now. Its certificate may have
-    /// expired, or its authority may have been removed. This takes as long as in a handshake.
+    /// Re-verifies a connected client's certificate, which may have expired or had its CA removed.
+    /// This costs as much as verifying it during a handshake.
     ///
     /// # Errors
     ///
-    /// Returns the reason for the log.
+    /// Returns a log message if the client would no longer be accepted.
     pub fn check_again(&self, session: &Session) -> Result<(), String> {
         let loaded = self.loaded.read();
         let Some(verifier) = &loaded.verifier else {
@@ -169,7 +168,7 @@ impl Loaded {
         has_same_verifier && self.policy.pinned == other.policy.pinned
     }
 
-    /// Loads the files. Adds a warning for each part that cannot be used.
+    /// Loads the certificate, key and CA files, adding warnings about unusable entries.
     pub(super) fn new(options: &TlsOptions, warnings: &mut Vec<String>) -> Result<Loaded, String> {
         let (provider, versions) = provider(options)?;
         // The first random number in a process takes about 0.1 s. A shard must not wait for it.
@@ -219,7 +218,7 @@ impl Loaded {
     }
 }
 
-/// Creates the configuration of rustls for new sessions.
+/// Builds the rustls server configuration for new sessions.
 fn server_config(
     provider: Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],

@@ -30,8 +30,7 @@ use super::traffic::RECORD_MAX;
 use super::trust::CHAIN_BYTES_MAX;
 use crate::text::error_text;
 
-/// Number of received bytes that a session may keep during a handshake, in addition to one record
-/// of maximum length.
+/// Extra bytes a session may buffer during the handshake, on top of one maximum-size record.
 const MESSAGE_EXTRA: usize = 1024;
 
 /// One side of a TLS connection: the server side of a client connection, or either side of a route.
@@ -43,11 +42,11 @@ pub struct Session {
     /// Configuration for a client whose requested server name (SNI) is not a valid host name.
     /// `None` after the first message.
     for_odd_names: Option<Arc<ServerConfig>>,
-    /// Received ciphertext that has not been consumed. It is usually an incomplete record, or
-    /// records that wait for room.
+    /// Buffered incoming ciphertext, usually a partial record or records that have not been
+    /// decrypted for lack of space.
     ///
-    /// During a handshake, rustls may have modified these bytes and expects them again before any
-    /// new data.
+    /// During the handshake, rustls may modify these bytes in place, and they must be passed back
+    /// to it ahead of any new data.
     pub(super) held: Vec<u8>,
     /// Whether `held` starts with a complete TLS record that rustls has not seen yet, because there
     /// was no room for its plaintext.
@@ -61,13 +60,12 @@ pub struct Session {
     pub(super) unsent_at: usize,
     pub(super) sent_bytes: u64,
     pub(super) work: usize,
-    /// Remaining budget for key updates and other records without data, in bytes. Received data
-    /// adds to the budget. Each record without data is charged the number of bytes that take
-    /// equally long to process.
+    /// Remaining budget for TLS control records, such as key updates, in bytes. Application data
+    /// replenishes the budget, and each control record is charged its processing cost.
     pub(super) control_credit: usize,
-    /// Whether the first bytes from the other side were checked and may be TLS.
+    /// Whether the peer's first bytes have been checked and look like TLS.
     pub(super) may_be_tls: bool,
-    /// Whether the other side has sent any data after the handshake.
+    /// Whether the peer has sent any data since the handshake.
     pub(super) has_received: bool,
     pub(super) end: Option<End>,
 }
@@ -76,9 +74,9 @@ pub struct Session {
 /// been read.
 #[derive(Clone, Debug)]
 pub(super) enum End {
-    /// The other side has closed its half of the connection.
+    /// The peer closed its half of the connection.
     Closed,
-    /// The other side has sent invalid data. The text describes the error.
+    /// The peer sent invalid data. Holds the error message.
     Failed(String),
 }
 
@@ -88,14 +86,15 @@ pub enum Step {
     /// The handshake is complete, and all of its data has been sent. Data that arrived afterwards
     /// is kept for [`Session::receive`].
     Done,
-    /// The TLS handshake continues when the socket is ready.
+    /// The handshake cannot continue until the socket is ready.
     Blocked {
-        /// Whether to wait until the socket is writable. Otherwise, wait until it is readable.
+        /// `true` if waiting for the socket to become writable, `false` if waiting for it to become
+        /// readable.
         wants_write: bool,
     },
-    /// The TLS handshake has failed. Log the text after `TLS handshake error: `.
+    /// The handshake failed. Log the message with the prefix `TLS handshake error: `.
     ///
-    /// If there is an alert for the other side, it has been passed to the socket.
+    /// Any alert for the peer has already been passed to the socket.
     Failed(String),
 }
 
@@ -120,8 +119,8 @@ impl Session {
         }
     }
 
-    /// Creates the session for a connection that this process has accepted. If the requested server
-    /// name (SNI) is not a valid host name, the session uses `for_odd_names`.
+    /// Creates a session for an inbound connection. `for_odd_names` is the fallback configuration
+    /// for clients whose SNI is not a valid host name.
     pub(super) fn accepted(
         tls: UnbufferedServerConnection,
         trust: Arc<CertificatePolicy>,
@@ -133,10 +132,10 @@ impl Session {
         }
     }
 
-    /// Continues the TLS handshake with at most one read, the reply to it, and one write.
+    /// Advances the TLS handshake, performing at most one read and one write.
     ///
-    /// Call this once at the start, and then whenever the socket is ready for what the last step
-    /// requires.
+    /// Call this once to start, and again whenever the socket has the readiness that the previous
+    /// step asked for.
     pub fn handshake(&mut self, socket: &mut (impl Read + Write), scratch: &mut Scratch) -> Step {
         match self.advance(socket, scratch) {
             Ok(step) => step,
@@ -201,8 +200,8 @@ impl Session {
         Ok(Step::Done)
     }
 
-    /// Hides the server name (SNI) in a client hello if it is not a valid host name. If the hello
-    /// is the first message, also prepares the session for the hidden name.
+    /// Hides an invalid SNI host name from rustls. On the first `ClientHello`, also switches to the
+    /// configuration that supports hidden names.
     fn accept_odd_name(&mut self, received: &mut [u8]) {
         if let Endpoint::Server(_) = self.tls
             && let Some(is_hidden) = odd_names::hide(received)
@@ -214,17 +213,17 @@ impl Session {
         }
     }
 
-    /// Returns how many bytes the next call of [`handshake`](Self::handshake) reads at most. A
-    /// caller that reads the socket in advance must not take more, because the rest would be lost.
+    /// Returns the maximum number of bytes that the next [`handshake`](Self::handshake) call will
+    /// read. Callers that read ahead must stay within this limit, or the excess is lost.
     pub fn step_bytes_max(&self) -> usize {
         let room = self.held_max().saturating_sub(self.held.len());
         room.max(HEADER_BYTES)
     }
 
-    /// Returns how many received bytes the session may keep during the handshake.
+    /// Returns the maximum number of incoming bytes to buffer during the handshake.
     ///
-    /// The limit is slightly more than one record. It is higher for certificates, which arrive only
-    /// after a valid hello.
+    /// The limit starts at just over one record, and is raised after a valid hello if a certificate
+    /// chain is expected.
     fn held_max(&self) -> usize {
         if self.trust.wants_certificate && self.tls.protocol_version().is_some() {
             CHAIN_BYTES_MAX + MESSAGE_EXTRA
@@ -233,13 +232,14 @@ impl Session {
         }
     }
 
-    /// Returns the log text for a TLS error. `received` is described at [`failure::text`].
+    /// Converts a rustls error to a log message. See [`failure::text`] for the meaning of
+    /// `received`.
     pub(super) fn failure_text(&self, error: &rustls::Error, received: &[u8]) -> String {
         let has_dialled = matches!(self.tls, Endpoint::Client(_));
         failure::text(error, received, has_dialled)
     }
 
-    /// Checks that the policy allows the key of the other side.
+    /// Checks the peer's public key against the policy's pinned keys, if any.
     pub(super) fn check_pinned(&self, policy: &CertificatePolicy) -> Result<(), String> {
         if policy.pinned.is_empty() {
             return Ok(());
@@ -265,8 +265,7 @@ impl Session {
         self.tls.is_handshaking()
     }
 
-    /// Returns the TLS version of the connection, which is `1.3` or `1.2`. The text is empty before
-    /// the version is negotiated.
+    /// Returns the negotiated TLS version (`1.3` or `1.2`), or an empty string before negotiation.
     pub fn version(&self) -> &'static str {
         match self.tls.protocol_version() {
             Some(ProtocolVersion::TLSv1_3) => "1.3",
@@ -275,8 +274,8 @@ impl Session {
         }
     }
 
-    /// Returns Go's name of the connection's cipher suite, such as `TLS_AES_128_GCM_SHA256`. The
-    /// text is empty before the suite is negotiated.
+    /// Returns the Go name of the negotiated cipher suite, such as `TLS_AES_128_GCM_SHA256`, or an
+    /// empty string before negotiation.
     pub fn cipher(&self) -> String {
         match self.tls.negotiated_cipher_suite() {
             Some(suite) => names::suite_name(suite),
@@ -284,10 +283,11 @@ impl Session {
         }
     }
 
-    /// Returns the error text if the other side has refused the connection after the handshake.
+    /// Returns the error message if the peer rejected an outbound connection right after the
+    /// handshake.
     ///
-    /// In TLS 1.3, the side that opens a connection completes its handshake before the other side
-    /// has checked its certificate.
+    /// This can happen in TLS 1.3, where the client finishes its handshake before the server has
+    /// verified the client certificate.
     pub fn refusal(&self) -> Option<&str> {
         match (&self.tls, &self.end) {
             (Endpoint::Client(_), Some(End::Failed(text))) if !self.has_received => Some(text),
@@ -295,8 +295,7 @@ impl Session {
         }
     }
 
-    /// Returns the names in the client certificate, or `None` if certificates do not identify the
-    /// users of this port.
+    /// Returns the names in the client certificate, or `None` if `verify_and_map` is disabled.
     pub fn peer_names(&self) -> Option<PeerNames> {
         if !self.trust.maps {
             return None;
@@ -325,7 +324,7 @@ impl fmt::Debug for Session {
     }
 }
 
-/// Formats a socket error as Go does, but without the addresses that come first there.
+/// Formats a socket error as Go does, but without the address prefix.
 fn io_failure_text(operation: &str, error: &io::Error) -> String {
     format!("{operation}: {}", error_text(error))
 }

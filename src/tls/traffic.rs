@@ -11,25 +11,26 @@ use super::session::{End, Session};
 /// Maximum length of a TLS record with its header, in bytes.
 pub(super) const RECORD_MAX: usize = HEADER_BYTES + RECORD_BYTES_MAX;
 
-/// Minimum number of bytes that encryption adds to a TLS record. This is the value of TLS 1.3.
+/// Minimum encryption overhead per TLS record, in bytes. TLS 1.3 adds exactly this much without
+/// padding.
 const RECORD_EXTRA_MIN: usize = 22;
 
-/// Maximum length of received ciphertext that a session keeps after the handshake, in bytes.
+/// Maximum number of incoming ciphertext bytes that a session buffers after the handshake.
 ///
-/// Only a handshake message that never ends can exceed it. The one message that a client may still
-/// send, a key update, has 5 bytes.
+/// Only an unterminated handshake message can exceed this. The only legitimate one at that stage, a
+/// key update, is 5 bytes long.
 const HELD_MAX: usize = 2 * RECORD_MAX;
 
 /// Size of the buffer for an encrypted close_notify alert and any message before it, in bytes.
 const CLOSE_NOTIFY_BYTES_MAX: usize = 512;
 
 impl Session {
-    /// Receives decrypted data and returns its length in bytes. `Ok(0)` means that the client has
-    /// closed the connection.
+    /// Reads decrypted data into `into` and returns the number of bytes read. `Ok(0)` means that
+    /// the peer closed the connection.
     ///
-    /// If the result does not fill `into`, the session holds no further complete record, but the
-    /// socket may have more data. One call reads at most as much ciphertext as fits in [`Scratch`],
-    /// because records may be almost empty.
+    /// After a short read, no complete record remains buffered, but the socket may still have data.
+    /// Since records can be nearly empty, each call reads no more ciphertext than fits in
+    /// [`Scratch`].
     ///
     /// # Errors
     ///
@@ -105,17 +106,17 @@ impl Session {
         !self.spare.is_empty() || self.end.is_some() || self.has_records
     }
 
-    /// Encrypts and sends plaintext until the socket accepts no more. Returns the number of
-    /// plaintext bytes that were accepted.
+    /// Encrypts and sends data until the socket would block. Returns the number of plaintext bytes
+    /// consumed.
     ///
-    /// Ciphertext that the socket does not accept is kept, for at most [`SEND_BYTES_MAX`] bytes of
-    /// plaintext. No more data is accepted until it has been sent; see [`Session::has_unsent`]. The
-    /// data is packed into as few records as possible.
+    /// Data is packed into as few records as possible. Unsent ciphertext is buffered (up to
+    /// [`SEND_BYTES_MAX`] bytes' worth of plaintext) and must be flushed before more data is
+    /// accepted; see [`Session::has_unsent`].
     ///
     /// # Errors
     ///
     /// - `WouldBlock` if earlier ciphertext is still unsent.
-    /// - `InvalidData` if the client has sent invalid data before.
+    /// - `InvalidData` if the peer previously sent invalid data.
     /// - Any socket error.
     pub fn send(
         &mut self,
@@ -162,13 +163,13 @@ impl Session {
         }
     }
 
-    /// Returns the total number of encrypted bytes that the socket has accepted.
+    /// Returns the total number of ciphertext bytes written to the socket.
     pub fn sent_bytes(&self) -> u64 {
         self.sent_bytes
     }
 
-    /// Returns the work that receiving TLS records has taken since the last call, in addition to
-    /// copying the data. The unit is the time for copying one byte, which is about 1 ns.
+    /// Returns and resets the accumulated cost of processing received TLS records, excluding data
+    /// copies. One unit is the time to copy one byte, about 1 ns.
     pub fn take_work(&mut self) -> usize {
         std::mem::take(&mut self.work)
     }
@@ -219,10 +220,11 @@ impl Session {
         let _ = self.flush(socket);
     }
 
-    /// Reads from the socket into `inbound`, after a copy of the ciphertext that the session has
-    /// kept. Returns the total length, or `None` at the end of the stream.
+    /// Fills `inbound` with a copy of the session's buffered ciphertext, followed by new data from
+    /// the socket.
     ///
-    /// The total length is limited to `len_max`. The session keeps its held bytes.
+    /// Returns the combined length, limited to `len_max`, or `None` at the end of the stream. The
+    /// session's own buffer is left unchanged.
     pub(super) fn read(
         &self,
         socket: &mut impl Read,

@@ -21,17 +21,17 @@ use super::odd_names;
 use super::trust::{self, Purpose, Rules, TrustStore};
 
 thread_local! {
-    /// Text for the last certificate that was refused on this thread. The errors of rustls have no
-    /// room for it.
+    /// Message for the most recent certificate rejection on this thread. Stored here because the
+    /// rustls error cannot carry it.
     static REFUSAL: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Returns the text for the certificate that the last call to rustls on this thread has refused.
+/// Takes the certificate rejection message, if any, left by the last rustls call on this thread.
 pub(super) fn take_refusal() -> Option<String> {
     REFUSAL.take()
 }
 
-/// Verifies certificates with the authorities of a listener or of the routes.
+/// Verifies peer certificates against a trust store.
 pub(super) struct Verifier {
     trusted: Arc<TrustStore>,
     algorithms: WebPkiSupportedAlgorithms,
@@ -73,8 +73,8 @@ impl Verifier {
         })
     }
 
-    /// Verifies the signature with which the other side proves that it owns its certificate, in TLS
-    /// 1.2. The function of rustls would refuse certificates of version 1.
+    /// Verifies the peer's TLS 1.2 handshake signature. Used instead of the rustls implementation,
+    /// which rejects X.509 v1 certificates.
     fn check_tls12(
         &self,
         message: &[u8],

@@ -18,63 +18,63 @@ use super::server::{Loaded, TlsServer};
 use super::{TlsOptions, expiry, files};
 use crate::published::Published;
 
-/// Time between two checks if the files are watched.
+/// How often to check the certificate files for changes.
 const FILES_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time between two checks if only the expiry is watched.
+/// How often to check for certificate expiry when file watching is disabled.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Thread that watches certificates. It ends when this is dropped, or when no port uses the
-/// certificates any more.
+/// Handle to the certificate watcher thread. The thread exits when the handle is dropped or the
+/// certificates are no longer in use.
 #[derive(Debug)]
 pub struct WatchThread {
     _running: Sender<Infallible>,
 }
 
-/// Watches the certificates of all ports on one thread.
+/// Watches all listeners' certificates for file changes and expiry, using a single thread.
 #[derive(Default)]
 pub struct CertificateWatch {
     ports: Vec<Port>,
 }
 
-/// Port whose certificates are watched.
+/// Certificate watch state for one TLS listener.
 struct Port {
     options: TlsOptions,
     server: Weak<Published<Loaded>>,
-    /// Configuration for connections to other servers. `None` if the port is for clients.
+    /// TLS configuration for outbound routes. Set only for the cluster listener.
     client: Option<Weak<Published<Client>>>,
-    /// Digest of the files in use, or of those that were refused.
+    /// Digest of the certificate files at the last load attempt, whether or not it succeeded.
     known: Option<Digest>,
-    /// Digest of the files at the last check. Changed files are only loaded after two consecutive
-    /// checks find the same contents, because they are usually written one after the other.
+    /// Digest of the certificate files at the previous check. The files are usually updated one at
+    /// a time, so they are reloaded only once two consecutive checks agree.
     last: Option<Digest>,
-    /// Number of warnings about the expiry that were logged.
+    /// Number of expiry warning thresholds already reported for the certificate.
     warnings: usize,
 }
 
-/// SHA-256 digest of the contents of all files.
+/// Combined SHA-256 digest of a listener's certificate, key and CA files.
 type Digest = [u8; 32];
 
-/// Result of a check.
+/// Event reported by the certificate watcher.
 #[derive(Debug, PartialEq, Eq)]
 enum Event {
-    /// Changed files were loaded.
+    /// The certificate files changed and were reloaded.
     Loaded(String),
-    /// The certificates of connected clients must be checked again.
+    /// The trusted certificates changed, so connected clients must be verified again.
     OtherTrust,
-    /// The changed files cannot be used.
+    /// The certificate files changed but could not be loaded.
     Refused(String),
     /// The certificate expires soon.
     Expires(String),
 }
 
 impl CertificateWatch {
-    /// Adds a port for clients, or for monitoring.
+    /// Watches the certificates of a client or monitoring listener.
     pub fn add(&mut self, options: &TlsOptions, server: &TlsServer) {
         self.ports.push(Port::new(options.clone(), server, None));
     }
 
-    /// Adds the port for routes, and the connections to other servers.
+    /// Watches the certificates used for inbound and outbound routes.
     pub fn add_routes(&mut self, options: &TlsOptions, routes: &RouteTls) {
         let client = Arc::downgrade(&routes.client);
         let options = route::verifying(options);
@@ -82,12 +82,12 @@ impl CertificateWatch {
             .push(Port::new(options, &routes.server, Some(client)));
     }
 
-    /// Starts the thread, unless there are no ports. It calls `check_clients` when the certificates
-    /// of connected clients must be checked again.
+    /// Spawns the watcher thread if there is anything to watch. `check_clients` is called whenever
+    /// connected clients' certificates must be verified again.
     ///
     /// # Errors
     ///
-    /// Returns an error if the thread cannot be started.
+    /// Returns an error if the thread cannot be spawned.
     pub fn start(mut self, check_clients: impl Fn() + Send + 'static) -> io::Result<WatchThread> {
         let (running, end) = mpsc::channel();
         let watch_thread = WatchThread { _running: running };
@@ -119,7 +119,7 @@ impl CertificateWatch {
         thread.spawn(run).map(|_| watch_thread)
     }
 
-    /// Checks all ports, and forgets those that are no longer in use.
+    /// Checks each listener's certificates, and stops watching listeners that are no longer in use.
     fn check(&mut self, now: u64) -> Vec<Event> {
         let mut events = Vec::new();
         self.ports.retain_mut(|port| {
@@ -154,7 +154,8 @@ impl Port {
         }
     }
 
-    /// Checks the files and the expiry. Returns `None` if the port is no longer in use.
+    /// Checks for changed certificate files and upcoming expiry. Returns `None` if the listener is
+    /// no longer in use.
     fn check(&mut self, now: u64) -> Option<Vec<Event>> {
         let server = self.server.upgrade()?;
         let mut events = Vec::new();
@@ -191,9 +192,9 @@ impl Port {
         Some(events)
     }
 
-    /// Loads the files, and uses them for new sessions. Changes nothing if one cannot be used.
+    /// Reloads the certificate files for new sessions. On error, the current configuration is kept.
     ///
-    /// Returns whether all clients that were accepted before are still accepted.
+    /// Returns whether all previously trusted clients are still trusted.
     fn load(&self, server: &Published<Loaded>) -> Result<bool, String> {
         let loaded = Loaded::new(&self.options, &mut Vec::new())?;
         if let Some(client) = self.client.as_ref().and_then(Weak::upgrade) {
@@ -205,7 +206,7 @@ impl Port {
     }
 }
 
-/// Returns the digest of the contents of all files, or `None` if one cannot be read.
+/// Hashes the certificate, key and CA files together. Returns `None` if any of them cannot be read.
 fn digest(options: &TlsOptions) -> Option<Digest> {
     let files = [&options.cert_file, &options.key_file];
     let mut context = digest::Context::new(&SHA256);

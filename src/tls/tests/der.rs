@@ -14,7 +14,7 @@ pub(super) fn der(tag: u8, content: &[u8]) -> Vec<u8> {
     [&[tag], &len[..], content].concat()
 }
 
-/// Returns the parts of a sequence in DER.
+/// Splits a DER sequence into its elements.
 pub(super) fn parts(sequence: &[u8]) -> Vec<Vec<u8>> {
     let mut rest = Any::from_der(sequence).unwrap().1.data;
     let mut parts = Vec::new();
@@ -26,7 +26,7 @@ pub(super) fn parts(sequence: &[u8]) -> Vec<Vec<u8>> {
     parts
 }
 
-/// Returns a section of a PEM file, in lines of 64 characters as most tools write it.
+/// Encodes DER data as a PEM section with the usual 64-character lines.
 pub(super) fn pem(label: &str, der: &[u8]) -> String {
     let base64 = BASE64.encode(der);
     let lines = base64.as_bytes().chunks(64).map(String::from_utf8_lossy);

@@ -9,21 +9,21 @@ use super::Certs;
 use super::der::{der, parts, pem};
 use crate::tls::TlsOptions;
 
-/// Certificate and its key, from which the files are made.
+/// Certificate and key from which the test files are generated.
 struct Source {
-    /// Certificate in DER.
+    /// DER-encoded leaf certificate.
     certificate: Vec<u8>,
-    /// Certificate of the authority in DER.
+    /// DER-encoded CA certificate.
     authority: Vec<u8>,
-    /// Private key in DER, in the format PKCS #8.
+    /// DER-encoded PKCS #8 private key.
     key: Vec<u8>,
 }
 
-/// Line of the table: the form and who writes it, the file, and a part of the error text. The text
-/// is empty if the server accepts the file.
+/// File format test case: a description, a file generator and the expected error substring (empty
+/// if the file is valid).
 type Line = (&'static str, fn(&Source) -> Vec<u8>, &'static str);
 
-/// Files with a private key.
+/// Test cases for private key file formats.
 const KEYS: &[Line] = &[
     (
         "openssl genpkey, certbot: PKCS #8",
@@ -199,7 +199,7 @@ const KEYS: &[Line] = &[
     ),
 ];
 
-/// Files with certificates.
+/// Test cases for certificate file formats.
 const CERTIFICATES: &[Line] = &[
     (
         "openssl req, cfssl: one certificate",
@@ -303,7 +303,7 @@ impl Source {
         }
     }
 
-    /// Returns the key in the format PKCS #1 for RSA, and SEC 1 for ECDSA.
+    /// Returns the private key in its traditional format: PKCS #1 for RSA or SEC 1 for ECDSA.
     fn traditional(&self) -> Vec<u8> {
         let parts_of_key = parts(&self.key);
         let [_, algorithm, content, ..] = parts_of_key.as_slice() else {

@@ -107,7 +107,8 @@ fn endless_message_is_refused() {
     assert_eq!(failure.to_string(), "tls: handshake message too large");
 }
 
-/// Small records take long, so a step of a handshake must not process many of them.
+/// Checks that each handshake step reads a bounded amount, since many tiny records are expensive to
+/// process.
 #[test]
 fn a_handshake_step_reads_little() {
     const SENT: usize = 100_000;
@@ -126,7 +127,8 @@ fn a_handshake_step_reads_little() {
     assert!(left > SENT / 2, "the message is too large");
 }
 
-/// Each key update takes as long as a few hundred bytes of data.
+/// Checks that key updates are limited relative to application data, since each costs as much as a
+/// few hundred bytes of data.
 #[test]
 fn key_updates_need_data_between_them() {
     let certs = Certs::new();

@@ -17,7 +17,7 @@ use super::{Certs, Link, Wire};
 
 const RECORDS: usize = 64;
 
-/// Simulated socket in memory, for measuring TLS without the kernel.
+/// In-memory socket for benchmarking TLS without kernel overhead.
 struct Memory<'a> {
     input: &'a [u8],
     taken: usize,
@@ -46,8 +46,8 @@ fn link(version: &'static SupportedProtocolVersion) -> Link {
     Link::new(&server, &certs.client(version, None), Wire::new())
 }
 
-/// Returns the time for receiving 1 KiB in TLS records of `record` bytes. Each call receives up to
-/// 64 KiB.
+/// Measures the time per KiB to receive TLS records of `record` bytes, reading up to 64 KiB per
+/// call.
 fn receiving(version: &'static SupportedProtocolVersion, record: usize) -> Duration {
     let mut link = link(version);
     let mut into = vec![0; 64 * 1024];
@@ -76,7 +76,7 @@ fn receiving(version: &'static SupportedProtocolVersion, record: usize) -> Durat
     spent / u32::try_from(received / 1024).unwrap()
 }
 
-/// Returns the time for sending 1 KiB over TLS if each call sends `batch` slices of that size.
+/// Measures the time per KiB to send over TLS, writing `batch` slices of 1 KiB per call.
 fn sending(version: &'static SupportedProtocolVersion, batch: usize) -> Duration {
     let mut link = link(version);
     let message = vec![b'x'; 1024];

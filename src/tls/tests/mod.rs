@@ -32,10 +32,10 @@ use super::p521::P521;
 use super::{Scratch, Session, Step, TlsServer};
 use crate::tls::TlsOptions;
 
-/// Maximum number of calls before a test without progress fails.
+/// Maximum number of iterations before a stalled test fails.
 const CALLS_MAX: usize = 1_000_000;
 
-/// Certificate authority for tests, and a directory with a server certificate and further files.
+/// Test CA with a temporary directory for the certificates and keys it issues.
 pub(super) struct Certs {
     pub(super) dir: TempDir,
     issuer: Issuer<'static, KeyPair>,
@@ -86,7 +86,7 @@ impl Certs {
         path_text(&self.dir.path().join(name))
     }
 
-    /// Returns the TLS settings of a test server that uses the server certificate.
+    /// Returns basic TLS options that use the test server certificate.
     pub(super) fn options(&self) -> TlsOptions {
         TlsOptions {
             cert_file: self.path("server-cert.pem"),
@@ -95,8 +95,7 @@ impl Certs {
         }
     }
 
-    /// Returns the TLS settings of a test server that requires client certificates of this
-    /// authority.
+    /// Returns TLS options that require client certificates issued by the test CA.
     pub(super) fn verifying(&self) -> TlsOptions {
         TlsOptions {
             ca_file: Some(self.path("ca.pem")),
@@ -105,8 +104,8 @@ impl Certs {
         }
     }
 
-    /// Returns the TLS configuration of a client that trusts this authority. If `shown` is given,
-    /// the client presents the certificate with that name.
+    /// Returns a client configuration that trusts the test CA. `shown` names the client certificate
+    /// to present, if any.
     pub(super) fn client(
         &self,
         version: &'static SupportedProtocolVersion,
@@ -117,7 +116,7 @@ impl Certs {
         self.client_with(provider, version, shown)
     }
 
-    /// Does the same as [`client`](Self::client) with other cryptographic functions.
+    /// Like [`client`](Self::client), but with a custom crypto provider.
     pub(super) fn client_with(
         &self,
         provider: CryptoProvider,
@@ -147,10 +146,10 @@ fn path_text(path: &Path) -> String {
     path.to_str().unwrap().to_owned()
 }
 
-/// Simulated socket of the server.
+/// Mock server-side socket.
 ///
-/// Each read or write transfers at most the number of bytes in the next element of `chunks`. With
-/// 0, the call would block.
+/// Each element of `chunks` limits the size of one read or write. A limit of 0 makes the call
+/// return `WouldBlock`.
 #[derive(Debug)]
 pub(super) struct Wire {
     /// Encrypted bytes on their way to the server.
@@ -319,7 +318,7 @@ impl Link {
         link
     }
 
-    /// Returns all data that the server can receive. Each call uses a buffer of `room` bytes.
+    /// Reads all data available to the server, using a buffer of `room` bytes.
     pub(super) fn receive(&mut self, room: usize) -> io::Result<Vec<u8>> {
         let mut got = Vec::new();
         let mut into = vec![0; room];

@@ -22,10 +22,10 @@ use super::super::{Scratch, Step, TlsServer};
 use super::{Certs, Peer, Wire};
 use crate::tls::TlsOptions;
 
-/// Name that the client of rustls asks for.
+/// Server name (SNI) sent by the rustls test client.
 const SENT: &[u8] = b"localhost";
 
-/// Names that the server receives instead.
+/// Invalid server names that the tests substitute into the `ClientHello`.
 const NAMES: [&[u8; 9]; 8] = [
     b"[a.test]x",
     b"host:4222",
@@ -37,10 +37,11 @@ const NAMES: [&[u8; 9]; 8] = [
     b".ab.testa",
 ];
 
-/// Type of a handshake message with a certificate, which also contains the name.
+/// Handshake type of the TLS `Certificate` message, which must be skipped when rewriting the server
+/// name.
 const CERTIFICATE: u8 = 11;
 
-/// Returns these handshake messages with another name of the server.
+/// Returns a copy of the handshake messages with the server name replaced by `name`.
 fn renamed(bytes: &[u8], name: &[u8]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     if bytes.first() == Some(&CERTIFICATE) {
@@ -52,7 +53,7 @@ fn renamed(bytes: &[u8], name: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Hash function of a client that asks for a server with this name.
+/// Client transcript hash that substitutes the given server name before hashing.
 struct RenamingHash(&'static dyn Hash, &'static [u8]);
 
 impl Hash for RenamingHash {
@@ -93,7 +94,7 @@ impl Context for RenamingContext {
     }
 }
 
-/// Key of a client that signs the messages in TLS 1.2 as it has sent them.
+/// Client signing key that substitutes the given server name before signing the TLS 1.2 transcript.
 #[derive(Debug)]
 struct RenamingKey(Arc<dyn SigningKey>, &'static [u8]);
 
@@ -121,8 +122,7 @@ impl Signer for RenamingSigner {
     }
 }
 
-/// Returns the configuration of a client that asks for a server with this name, and has a
-/// certificate.
+/// Returns the configuration for a client that presents a certificate and uses `name` as its SNI.
 fn client(
     certs: &Certs,
     version: &'static SupportedProtocolVersion,
@@ -142,7 +142,7 @@ fn client(
     Arc::new(client)
 }
 
-/// Connects a client that asks for a server with this name. Returns the kind of the handshake.
+/// Performs a handshake with `name` as the SNI and returns the handshake kind.
 fn connect(
     name: &[u8],
     server: &TlsServer,

@@ -23,8 +23,8 @@ fn text(len: usize) -> Vec<u8> {
     (0..len).map(|at| (at / 251 + at % 251) as u8).collect()
 }
 
-/// Generates limits for the calls of the simulated socket. A limit of 0 bytes blocks, and most
-/// others are much shorter than a TLS record.
+/// Generates per-call size limits for the mock socket. Zero simulates blocking, and most other
+/// values are much smaller than a TLS record.
 fn chunks() -> impl Strategy<Value = Vec<usize>> {
     vec(prop_oneof![Just(0), 1..40_usize, 1..70_000_usize], 1..12)
 }

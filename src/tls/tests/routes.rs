@@ -9,7 +9,7 @@ use super::super::{RouteTls, Scratch, Session, Step};
 use super::{CALLS_MAX, Certs};
 use crate::tls::TlsOptions;
 
-/// End of a simulated connection between two servers.
+/// One end of a simulated connection between two servers.
 struct End<'a> {
     incoming: &'a mut VecDeque<u8>,
     outgoing: &'a mut VecDeque<u8>,
@@ -34,8 +34,8 @@ impl Write for End<'_> {
     }
 }
 
-/// TLS sessions of two servers, and the bytes in transit to each. The server that opened the
-/// connection comes first.
+/// TLS sessions for both ends of a route, with the bytes in transit to each. Index 0 is the dialing
+/// side.
 struct Pair {
     sessions: [Session; 2],
     wires: [VecDeque<u8>; 2],
@@ -43,7 +43,8 @@ struct Pair {
 }
 
 impl Pair {
-    /// Connects two servers with these options. The first one connects to `host`.
+    /// Creates the TLS sessions for both ends of a route. The dialer expects a certificate for
+    /// `host`.
     fn new(dialler: &TlsOptions, acceptor: &TlsOptions, host: &str) -> Pair {
         let dialler = RouteTls::new(dialler).unwrap();
         let acceptor = RouteTls::new(acceptor).unwrap();
@@ -65,7 +66,7 @@ impl Pair {
         (&mut self.sessions[at], end, &mut self.scratch)
     }
 
-    /// Runs the handshake, and returns the error text of each server that has one.
+    /// Runs the handshake and returns each side's error message, if any.
     fn handshake(&mut self) -> [Option<String>; 2] {
         let mut results = [None, None];
         for call in 0..CALLS_MAX {
@@ -85,7 +86,7 @@ impl Pair {
         panic!("the handshake does not end");
     }
 
-    /// Sends `bytes` from one server, and returns what the other receives.
+    /// Sends `bytes` from the server at index `from` and returns what its peer receives.
     fn transfer(&mut self, from: usize, bytes: &[u8]) -> io::Result<Vec<u8>> {
         let mut received = vec![0; bytes.len()];
         let (mut sent, mut filled) = (0, 0);
@@ -103,7 +104,7 @@ impl Pair {
     }
 }
 
-/// Issues a certificate for a server of a cluster, and returns the options that use it.
+/// Issues a certificate for a cluster member and returns TLS options that use it.
 fn options(certs: &Certs, name: &str, hosts: &[&str]) -> TlsOptions {
     let hosts: Vec<_> = hosts.iter().map(|&host| host.to_owned()).collect();
     let mut params = CertificateParams::new(hosts).unwrap();

@@ -29,7 +29,7 @@ use super::{Certs, Peer, Wire, connect};
 use crate::tls::TlsOptions;
 use drafts::*;
 
-/// Reasons for a refusal, as written in the table, and the texts in the log.
+/// Maps the short rejection reasons used in the test cases to the expected log messages.
 const REASONS: &[(&str, &str)] = &[
     (
         "unknown",
@@ -47,8 +47,8 @@ const REASONS: &[(&str, &str)] = &[
     ("algorithm", "insecure or unsupported algorithm"),
 ];
 
-/// Lines and places with other results than in nats-server 2.15, and the reasons. They come from a
-/// comparison with crypto/x509 of Go 1.26, which nats-server uses.
+/// Test cases whose results differ from nats-server 2.15, as `(case, chain positions, reason)`.
+/// Found by comparing with Go 1.26's crypto/x509, which nats-server uses.
 const DIFFERENCES: &[(&str, &str, &str)] = &[
     (
         "version 1",
@@ -77,13 +77,13 @@ const DIFFERENCES: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// Line of the table: what differs in a certificate, and the results for all [`PLACES`]. A result
-/// behind a slash is that with `verify_and_map`.
+/// Certificate test case: a name, a modification and the expected result at each chain position in
+/// [`PLACES`]. In a result written `a/b`, `b` applies with `verify_and_map`.
 type Line = (&'static str, fn(&mut Draft), &'static str);
 
 const PLACES: [&str; 5] = ["root", "middle", "client", "listed", "below"];
 
-/// Lines of the table.
+/// Test cases for certificate verification.
 const LINES: &[Line] = &[
     ("nothing", |_| {}, "in in in in unknown"),
     // Validity period.
@@ -331,10 +331,10 @@ const LINES: &[Line] = &[
     ),
 ];
 
-/// Certificates for one result in the table.
+/// Trusted certificates and client credentials for one verification test.
 struct Case {
     ca_file: Vec<CertificateDer<'static>>,
-    /// Certificates that the client sends, its own first.
+    /// Certificate chain sent by the client, leaf first.
     sent: Vec<CertificateDer<'static>>,
     key: KeyPair,
 }
@@ -373,8 +373,7 @@ impl Case {
         }
     }
 
-    /// Creates a server that trusts the certificates of this case. `options` has its other
-    /// settings.
+    /// Creates a server from `options` that trusts this test case's `ca_file` certificates.
     fn server(&self, certs: &Certs, options: &TlsOptions) -> Result<TlsServer, String> {
         let pem = |der: &CertificateDer<'_>| pem("CERTIFICATE", der);
         let text: String = self.ca_file.iter().map(pem).collect();
@@ -386,7 +385,7 @@ impl Case {
         })
     }
 
-    /// Returns the configuration of a client that sends the certificates of this case.
+    /// Returns a client configuration that presents this test case's certificate chain.
     fn client(
         &self,
         certs: &Certs,
@@ -401,8 +400,8 @@ impl Case {
         Arc::new(client)
     }
 
-    /// Connects to a server with these certificates. Returns the subject of the client if it is
-    /// mapped to a user, or the reason for the refusal.
+    /// Runs a handshake with this test case's certificates. Returns the client's subject if `maps`
+    /// is set, or an error if the client is rejected.
     fn connect(
         &self,
         certs: &Certs,

@@ -9,15 +9,14 @@ use x509_parser::public_key::PublicKey;
 use super::refusal::Flaw;
 use super::{Purpose, Rules};
 
-/// Minimum length of an RSA key in bits. The cryptographic library does not verify signatures of
-/// shorter keys.
+/// Minimum RSA key size in bits. The crypto library cannot verify signatures made with shorter
+/// keys.
 const RSA_BITS_MIN: usize = 2048;
 
-/// Start of the object identifiers of all extensions that RFC 5280 defines (`id-ce`), in DER.
+/// DER-encoded OID prefix (`id-ce`) of the standard certificate extensions in RFC 5280.
 const STANDARD_EXTENSIONS: &[u8] = &[0x55, 0x1d];
 
-/// Start of the object identifiers of the curves P-384 and P-521, in DER without the header. The
-/// identifier of P-256 differs.
+/// OID prefix shared by the P-384 and P-521 curves but not P-256, DER-encoded without the header.
 const LONG_CURVES: &[u8] = &[0x2b, 0x81, 4, 0];
 
 /// Parsed certificate.
@@ -51,26 +50,26 @@ impl<'a> Certificate<'a> {
         Ok(Certificate { x509 })
     }
 
-    /// Returns the subject in its DER encoding.
+    /// Returns the DER-encoded subject name.
     pub(super) fn subject(&self) -> &'a [u8] {
         self.x509.subject.as_raw()
     }
 
-    /// Returns the subject of the issuer in its DER encoding.
+    /// Returns the DER-encoded issuer name.
     pub(super) fn issuer(&self) -> &'a [u8] {
         self.x509.issuer.as_raw()
     }
 
-    /// Returns the public key (`SubjectPublicKeyInfo`) in its DER encoding.
+    /// Returns the DER-encoded public key (`SubjectPublicKeyInfo`).
     pub(super) fn key(&self) -> &'a [u8] {
         self.x509.subject_pki.raw
     }
 
-    /// Returns whether the certificate may sign others, regardless of its validity period.
+    /// Returns whether the certificate can act as a CA, ignoring its validity period.
     ///
-    /// A certificate of version 1 cannot say this. It may only sign others if it is signed by
-    /// itself, as the certificates of old authorities are. Go also accepts other certificates of
-    /// version 1, so the owner of a client certificate could sign others.
+    /// X.509 v1 certificates have no CA flag, so they qualify only if self-signed, like legacy
+    /// roots. This is stricter than Go, which would let the holder of a v1 client certificate issue
+    /// others.
     pub(super) fn is_authority(&self) -> bool {
         let may_sign = match self.x509.key_usage() {
             Ok(Some(usage)) => usage.value.flags == 0 || usage.value.key_cert_sign(),
@@ -85,8 +84,8 @@ impl<'a> Certificate<'a> {
         is_ca && may_sign
     }
 
-    /// Checks everything about the certificate that does not depend on its issuer: the validity
-    /// period, the purpose, the length of the key, and that all critical extensions are known.
+    /// Runs the checks that do not depend on the issuer: validity period, purpose, key size and
+    /// unknown critical extensions.
     pub(super) fn check(&self, rules: &Rules<'_>) -> Result<(), Flaw> {
         let extensions = self.x509.extensions().iter();
         let mut critical = extensions.filter(|extension| extension.critical);
@@ -109,7 +108,8 @@ impl<'a> Certificate<'a> {
         }
     }
 
-    /// Checks that the certificate may sign a chain with this number of other authorities below it.
+    /// Checks that the certificate is a valid CA for a chain with `authorities_below` intermediates
+    /// below it.
     pub(super) fn check_authority(
         &self,
         authorities_below: usize,
@@ -127,9 +127,10 @@ impl<'a> Certificate<'a> {
         }
     }
 
-    /// Checks that the certificate requires no policy from itself or the `certificates_below`.
+    /// Rejects the certificate if it requires an explicit policy for itself or any certificate
+    /// below it in the chain.
     ///
-    /// The requirement of a trusted authority has no effect, as in Go.
+    /// As in Go, policy constraints on a trusted root are ignored.
     pub(super) fn check_policies(&self, certificates_below: usize) -> Result<(), Flaw> {
         let skipped = self
             .parsed_extensions()
@@ -144,7 +145,7 @@ impl<'a> Certificate<'a> {
     }
 
     /// Returns whether the certificate's authority key identifier differs from the key identifier
-    /// of `issuer`. The identifier is only a claim and may be wrong.
+    /// of `issuer`. This is only a hint, since the identifiers are unverified.
     pub(super) fn names_other_key(&self, issuer: &Certificate<'_>) -> bool {
         let named = self
             .parsed_extensions()
@@ -161,7 +162,7 @@ impl<'a> Certificate<'a> {
         matches!((named, actual), (Some(named), Some(actual)) if named.0 != actual.0)
     }
 
-    /// Returns the restrictions for the names in certificates that this one signs.
+    /// Returns the certificate's name constraints extension, if any.
     pub(super) fn name_constraints(&self) -> Option<&NameConstraints<'a>> {
         self.parsed_extensions()
             .find_map(|extension| match extension {
@@ -199,7 +200,7 @@ impl<'a> Certificate<'a> {
         result
     }
 
-    /// Returns the algorithm of the signature in its DER encoding, without the outer header.
+    /// Returns the DER-encoded signature algorithm, without the outer header.
     fn signature_algorithm(&self) -> Option<&'a [u8]> {
         let (_, whole) = Any::from_der(self.x509.as_raw()).ok()?;
         let (rest, _) = Any::from_der(whole.data).ok()?;
@@ -221,7 +222,7 @@ impl<'a> Certificate<'a> {
         }
     }
 
-    /// Returns the length of the public key in bits if it is an RSA key that is too short.
+    /// Returns the RSA key size in bits if it is below the minimum, and `None` otherwise.
     pub(super) fn short_rsa_bits(&self) -> Option<usize> {
         self.rsa_bits().filter(|bits| *bits < RSA_BITS_MIN)
     }
@@ -246,8 +247,8 @@ impl<'a> Certificate<'a> {
     }
 }
 
-/// Verifies a signature with a public key in its DER encoding (`SubjectPublicKeyInfo`). Returns
-/// `None` if the key is not for this algorithm.
+/// Verifies a signature with a DER-encoded public key (`SubjectPublicKeyInfo`). Returns `None` if
+/// the key type does not match `algorithm`.
 pub(in crate::tls) fn verify_signature(
     algorithm: &dyn SignatureVerificationAlgorithm,
     key: &[u8],
@@ -267,11 +268,11 @@ pub(in crate::tls) fn verify_signature(
     Some(algorithm.verify_signature(key, message, signature).is_ok())
 }
 
-/// Returns whether the verification considers an extension, or may ignore it. All others are
-/// refused if they are critical.
+/// Returns whether a certificate extension is supported or safe to ignore. Any other extension
+/// causes rejection if marked critical.
 ///
-/// Policies are accepted, unless one is required, see [`Certificate::check_policies`]. As in Go,
-/// the certificate revocation lists that a certificate names are not used.
+/// Policy extensions are accepted unless they require a policy; see
+/// [`Certificate::check_policies`]. As in Go, CRL distribution points are ignored.
 fn is_known(extension: &ParsedExtension<'_>) -> bool {
     matches!(
         extension,

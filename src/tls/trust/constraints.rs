@@ -11,11 +11,11 @@ use x509_parser::extensions::{GeneralName, GeneralSubtree};
 use super::certificate::Certificate;
 use super::refusal::{Flaw, printable};
 
-/// Maximum number of comparisons between names and constraints. It takes less than 1 ms.
+/// Maximum number of name constraint comparisons per chain. Keeps the check under 1 ms.
 const COMPARISONS_MAX: usize = 10_000;
 
-/// Checks the names in all certificates of a chain against the constraints of the authorities above
-/// them. The certificate of the other side is first, and the trusted authority is last.
+/// Checks each certificate in a chain against the name constraints of the CAs above it. `chain` is
+/// ordered from leaf to root.
 pub(super) fn check(chain: &[&Certificate<'_>]) -> Result<(), Flaw> {
     let mut comparisons = 0;
     for (at, authority) in chain.iter().enumerate().skip(1) {
@@ -52,7 +52,7 @@ pub(super) fn check(chain: &[&Certificate<'_>]) -> Result<(), Flaw> {
     Ok(())
 }
 
-/// Returns whether a constraint has a form that this module can check.
+/// Returns whether this type of name constraint is supported.
 fn is_supported(subtree: &GeneralSubtree<'_>) -> bool {
     match &subtree.base {
         GeneralName::DNSName(_) | GeneralName::RFC822Name(_) | GeneralName::URI(_) => true,
@@ -123,8 +123,8 @@ fn matches(name: &GeneralName<'_>, constraint: &GeneralName<'_>, subtree: Subtre
     }
 }
 
-/// Returns whether a host is the one in `constraint` or below it. A constraint that starts with a
-/// dot covers only hosts below it.
+/// Returns whether `host` equals `constraint` or is a subdomain of it. A constraint with a leading
+/// dot matches only subdomains.
 fn is_within(host: &str, constraint: &str, subtree: Subtree) -> bool {
     if constraint.is_empty() {
         return true;
@@ -149,8 +149,8 @@ fn is_host(name: &str) -> bool {
     name.split('.').all(is_label)
 }
 
-/// Returns the host in a URI. Returns `None` if it is missing or an IP address, because such a name
-/// cannot be compared with a constraint.
+/// Extracts the host name from a URI for name constraint checks. Returns `None` if the host is
+/// missing or is an IP address.
 fn host_of(uri: &str) -> Option<&str> {
     let (_, rest) = uri.split_once("://")?;
     let authority = rest.split(['/', '?', '#']).next()?;

@@ -27,53 +27,53 @@ pub(super) use certificate::verify_signature;
 pub(super) use refusal::Refusal;
 use refusal::{Flaw, subject_text};
 
-/// Maximum number of certificates that the other side may send.
+/// Maximum number of certificates in a peer's chain.
 const CERTIFICATES_MAX: usize = 10;
 
-/// Maximum total length of the certificates that the other side may send, in bytes.
+/// Maximum total size of a peer's certificate chain, in bytes.
 pub(super) const CHAIN_BYTES_MAX: usize = 24 * 1024;
 
 /// Maximum number of signatures that are verified for one chain.
 const SIGNATURES_MAX: usize = 12;
 
-/// Maximum number of signatures by trusted authorities that may be invalid. There is more than one
-/// candidate if several authorities have the same name, for example after their renewal.
+/// Maximum number of failed signature checks against trusted CAs. Some failures are expected when
+/// several CAs share a name, such as after a renewal.
 const INVALID_SIGNATURES_MAX: usize = 8;
 
-/// Maximum number of certificates that are tried as the issuer of another one.
+/// Maximum number of candidate issuers to try when building a certificate chain.
 const CANDIDATES_MAX: usize = 64;
 
-/// Maximum total length of the names of authorities sent to a client, in bytes. Longer lists, such
-/// as that of the system, are left out.
+/// Maximum total size of the CA names sent to a client as hints, in bytes. Larger lists, such as
+/// the system roots, are not sent.
 const HINT_BYTES_MAX: usize = 4096;
 
-/// Use of a certificate that is verified.
+/// Purpose for which a peer's certificate must be valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// The other side has opened the connection.
+    /// Client authentication, for inbound connections.
     Client,
-    /// This process has opened the connection.
+    /// Server authentication, for outbound connections.
     Server,
 }
 
-/// Circumstances of a verification.
+/// Parameters for verifying a certificate chain.
 #[derive(Clone, Copy)]
 pub(super) struct Rules<'a> {
     pub(super) purpose: Purpose,
-    /// Current time in seconds since 1970.
+    /// Current time as a Unix timestamp.
     pub(super) now: i64,
-    /// Algorithms of signatures that are accepted.
+    /// Accepted signature algorithms.
     pub(super) algorithms: &'a [&'a dyn SignatureVerificationAlgorithm],
 }
 
-/// Certificates in a `ca_file`, or those of the system.
+/// Trusted certificates, loaded from `ca_file` or from the system's root store.
 #[derive(Debug, Default)]
 pub(super) struct TrustStore {
-    /// Authorities by their subject, in DER.
+    /// CA certificates, keyed by DER-encoded subject.
     authorities: HashMap<Box<[u8]>, Vec<CertificateDer<'static>>>,
     /// All certificates in the store. Each is trusted directly if a peer presents it.
     listed: HashSet<CertificateDer<'static>>,
-    /// Names that tell clients which certificate to present.
+    /// Issuer names sent to clients to help them choose a certificate.
     hints: Vec<DistinguishedName>,
 }
 
@@ -119,11 +119,10 @@ impl TrustStore {
         self.listed.is_empty()
     }
 
-    /// Lets certificates of version 1 vouch only for themselves. Returns whether any of them
-    /// counted as an authority before.
+    /// Stops treating X.509 v1 certificates as CAs. Returns whether any were affected.
     ///
-    /// An old authority looks the same as the self-signed certificate of a client. If certificates
-    /// identify users, such a client could sign one with the name of any other user.
+    /// A legacy root is indistinguishable from a self-signed client certificate. When certificates
+    /// identify users, such a client could otherwise issue itself a certificate for any user.
     pub(super) fn require_ca_flag(&mut self) -> bool {
         let before = self.authority_count();
         for same_name in self.authorities.values_mut() {
@@ -136,8 +135,8 @@ impl TrustStore {
         self.authorities.values().map(Vec::len).sum()
     }
 
-    /// Returns the names that tell clients which certificate to present. An empty list means any
-    /// certificate.
+    /// Returns the issuer names sent to clients to help them choose a certificate. An empty list
+    /// lets the client offer any certificate.
     pub(super) fn hints(&self) -> &[DistinguishedName] {
         let len: usize = self.hints.iter().map(|hint| hint.as_ref().len()).sum();
         if len > HINT_BYTES_MAX {
@@ -147,9 +146,8 @@ impl TrustStore {
         }
     }
 
-    /// Checks whether a certificate is trusted. `sent` are the other certificates that the other
-    /// side has sent, in any order. They may contain authorities between the certificate and a
-    /// trusted one.
+    /// Verifies a peer's certificate against the trust store. `sent` holds any intermediates
+    /// supplied by the peer, in any order.
     pub(super) fn check(
         &self,
         der: &CertificateDer<'_>,
@@ -199,21 +197,21 @@ impl TrustStore {
     }
 }
 
-/// Properties of a certificate that matter to its owner.
+/// Public key details and expiry time of a certificate.
 pub(super) struct Summary<'a> {
-    /// Public key (`SubjectPublicKeyInfo`) in its DER encoding.
+    /// DER-encoded public key (`SubjectPublicKeyInfo`).
     pub(super) key: &'a [u8],
     /// Length of the RSA key in bits. `None` if it is not an RSA key.
     pub(super) rsa_bits: Option<usize>,
     /// Whether the key uses the curve P-384 or P-521.
     pub(super) has_long_curve: bool,
-    /// Length of the RSA key in bits if it is too short to be used.
+    /// RSA key size in bits, set only if it is below the supported minimum.
     pub(super) short_rsa_bits: Option<usize>,
-    /// End of the validity period, in seconds since 1970.
+    /// Expiry time of the certificate, as a Unix timestamp.
     pub(super) not_after: i64,
 }
 
-/// Returns the properties of a certificate, or `None` if it is invalid.
+/// Extracts a certificate's key details and expiry time. Returns `None` if it cannot be parsed.
 pub(super) fn summary(certificate: &[u8]) -> Option<Summary<'_>> {
     let certificate = Certificate::parse(certificate).ok()?;
     Some(Summary {
@@ -225,8 +223,8 @@ pub(super) fn summary(certificate: &[u8]) -> Option<Summary<'_>> {
     })
 }
 
-/// Returns the public key (`SubjectPublicKeyInfo`) in a certificate, in its DER encoding. Returns
-/// `None` if the certificate is invalid.
+/// Returns a certificate's DER-encoded public key (`SubjectPublicKeyInfo`), or `None` if the
+/// certificate cannot be parsed.
 pub(super) fn key_of(certificate: &[u8]) -> Option<&[u8]> {
     let certificate = Certificate::parse(certificate).ok()?;
     Some(certificate.key())
@@ -239,15 +237,15 @@ pub(super) fn subject_of(certificate: &[u8]) -> Option<String> {
     ))
 }
 
-/// Search for a chain from a certificate to a trusted authority.
+/// State of the search for a path from a peer's certificate to a trusted CA.
 struct Search<'a> {
     store: &'a TrustStore,
     sent: &'a [Certificate<'a>],
     rules: &'a Rules<'a>,
-    /// Number of signatures that were verified.
+    /// Number of signature checks performed so far.
     signatures: usize,
     invalid_signatures: usize,
-    /// Number of certificates that were tried as the issuer of another one.
+    /// Number of candidate issuers tried so far.
     candidates: usize,
     /// First reason for rejecting a candidate issuer. Includes the candidate's subject if the flaw
     /// is in the candidate itself.
@@ -255,8 +253,8 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// Returns whether a trusted authority has signed the last certificate of `chain`, directly or
-    /// through others that the other side has sent.
+    /// Returns whether `chain` can be extended to a trusted CA, either directly or through
+    /// intermediates sent by the peer.
     fn leads_to_authority(&mut self, chain: &mut Vec<&'a Certificate<'a>>) -> bool {
         let Some(last) = chain.last().copied() else {
             return false;
@@ -298,7 +296,7 @@ impl<'a> Search<'a> {
         false
     }
 
-    /// Checks a chain of certificates that leads to a trusted authority by name.
+    /// Verifies a candidate chain whose issuer names lead to the trusted CA `authority`.
     fn check_chain(
         &mut self,
         chain: &[&Certificate<'_>],
@@ -328,7 +326,7 @@ impl<'a> Search<'a> {
             || self.invalid_signatures >= INVALID_SIGNATURES_MAX
     }
 
-    /// Records the reason why `candidate` was not accepted, unless there is one already.
+    /// Records why a candidate issuer was rejected. Only the first reason is kept.
     fn note(&mut self, flaw: Flaw, candidate: &Certificate<'_>) {
         let subject = flaw
             .is_of_authority()
@@ -337,8 +335,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Checks an authority that the other side has sent. There are `authorities_below` others between
-/// it and the certificate of the other side.
+/// Validates an intermediate CA sent by the peer. `authorities_below` is the number of
+/// intermediates between it and the leaf.
 fn check_intermediate(
     certificate: &Certificate<'_>,
     authorities_below: usize,

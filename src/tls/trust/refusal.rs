@@ -6,7 +6,8 @@ use x509_parser::x509::X509Name;
 use crate::tls::expiry::time_text;
 use crate::tls::identity;
 
-/// Maximum length of a subject in an error text, in bytes. Log lines have at most 400 bytes.
+/// Maximum length of a certificate subject in error messages, in bytes. Keeps log lines within 400
+/// bytes.
 const SUBJECT_BYTES_MAX: usize = 56;
 
 /// Reason why a certificate is not trusted.
@@ -16,43 +17,44 @@ pub(super) enum Flaw {
     Malformed,
     /// The certificate has a critical extension that is not supported.
     CriticalExtension,
-    /// The certificate is valid from this time, in seconds since 1970.
+    /// The certificate is not valid until the given Unix timestamp.
     NotYetValid(i64),
-    /// The certificate was valid until this time, in seconds since 1970.
+    /// The certificate expired at the given Unix timestamp.
     Expired(i64),
-    /// The certificate is for another purpose. It may be for servers only, for example.
+    /// The certificate is not valid for this purpose, such as a server-only certificate presented
+    /// by a client.
     Purpose,
-    /// The RSA key has only this number of bits.
+    /// The RSA key is too short. Holds its size in bits.
     ShortKey(usize),
     /// The signature uses an algorithm that is not supported, such as SHA-1.
     Algorithm,
-    /// No trusted authority has signed the certificate.
+    /// The certificate was not issued by a trusted CA.
     UnknownAuthority,
-    /// The certificate may not sign others.
+    /// The certificate is used as an issuer but is not a CA.
     NoAuthority,
-    /// The authority does not allow so many other authorities below it.
+    /// The chain exceeds a CA's path length constraint.
     PathLength,
-    /// The authority does not allow this name.
+    /// The given name violates a CA's name constraints.
     Name(String),
-    /// The certificate, or an authority that the other side has sent, requires a policy. Policies
-    /// are not supported.
+    /// The leaf or an intermediate requires an explicit certificate policy, which is not supported.
     Policy,
     /// The chain has too many certificates or bytes, or its verification would take too long.
     TooLong,
 }
 
-/// Certificate that is not trusted, with the reason.
+/// Error describing which certificate was rejected and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::tls) struct Refusal {
     pub(super) flaw: Flaw,
-    /// Subject of the authority that has the flaw. `None` if the flaw is in the certificate itself.
+    /// Subject of the CA that failed verification, or `None` if the leaf certificate is at fault.
     pub(super) authority: Option<String>,
     /// Subject of the certificate. Empty if it cannot be parsed.
     pub(super) subject: String,
 }
 
 impl Refusal {
-    /// Returns the text for the log: the reason as Go names it, and the subject of the certificate.
+    /// Formats the rejection for logging, with Go's wording of the reason followed by the
+    /// certificate subject.
     pub(in crate::tls) fn text(&self, now: i64) -> String {
         let mut text = match &self.authority {
             None => format!("x509: {}", self.flaw.text(now)),
@@ -67,7 +69,7 @@ impl Refusal {
         text
     }
 
-    /// Returns the error for rustls. It determines the alert that the other side receives.
+    /// Converts the rejection to a rustls error, which determines the alert sent to the peer.
     pub(in crate::tls) fn error(&self) -> CertificateError {
         if self.authority.is_some() {
             return CertificateError::UnknownIssuer;
@@ -88,8 +90,7 @@ impl Refusal {
 }
 
 impl Flaw {
-    /// Returns whether this flaw belongs to the rejected authority itself, and not to the
-    /// certificate below that authority.
+    /// Returns whether the problem lies with the issuing CA rather than the certificate it issued.
     pub(super) fn is_of_authority(&self) -> bool {
         !matches!(
             self,
@@ -131,7 +132,7 @@ impl Flaw {
 }
 
 impl Flaw {
-    /// Returns the rest of a sentence that starts with the name of an authority.
+    /// Describes the problem as a phrase to follow a CA's name, such as "has expired at ...".
     fn text_for_authority(&self) -> String {
         match self {
             Flaw::NotYetValid(from) => format!("is not valid before {}", time_text(*from)),
@@ -147,12 +148,13 @@ impl Flaw {
     }
 }
 
-/// Returns a subject for error texts. It is cut to a maximum length.
+/// Formats a certificate subject for error messages, truncating it if necessary.
 pub(super) fn subject_text(subject: &X509Name<'_>) -> String {
     printable(&identity::in_order(subject, SUBJECT_BYTES_MAX))
 }
 
-/// Cuts a text to [`SUBJECT_BYTES_MAX`] and replaces the characters that would change the log line.
+/// Sanitizes text for logging: truncates it to [`SUBJECT_BYTES_MAX`] and replaces control
+/// characters and double quotes with `?`.
 pub(super) fn printable(text: &str) -> String {
     let mut short = String::new();
     for c in text.chars() {
@@ -169,7 +171,7 @@ pub(super) fn printable(text: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Start of the longest line for a failed handshake.
+    /// Longest possible prefix of a log line for a failed handshake.
     const START: &str = "[4194304] 2026/12/24 18:10:31.123456 [ERR] [2001:db8:1111:2222:3333:4444:5555:6666]:65535 - \
         cid:1234567890 - TLS handshake error: tls: failed to verify client certificate: ";
 

@@ -17,7 +17,7 @@ fn port(certs: &Certs) -> (TlsServer, Port) {
     (server, port)
 }
 
-/// Issues another server certificate that is valid until the end of `year`.
+/// Reissues the server certificate so that it expires at the end of `year`.
 fn renew(certs: &Certs, year: i32) {
     let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
     params.not_after = date_time_ymd(year, 12, 31);

@@ -18,16 +18,16 @@ use super::super::{Certs, Peer, Wire};
 use super::drafts::{Draft, Signed, host};
 use super::{Case, TlsOptions};
 
-/// Number of handshakes for each measured time. The shortest time counts, because the machine may
-/// be busy.
+/// Number of handshakes per measurement. Only the fastest counts, to filter out noise from system
+/// load.
 const ATTEMPTS: usize = 20;
 
-/// Returns an authority with the same name as the trusted one, but another key.
+/// Returns an impostor CA with the same name as the trusted root but a different key.
 fn forger() -> Signed {
     Draft::authority("root").signed_by(None)
 }
 
-/// Returns a chain of certificates that lead to each other in a circle.
+/// Returns a certificate chain whose issuers form a cycle.
 fn circle(len: usize) -> Case {
     let name = |at: usize| format!("authority {}", at % len);
     let sent = (0..len).map(|at| {
@@ -43,8 +43,8 @@ fn circle(len: usize) -> Case {
     }
 }
 
-/// Returns a certificate with many possible issuers, which the trusted authority seems to have
-/// signed.
+/// Returns a certificate with many candidate issuers, each falsely claiming to be signed by the
+/// trusted root.
 fn fan(root: &Signed, len: usize) -> Case {
     let forger = forger();
     let middle = Draft::authority("middle").signed_by(Some(&forger));
@@ -58,10 +58,10 @@ fn fan(root: &Signed, len: usize) -> Case {
     }
 }
 
-/// Changes a certificate that is about to be made.
+/// Function that modifies a test certificate before it is signed.
 type Change = fn(&mut Draft);
 
-/// Changes to a certificate that make it almost as long as allowed, with many short parts.
+/// Modifications that pad a certificate with many small elements until it nears the size limit.
 const LONG: [(&str, Change); 4] = [
     ("host names", |draft| {
         let name = rcgen::SanType::DnsName("a".try_into().unwrap());
@@ -89,7 +89,7 @@ const LONG: [(&str, Change); 4] = [
     }),
 ];
 
-/// Returns a certificate that an unknown authority has signed.
+/// Returns a test case whose certificate is enlarged by `change` and signed by an untrusted CA.
 fn long(root: &Signed, change: fn(&mut Draft)) -> Case {
     let mut draft = Draft::client("client");
     change(&mut draft);
@@ -176,7 +176,7 @@ fn cpu_time() -> Duration {
     Duration::new(u64::try_from(time.tv_sec).unwrap(), nanos)
 }
 
-/// Measures the CPU time of the server: that of the whole handshake, and that of its longest step.
+/// Measures the server's CPU time for a whole handshake and for its longest step.
 fn cost(
     case: &Case,
     certs: &Certs,

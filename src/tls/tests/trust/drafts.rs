@@ -10,18 +10,18 @@ use rustls::pki_types::CertificateDer;
 
 use crate::tls::tests::der::{der, parts};
 
-/// Parts of a certificate in DER.
+/// DER-encoded fields of a certificate.
 pub(super) type Parts = Vec<Vec<u8>>;
 
-/// Certificate before it is signed.
+/// Test certificate that has not been signed yet.
 pub(super) struct Draft {
     pub(super) params: CertificateParams,
     pub(super) algorithm: &'static SignatureAlgorithm,
-    /// Length of the RSA key that the certificate names instead of its own key, in bits.
+    /// If set, replaces the certificate's public key with a dummy RSA key of this many bits.
     pub(super) other_rsa_bits: Option<usize>,
-    /// Change after the signature. The certificate is then signed again.
+    /// Optional edit to the encoded certificate, which is then re-signed.
     pub(super) rewrite: Option<fn(Parts) -> Parts>,
-    /// Whether the signature is invalid.
+    /// Whether to give the certificate an invalid signature.
     pub(super) is_forged: bool,
 }
 
@@ -29,7 +29,7 @@ pub(super) fn any_ca() -> IsCa {
     IsCa::Ca(BasicConstraints::Unconstrained)
 }
 
-/// Returns the flag of an authority that allows this number of others below it.
+/// Returns CA basic constraints with a path length limit of `others`.
 pub(super) fn ca_above(others: u8) -> IsCa {
     IsCa::Ca(BasicConstraints::Constrained(others))
 }
@@ -50,7 +50,7 @@ pub(super) fn mailbox(name: &str) -> GeneralSubtree {
     GeneralSubtree::Rfc822Name(name.to_owned())
 }
 
-/// Returns a constraint for the addresses that start with 10.
+/// Returns a name constraint for the network 10.0.0.0/8.
 pub(super) fn addresses() -> GeneralSubtree {
     GeneralSubtree::IpAddress(CidrSubnet::V4([10, 0, 0, 0], [255, 0, 0, 0]))
 }
@@ -91,7 +91,7 @@ pub(super) fn extend(draft: &mut Draft, is_critical: bool) {
     draft.params.custom_extensions.push(extension);
 }
 
-/// Requires a policy for all certificates after this number of others.
+/// Adds a policy constraint that requires an explicit policy after `skipped` more certificates.
 pub(super) fn require_policy(draft: &mut Draft, skipped: u8) {
     add_critical(draft, 36, &[0x30, 3, 0x80, 1, skipped]);
 }
@@ -102,7 +102,7 @@ pub(super) fn inhibit_policies(draft: &mut Draft) {
     add_critical(draft, 54, &[2, 1, 0]);
 }
 
-/// Adds a critical extension of RFC 5280.
+/// Adds a standard RFC 5280 extension, marked as critical.
 fn add_critical(draft: &mut Draft, kind: u64, content: &[u8]) {
     let mut extension = CustomExtension::from_oid_content(&[2, 5, 29, kind], content.to_vec());
     extension.set_criticality(true);
@@ -116,20 +116,20 @@ fn name(draft: &mut Draft, value: DnValue) {
         .push(DnType::CommonName, value);
 }
 
-/// Removes the version and the extensions from the parts of a certificate.
+/// Converts a certificate to X.509 v1 by removing its version and extensions.
 pub(super) fn version_1(parts: Parts) -> Parts {
     let is_kept = |part: &Vec<u8>| !matches!(part[0], 0xa0 | 0xa3);
     parts.into_iter().filter(is_kept).collect()
 }
 
-/// Replaces the algorithm in the parts of a certificate by ECDSA with SHA-1.
+/// Changes a certificate's signature algorithm to ECDSA with SHA-1.
 pub(super) fn sha_1(mut parts: Parts) -> Parts {
     let algorithm = parts.iter_mut().find(|part| part[0] == 0x30).unwrap();
     *algorithm = vec![0x30, 9, 6, 7, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 1];
     parts
 }
 
-/// Public key that nobody has the private key of.
+/// Dummy public key with no known private key.
 struct OtherKey(Vec<u8>);
 
 impl PublicKeyData for OtherKey {
@@ -186,7 +186,7 @@ impl Draft {
         self.signed_with(&key, issuer)
     }
 
-    /// Signs a certificate for this key. Without an issuer, it is signed by itself.
+    /// Issues the certificate for `key`. It is self-signed if `issuer` is `None`.
     pub(super) fn signed_with(self, key: &KeyPair, issuer: Option<&Signed>) -> Signed {
         let key = KeyPair::try_from(key.serialized_der()).unwrap();
         let own = Issuer::from_params(&self.params, &key);
@@ -223,7 +223,7 @@ impl Draft {
 }
 
 fn new_key(algorithm: &'static SignatureAlgorithm) -> KeyPair {
-    /// RSA key, which takes long to create.
+    /// Cached RSA key, since generating one is slow.
     static RSA: OnceLock<Vec<u8>> = OnceLock::new();
     if algorithm != &rcgen::PKCS_RSA_SHA256 {
         return KeyPair::generate_for(algorithm).unwrap();
