@@ -2,24 +2,24 @@
 
 use std::sync::{Arc, PoisonError, RwLock};
 
-/// Value that is replaced as a whole while other threads read it.
+/// Shared value that can be replaced atomically while other threads read it.
 ///
-/// Readers keep the version that they got, so they never see parts of two versions.
+/// Each reader gets an immutable snapshot, so it never sees a partial update.
 #[derive(Debug, Default)]
 pub struct Published<T>(RwLock<Arc<T>>);
 
 impl<T> Published<T> {
-    /// Publishes the first version.
+    /// Creates a `Published` with the given initial value.
     pub fn new(value: T) -> Self {
         Published(RwLock::new(Arc::new(value)))
     }
 
-    /// Returns the current version.
+    /// Returns a snapshot of the current value.
     pub fn read(&self) -> Arc<T> {
         Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Replaces the current version.
+    /// Atomically replaces the value. Existing snapshots are unaffected.
     pub fn replace(&self, value: T) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(value);
     }

@@ -2,20 +2,20 @@
 
 use std::fs;
 
-/// File with the state of this process.
+/// Path of the current process's status file in procfs.
 const STATUS: &str = "/proc/self/status";
 
-/// Returns whether system calls for CPUs and priorities are safe.
+/// Returns whether it is safe to change thread affinity and priority.
 ///
-/// A filter for system calls can refuse them with an error, as in containers, or by killing the
-/// process, as systemd does with `SystemCallFilter=~@resources`. The process cannot find out which,
-/// so it must not make these calls if there is any filter.
+/// Returns `false` under any seccomp filter. A filter may fail these system calls (as in
+/// containers) or kill the process (as with systemd's `SystemCallFilter=~@resources`), and there is
+/// no way to tell which.
 pub fn may_change() -> bool {
     fs::read_to_string(STATUS).is_ok_and(|status| !has_filter(&status))
 }
 
-/// Returns whether the status of a process names a filter for system calls. A kernel without
-/// support for filters has no such line.
+/// Returns whether the contents of `/proc/self/status` show that seccomp is active. Kernels without
+/// seccomp support omit the field.
 fn has_filter(status: &str) -> bool {
     let mut lines = status.lines();
     let mode = lines.find_map(|line| line.strip_prefix("Seccomp:"));

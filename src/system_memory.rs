@@ -3,15 +3,15 @@
 use std::fs;
 use std::path::Path;
 
-/// File with the memory of the machine.
+/// Path of the procfs file that reports total system memory.
 const MACHINE: &str = "/proc/meminfo";
 /// File that lists the control groups of this process.
 const CONTROL_GROUPS: &str = "/proc/self/cgroup";
-/// Folder in which Linux shows the settings of control groups.
+/// Mount point of the cgroup file system.
 const CONTROL_GROUP_SETTINGS: &str = "/sys/fs/cgroup";
 
-/// Returns the memory that the process may use, in bytes: that of the machine, or the limit of its
-/// control group. Returns `None` if Linux does not show it.
+/// Returns the memory available to the process in bytes: total system memory or the cgroup limit,
+/// whichever is lower. Returns `None` if neither can be read.
 pub fn available_bytes() -> Option<usize> {
     let machine = fs::read_to_string(MACHINE).unwrap_or_default();
     let groups = fs::read_to_string(CONTROL_GROUPS).unwrap_or_default();
@@ -19,7 +19,7 @@ pub fn available_bytes() -> Option<usize> {
     machine_bytes(&machine).into_iter().chain(limit).min()
 }
 
-/// Reads the memory of the machine from the content of [`MACHINE`].
+/// Parses the total system memory, in bytes, from the contents of the [`MACHINE`] file.
 fn machine_bytes(text: &str) -> Option<usize> {
     let mut lines = text.lines();
     let total = lines.find_map(|line| line.strip_prefix("MemTotal:"))?;
@@ -27,11 +27,10 @@ fn machine_bytes(text: &str) -> Option<usize> {
     kib.checked_mul(1024)
 }
 
-/// Returns the lowest memory limit of the control groups in `groups` and of their parents, in
-/// bytes.
+/// Returns the lowest memory limit among a process's cgroups and their ancestors, in bytes.
 ///
-/// `groups` is the content of `/proc/PID/cgroup`. Each line has the form `ID:CONTROLLERS:PATH`. The
-/// list of controllers is empty in version 2 of control groups.
+/// `groups` is the contents of `/proc/PID/cgroup`, with lines of the form `ID:CONTROLLERS:PATH`. In
+/// cgroup v2, the controller list is empty.
 fn group_limit(groups: &str, settings: &Path) -> Option<usize> {
     let limits = groups.lines().filter_map(|line| {
         let mut fields = line.splitn(3, ':').skip(1);

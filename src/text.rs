@@ -23,7 +23,7 @@ pub fn bracketed(host: &str) -> String {
     }
 }
 
-/// Returns the text of a system error as Go prints it: in lower case and without the error number.
+/// Formats an OS error as Go does: in lowercase and without the error code.
 pub fn error_text(error: &io::Error) -> String {
     let text = error.to_string();
     let text = text.split(" (os error").next().unwrap_or_default();
@@ -33,7 +33,8 @@ pub fn error_text(error: &io::Error) -> String {
     })
 }
 
-/// Returns a duration as Go prints it, in milliseconds at most, such as `2m0s`, `1.5s` or `500ms`.
+/// Formats a duration as Go does, truncated to milliseconds. For example: `2m0s`, `1.5s` or
+/// `500ms`.
 pub fn duration_text(duration: Duration) -> String {
     let millis = duration.as_millis();
     if (1..1_000).contains(&millis) {
@@ -54,9 +55,9 @@ pub fn duration_text(duration: Duration) -> String {
     text + "s"
 }
 
-/// Returns the line for an error of the log itself, such as `2026/01/31 15:04:05 error opening
-/// file`. It has no process id and no severity, because gnatsd 1.2.0 prints it before its log is
-/// open.
+/// Formats an error from the logger itself, such as `2026/01/31 15:04:05 error opening file`.
+///
+/// The line has no PID or severity, matching what gnatsd 1.2.0 prints before its log is open.
 pub fn log_error_line(error: &str) -> String {
     format!("{} {error}", Zoned::now().strftime("%Y/%m/%d %H:%M:%S"))
 }

@@ -7,22 +7,22 @@ use gnatsd_core::quote::Quoted;
 /// Address of a syslog server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SyslogAddress {
-    /// Syslog daemon of the machine.
+    /// The local syslog daemon.
     Local,
-    /// `udp://host:port`
+    /// Syslog over UDP, written as `udp://host:port`.
     Udp(String),
-    /// `tcp://host:port`
+    /// Syslog over TCP, written as `tcp://host:port`.
     Tcp(String),
-    /// `unix:///path` of a stream socket.
+    /// Syslog over a Unix stream socket, written as `unix:///path`.
     Unix(PathBuf),
 }
 
 impl SyslogAddress {
-    /// Parses the address of a remote server, such as `udp://host:514`.
+    /// Parses a remote syslog address, such as `udp://host:514`.
     ///
     /// # Errors
     ///
-    /// Returns the error text of gnatsd 1.2.0.
+    /// Returns the same error message as gnatsd 1.2.0.
     pub fn parse(text: &str) -> Result<Self, String> {
         let scheme = text.split_once(':').filter(|(scheme, _)| is_scheme(scheme));
         let Some((scheme, rest)) = scheme else {
@@ -55,7 +55,7 @@ impl SyslogAddress {
     }
 }
 
-/// Returns whether the text is the scheme of a URL.
+/// Returns whether `text` is a syntactically valid URL scheme.
 fn is_scheme(text: &str) -> bool {
     text.starts_with(|c: char| c.is_ascii_alphabetic())
         && text
