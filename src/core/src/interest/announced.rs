@@ -17,21 +17,22 @@ use super::split_table::{Hashed, SplitTable};
 use crate::bytes::take;
 use crate::subject;
 
-/// Record type for the news that a literal subject has no subscriptions any more.
+/// Record type announcing that a literal subject lost its last subscription.
 const LITERAL_REMOVED: u8 = 0;
-/// Record type for the news that a literal subject has subscriptions now.
+/// Record type announcing that a literal subject gained its first subscription.
 const LITERAL_ADDED: u8 = 1;
-/// Record type for news about a wildcard subject or a queue group, which is sent as text.
+/// Record type announcing a change to a wildcard subject or queue group. The record carries the
+/// full text rather than a hash.
 const TEXT: u8 = 2;
 
-/// Change in the subscriptions of a shard (thread) that is sent to the other shards.
+/// Subscription change that one shard (thread) sends to the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InterestChange<'a> {
     /// A literal subject gained its first subscription or lost its last one. Subscriptions in queue
     /// groups are not counted.
     Literal { hash: u64, has_subscribers: bool },
-    /// The subscriptions to a wildcard subject or in a queue group changed. `weight` is the number
-    /// of group members. Without a group it is 0 or 1.
+    /// The subscription count of a wildcard subject or queue group changed. `weight` is the member
+    /// count for a queue group, and 0 or 1 otherwise.
     Text {
         subject: &'a [u8],
         queue: &'a [u8],
@@ -91,8 +92,7 @@ impl<'a> InterestChange<'a> {
     }
 }
 
-/// Subscriptions of this shard to one subject without wildcards. Those in queue groups are not
-/// included.
+/// Local subscriptions to one literal (wildcard-free) subject, excluding queue subscriptions.
 #[derive(Debug)]
 struct Literal {
     hash: u64,
@@ -100,7 +100,7 @@ struct Literal {
     count: u32,
     /// Whether the other shards know about the subject.
     is_announced: bool,
-    /// Whether the other shards must still be told about a change of this subject.
+    /// Whether a change to this subject is waiting to be sent to the other shards.
     is_pending: bool,
 }
 
@@ -110,15 +110,15 @@ impl Hashed for Literal {
     }
 }
 
-/// Subscriptions of this shard to one wildcard subject, or to one subject in a queue group.
+/// Local subscriptions that share a wildcard subject, or a subject and queue group.
 #[derive(Debug, Default)]
 struct Text {
-    /// Subject and queue group name in one text, without a separator.
+    /// The subject immediately followed by the queue group name.
     text: Box<[u8]>,
     subject_len: u32,
     hash: u32,
     count: u32,
-    /// Number of subscriptions that was last sent to the other shards, see [`Text::weight`].
+    /// Subscription count last sent to the other shards. See [`Text::weight`].
     announced_weight: u32,
     is_pending: bool,
 }
@@ -128,8 +128,10 @@ impl Text {
         self.text.split_at(self.subject_len as usize)
     }
 
-    /// Returns the number of subscriptions, as the other shards need it. Without a queue group the
-    /// result is at most 1, because they only need to know whether there are any.
+    /// Returns the subscription count to report to the other shards.
+    ///
+    /// Non-queue subscriptions are capped at 1, since other shards only need to know whether any
+    /// exist.
     fn weight(&self) -> u32 {
         if self.text.len() == self.subject_len as usize {
             self.count.min(1)
@@ -169,11 +171,11 @@ pub(super) struct Announced {
     outgoing: Vec<u8>,
 }
 
-/// Key that finds the entry of a subject or queue group in [`Announced`].
+/// Lookup key for a subject or queue group in [`Announced`].
 #[derive(Clone, Copy)]
 enum InterestKey<'a> {
     Literal(u64),
-    /// Subject, queue group name, and hash of both texts.
+    /// Subject, queue group name, and their combined hash.
     Text(&'a [u8], &'a [u8], u32),
 }
 
@@ -188,8 +190,8 @@ impl<'a> InterestKey<'a> {
 }
 
 impl Announced {
-    /// Returns whether a new subscription must be announced to the other shards. This is the case
-    /// if they do not know of an equal one.
+    /// Returns `true` if this subject and queue group have not yet been announced to the other
+    /// shards.
     pub(super) fn needs_announcement(&self, hashes: &Hashes, subject: &[u8], queue: &[u8]) -> bool {
         match InterestKey::new(hashes, subject, queue) {
             InterestKey::Literal(hash) => !self
@@ -202,8 +204,8 @@ impl Announced {
         }
     }
 
-    /// Returns whether this is the last subscription for a subject and queue group that were
-    /// announced to the other shards. Removing it ends the announced interest.
+    /// Returns `true` if this subject and queue group have been announced to the other shards and
+    /// only one subscription to them remains.
     pub(super) fn is_last(&self, hashes: &Hashes, subject: &[u8], queue: &[u8]) -> bool {
         match InterestKey::new(hashes, subject, queue) {
             InterestKey::Literal(hash) => self
@@ -216,8 +218,8 @@ impl Announced {
         }
     }
 
-    /// Counts a new subscription. If the other shards must know about it, the change is encoded at
-    /// once.
+    /// Records a new subscription, immediately encoding an announcement if the other shards need
+    /// one.
     pub(super) fn add(&mut self, hashes: &Hashes, subject: &[u8], queue: &[u8]) {
         match InterestKey::new(hashes, subject, queue) {
             InterestKey::Literal(hash) => {
@@ -263,8 +265,8 @@ impl Announced {
         }
     }
 
-    /// Counts a removed subscription. The change for the other shards is encoded later, by
-    /// `encode_pending`.
+    /// Records the removal of a subscription. The update for the other shards is deferred until
+    /// `encode_pending` is called.
     pub(super) fn remove(&mut self, hashes: &Hashes, subject: &[u8], queue: &[u8]) {
         match InterestKey::new(hashes, subject, queue) {
             InterestKey::Literal(hash) => {
@@ -293,8 +295,10 @@ impl Announced {
         }
     }
 
-    /// Encodes the end of the interest in a subject or queue group at once, if it has no
-    /// subscriptions left. The entry is deleted by the next [`Self::encode_pending`].
+    /// Immediately encodes a removal notice for the other shards if the subject or queue group has
+    /// no subscriptions left.
+    ///
+    /// Its table entry is deleted by the next call to [`Self::encode_pending`].
     pub(super) fn encode_end(&mut self, hashes: &Hashes, subject: &[u8], queue: &[u8]) {
         match InterestKey::new(hashes, subject, queue) {
             InterestKey::Literal(hash) => {
@@ -351,8 +355,9 @@ impl Announced {
         }
     }
 
-    /// Discards all pending subscription changes without sending them. The simulator uses this to
-    /// break rule K4.
+    /// Discards all pending subscription changes without sending them.
+    ///
+    /// The simulator uses this to inject a fault (a violation of ordering rule K4).
     #[cfg(feature = "mutants")]
     pub(super) fn drop_pending(&mut self) {
         let mut outgoing = std::mem::take(&mut self.outgoing);

@@ -7,10 +7,10 @@
 
 use std::ops::{Index, IndexMut};
 
-/// Number of records in a page of the arena. The free slots are marked in 64 words of 64 bits.
+/// Number of records per arena page, matching a free-slot bitmap of 64 `u64` words.
 ///
-/// A page of 64-byte records has 256 KiB. The server's allocator returns blocks of this size to the
-/// system when they are freed.
+/// A page of 64-byte records takes 256 KiB, which is large enough for the server's allocator to
+/// return it to the OS when it is freed.
 const PAGE_SLOTS: usize = 64 * 64;
 /// Maximum number of records in an arena. The highest bit of an index is reserved for
 /// [`SubList`](super::lists::SubList).
@@ -23,7 +23,7 @@ const CAPACITY_KEPT: usize = 64;
 struct FreeSlots {
     /// Bitmap of the free slots in the page. Bit `n` of word `w` stands for slot `64 * w + n`.
     words: Box<[u64; 64]>,
-    /// Bitmap of the words in `words` that mark a free slot. Bit `w` stands for `words[w]`.
+    /// Summary bitmap in which bit `w` is set if `words[w]` contains a free slot.
     summary: u64,
     /// Number of slots in use in the page.
     used: u32,
@@ -42,7 +42,7 @@ impl FreeSlots {
         self.words[slot / 64] >> (slot % 64) & 1 == 1
     }
 
-    /// Takes the lowest free slot of the page. There must be one.
+    /// Claims the lowest free slot and returns its index. The page must not be full.
     fn take(&mut self) -> usize {
         let word = self.summary.trailing_zeros() as usize % 64;
         let bits = &mut self.words[word];
@@ -55,8 +55,8 @@ impl FreeSlots {
         word * 64 + bit
     }
 
-    /// Returns the index after the last slot in use in the page. All slots from `end` on must be
-    /// free.
+    /// Returns the index one past the page's last occupied slot. All slots at or above `end` must
+    /// be free.
     fn used_end(&self, end: usize) -> usize {
         let last = self.words[..end.div_ceil(64)]
             .iter()
@@ -79,15 +79,16 @@ impl FreeSlots {
 /// Collection of records with stable indices. Its memory shrinks as records are removed.
 #[derive(Debug)]
 pub(super) struct Arena<T> {
-    /// Records in each page of the arena, up to the highest slot used so far. A freed page has
-    /// capacity 0.
+    /// Pages of records, each filled up to its highest slot used so far. A freed page has zero
+    /// capacity.
     pages: Vec<Vec<T>>,
     /// Free slots of each page in `pages`.
     free: Vec<FreeSlots>,
-    /// Bitmap of the pages that have memory and a free slot. Bit `n` of word `w` stands for page
-    /// `64 * w + n`.
+    /// Bitmap of the allocated pages that have a free slot.
+    ///
+    /// Bit `n` of word `w` represents page `64 * w + n`.
     pages_with_room: Vec<u64>,
-    /// Index of the first word in `pages_with_room` that can be different from 0.
+    /// Index of the first word in `pages_with_room` that may be nonzero.
     first_word_with_room: usize,
     /// Number of pages in the arena whose memory was freed.
     freed_pages: usize,
@@ -133,7 +134,7 @@ impl<T> Arena<T> {
         self.len
     }
 
-    /// Returns an index that is higher than those of all records in the arena.
+    /// Returns an exclusive upper bound on the record indices in use.
     pub(super) fn end(&self) -> u32 {
         // The result is at most `RECORDS_MAX`.
         (self.pages.len().saturating_sub(1) * PAGE_SLOTS + self.pages.last().map_or(0, Vec::len))
@@ -184,7 +185,8 @@ impl<T> Arena<T> {
         (page * PAGE_SLOTS + slot) as u32
     }
 
-    /// Removes and returns an existing record of the arena. Its slot is overwritten with `left`.
+    /// Removes and returns the record at index `at`, leaving the placeholder `left` in its slot.
+    /// The record must exist.
     pub(super) fn remove(&mut self, at: u32, left: T) -> T {
         debug_assert!(self.contains(at), "record {at} is not there");
         let (page, slot) = (at as usize / PAGE_SLOTS, at as usize % PAGE_SLOTS);
@@ -206,8 +208,8 @@ impl<T> Arena<T> {
         record
     }
 
-    /// Returns the allocated memory of the arena in bytes. Memory that the records own is not
-    /// included.
+    /// Returns the number of bytes allocated by the arena, excluding heap memory owned by the
+    /// records.
     pub(super) fn bytes(&self) -> usize {
         let records: usize = self.pages.iter().map(Vec::capacity).sum();
         records * size_of::<T>()
@@ -217,10 +219,10 @@ impl<T> Arena<T> {
             + self.pages_with_room.capacity() * size_of::<u64>()
     }
 
-    /// Returns the lowest page of the arena that has memory and a free slot.
+    /// Returns the index of the first allocated page with a free slot.
     ///
     /// # Cost
-    /// At most one step for each page of [`PAGE_SLOTS`] records.
+    /// At most one step per page of [`PAGE_SLOTS`] records.
     fn find_page_with_room(&mut self) -> Option<usize> {
         while let Some(&word) = self.pages_with_room.get(self.first_word_with_room) {
             if word != 0 {
@@ -293,8 +295,8 @@ impl<T> Arena<T> {
         self.empty_page = Some(kept);
     }
 
-    /// Frees the empty page that was kept for reuse. If the arena has only one page left, this also
-    /// frees its unused end.
+    /// Frees the spare empty page. If only one page remains, also trims that page's excess
+    /// capacity.
     #[cold]
     fn shrink_single_page(&mut self) {
         if let Some(empty_page) = self.empty_page.take() {

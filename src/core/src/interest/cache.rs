@@ -25,11 +25,11 @@ use super::slot::{STALE, Slot, writable};
 use crate::meter::Meter;
 use crate::shard_set::ShardSet;
 
-/// Cache slot with the match result for an empty subject, which has no receivers. A match hint for
-/// this slot is never current.
+/// Reserved cache slot holding an empty match result. Its subject is empty, so it never matches a
+/// published message.
 pub(super) const SLOT_EMPTY: u32 = 0;
-/// Cache slot with the match result that was built last, unless that result was moved to another
-/// slot.
+/// Reserved cache slot in which new match results are built. A result may later be moved to a
+/// regular slot.
 pub(super) const SLOT_LAST: u32 = 1;
 
 /// Limits for the cache of match results.
@@ -61,11 +61,11 @@ struct Key {
     slot: u32,
 }
 
-/// Bounded cache of match results. It also stores the result that was built last.
+/// Bounded cache of subject match results, with an extra slot for the most recently built one.
 #[derive(Debug)]
 pub(super) struct Cache {
     slots: Vec<Slot>,
-    /// Slots of the cached match results, by the hash of their subject.
+    /// Maps subject hashes to cache slots.
     table: HashTable<Key>,
     free: Vec<u32>,
     /// Slot that the eviction algorithm examined last. [`SLOT_LAST`] before the first eviction.
@@ -94,12 +94,13 @@ impl Cache {
         &self.slots[slot as usize].set
     }
 
-    /// Returns the match result in a cache slot for a delivery that takes several turns.
+    /// Returns a shared handle to the match result in `slot`, for a delivery that spans several
+    /// event loop iterations.
     pub(super) fn share(&self, slot: u32) -> Arc<MatchSet> {
         Arc::clone(&self.slots[slot as usize].set)
     }
 
-    /// Returns whether a cache slot has the current match result for `subject`.
+    /// Returns whether `slot` holds an up-to-date match result for `subject`.
     #[inline(always)]
     pub(super) fn is_current(&mut self, slot: u32, subject: &[u8], change_log: &ChangeLog) -> bool {
         let Some(slot) = self.slots.get_mut(slot as usize) else {
@@ -184,10 +185,10 @@ impl Cache {
         last.hash = hash;
     }
 
-    /// Replaces an outdated match result with the one that was built last. Returns the slot of the
-    /// new result.
+    /// Replaces the stale match result in `slot` with the newly built one, and returns the new
+    /// result's slot.
     ///
-    /// A result that is too large for the cache stays in [`SLOT_LAST`].
+    /// A result that is too large to cache stays in [`SLOT_LAST`].
     pub(super) fn replace(&mut self, slot: u32, meter: &mut Meter) -> u32 {
         if !self.may_keep_last() {
             self.evict(slot);
@@ -197,8 +198,8 @@ impl Cache {
         slot
     }
 
-    /// Caches the match result that was built last, if its subject was published to recently.
-    /// Returns the slot of the result.
+    /// Caches the newly built match result if its subject has been seen recently. Returns the
+    /// result's slot.
     #[inline]
     pub(super) fn admit(&mut self, hash: u64, hashes: &Hashes, meter: &mut Meter) -> u32 {
         if !self.recent_subjects.check_and_insert(hash) {
@@ -207,7 +208,7 @@ impl Cache {
         self.keep_last(hashes, meter)
     }
 
-    /// Caches the match result that was built last, unless it is too large. Returns its slot.
+    /// Caches the newly built match result unless it is too large. Returns the result's slot.
     #[inline(never)]
     fn keep_last(&mut self, hashes: &Hashes, meter: &mut Meter) -> u32 {
         if self.limits.sets_max == 0 || !self.may_keep_last() {
@@ -239,8 +240,8 @@ impl Cache {
         slot
     }
 
-    /// Updates the cached match result for `subject` after a subscription to exactly this subject
-    /// was added or removed.
+    /// Updates the cached match result for `subject` after a non-wildcard subscription is added or
+    /// removed.
     pub(super) fn patch(
         &mut self,
         hash: u32,
@@ -262,8 +263,8 @@ impl Cache {
         self.enforce_byte_limit(SLOT_LAST);
     }
 
-    /// Updates the cached match result for a literal subject with the other shards (threads) that
-    /// subscribe to it.
+    /// Updates a cached match result with the set of other shards (threads) subscribed to its exact
+    /// subject.
     pub(super) fn patch_literal_shards(&mut self, hash: u64, shards: ShardSet, meter: &mut Meter) {
         let last = &mut self.slots[SLOT_LAST as usize];
         if last.set.hash == hash {
@@ -307,8 +308,7 @@ impl Cache {
         self.slots[SLOT_LAST as usize].set.bytes() <= self.limits.bytes_max / 2
     }
 
-    /// Moves the match result that was built last to another cache slot. The two slots swap their
-    /// buffers, so nothing is allocated.
+    /// Moves the newly built match result into `slot`, swapping buffers to avoid an allocation.
     fn store_last(&mut self, slot: u32, meter: &mut Meter) {
         let (fixed, kept) = self.slots.split_at_mut(SLOT_LAST as usize + 1);
         let last = &mut fixed[SLOT_LAST as usize];
@@ -330,11 +330,10 @@ impl Cache {
         entry.bytes = bytes;
     }
 
-    /// Evicts match results until the cache is within its limit in bytes. Never evicts the result
-    /// in slot `keep`.
+    /// Evicts match results until the cache fits its byte limit. The slot `keep` is never evicted.
     ///
     /// # Cost
-    /// Limited by [`CacheLimits::sets_max`].
+    /// Bounded by [`CacheLimits::sets_max`].
     fn enforce_byte_limit(&mut self, keep: u32) {
         while self.bytes > self.limits.bytes_max && self.evict_idle(keep).is_some() {}
     }

@@ -19,8 +19,10 @@ use crate::subject;
 /// subject.
 const FINGERPRINT_ANY: u32 = 0;
 
-/// Hashes of the start of a published subject. A subscription pattern can match the subject only if
-/// its own fingerprint is one of these or [`FINGERPRINT_ANY`].
+/// Hashes of a published subject's one-token and two-token prefixes, used to rule out patterns
+/// quickly.
+///
+/// A pattern can only match if its fingerprint equals one of these hashes or [`FINGERPRINT_ANY`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Fingerprints {
     first_token: u32,
@@ -28,8 +30,7 @@ pub(super) struct Fingerprints {
 }
 
 impl Fingerprints {
-    /// Returns the hashes of the start of a published subject, which are compared with those of
-    /// subscriptions.
+    /// Hashes the one-token and two-token prefixes of a published subject.
     pub(super) fn of_subject(hashes: &Hashes, subject: &[u8]) -> Self {
         let mut dots = memchr::memchr_iter(subject::TOKEN_SEPARATOR, subject);
         let Some(first) = dots.next() else {
@@ -68,8 +69,9 @@ impl Fingerprints {
     }
 }
 
-/// Addition or removal of a wildcard subscription. It stores copies of the texts, because the id of
-/// a removed subscription can be reused.
+/// Addition or removal of a wildcard subscription.
+///
+/// The subscription's strings are copied because its ID may be reused after removal.
 #[derive(Clone, Debug)]
 pub(super) struct WildcardChange {
     pub(super) added: bool,
@@ -114,10 +116,10 @@ impl WildcardChange {
     }
 }
 
-/// Ring buffer of the most recent changes of wildcard subscriptions.
+/// Ring buffer of recent wildcard subscription changes.
 ///
-/// `fingerprints` and `changes` have the same indices. Most changes are skipped by their
-/// fingerprint, so the fingerprints are stored next to each other.
+/// `fingerprints` and `changes` are parallel arrays. Fingerprints are stored contiguously because
+/// they alone rule out most changes.
 #[derive(Debug)]
 pub(super) struct ChangeLog {
     /// Number of wildcard subscription changes recorded so far, including those that were
@@ -145,8 +147,8 @@ impl ChangeLog {
         self.count
     }
 
-    /// Records a wildcard subscription change, and overwrites the oldest one if the log is full.
-    /// The memory of the overwritten texts is reused.
+    /// Records a wildcard subscription change. If the log is full, the oldest entry is overwritten
+    /// and its buffer reused.
     pub(super) fn record(
         &mut self,
         hashes: &Hashes,
@@ -185,13 +187,15 @@ impl ChangeLog {
         self.count += 1;
     }
 
-    /// Passes the wildcard subscription changes that affect `subject` to `apply`, oldest first. The
-    /// first `applied` changes are skipped.
+    /// Calls `apply` for each logged wildcard change that affects `subject`, oldest first.
     ///
-    /// `meter` is charged for each comparison. Returns `false` if the log no longer has all of
-    /// these changes, if more than `candidates_max` had to be compared with the subject, if the
-    /// work exceeds [`REPLAY_WORK_MAX`], or if `apply` returns `false`. The match result must then
-    /// be rebuilt.
+    /// Skips the first `applied` changes and charges `meter` for each comparison. Returns `false`,
+    /// meaning that the match result must be rebuilt, if:
+    ///
+    /// - a required change has already been overwritten,
+    /// - more than `candidates_max` changes had to be compared with the subject,
+    /// - the work exceeds [`REPLAY_WORK_MAX`], or
+    /// - `apply` returns `false`.
     pub(super) fn replay(
         &self,
         applied: u64,
@@ -254,10 +258,11 @@ impl ChangeLog {
     }
 }
 
-/// Maximum work for applying changes to a match result. This work cannot be divided over several
-/// turns, but rebuilding the result can.
+/// Work limit for updating a cached match result from the change log.
+///
+/// Beyond this limit the result is rebuilt, because a rebuild can be paused and an update cannot.
 const REPLAY_WORK_MAX: usize = 256 * 1024;
-/// Number of pattern fingerprints that are compared at a time by vector instructions.
+/// Number of pattern fingerprints compared at once using SIMD.
 const FINGERPRINTS_PER_CHUNK: usize = 32;
 
 impl Fingerprints {

@@ -7,13 +7,13 @@
 
 use std::collections::VecDeque;
 
-/// Record type for the start of a subscription. The types of all records in a batch of messages are
-/// different, see `engine/records.rs`.
+/// Record type for a new subscription. Must not collide with the record types in
+/// `engine/records.rs`, which share the same batches.
 pub(crate) const STARTED: u8 = 9;
-/// Record type for the end of a subscription.
+/// Record type for a removed subscription.
 pub(crate) const ENDED: u8 = 10;
 
-/// Start or end of a client's subscription. Client shards send it to the shard that owns the
+/// Notification that a client subscribed or unsubscribed, sent to the shard that handles cluster
 /// routes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClientChange<'a> {
@@ -21,7 +21,7 @@ pub(crate) enum ClientChange<'a> {
         cid: u64,
         sid: &'a [u8],
         subject: &'a [u8],
-        /// Name of the queue group. Empty without one.
+        /// Queue group name, or empty for a non-queue subscription.
         queue: &'a [u8],
     },
     Ended {
@@ -84,13 +84,14 @@ impl<'a> ClientChange<'a> {
 
 /// Size in bytes at which a new batch is started.
 const BATCH_BYTES: usize = 16 * 1024;
-/// First token of subjects that no other server gets. gnatsd 1.x uses them for its own purposes.
+/// Prefix of subjects that are never shared with cluster peers. gnatsd 1.x reserves them for
+/// internal use.
 const PRIVATE_PREFIX: &[u8] = b"_SYS.";
 
-/// Changes that have not been sent yet, in batches.
+/// Batches of subscription changes waiting to be sent to the shard that handles cluster routes.
 ///
-/// The end of a subscription needs less memory than the subscription. The changes therefore never
-/// need much more than the subscriptions of the shard had.
+/// A removal record is smaller than its subscription, so the queue never takes much more memory
+/// than the subscriptions did.
 #[derive(Debug, Default)]
 pub(crate) struct ClientChanges {
     batches: VecDeque<Vec<u8>>,
@@ -125,7 +126,7 @@ impl ClientChanges {
         }
     }
 
-    /// Returns whether all changes have been taken.
+    /// Returns `true` if no subscription changes are queued.
     pub(crate) fn is_empty(&self) -> bool {
         self.batches.is_empty()
     }

@@ -21,18 +21,18 @@ use super::split_table::{Hashed, SplitTable};
 use crate::permissions::Permissions;
 use crate::proto::route::{Dialect, write};
 
-/// Subscriptions of all clients to one subject, or to one subject in a queue group.
+/// Aggregate of all client subscriptions that share a subject and queue group.
 #[derive(Debug, Default)]
 struct Subject {
-    /// Subject and queue group name in one text, without a separator.
+    /// The subject immediately followed by the queue group name.
     text: Box<[u8]>,
     subject_len: u32,
     hash: u32,
     /// Number of subscriptions.
     count: u32,
-    /// Weight that was last announced, see [`Subject::weight`].
+    /// Subscription count last announced to cluster peers. See [`Subject::weight`].
     announced: u32,
-    /// Whether the entry is in the list of changed subjects.
+    /// Whether this subject is already queued for the next update to cluster peers.
     is_changed: bool,
     /// Whether the permissions forbid announcing these subscriptions to other servers.
     is_private: bool,
@@ -47,9 +47,10 @@ impl Subject {
         self.text.len() > self.subject_len as usize
     }
 
-    /// Returns the number of members of the queue group. Without a group the result is at most 1,
-    /// because other servers only need to know whether there are subscriptions. The result is 0 if
-    /// they are not told about the subject.
+    /// Returns the subscription count to announce to cluster peers, or 0 if the subject is hidden
+    /// from them.
+    ///
+    /// Non-queue subscriptions are capped at 1, since peers only need to know whether any exist.
     fn weight(&self) -> u32 {
         if self.is_private {
             0
@@ -66,11 +67,11 @@ struct Subscription {
     cid: u64,
     sid: Box<[u8]>,
     subject: u32,
-    /// Whether servers of dialect one have been told about the subscription.
+    /// Whether the subscription has been announced to peers that speak the 1.x route protocol.
     is_announced: bool,
 }
 
-/// Entry of the hash tables. It finds a record by its hash.
+/// Hash table entry that maps a hash to a record index.
 #[derive(Debug)]
 struct Key {
     hash: u32,
@@ -83,11 +84,11 @@ impl Hashed for Key {
     }
 }
 
-/// Lines about changed entries that have not been sent yet, in one dialect.
+/// Buffer of unsent subscription updates, encoded as lines of one route protocol dialect.
 #[derive(Debug, Default)]
 struct Lines {
     text: Vec<u8>,
-    /// Index of the entry that each line is about, and the end of the line in `text`.
+    /// For each line, the index of the table entry it describes and its end offset in `text`.
     ends: Vec<(u32, usize)>,
 }
 
@@ -105,10 +106,11 @@ impl Lines {
         self.ends.shrink_to(LINES_BYTES_KEPT / 16);
     }
 
-    /// Appends to `out` the lines for all entries whose index is below `known`.
+    /// Appends the buffered lines to `out`, skipping those for table entries at or above index
+    /// `known`.
     ///
     /// # Cost
-    /// Linear in the number of changes that were received in this turn.
+    /// Linear in the number of changes received in this event loop iteration.
     fn copy_to(&self, known: u32, out: &mut Vec<u8>) {
         if known == u32::MAX {
             out.extend_from_slice(&self.text);
@@ -124,15 +126,15 @@ impl Lines {
     }
 }
 
-/// Maximum memory that is kept for the next changes, in bytes.
+/// Maximum capacity that a line buffer retains after being cleared, in bytes.
 const LINES_BYTES_KEPT: usize = 64 * 1024;
 
-/// Which entries a route has been told about.
+/// Tracks how much of the subscription table has been sent to a cluster peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
     dialect: Dialect,
-    /// Index below which all entries have been announced to the route. `u32::MAX` means all
-    /// entries.
+    /// Index of the first table entry not yet sent to the peer, or `u32::MAX` once all have been
+    /// sent.
     known: u32,
 }
 
@@ -142,26 +144,26 @@ impl Progress {
         Progress { dialect, known: 0 }
     }
 
-    /// Returns the dialect of the route.
+    /// Returns the route protocol dialect that the peer speaks.
     pub fn dialect(self) -> Dialect {
         self.dialect
     }
 
-    /// Returns whether the route knows all subscriptions.
+    /// Returns whether all existing subscriptions have been sent to the peer.
     pub fn is_complete(self) -> bool {
         self.known == u32::MAX
     }
 }
 
-/// Next entry to check after the permissions have changed. All subjects are checked before the
-/// subscriptions.
+/// Cursor for rechecking the subscription table after a permission change. Subjects are checked
+/// first, then individual subscriptions.
 #[derive(Clone, Copy, Debug)]
 enum Review {
     Subject(u32),
     Subscription(u32),
 }
 
-/// Subscriptions of all clients of this server.
+/// Server-wide table of client subscriptions, used to announce them to cluster peers.
 #[derive(Debug, Default)]
 pub struct ClientSubscriptions {
     subjects: Arena<Subject>,
@@ -172,17 +174,17 @@ pub struct ClientSubscriptions {
     changed: Vec<u32>,
     subject_lines: Lines,
     subscription_lines: Lines,
-    /// Subscriptions that other servers are told about. `None` means all.
-    import: Option<Arc<Permissions>>,
-    /// Progress of applying changed permissions to the existing entries. `None` if they apply to
+    /// Permissions that restrict which subscriptions are announced to cluster peers. `None` allows
     /// all.
+    import: Option<Arc<Permissions>>,
+    /// Position of the ongoing recheck after a permission change, or `None` if no recheck is
+    /// running.
     review: Option<Review>,
 }
 
 impl ClientSubscriptions {
-    /// Creates an empty table. Other servers are only told about subscriptions that `import`
-    /// allows.
-    /// `None` allows all.
+    /// Creates an empty table. If `import` is set, only the subscriptions it allows are announced
+    /// to cluster peers.
     pub(super) fn new(import: Option<Arc<Permissions>>) -> Self {
         ClientSubscriptions {
             import,
@@ -190,8 +192,9 @@ impl ClientSubscriptions {
         }
     }
 
-    /// Replaces the permissions that select the subscriptions which other servers are told about.
-    /// [`review_some`](Self::review_some) applies them to the existing subscriptions.
+    /// Replaces the permissions that restrict which subscriptions are announced to cluster peers.
+    ///
+    /// Call [`review_some`](Self::review_some) to apply them to existing subscriptions.
     pub fn set_import(&mut self, import: Option<Arc<Permissions>>) {
         self.import = import;
         self.review = Some(Review::Subject(0));
@@ -259,8 +262,7 @@ impl ClientSubscriptions {
         });
     }
 
-    /// Returns whether the permissions forbid telling other servers about subscriptions to a
-    /// subject.
+    /// Returns whether the import permissions hide subscriptions to `subject` from cluster peers.
     fn is_private(&self, subject: &[u8], queue: &[u8]) -> bool {
         let group = (!queue.is_empty()).then_some(queue);
         let import = self.import.as_ref();
@@ -272,7 +274,7 @@ impl ClientSubscriptions {
         !self.changed.is_empty()
     }
 
-    /// Returns the number of subscriptions of all clients.
+    /// Returns the total number of client subscriptions.
     pub fn len(&self) -> usize {
         self.subscriptions.len()
     }
@@ -323,7 +325,8 @@ impl ClientSubscriptions {
         }
     }
 
-    /// Counts a new subscription to a subject. Returns the index of the subject.
+    /// Increments the subscription count for a subject and queue group, and returns the index of
+    /// their entry.
     fn count_subject(&mut self, hashes: &Hashes, subject: &[u8], queue: &[u8]) -> u32 {
         let hash = fold(hashes.pair(subject, queue));
         let subjects = &self.subjects;
@@ -386,11 +389,13 @@ impl ClientSubscriptions {
         found.map(|key| key.at)
     }
 
-    /// Writes the lines about all subjects that have changed. They are then available to
-    /// [`write_changes`](Self::write_changes), until [`clear_changes`](Self::clear_changes).
+    /// Encodes a route protocol line for each changed subject.
+    ///
+    /// The lines remain available to [`write_changes`](Self::write_changes) until
+    /// [`clear_changes`](Self::clear_changes) is called.
     ///
     /// # Cost
-    /// Linear in the number of changes that were received in this turn.
+    /// Linear in the number of changes received in this event loop iteration.
     pub fn encode_changes(&mut self) {
         for at in std::mem::take(&mut self.changed) {
             let subject = &mut self.subjects[at];
@@ -410,8 +415,8 @@ impl ClientSubscriptions {
         }
     }
 
-    /// Appends the protocol lines for the latest changes to `out`. Only entries that the route
-    /// already knows are included.
+    /// Appends the encoded subscription updates for one peer to `out`, skipping entries that its
+    /// initial sync has not reached yet.
     pub fn write_changes(&self, progress: Progress, out: &mut Vec<u8>) {
         let lines = match progress.dialect {
             Dialect::One => &self.subscription_lines,
@@ -420,19 +425,19 @@ impl ClientSubscriptions {
         lines.copy_to(progress.known, out);
     }
 
-    /// Discards the lines about the latest changes.
+    /// Discards the encoded subscription updates.
     pub fn clear_changes(&mut self) {
         self.subject_lines.clear();
         self.subscription_lines.clear();
     }
 
-    /// Appends protocol lines to `out` for the existing entries that the route does not know yet.
-    /// Stops at about `bytes_max` bytes.
+    /// Appends the next chunk of a peer's initial subscription sync to `out`, stopping at about
+    /// `bytes_max` bytes.
     ///
-    /// All changes must have been encoded before.
+    /// Pending changes must be encoded first.
     ///
     /// # Cost
-    /// Stops at the given size. Unused entries are skipped without a charge.
+    /// Bounded by `bytes_max`. Skipping vacant entries is not charged.
     pub fn write_existing(&self, progress: &mut Progress, out: &mut Vec<u8>, bytes_max: usize) {
         let end = match progress.dialect {
             Dialect::One => self.subscriptions.end(),
@@ -465,7 +470,7 @@ impl ClientSubscriptions {
         }
     }
 
-    /// Returns the heap memory of the table in bytes, without the texts.
+    /// Returns the table's heap usage in bytes, excluding the strings its entries own.
     pub(super) fn bytes(&self) -> usize {
         self.subjects.bytes()
             + self.subject_keys.bytes()
@@ -488,7 +493,7 @@ mod tests {
     use crate::permissions::{AccessLists, Entry, Rules};
     use crate::rng::Rng;
 
-    /// Passes a change through its encoded form.
+    /// Round-trips `change` through its encoding, then applies it to `table`.
     fn apply(table: &mut ClientSubscriptions, hashes: &Hashes, change: ClientChange<'_>) {
         let mut batch = Vec::new();
         change.write(&mut batch);
@@ -498,7 +503,7 @@ mod tests {
         table.apply(hashes, read);
     }
 
-    /// What a route knows: the announced entries and their weights.
+    /// A simulated peer's view of the announced subscriptions and their counts.
     #[derive(Default, PartialEq, Eq, Debug)]
     struct Known(BTreeMap<String, String>);
 
@@ -584,8 +589,8 @@ mod tests {
         }))
     }
 
-    /// Adds and removes a few random subscriptions. `live` contains the client and the subscription
-    /// identifier of each existing one.
+    /// Adds and removes a few random subscriptions. `live` tracks the client ID and sid of each
+    /// active one.
     fn change_some(
         table: &mut ClientSubscriptions,
         hashes: &Hashes,

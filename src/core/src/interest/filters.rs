@@ -11,8 +11,7 @@ use std::sync::Arc;
 use super::subs::{Sub, SubId};
 use crate::permissions::DeliveryFilter;
 
-/// Permission filters of the subscriptions, which withhold messages that their user may not
-/// receive.
+/// Per-subscription filters that block messages the subscriber is not permitted to receive.
 #[derive(Debug, Default)]
 pub(super) struct Filters {
     filters: BTreeMap<SubId, Arc<DeliveryFilter>>,

@@ -8,17 +8,17 @@ use std::hash::{BuildHasher, Hasher};
 
 use ahash::RandomState;
 
-/// Hash functions that use the secret key of one interest table.
+/// Keyed hash functions for a subscription table.
 #[derive(Clone, Debug)]
 pub(super) struct Hashes {
     state: RandomState,
-    /// Odd multiplier for the hashes of trie nodes, see [`Hashes::child`].
+    /// Odd multiplier used to hash trie nodes. See [`Hashes::child`].
     child_key: u64,
 }
 
 impl Hashes {
-    /// Derives the secret hash key from `seed`, which must be random in a server. Simulations use a
-    /// fixed seed.
+    /// Derives the secret hash key from `seed`. The seed must be random in production; simulations
+    /// use a fixed one.
     pub(super) fn new(seed: u64) -> Self {
         let mut state = seed;
         let mut next = || {
@@ -35,7 +35,7 @@ impl Hashes {
         }
     }
 
-    /// Returns the 64-bit hash of a text.
+    /// Returns the 64-bit hash of `text`.
     #[inline]
     pub(super) fn text(&self, text: &[u8]) -> u64 {
         let mut hasher = self.state.build_hasher();
@@ -43,16 +43,15 @@ impl Hashes {
         hasher.finish()
     }
 
-    /// Returns the 32-bit hash of a text. It is never 0, because some fields use 0 for "no text".
+    /// Returns a nonzero 32-bit hash of `text`, so that callers can use 0 to mean "none".
     #[inline]
     pub(super) fn text_nonzero(&self, text: &[u8]) -> u32 {
         fold(self.text(text)) | 1
     }
 
-    /// Returns the hash that finds a subscription: of its connection key, its sid and its optional
-    /// queue group.
+    /// Hashes a subscription's lookup key: its connection, sid and optional queue group.
     ///
-    /// For the interest of another shard, the subject takes the place of the sid.
+    /// For subscriptions on other shards, pass the subject in place of the sid.
     #[inline]
     pub(super) fn sid(&self, conn: u32, sid: &[u8], queue: &[u8]) -> u32 {
         let mut hasher = self.state.build_hasher();
@@ -73,7 +72,7 @@ impl Hashes {
         hasher.finish()
     }
 
-    /// Returns the hash of a trie node, from its parent node and the hash of its token.
+    /// Computes a trie node's hash from its parent's ID and its token's hash.
     #[inline]
     pub(super) fn child(&self, node: u32, token: u64) -> u32 {
         let mixed =
@@ -88,8 +87,8 @@ pub(super) fn fold(hash: u64) -> u32 {
     (hash ^ (hash >> 32)) as u32
 }
 
-/// Expands a stored 32-bit hash to 64 bits. A hash table uses the lowest bits for the position and
-/// the highest seven as a tag.
+/// Expands a stored 32-bit hash to 64 bits. Both halves are filled because the hash table takes the
+/// bucket from the low bits and a tag from the top seven.
 #[inline]
 pub(super) fn spread(hash: u32) -> u64 {
     u64::from(hash) << 32 | u64::from(hash)

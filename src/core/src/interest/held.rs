@@ -12,30 +12,30 @@ use super::match_set::MatchSet;
 use super::split_table::{Hashed, SplitTable};
 use super::subs::SubId;
 
-/// Match result that does not change until it is released. See
+/// Snapshot of a message's receivers that stays valid until released. See
 /// [`Interest::hold`](super::Interest::hold).
 #[derive(Debug)]
 pub struct HeldMatch {
     pub(super) set: Arc<MatchSet>,
-    /// Value of [`Removals::count`] when the match result was taken.
+    /// Value of [`Removals::count`] when this snapshot was taken.
     since: u64,
-    /// Number of subscriptions that had ever been added when the match result was taken.
+    /// Total number of subscriptions added before this snapshot was taken.
     pub(super) inserts: u64,
 }
 
 impl HeldMatch {
-    /// Returns the receivers.
+    /// Returns the message receivers captured in this snapshot.
     #[inline]
     pub fn set(&self) -> &MatchSet {
         &self.set
     }
 }
 
-/// Last removal of a subscription with a certain id.
+/// Records when a subscription ID was last removed.
 #[derive(Debug)]
 struct Removal {
     sub: SubId,
-    /// Value of [`Removals::count`] before the removal.
+    /// Sequence number of this removal, taken from [`Removals::count`].
     at: u64,
 }
 
@@ -45,10 +45,11 @@ impl Hashed for Removal {
     }
 }
 
-/// Removals of subscriptions while match results are held.
+/// Tracks subscriptions removed while deliveries are in progress, so that those deliveries can skip
+/// them.
 #[derive(Debug, Default)]
 pub(super) struct Removals {
-    /// Number of match results that are held.
+    /// Number of match results currently held by unfinished deliveries.
     held: usize,
     /// Number of removals recorded so far.
     count: u64,
@@ -75,7 +76,8 @@ impl Removals {
         }
     }
 
-    /// Records the removal of a subscription, if a match result is held.
+    /// Records the removal of a subscription. Does nothing unless an unfinished delivery holds a
+    /// match result.
     #[inline]
     pub(super) fn record(&mut self, sub: SubId) {
         if self.held > 0 {
@@ -92,8 +94,7 @@ impl Removals {
         self.count += 1;
     }
 
-    /// Returns whether the subscription `sub` has been removed since the match result `held` was
-    /// taken.
+    /// Returns whether `sub` has been removed since the snapshot `held` was taken.
     #[inline]
     pub(super) fn has_left(&self, held: &HeldMatch, sub: SubId) -> bool {
         let is_it = |removal: &Removal| removal.sub == sub && removal.at >= held.since;

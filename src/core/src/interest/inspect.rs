@@ -10,30 +10,29 @@ use super::subs::{NOT_IN_TRIE, SubId};
 use crate::meter::Meter;
 use crate::subject;
 
-/// Maximum number of subscription IDs that [`Interest::page`] checks in one call. This limits the
-/// duration of a call if few IDs are in use.
+/// Maximum number of subscription IDs that [`Interest::page`] scans per call. Keeps calls short
+/// when the table is sparse.
 const PAGE_SCAN_MAX: u32 = 64 * 1024;
 
-/// Heap memory of an interest table in bytes, by purpose. Returned by [`Interest::memory`].
+/// Breakdown of a subscription table's heap usage, in bytes. Returned by [`Interest::memory`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct InterestMemory {
-    /// Memory for subscription records and their texts, in bytes.
+    /// Bytes used by subscription records and their strings.
     pub subscriptions: usize,
-    /// Memory for the table that finds subscriptions by connection and sid, in bytes.
+    /// Bytes used by the index of subscriptions by connection and sid.
     pub sids: usize,
-    /// Memory for the index of subjects without wildcards, and for lists of subscriptions with the
-    /// same subject, in bytes.
+    /// Bytes used by the literal subject index and the per-subject subscription lists.
     pub literals: usize,
-    /// Memory for the index of subjects with wildcards, in bytes.
+    /// Bytes used by the wildcard subject index.
     pub trie: usize,
-    /// Memory for exchanging subscriptions with the other shards (threads), in bytes. Records of
-    /// wildcard subjects and queue groups are included in `subscriptions` instead.
+    /// Bytes used to share subscriptions with other shards (threads). Wildcard and queue group
+    /// records count toward `subscriptions` instead.
     pub shared: usize,
-    /// Memory for cached match results and the data that keeps them current, in bytes.
+    /// Bytes used by the match cache and its bookkeeping.
     pub cache: usize,
 }
 
-/// Statistics of the subscriptions of one shard, as shown in `/subsz`.
+/// Subscription statistics for one shard, as reported by `/subsz`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct InterestStats {
     /// Number of current subscriptions.
@@ -44,9 +43,9 @@ pub struct InterestStats {
     pub inserts: u64,
     /// Number of subscriptions ever removed.
     pub removes: u64,
-    /// Number of subject matches, except those answered by the last result of the same connection.
+    /// Number of subject lookups, excluding those that reused the connection's previous result.
     pub matches: u64,
-    /// Number of subject matches answered by the cache.
+    /// Number of subject lookups served from the cache.
     pub cache_hits: u64,
     /// Largest number of receivers in a cached match result. A queue group counts as one.
     pub fanout_max: u64,
@@ -55,7 +54,7 @@ pub struct InterestStats {
 }
 
 impl Interest {
-    /// Returns the statistics of the interest table for the monitoring page `/subsz`.
+    /// Returns subscription statistics for the `/subsz` endpoint.
     ///
     /// # Cost
     /// Visits all cached match results.
@@ -73,10 +72,10 @@ impl Interest {
         }
     }
 
-    /// Returns up to `limit` subscriptions, starting at index `from`. The second value is the start
-    /// of the next page, or `None` after the last page.
+    /// Returns up to `limit` subscriptions starting at index `from`, along with the start index of
+    /// the next page, if any.
     ///
-    /// A page can have fewer subscriptions, or none, even if there is a next page.
+    /// A page may be short or empty even when more pages follow.
     ///
     /// # Cost
     /// Visits at most `PAGE_SCAN_MAX` records.
@@ -91,13 +90,13 @@ impl Interest {
         (page, (index < self.subs.id_end()).then_some(index))
     }
 
-    /// Returns whether a record is a subscription of this shard. Other records represent
-    /// subscriptions on another shard.
+    /// Returns whether `id` refers to a live subscription on this shard, as opposed to one mirrored
+    /// from another shard.
     pub(super) fn is_own(&self, id: SubId) -> bool {
         self.subs.is_live(id) && self.subs[id].is_local()
     }
 
-    /// Returns the heap memory of the interest table in bytes, by purpose.
+    /// Returns a breakdown of the table's heap usage, in bytes.
     ///
     /// # Cost
     /// Visits all subscriptions.
@@ -115,11 +114,11 @@ impl Interest {
         }
     }
 
-    /// Panics if the parts of the interest table contradict each other.
+    /// Panics if the subscription table is internally inconsistent.
     ///
     /// # Cost
-    /// Rebuilds every cached match result and takes quadratic time. Use this only in debug builds
-    /// and in tests with small tables.
+    /// Rebuilds every cached match result and takes quadratic time. Use only in debug builds and in
+    /// tests with small tables.
     pub fn check_invariants(&self) {
         self.subs.check_invariants();
         self.lists.check_invariants();

@@ -9,15 +9,14 @@
 use super::arena::Arena;
 use super::subs::{SubId, Subs};
 
-/// Reference to a list of subscriptions with the same subject. A list with a single member is
-/// stored in the reference itself.
+/// Handle to a list of subscriptions that share a subject. A single-element list is stored inline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SubList(SubId);
 
 /// Bit that is set in a [`SubList`] with more than one member. The other bits are then the index of
 /// a vector in [`SubLists`].
 const LIST_BIT: u32 = 1 << 31;
-/// Maximum capacity of a subscription list that is not worth shrinking.
+/// Capacity at or below which a subscription list is never shrunk.
 const CAPACITY_KEPT: usize = 16;
 
 impl SubList {
@@ -32,7 +31,7 @@ impl SubList {
     }
 }
 
-/// Storage for all lists of subscriptions with the same subject that have more than one member.
+/// Backing storage for per-subject subscription lists with two or more elements.
 #[derive(Debug, Default)]
 pub(super) struct SubLists {
     vecs: Arena<Vec<SubId>>,
@@ -49,7 +48,7 @@ impl SubLists {
         }
     }
 
-    /// Returns one subscription of a list. The list must not be empty.
+    /// Returns the first subscription in a non-empty list.
     #[inline]
     pub(super) fn first(&self, entry: SubList) -> SubId {
         entry.list().map_or(entry.0, |list| self.vecs[list][0])
@@ -108,8 +107,8 @@ impl SubLists {
         self.vecs.bytes() + slots * size_of::<SubId>()
     }
 
-    /// Returns the number of subscriptions in a list. Panics if one of them does not store its own
-    /// index in the list.
+    /// Returns the length of a subscription list, panicking if any element's stored position is
+    /// wrong.
     pub(super) fn check_entry(&self, entry: SubList, trie_node: u32, subs: &Subs) -> usize {
         let members = self.members(&entry);
         for (list_index, &id) in members.iter().enumerate() {

@@ -20,14 +20,14 @@ impl Hashed for Bucket {
     }
 }
 
-/// Index that finds subscriptions without wildcards by their subject.
+/// Index of non-wildcard subscriptions, keyed by subject.
 #[derive(Debug, Default)]
 pub(super) struct Literals {
     table: SplitTable<Bucket>,
 }
 
 impl Literals {
-    /// Returns the subscriptions to exactly this `subject`. `hash` is the hash of the subject.
+    /// Looks up the subscriptions that match `subject` exactly, using its precomputed `hash`.
     pub(super) fn find(&self, hash: u32, subject: &[u8], lists: &SubLists, subs: &Subs) -> SubList {
         self.table
             .find(spread(hash), |bucket| {
@@ -56,8 +56,8 @@ impl Literals {
         }
     }
 
-    /// Removes a subscription from the index. Its record has already been freed. `list_index` is
-    /// its index in the list of subscriptions with the same subject.
+    /// Removes an already freed subscription from the index. `list_index` is its position in the
+    /// subject's subscription list.
     pub(super) fn remove(
         &mut self,
         hash: u32,

@@ -19,17 +19,18 @@ use crate::meter::{
 use crate::permissions::DeliveryFilter;
 use crate::shard_set::ShardSet;
 
-/// Start of the protocol line that delivers a message with headers. Without the first byte it is
-/// the start of a line for a message without headers.
+/// Protocol verb for delivering a message with headers. Skipping the first byte gives `MSG `, the
+/// verb for a message without headers.
 const VERB: &[u8] = b"HMSG ";
-/// Length in bytes from which a subject is stored only once for all members of queue groups.
-/// Shorter ones are stored with each member, so that a delivery copies fewer pieces.
+/// Length in bytes at which a subject is stored once and shared by all queue group members.
+///
+/// Shorter subjects are duplicated per member, so that a delivery needs fewer copies.
 const LONG_SUBJECT_BYTES: u32 = 128;
-/// Size in bytes of the text of a match result from which a long subject is no longer stored with
-/// each receiver outside queue groups.
+/// Buffer size in bytes at which a match result stops duplicating a long subject for each non-queue
+/// subscriber.
 const REPEATED_TEXT_BYTES_MAX: usize = 256 * 1024;
-/// Maximum number of queue groups in a match result that are searched one by one. With more groups,
-/// a hash index is used.
+/// Maximum number of queue groups to search linearly. Match results with more groups use a hash
+/// index.
 const GROUPS_SEARCHED_MAX: usize = 8;
 /// Maximum number of queue group member lists that are kept for reuse by the next match.
 const SPARE_LISTS_MAX: usize = 64;
@@ -38,12 +39,12 @@ const SPARE_LIST_CAPACITY_MAX: usize = 64;
 /// Maximum capacity of a queue group index that is kept for reuse.
 const SPARE_INDEX_CAPACITY_MAX: usize = 4096;
 
-/// Subscription of this shard that receives a message.
+/// Local subscription to which a message is delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Target {
     /// ID of the subscription.
     pub sub: SubId,
-    /// Connection of the subscription.
+    /// Connection that owns the subscription.
     pub conn: ConnKey,
     prefix_start: u32,
     prefix_len: u32,
@@ -51,8 +52,9 @@ pub struct Target {
 
 const _: () = assert!(size_of::<Target>() == 16);
 
-/// Queue group in which one member receives the published message. The members may have subscribed
-/// with different patterns.
+/// Queue group that matches a published subject.
+///
+/// Each message goes to one member. Members may have subscribed with different patterns.
 #[derive(Clone, Debug)]
 pub struct Group {
     /// Members of the queue group on this shard.
@@ -68,7 +70,7 @@ pub struct Group {
 }
 
 impl Group {
-    /// Returns the hash of the name as subscriptions store it.
+    /// Returns the group name's hash in the 32-bit form that subscription records use.
     fn queue_hash(&self) -> u32 {
         fold(self.name_hash) | 1
     }
@@ -82,11 +84,11 @@ impl Group {
         self.remote_weight = weights.fold(0, u32::saturating_add);
     }
 
-    /// Returns the shard (thread) of a queue group member on another shard. `pick` is the number of
-    /// the member, starting at 0. Members on the shards in `tried` are skipped.
+    /// Returns the shard (thread) hosting the remote group member at zero-based index `pick`,
+    /// ignoring the shards in `tried`.
     ///
     /// # Cost
-    /// Linear in the length of `remote`. The caller charges for this.
+    /// Linear in the length of `remote`, charged by the caller.
     pub(crate) fn pick_remote(&self, mut pick: usize, tried: ShardSet) -> Option<u16> {
         for remote in self.untried(tried) {
             let weight = remote.weight as usize;
@@ -109,15 +111,15 @@ impl Group {
 /// Members of a queue group on another shard (thread) that subscribed with the same subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemoteMembers {
-    /// Number of the shard on which the members are.
+    /// Index of the shard that hosts these queue group members.
     pub shard: u16,
-    /// Number of these members.
+    /// Number of queue group members that this entry represents.
     pub weight: u32,
     sub: SubId,
 }
 
-/// Entry in the index of queue groups. It contains the hash of the name, so that the index can grow
-/// without reading the groups.
+/// Entry in the queue group index. Caches the name's hash so that the index can grow without
+/// reading the groups.
 #[derive(Clone, Copy, Debug)]
 struct GroupKey {
     queue_hash: u32,
@@ -133,24 +135,23 @@ impl GroupKey {
 /// Receivers of the messages published to one subject.
 #[derive(Clone, Debug, Default)]
 pub struct MatchSet {
-    /// Subscriptions of this shard without a queue group. Each receives the message.
+    /// Local non-queue subscriptions, all of which receive the message.
     pub plain: MeteredVec<Target>,
-    /// Matching queue groups with at least one member. Each name occurs once.
+    /// Matching queue groups. Each is non-empty and has a unique name.
     pub groups: MeteredVec<Group>,
     /// Index of `groups` by name. Empty until there are more than [`GROUPS_SEARCHED_MAX`].
     group_index: HashTable<GroupKey>,
-    /// Hash functions of the interest table. `None` if the match result was never built.
+    /// The subscription table's hash functions, or `None` until this result is first built.
     hashes: Option<Hashes>,
-    /// Buffer for the start of each delivery line and for the queue group names. It begins with
-    /// `HMSG <subject> `.
+    /// Buffer holding each receiver's protocol line prefix and the queue group names.
     ///
-    /// The first delivery line starts at offset 0. The subject to compare and the line to send are
-    /// then adjacent in memory.
+    /// It begins with `HMSG <subject> `, which doubles as the start of the first prefix. This keeps
+    /// the subject to compare and the line to send together in memory.
     text: Vec<u8>,
     subject_len: u32,
-    /// Length in bytes of the longest sid that a receiver has had.
+    /// Length in bytes of the longest subscription ID (sid) added so far.
     sid_len_max: u32,
-    /// Whether the prefix of a receiver outside queue groups may lack the subject, see
+    /// Whether any non-queue receiver's stored line prefix may omit the subject. See
     /// [`start_before`](Self::start_before).
     has_short_prefixes: bool,
     /// Number of bytes in `text` that are no longer used.
@@ -159,26 +160,26 @@ pub struct MatchSet {
     members: u32,
     /// Keyed hash of the published subject.
     pub(super) hash: u64,
-    /// Other shards with subscriptions to exactly this subject, outside of queue groups.
+    /// Other shards that have non-queue subscriptions to this exact subject.
     literal_shards: ShardSet,
-    /// Matching wildcard subscriptions on other shards, outside of queue groups.
+    /// Matching wildcard subscriptions on other shards, excluding queue subscriptions.
     remote_patterns: Vec<(SubId, u16)>,
-    /// Other shards with matching subscriptions outside of queue groups.
+    /// Other shards that have matching non-queue subscriptions.
     plain_shards: ShardSet,
     /// Other shards with any matching subscription, including those in queue groups.
     shards: ShardSet,
 }
 
-/// Data of a subscription that is needed to add it to a [`MatchSet`].
+/// Borrowed view of a subscription, with the fields needed to add it to a [`MatchSet`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Receiver<'a> {
     pub(super) sub: SubId,
     pub(super) holder: Holder,
     pub(super) sid: &'a [u8],
     pub(super) queue: &'a [u8],
-    /// Keyed hash of the queue group name, or 0 without a queue group.
+    /// Keyed hash of the queue group name, or 0 for a non-queue subscription.
     pub(super) queue_hash: u32,
-    /// Permission filter of the subscription, which withholds some messages.
+    /// Filter that blocks messages the subscriber is not permitted to receive.
     pub(super) filter: Option<&'a Arc<DeliveryFilter>>,
 }
 
@@ -201,7 +202,7 @@ impl<'a> Receiver<'a> {
     }
 }
 
-/// Memory that is reused when match results are built.
+/// Scratch buffers reused when building match results.
 #[derive(Debug, Default)]
 pub(super) struct BuildBuffers {
     lists: Vec<MeteredVec<Target>>,
@@ -214,8 +215,8 @@ impl MatchSet {
         self.plain.is_empty() && self.groups.is_empty() && self.shards.is_empty()
     }
 
-    /// Returns the only receiver of the published message, if it is on this shard and not in a
-    /// queue group.
+    /// Returns the message's receiver if there is exactly one and it is a local non-queue
+    /// subscription.
     #[inline]
     pub fn only_local_target(&self) -> Option<&Target> {
         let target = self.plain.only();
@@ -223,8 +224,10 @@ impl MatchSet {
         target.filter(|_| is_simple && !self.has_short_prefixes)
     }
 
-    /// Returns whether the receivers outside queue groups need
-    /// [`start_before`](Self::start_before). The fast paths of a delivery do not support this.
+    /// Returns whether any non-queue receiver's stored line prefix may omit the subject.
+    ///
+    /// Such a prefix must be completed with [`start_before`](Self::start_before), which the
+    /// delivery fast paths do not support.
     #[inline]
     pub fn has_short_prefixes(&self) -> bool {
         self.has_short_prefixes
@@ -244,7 +247,7 @@ impl MatchSet {
         self.members as usize
     }
 
-    /// Returns the other shards (threads) with matching subscriptions outside of queue groups.
+    /// Returns the other shards (threads) that have matching non-queue subscriptions.
     #[inline]
     pub fn plain_shards(&self) -> ShardSet {
         self.plain_shards
@@ -264,7 +267,7 @@ impl MatchSet {
         Some(&self.groups[at])
     }
 
-    /// Returns the matching queue group whose name has this hash, see [`Group::name_hash`].
+    /// Looks up a matching queue group by its [`Group::name_hash`].
     pub fn group_with_hash(&self, name_hash: u64) -> Option<&Group> {
         self.group_position(name_hash).map(|at| &self.groups[at])
     }
@@ -274,11 +277,11 @@ impl MatchSet {
         self.find_group(fold(name_hash) | 1, |group| group.name_hash == name_hash)
     }
 
-    /// Returns the index of the queue group that satisfies a condition. `queue_hash` is the hash of
-    /// its name.
+    /// Returns the index of the queue group whose name hashes to `queue_hash` and that satisfies
+    /// `is_wanted`.
     ///
     /// # Cost
-    /// Uses a hash index, or visits at most [`GROUPS_SEARCHED_MAX`] groups.
+    /// One hash lookup, or a scan of at most [`GROUPS_SEARCHED_MAX`] groups.
     fn find_group(&self, queue_hash: u32, is_wanted: impl Fn(&Group) -> bool) -> Option<usize> {
         let is_it = |group: &Group| group.queue_hash() == queue_hash && is_wanted(group);
         if self.group_index.is_empty() {
@@ -321,16 +324,20 @@ impl MatchSet {
         self.shards = shards;
     }
 
-    /// Returns the start of the protocol line that delivers the message to `target`. It is `HMSG
-    /// <subject> <sid> `, and without the first byte `MSG <subject> <sid> `. See also
+    /// Returns the protocol line prefix for `target`: `HMSG <subject> <sid> `.
+    ///
+    /// Skip the first byte to get the `MSG` form. For long subjects, see
     /// [`start_before`](Self::start_before).
     #[inline]
     pub fn prefix(&self, target: &Target) -> &[u8] {
         &self.text[target.prefix_start as usize..][..target.prefix_len as usize]
     }
 
-    /// Returns `HMSG <subject> ` if the [`prefix`](Self::prefix) of a receiver is only `<sid> `.
-    /// Otherwise returns an empty slice. Such short prefixes save memory if the subject is long.
+    /// Returns the part of the protocol line that must be written before `target`'s
+    /// [`prefix`](Self::prefix).
+    ///
+    /// This is usually empty. It is `HMSG <subject> ` when the prefix was shortened to `<sid> ` to
+    /// save memory on a long subject.
     #[inline]
     pub fn start_before(&self, target: &Target) -> &[u8] {
         if target.prefix_len > self.subject_len {
@@ -341,8 +348,7 @@ impl MatchSet {
             .unwrap_or_default()
     }
 
-    /// Returns the approximate length in bytes of the longest `MSG <subject> <sid> `, which is the
-    /// start of a delivery line.
+    /// Returns the approximate length in bytes of the longest `MSG <subject> <sid> ` prefix.
     #[inline]
     pub fn prefix_len(&self) -> usize {
         VERB.len() + self.subject_len as usize + self.sid_len_max as usize
@@ -367,8 +373,8 @@ impl MatchSet {
         self.subject_len as usize == subject.len() && bytes_equal(subject, self.subject())
     }
 
-    /// Returns the number of receivers on this shard: the subscriptions outside of queue groups,
-    /// plus the number of queue groups.
+    /// Returns the number of receivers, counting each local non-queue subscription and each queue
+    /// group once.
     pub fn receivers(&self) -> usize {
         self.plain.len() + self.groups.len()
     }
@@ -378,7 +384,7 @@ impl MatchSet {
         self.plain.len() + self.remote_patterns.len() + self.members as usize
     }
 
-    /// Returns the approximate heap memory of the match result in bytes.
+    /// Returns the approximate heap usage of this match result, in bytes.
     pub fn bytes(&self) -> usize {
         (self.plain.capacity() + self.members as usize + self.remote_patterns.capacity())
             * size_of::<Target>()
@@ -393,7 +399,7 @@ impl MatchSet {
         self.garbage as usize > 256 + self.text.len() / 2
     }
 
-    /// Starts to build the match result for `subject`, and reuses the memory of the previous one.
+    /// Starts building the match result for `subject`, reusing existing allocations.
     pub(super) fn begin(
         &mut self,
         subject: &[u8],
@@ -531,7 +537,7 @@ impl MatchSet {
         self.garbage += self.groups.swap_remove(at).name_len;
     }
 
-    /// Adds a wildcard subscription of another shard (thread), outside of queue groups.
+    /// Adds a non-queue wildcard subscription from another shard (thread).
     fn add_pattern(&mut self, receiver: &Receiver<'_>, shard: u16) {
         self.remote_patterns.push((receiver.sub, shard));
         self.plain_shards.insert(shard);
@@ -571,7 +577,7 @@ impl MatchSet {
         self.update_shards(meter);
     }
 
-    /// Removes a receiver from a match result. A queue group is removed with its last member.
+    /// Removes a receiver from the match result, dropping its queue group if that becomes empty.
     pub(super) fn remove(&mut self, receiver: &Receiver<'_>, meter: &mut Meter) {
         let is_it = |target: &Target| target.sub == receiver.sub;
         if let Holder::Shard { .. } = receiver.holder {
@@ -598,7 +604,7 @@ impl MatchSet {
         }
     }
 
-    /// Removes the receivers for which `is_kept` is false.
+    /// Retains only the receivers for which `is_kept` returns `true`.
     pub(super) fn retain(&mut self, is_kept: impl Fn(SubId) -> bool, meter: &mut Meter) {
         let mut garbage = 0;
         let mut is_target_kept = |target: &Target| {
@@ -625,11 +631,10 @@ impl MatchSet {
         self.update_shards(meter);
     }
 
-    /// Writes the start of the protocol line that delivers messages to a receiver. Returns `None`
-    /// if the text of the match result would exceed 4 GiB.
+    /// Appends a receiver's protocol line prefix to the text buffer.
     ///
-    /// The receiver then gets no messages. The copies of a single message would need more than 4
-    /// GiB, too.
+    /// Returns `None` if the buffer would exceed 4 GiB, in which case the receiver gets no
+    /// messages. At that size, fanning out even one message would take over 4 GiB.
     fn add_prefix(&mut self, receiver: &Receiver<'_>, conn: ConnKey) -> Option<Target> {
         let shared = VERB.len() + self.subject_len as usize + 1;
         let grown = self.text.len() + shared + receiver.sid.len() + 1 + receiver.queue.len();
@@ -675,7 +680,7 @@ impl MatchSet {
         self.text.extend_from_slice(receiver.queue);
     }
 
-    /// Frees excess memory of an unusually large match result.
+    /// Releases excess buffer capacity.
     pub(super) fn shrink(&mut self, meter: &mut Meter) {
         if self.text.capacity() > 2 * self.text.len() + 256 {
             self.text.shrink_to_fit();
@@ -696,8 +701,8 @@ impl MatchSet {
         }
     }
 
-    /// Returns all data that affects a delivery, in an order that is the same for equal match
-    /// results. The group name is empty for subscriptions without a queue group.
+    /// Returns all receivers in a canonical order, so that match results can be compared. Non-queue
+    /// subscriptions have an empty group name.
     pub(super) fn receivers_sorted(&self) -> Vec<(Vec<u8>, Holder, SubId, Vec<u8>)> {
         let line = |name: &[u8], target: &Target| {
             let prefix = [self.start_before(target), self.prefix(target)].concat();

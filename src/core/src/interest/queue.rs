@@ -13,7 +13,7 @@ const CAPACITY_KEPT: usize = 64;
 pub(super) struct ChunkedQueue<T> {
     /// Chunks of queue entries. All except the last one are full.
     chunks: VecDeque<Vec<T>>,
-    /// Number of entries that were already removed from the first chunk of the queue.
+    /// Number of entries already popped from the first chunk.
     taken: usize,
 }
 
@@ -58,7 +58,7 @@ impl<T: Copy> ChunkedQueue<T> {
         Some(entry)
     }
 
-    /// Returns the heap memory of the queue in bytes.
+    /// Returns the queue's heap usage in bytes.
     pub(super) fn bytes(&self) -> usize {
         let entries: usize = self.chunks.iter().map(Vec::capacity).sum();
         entries * size_of::<T>() + self.chunks.capacity() * size_of::<Vec<T>>()

@@ -3,14 +3,14 @@
 
 /// Number of rows in the set of recent subjects. The hash of a subject selects its row.
 const ROWS: usize = 1024;
-/// Maximum number of recent subjects in a row of the set. The newest comes first.
+/// Number of subjects that each hash table row remembers, newest first.
 ///
-/// With one subject per row, two subjects that are published alternately could keep each other out
-/// of the cache forever. This affected 3 of 10 subjects in a measurement with 3000 subjects.
+/// With only one per row, two alternating subjects could keep each other out of the cache forever.
+/// This affected 30% of subjects in a test with 3000.
 const TAGS_PER_ROW: usize = 8;
 
-/// Set of recently published subjects. It holds about `ROWS * TAGS_PER_ROW` of them, with 16 bits
-/// each.
+/// Approximate set of recently published subjects, stored as up to `ROWS * TAGS_PER_ROW` 16-bit
+/// tags.
 #[derive(Debug)]
 pub(super) struct RecentSubjects {
     rows: Box<[[u16; TAGS_PER_ROW]]>,
@@ -23,8 +23,8 @@ impl RecentSubjects {
         }
     }
 
-    /// Adds a subject to the recent ones, and returns whether it was already there. Similar hashes
-    /// can cause false positives.
+    /// Inserts a subject's hash and returns whether it was already present. False positives are
+    /// possible.
     pub(super) fn check_and_insert(&mut self, hash: u64) -> bool {
         let tag = (hash >> 48) as u16;
         let row = &mut self.rows[hash as usize % ROWS];

@@ -26,19 +26,20 @@ impl Hashed for Literal {
     }
 }
 
-/// Subscriptions of the other shards (threads), as far as they are known here.
+/// This shard's view of the subscriptions on other shards (threads).
 #[derive(Debug, Default)]
 pub(super) struct RemoteInterest {
     literals: SplitTable<Literal>,
-    /// Records of the other shards' wildcard subjects and queue groups, by shard and text.
+    /// Index of other shards' wildcard and queue subscriptions, keyed by shard, subject and queue
+    /// group.
     texts: SplitTable<SidKey>,
-    /// List of the records that belong to each shard.
+    /// Subscription records mirrored from other shards, with one list per shard.
     shards: Vec<ConnSubs>,
 }
 
 impl RemoteInterest {
-    /// Returns the shards (threads) that subscribe to exactly the subject with this hash, outside
-    /// of queue groups.
+    /// Returns the shards (threads) that have a non-queue subscription to the literal subject with
+    /// this hash.
     #[inline]
     pub(super) fn literal(&self, hash: u64) -> ShardSet {
         if self.literals.len() == 0 {
@@ -50,7 +51,7 @@ impl RemoteInterest {
             .map_or(ShardSet::NONE, |literal| literal.shards)
     }
 
-    /// Returns the number of subjects without wildcards to which other shards subscribe.
+    /// Returns the number of literal subjects that other shards subscribe to.
     pub(super) fn literals(&self) -> usize {
         self.literals.len()
     }
@@ -72,8 +73,9 @@ impl RemoteInterest {
 }
 
 impl Interest {
-    /// Applies subscription changes that were sent by shard `from`. Other shards never send a
-    /// malformed batch. If one occurs, the rest of the batch is ignored.
+    /// Applies a batch of subscription changes from shard `from`.
+    ///
+    /// Decoding stops at the first malformed record, which should never occur.
     // The caller checks for new batches in every turn. Inlining this function would make the caller
     // too large to be inlined.
     #[inline(never)]

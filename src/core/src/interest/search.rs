@@ -24,16 +24,16 @@ use super::{Interest, MatchHint, MatchRef};
 use crate::meter::{MATCH_WORK, Meter, comparison_work, count_steps};
 use crate::subject;
 
-/// Number of subscriptions that are added to a match result before the work limit is checked.
-/// Longer lists are added after the search through the trie.
+/// Number of subscriptions added to a match result between work limit checks. Longer subscription
+/// lists are deferred until the trie walk is done.
 const SUBS_PER_STEP: usize = 256;
 
-/// Id of a suspended search. Pass it to [`Interest::continue_search`] until the search is finished,
-/// or to [`Interest::cancel_search`].
+/// Handle to a suspended subscriber search. Pass it to [`Interest::continue_search`] to resume or
+/// to [`Interest::cancel_search`] to cancel.
 #[derive(Debug)]
 pub struct SearchId(u32);
 
-/// Subscription that was added while a search was suspended, and still exists.
+/// Live subscription that was added while a search was suspended.
 #[derive(Debug)]
 struct Change {
     sub: SubId,
@@ -46,7 +46,7 @@ impl Hashed for Change {
     }
 }
 
-/// Set of subscriptions, with one bit for each id.
+/// Bitset of subscription IDs.
 #[derive(Debug, Default)]
 struct SubSet {
     words: Vec<u64>,
@@ -65,7 +65,7 @@ impl SubSet {
     }
 }
 
-/// Search that continues later.
+/// Saved state of a subscriber search that was suspended on reaching its work limit.
 #[derive(Debug)]
 struct Search {
     subject: Box<[u8]>,
@@ -77,14 +77,14 @@ struct Search {
     lists: Vec<Vec<SubId>>,
     /// Matching subscriptions that have changed since the search was suspended.
     changed: SubSet,
-    /// Data of the changed subscriptions that still exist.
+    /// Latest state of the subscriptions that changed during the search, excluding removed ones.
     changes: SplitTable<Change>,
 }
 
-/// Suspended searches of a shard.
+/// A shard's suspended subscriber searches.
 #[derive(Debug, Default)]
 pub(super) struct Searches {
-    /// Searches by the number in their id. `None` if the number is free.
+    /// Suspended searches, indexed by ID. Free slots are `None`.
     slots: Vec<Option<Box<Search>>>,
     suspended: usize,
 }
@@ -95,7 +95,7 @@ impl Searches {
         self.suspended == 0
     }
 
-    /// Records a subscription that was added, removed or changed, in the searches that it affects.
+    /// Records a subscription change in every suspended search whose subject it matches.
     #[cold]
     pub(super) fn record(
         &mut self,
@@ -144,11 +144,11 @@ impl Searches {
 }
 
 impl Interest {
-    /// Finds the receivers of a message like [`match_subject`](Self::match_subject), with a limit
-    /// for the work.
+    /// Like [`match_subject`](Self::match_subject), but suspends the search if it takes too much
+    /// work.
     ///
     /// # Errors
-    /// Returns the id of a suspended search if the work exceeds `work_max`.
+    /// Returns the ID of the suspended search if the work exceeds `work_max`.
     #[inline]
     pub fn match_within(
         &mut self,
@@ -162,19 +162,18 @@ impl Interest {
         Ok(MatchRef { slot: hint.slot })
     }
 
-    /// Finds the receivers of a message for a caller that cannot wait. Returns `None` if the work
-    /// exceeds `work_max`.
+    /// Finds the receivers for `subject`, giving up and returning `None` if the work exceeds
+    /// `work_max`.
     pub fn try_match(&mut self, subject: &[u8], work_max: usize) -> Option<MatchRef> {
         let hint = &mut MatchHint { slot: SLOT_LAST };
         let result = self.match_within(subject, hint, work_max);
         result.map_err(|search| self.cancel_search(search)).ok()
     }
 
-    /// Returns a subscription outside queue groups with which connection `conn` receives `subject`.
-    /// `conn_subs` is the subscription list of this connection.
+    /// Finds a non-queue subscription on `conn` that matches `subject`.
     ///
-    /// If the search of all subscriptions exceeds `work_max`, only this list is searched. Other
-    /// clients therefore cannot make the call expensive.
+    /// If searching the whole table exceeds `work_max`, this falls back to scanning the
+    /// connection's own list, `conn_subs`, so other clients cannot make the call expensive.
     pub fn find_own(
         &mut self,
         conn: ConnKey,
@@ -311,8 +310,8 @@ impl Interest {
         None
     }
 
-    /// Saves an unfinished search for subscriptions, so that it can continue later. `lists` are the
-    /// matching subscriptions that have not been added to the result.
+    /// Saves an unfinished subscriber search so that it can be resumed. `lists` holds the matches
+    /// not yet added to the result.
     #[cold]
     fn suspend(&mut self, hash: u64, subject: &[u8], lists: Vec<Vec<SubId>>) -> Box<Search> {
         Box::new(Search {
@@ -326,12 +325,13 @@ impl Interest {
         })
     }
 
-    /// Continues a suspended search. When it is finished, the result is a hint with which the next
-    /// call of [`match_within`](Self::match_within) for the same subject finds the receivers at
-    /// once.
+    /// Resumes a suspended search.
+    ///
+    /// On completion, returns a hint that lets the next [`match_within`](Self::match_within) call
+    /// for the same subject return immediately.
     ///
     /// # Errors
-    /// Returns the id again if the work exceeds `work_max`.
+    /// Hands the ID back if the work exceeds `work_max`.
     pub fn continue_search(
         &mut self,
         id: SearchId,
@@ -350,14 +350,14 @@ impl Interest {
         Err(self.searches.add(search))
     }
 
-    /// Ends a suspended search without a result.
+    /// Cancels a suspended search.
     pub fn cancel_search(&mut self, id: SearchId) {
         if self.searches.remove(&id).is_some() {
             self.trie.release_nodes();
         }
     }
 
-    /// Continues a search for a while. Returns `false` if there is nothing left to do.
+    /// Advances a search by one step. Returns `false` if there is nothing left to do.
     fn search_some(&mut self, search: &mut Search, work_max: usize) -> bool {
         if let Some(list) = search.lists.last_mut() {
             let some = list.split_off(list.len().saturating_sub(SUBS_PER_STEP));
@@ -401,7 +401,7 @@ impl Interest {
         true
     }
 
-    /// Stores the result of a search in the cache, or in [`SLOT_LAST`].
+    /// Completes a search and caches its result. An uncached result is left in [`SLOT_LAST`].
     fn finish_search(&mut self, mut search: Search) -> MatchHint {
         self.trie.release_nodes();
         let meter = &mut self.meter;
@@ -433,7 +433,7 @@ mod tests {
     use super::*;
     use crate::interest::{ConnKey, ConnSubs, Inserted};
 
-    /// Interest table with the subscriptions of one connection.
+    /// Test fixture: a subscription table with a single connection.
     struct TestTable {
         interest: Interest,
         subs: ConnSubs,
@@ -456,7 +456,7 @@ mod tests {
             self.interest.remove(&mut self.subs, id);
         }
 
-        /// Returns the sids of the receivers, in sorted order.
+        /// Returns the sorted sids of the subscriptions that match `a.b`.
         fn receivers(&mut self, hint: &mut MatchHint) -> Vec<usize> {
             let found = self.interest.match_subject(b"a.b", hint);
             let (set, subs) = self.interest.matched(found);
@@ -468,7 +468,8 @@ mod tests {
         }
     }
 
-    /// Subscriptions and trie nodes change between the steps, and their ids are used again.
+    /// A suspended search stays correct when subscriptions and trie nodes change between steps and
+    /// their IDs are reused.
     #[test]
     fn suspended_search_includes_all_changes() {
         const SUBS: usize = 6000;

@@ -10,28 +10,31 @@ use crate::meter::Meter;
 
 /// Value of `Slot::applied_changes` for a match result that must be rebuilt.
 pub(super) const STALE: u64 = u64::MAX;
-/// Maximum number of removals and queue group changes that are applied to a cached match result
-/// between two uses.
+/// Maximum number of removals and queue group changes applied to a cached match result since its
+/// last use.
 ///
-/// Each of them searches the whole result, which is not worthwhile if the result is not used.
+/// Each one scans the whole result, which is wasted effort if the result is never used again.
 const PATCHES_SINCE_USE_MAX: u8 = 16;
-/// Number of wildcard subscription changes that may be compared with a subject before its match
-/// result is rebuilt instead. Each receiver in the result raises this limit by one.
+/// Base limit on the wildcard changes examined when refreshing a cached match result.
+///
+/// The limit grows by one per receiver. If it is exceeded, the result is rebuilt instead.
 const CANDIDATES_BASE: usize = 32;
-/// Work allowed per receiver for removing wildcard subscriptions from a match result. Beyond this
-/// limit, the result is rebuilt instead. Each removal searches the whole result, and a rebuild can
-/// be divided over several turns (see [`search`](super::search)).
+/// Per-receiver work budget for removing wildcard subscriptions from a cached match result.
+///
+/// Once it is spent, the result is rebuilt instead: each removal scans the whole result, whereas a
+/// rebuild can be paused (see [`search`](super::search)).
 const REMOVAL_WORK_PER_RECEIVER: usize = 8;
-/// Maximum size in bytes of a match result that is copied because it changes during a delivery.
+/// Size limit in bytes for cloning a match result that must be updated while a delivery is using
+/// it.
 const COPIED_BYTES_MAX: usize = 256 * 1024;
 
-/// Cached match result, with the state that shows whether it is current.
+/// Cache entry holding a match result and the state needed to detect staleness.
 #[derive(Debug)]
 pub(super) struct Slot {
     /// Cached match result, shared with ongoing deliveries. These deliveries keep the old result
     /// when the slot changes.
     pub(super) set: Arc<MatchSet>,
-    /// Number of wildcard subscription changes that the match result includes, or [`STALE`].
+    /// Number of wildcard subscription changes already applied to this result, or [`STALE`].
     pub(super) applied_changes: u64,
     pub(super) hash: u32,
     pub(super) fingerprints: Fingerprints,
@@ -100,7 +103,7 @@ impl Slot {
         is_current
     }
 
-    /// Updates the match result after a subscription to exactly this subject was added or removed.
+    /// Updates the match result after a non-wildcard subscription is added or removed.
     pub(super) fn patch(
         &mut self,
         subject: &[u8],
@@ -138,8 +141,9 @@ impl Slot {
     }
 }
 
-/// Returns a mutable reference to a match result. Copies the result first if a delivery still holds
-/// it. Returns `None` if the result is too large for this, and must be rebuilt in steps.
+/// Returns a mutable reference to a match result, cloning it first if a delivery is still using it.
+///
+/// Returns `None` if it is too large to clone and must be rebuilt incrementally.
 pub(super) fn writable<'a>(
     set: &'a mut Arc<MatchSet>,
     meter: &mut Meter,

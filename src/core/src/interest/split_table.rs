@@ -15,28 +15,29 @@
 
 use hashbrown::HashTable;
 
-/// Table entry that stores its own hash. The table can then grow without reading other memory.
+/// Table entry that stores its own hash, so that the table can grow without reading other memory.
 pub(super) trait Hashed {
     /// Returns the hash of the entry. It must be keyed and well distributed in all 64 bits (see
     /// [`super::hash`]).
     fn hash(&self) -> u64;
 }
 
-/// Average number of entries per part at which a [`SplitTable`] adds a part.
+/// Average number of entries per sub-table at which a [`SplitTable`] grows.
 ///
-/// A part that is not split yet has up to twice as many. Even with random variation, these fit into
-/// 2048 buckets.
+/// An unsplit sub-table holds up to twice as many, which fits in 2048 buckets even allowing for
+/// random variation.
 const ENTRIES_PER_PART: usize = 768;
-/// Average number of entries per part below which a [`SplitTable`] removes a part. It is less than
-/// half of [`ENTRIES_PER_PART`], so that the first split is not undone immediately.
-const ENTRIES_PER_PART_MIN: usize = ENTRIES_PER_PART * 3 / 8;
-/// Maximum capacity of a table part that is not worth shrinking.
-const CAPACITY_KEPT: usize = 56;
-/// Position of the lowest hash bit that selects a part of a [`SplitTable`].
+/// Average number of entries per sub-table below which a [`SplitTable`] shrinks.
 ///
-/// The bits below it select the position within the part, and the highest seven of 32 bits are a
-/// tag. Bits that also selected the part would be equal for all its entries, which would crowd in a
-/// few positions.
+/// This is less than half of [`ENTRIES_PER_PART`], so that the first split is not immediately
+/// undone.
+const ENTRIES_PER_PART_MIN: usize = ENTRIES_PER_PART * 3 / 8;
+/// Capacity at or below which a sub-table is never shrunk.
+const CAPACITY_KEPT: usize = 56;
+/// Right shift applied to a hash to select a sub-table of a [`SplitTable`].
+///
+/// A sub-table uses the lower bits to pick a bucket and the top seven of 32 as a tag. Selecting it
+/// by those same bits would cluster its entries in a few buckets.
 const PART_SHIFT: u32 = 13;
 
 /// Position of an entry in a [`SplitTable`]. Valid until the table changes.
@@ -46,19 +47,18 @@ pub(super) struct Position {
     bucket: usize,
 }
 
-/// Hash table that consists of many small tables, called *parts*. It grows and shrinks by one part
-/// at a time.
+/// Hash table made of many small sub-tables, called *parts*. It grows and shrinks one part at a
+/// time.
 #[derive(Debug)]
 pub(super) struct SplitTable<T> {
     parts: Vec<HashTable<T>>,
-    /// Mask of the hash bits that select a part of the table. Some of the selectable parts may not
-    /// exist yet.
+    /// Mask for the hash bits that select a sub-table. The masked value may refer to a sub-table
+    /// that does not exist yet.
     mask: usize,
     len: usize,
-    /// Number of entries at which the next part of the table is split.
+    /// Entry count at which the next sub-table is split.
     split_at: usize,
-    /// Number of entries below which the last part of the table is joined with the one it was split
-    /// from.
+    /// Entry count below which the most recent sub-table split is undone.
     join_below: usize,
 }
 
@@ -82,8 +82,8 @@ impl<T> SplitTable<T> {
         self.len
     }
 
-    /// Iterates over all entries of the table. The order depends only on their hashes and on
-    /// previous changes.
+    /// Iterates over all entries. The order is determined by their hashes and the history of
+    /// insertions and removals.
     pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
         self.parts.iter().flatten()
     }
@@ -121,7 +121,7 @@ impl<T> SplitTable<T> {
         self.parts[position.part].get_bucket_mut(position.bucket)
     }
 
-    /// Returns the heap memory of the table in bytes.
+    /// Returns the table's heap usage in bytes.
     pub(super) fn bytes(&self) -> usize {
         let entries: usize = self.parts.iter().map(HashTable::allocation_size).sum();
         self.parts.capacity() * size_of::<HashTable<T>>() + entries
@@ -145,14 +145,14 @@ impl<T> SplitTable<T> {
         self.join_below = parts * ENTRIES_PER_PART_MIN;
     }
 
-    /// Returns the index of the table part from which the last one was split.
+    /// Returns the index of the sub-table that the newest one was split from.
     fn split_origin(&self) -> usize {
         (self.parts.len() - 1) & (self.mask >> 1)
     }
 }
 
 impl<T: Hashed> SplitTable<T> {
-    /// Adds an entry to the table, which must not contain it yet.
+    /// Inserts an entry, which must not already be present.
     pub(super) fn insert(&mut self, entry: T) {
         self.split_if_full();
         let hash = entry.hash();
@@ -161,8 +161,8 @@ impl<T: Hashed> SplitTable<T> {
         self.len += 1;
     }
 
-    /// Returns the table entry that has this hash and satisfies `is_match`. If there is none,
-    /// `fresh` creates it.
+    /// Returns the entry that has this hash and satisfies `is_match`, inserting `fresh()` if there
+    /// is none.
     pub(super) fn find_or_insert(
         &mut self,
         hash: u64,
@@ -225,7 +225,7 @@ impl<T: Hashed> SplitTable<T> {
         }
     }
 
-    /// Splits the next part of the table in two.
+    /// Grows the table by splitting the next sub-table in two.
     #[cold]
     fn split(&mut self) {
         self.parts.push(HashTable::new());
@@ -240,7 +240,7 @@ impl<T: Hashed> SplitTable<T> {
         self.reinsert(old);
     }
 
-    /// Joins the last part of the table with the one it was split from.
+    /// Merges the newest sub-table back into the one it was split from.
     #[cold]
     fn join(&mut self) {
         let low = self.split_origin();
@@ -253,10 +253,10 @@ impl<T: Hashed> SplitTable<T> {
         }
     }
 
-    /// Moves entries into the table parts that their hashes select.
+    /// Redistributes `entries` among the sub-tables by hash.
     ///
     /// # Cost
-    /// Moves the entries of one part, see [`ENTRIES_PER_PART`].
+    /// Linear in the size of one sub-table. See [`ENTRIES_PER_PART`].
     fn reinsert(&mut self, entries: HashTable<T>) {
         for entry in entries {
             let hash = entry.hash();
@@ -269,7 +269,7 @@ impl<T: Hashed> SplitTable<T> {
         }
     }
 
-    /// Panics if a table entry is in the wrong part, or if the number of entries is wrong.
+    /// Panics if an entry is in the wrong sub-table or the entry count is incorrect.
     pub(super) fn check_invariants(&self) {
         let mut len = 0;
         for (at, part) in self.parts.iter().enumerate() {
@@ -291,8 +291,7 @@ mod tests {
     use super::*;
     use crate::interest::hash::{Hashes, fold, spread};
 
-    /// Test entry that counts how often its hash is read. The table reads the hash of each entry
-    /// that it moves.
+    /// Test entry that counts reads of its hash, to reveal how many entries the table moves.
     struct CountingEntry {
         hash: u32,
         number: u32,
@@ -306,8 +305,8 @@ mod tests {
         }
     }
 
-    /// Maximum number of table entries that a single change may move. This is the content of two
-    /// large parts.
+    /// Maximum number of entries that one insertion or removal may move, equal to two full
+    /// sub-tables.
     const MOVED_MAX: usize = 4 * ENTRIES_PER_PART;
     const MANY: u32 = 300_000;
 

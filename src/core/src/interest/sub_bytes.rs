@@ -5,23 +5,21 @@ use super::subs::{ConnSubs, NOT_IN_TRIE, Sub, SubId};
 use super::trie::SINGLE_TOKENS;
 use crate::subject;
 
-/// Approximate memory of a subscription in the tables of its shard, in bytes. It includes the
-/// allocator's overhead for the texts of the subscription.
+/// Estimated table overhead per subscription, in bytes. Includes the allocator overhead for its
+/// strings.
 const TABLE_BYTES: usize = 144;
-/// Approximate memory of a token in the trie of the subjects with wildcards, in bytes.
+/// Estimated size of one token in the wildcard trie, in bytes.
 const TOKEN_BYTES: usize = 72;
-/// Approximate trie memory per byte of a short wildcard subject, in bytes.
+/// Multiplier for estimating a short wildcard subject's trie memory from its length in bytes.
 const SHORT_SUBJECT_FACTOR: usize = 12;
-/// Length in bytes from which the tokens of a subject are counted.
+/// Subject length in bytes at which the memory estimate switches to counting tokens.
 const COUNTED_SUBJECT_BYTES: usize = 64;
 
 impl Sub {
-    /// Returns the approximate memory of the subscription in bytes, with the overhead of the
-    /// allocator.
+    /// Estimates the subscription's memory usage in bytes, including allocator overhead.
     ///
-    /// Subscriptions with similar subjects share a part of the tables. Each of them counts in full,
-    /// so that the result does not depend on other clients. The copies of the subject on other
-    /// shards do not count.
+    /// Memory shared with similar subscriptions is counted in full, so the result does not depend
+    /// on other clients. Copies of the subject on other shards are not counted.
     #[inline]
     pub fn memory_bytes(&self) -> usize {
         let bytes = TABLE_BYTES + self.text_bytes();
@@ -41,14 +39,15 @@ impl Sub {
 }
 
 impl Interest {
-    /// Returns the approximate memory of the subscriptions of all connections in bytes, except for
-    /// those with a waived charge.
+    /// Returns the estimated subscription memory charged to all connections, in bytes. Waived
+    /// charges are excluded.
     #[inline]
     pub fn charged_bytes(&self) -> usize {
         self.charged_bytes
     }
 
-    /// Charges a connection for a new subscription, which must be in all indexes.
+    /// Charges a new subscription's memory to its connection. The subscription must already be
+    /// indexed.
     #[inline]
     pub(super) fn charge(&mut self, conn_subs: &mut ConnSubs, id: SubId) {
         let bytes = self.subs[id].memory_bytes();
@@ -56,7 +55,7 @@ impl Interest {
         conn_subs.set_memory_bytes(conn_subs.memory_bytes() + bytes);
     }
 
-    /// Takes back the charge for a subscription that has been removed.
+    /// Subtracts a removed subscription's memory from its connection's total.
     #[inline]
     pub(super) fn discharge(&mut self, conn_subs: &mut ConnSubs, sub: &Sub) {
         // There is no charge left if it was waived.
@@ -65,8 +64,8 @@ impl Interest {
         conn_subs.set_memory_bytes(conn_subs.memory_bytes() - bytes);
     }
 
-    /// Takes back the charge for all subscriptions of a connection, because they will be removed
-    /// soon.
+    /// Stops counting the memory of a connection's subscriptions because they are about to be
+    /// removed.
     pub fn waive_charge(&mut self, conn_subs: &mut ConnSubs) {
         self.charged_bytes -= conn_subs.memory_bytes();
         conn_subs.set_memory_bytes(0);
@@ -77,8 +76,8 @@ impl Interest {
 mod tests {
     use crate::interest::{ConnKey, ConnSubs, Interest};
 
-    /// Returns the memory that the subscriptions of a client take, and the memory that it is
-    /// charged.
+    /// Creates many subscriptions for one client and returns their actual and estimated memory
+    /// usage.
     fn memory_of(subject: impl Fn(usize) -> String) -> (usize, usize) {
         const SUBSCRIPTIONS: usize = 20_000;
         let mut interest = Interest::new(1);

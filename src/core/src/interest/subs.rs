@@ -13,14 +13,14 @@ pub struct ConnKey(pub u32);
 /// Owner of a subscription record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Holder {
-    /// A connection of this shard.
+    /// The subscription belongs to a connection on this shard.
     Conn(ConnKey),
-    /// Another shard. The record represents all of its subscriptions with the same subject and
-    /// queue group. For a queue group, `weight` is their number.
+    /// The record stands in for all subscriptions on another shard that share a subject and queue
+    /// group. For a queue group, `weight` is the member count.
     Shard { shard: u16, weight: u32 },
 }
 
-/// ID of a subscription on its shard (thread). An ID is reused after its subscription was removed.
+/// Identifies a subscription within its shard (thread). IDs are reused after removal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SubId(pub(super) u32);
 
@@ -32,64 +32,66 @@ impl SubId {
     }
 }
 
-/// Value of a link between subscription records that means "no subscription".
+/// Sentinel index meaning "no subscription".
 const NIL: u32 = u32::MAX;
 /// Value of `Sub::trie_node` for a subscription without wildcards.
 pub(super) const NOT_IN_TRIE: u32 = u32::MAX;
 
-/// Bit of `Sub::sid_len` that marks a subscription with a permission filter. A sid is far too short
-/// to need this bit.
+/// Flag in `Sub::sid_len` marking a subscription that has a permission filter. Real sid lengths
+/// never reach this bit.
 const FILTERED_BIT: u32 = 1 << 31;
-/// Bit of `Sub::sid_len` that marks a record of another shard.
+/// Flag in `Sub::sid_len` marking a record mirrored from another shard.
 const SHARD_BIT: u32 = 1 << 30;
 
-/// Subscription of a client.
+/// A client subscription.
 ///
-/// A record takes exactly one cache line, so that counting a delivery loads only one. The texts
-/// share one allocation.
+/// The record fills exactly one cache line, so counting a delivery touches only that line. Its
+/// strings share a single allocation.
 #[derive(Debug)]
 #[repr(align(64))]
 pub struct Sub {
-    /// Subject, sid and queue group name of the subscription, without separators.
+    /// The subject, sid and queue group name, concatenated.
     text: Box<[u8]>,
-    /// Number of messages delivered to the subscription since its SUB. An UNSUB does not reset it.
+    /// Number of messages delivered since the subscription was created. Not reset by UNSUB.
     pub delivered: u64,
     /// Number of deliveries after which the subscription ends. 0 means no limit.
     pub max: u64,
-    /// Key of the connection, or number of the shard if [`SHARD_BIT`] is set. A [`Holder`] would
-    /// not fit into the cache line, so the weight of a shard is stored in `max`.
+    /// The owner's connection key, or its shard index if [`SHARD_BIT`] is set.
+    ///
+    /// A full [`Holder`] would not fit in the cache line, so a shard's member count is stored in
+    /// `max`.
     holder: u32,
-    /// Previous subscription of the same connection. The subscriptions of a connection form a ring.
+    /// Previous entry in the connection's circular list of subscriptions.
     conn_prev: u32,
-    /// Next subscription of the same connection. The subscriptions of a connection form a ring.
+    /// Next entry in the connection's circular list of subscriptions.
     conn_next: u32,
     /// Trie node of the subscription, or [`NOT_IN_TRIE`].
     pub(super) trie_node: u32,
-    /// Index in the list of subscriptions with the same subject. Unused if there is only one.
+    /// Position in the subject's subscription list. Unused if the list has only one element.
     pub(super) list_index: u32,
     subject_len: u32,
     /// Length of the subscription's sid in bytes, combined with [`FILTERED_BIT`] and
     /// [`SHARD_BIT`].
     sid_len: u32,
-    /// Keyed hash of the queue group name, or 0 without a queue group.
+    /// Keyed hash of the queue group name, or 0 for a non-queue subscription.
     queue_hash: u32,
 }
 
 const _: () = assert!(size_of::<Sub>() == 64);
 
 impl Sub {
-    /// Returns the connection of the subscription.
+    /// Returns the connection that owns the subscription.
     pub fn conn(&self) -> ConnKey {
         debug_assert!(self.is_local(), "the record belongs to another shard");
         ConnKey(self.holder)
     }
 
-    /// Returns whether the record belongs to a connection of this shard.
+    /// Returns whether the subscription belongs to a connection on this shard.
     pub(super) fn is_local(&self) -> bool {
         self.sid_len & SHARD_BIT == 0
     }
 
-    /// Returns the connection or the other shard that owns the record.
+    /// Returns the subscription's owner: either a local connection or another shard.
     pub(super) fn holder(&self) -> Holder {
         if self.is_local() {
             return Holder::Conn(ConnKey(self.holder));
@@ -104,7 +106,7 @@ impl Sub {
         &self.text[..self.subject_len as usize]
     }
 
-    /// Returns the sid, an ID that the client has chosen for the subscription.
+    /// Returns the client-assigned subscription ID (sid).
     pub fn sid(&self) -> &[u8] {
         &self.text[self.subject_len as usize..][..self.sid_bytes() as usize]
     }
@@ -140,7 +142,7 @@ impl Sub {
         self.queue_hash
     }
 
-    /// Returns the heap memory of the subscription's texts, in bytes.
+    /// Returns the combined length of the subject, sid and queue group name, in bytes.
     pub(super) fn text_bytes(&self) -> usize {
         self.text.len()
     }
@@ -163,16 +165,16 @@ impl Sub {
     }
 }
 
-/// Subscriptions of one connection, oldest first.
+/// A connection's subscriptions, oldest first.
 ///
-/// The records are linked in a ring. This struct only stores the first one and their number.
+/// This is the head of a circular linked list; the records themselves are stored elsewhere.
 #[derive(Debug)]
 pub struct ConnSubs {
     head: u32,
     len: u32,
     /// ID of the client that owns the subscriptions.
     cid: u64,
-    /// Sum of [`Sub::memory_bytes`].
+    /// Sum of [`Sub::memory_bytes`] over the connection's subscriptions.
     memory_bytes: usize,
 }
 
@@ -198,12 +200,13 @@ impl ConnSubs {
         self.cid
     }
 
-    /// Returns the number of subscriptions of the connection.
+    /// Returns the number of subscriptions on the connection.
     pub fn len(&self) -> usize {
         self.len as usize
     }
 
-    /// Returns the approximate memory of the subscriptions in bytes, see [`Sub::memory_bytes`].
+    /// Returns the estimated memory usage of the connection's subscriptions, in bytes. See
+    /// [`Sub::memory_bytes`].
     #[inline]
     pub fn memory_bytes(&self) -> usize {
         self.memory_bytes
@@ -219,13 +222,13 @@ impl ConnSubs {
         self.len == 0
     }
 
-    /// Returns the oldest subscription of the connection.
+    /// Returns the connection's oldest subscription.
     pub fn first(&self) -> Option<SubId> {
         (self.head != NIL).then_some(SubId(self.head))
     }
 }
 
-/// All subscriptions of a shard (thread).
+/// Storage for all subscription records on a shard (thread).
 #[derive(Debug, Default)]
 pub struct Subs {
     records: Arena<Sub>,
@@ -253,12 +256,12 @@ impl Subs {
         self.records.len()
     }
 
-    /// Returns an index that is higher than those of all subscriptions.
+    /// Returns an exclusive upper bound on the subscription IDs in use.
     pub(super) fn id_end(&self) -> u32 {
         self.records.end()
     }
 
-    /// Returns the heap memory of the subscription records in bytes, without their texts.
+    /// Returns the heap usage of the subscription records in bytes, excluding their strings.
     pub(super) fn record_bytes(&self) -> usize {
         self.records.bytes()
     }
@@ -271,8 +274,8 @@ impl Subs {
         self.records.iter().map(|(at, sub)| (SubId(at), sub))
     }
 
-    /// Adds a subscription record and links it to the other subscriptions of its connection. The
-    /// caller must add it to the indexes.
+    /// Creates a subscription record and appends it to its connection's list. The caller must add
+    /// it to the indexes.
     pub(super) fn insert(
         &mut self,
         holder: Holder,
@@ -338,8 +341,7 @@ impl Subs {
         }
     }
 
-    /// Links a new subscription record behind the others of its connection. `prev` is the last
-    /// record before it.
+    /// Appends a new subscription to its connection's list. `prev` is the current tail of the list.
     fn link(&mut self, conn_subs: &mut ConnSubs, id: SubId, prev: u32) {
         match conn_subs.first() {
             Some(first) => {
@@ -355,7 +357,7 @@ impl Subs {
         conn_subs.len += 1;
     }
 
-    /// Removes the link to a freed subscription record from the other records of its connection.
+    /// Unlinks a freed subscription from its connection's list.
     fn unlink(&mut self, conn_subs: &mut ConnSubs, id: SubId, sub: &Sub) {
         debug_assert!(conn_subs.len > 0, "the list of another connection");
         let (prev, next) = (sub.conn_prev, sub.conn_next);

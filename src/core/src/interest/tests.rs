@@ -5,7 +5,7 @@
 use super::*;
 use crate::subject::tests::MATCHING;
 
-/// Interest table with the subscriptions of one connection, and the match hint of a publisher.
+/// Test fixture: a subscription table with one subscribing connection and one publisher.
 struct TestTable {
     interest: Interest,
     subs: ConnSubs,
@@ -518,8 +518,7 @@ fn has_shrunk_reports_each_loss_once() {
     assert_eq!(said, [each(0), each(1), each(2)].concat());
 }
 
-/// Returns the memory of the interest table in bytes, without cached match results, which have
-/// their own limit.
+/// Returns the table's memory usage in bytes, excluding the match cache, which has its own limit.
 fn total_bytes(memory: &InterestMemory) -> usize {
     memory.subscriptions + memory.sids + memory.literals + memory.trie + memory.shared
 }

@@ -2,18 +2,18 @@
 
 use crate::subject::TOKEN_SEPARATOR;
 
-/// Maximum length in bytes of a subject token that is stored inside its trie node. The random part
-/// of an inbox name is usually a NUID of 22 bytes.
+/// Maximum length in bytes of a token stored inline in a trie node. Sized to fit the 22-byte NUID
+/// found in most inbox names.
 const TOKEN_INLINE_MAX: usize = 22;
 
-/// Token of a wildcard subject, or a series of tokens in a deep part of the subject.
+/// Label of a trie node: one subject token or, deep in the trie, several consecutive tokens.
 #[derive(Debug)]
 pub(super) enum Token {
     Inline {
         len: u8,
         bytes: [u8; TOKEN_INLINE_MAX],
     },
-    /// A long token, or several tokens with their separators.
+    /// Heap storage for one long token or several dot-separated tokens.
     Heap { first_len: u32, text: Box<[u8]> },
 }
 
@@ -32,7 +32,7 @@ impl Token {
         }
     }
 
-    /// Stores one or more tokens, which `text` contains with their separators.
+    /// Creates a trie node label from one or more dot-separated tokens.
     pub(super) fn series(text: &[u8]) -> Self {
         let first_len = memchr::memchr(TOKEN_SEPARATOR, text).unwrap_or(text.len());
         Self::Heap {
@@ -41,7 +41,7 @@ impl Token {
         }
     }
 
-    /// Returns all tokens with their separators.
+    /// Returns all stored tokens as one dot-separated string.
     pub(super) fn all(&self) -> &[u8] {
         match self {
             Self::Inline { .. } => self.text(),

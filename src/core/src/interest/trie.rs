@@ -22,29 +22,28 @@ use crate::subject::{self, TOKEN_SEPARATOR};
 
 const ROOT: u32 = 0;
 const NIL: u32 = u32::MAX;
-/// Number of tokens at the start of a pattern that have a node each. Few patterns are longer.
+/// Number of leading pattern tokens that each get their own trie node. Few patterns are longer than
+/// this.
 pub(super) const SINGLE_TOKENS: u32 = 8;
 
 #[derive(Debug)]
 struct Node {
     /// Subject token of the trie node. Empty in the root.
     token: Token,
-    /// Hash of the parent node and the token. Unused in a node for `*`.
+    /// Hash of the parent's ID and this node's token. Unused for `*` nodes.
     hash: u32,
     parent: u32,
-    /// Child of this trie node for the wildcard `*`.
+    /// Child node for the `*` wildcard.
     star_child: u32,
     /// Number of child nodes with a literal token.
     children: u32,
-    /// XOR of the ids of all child nodes with a literal token. With a single such child, this is
-    /// its id.
+    /// XOR of the IDs of all non-wildcard children. When only one remains, this yields its ID.
     child_ids: u32,
     /// Subscriptions whose subject ends at this trie node.
     exact: SubList,
     /// Subscriptions whose subject ends with `>` after this trie node.
     full_wildcard: SubList,
-    /// Whether the node comes after the first [`SINGLE_TOKENS`] tokens and can therefore hold
-    /// several tokens.
+    /// Whether this node may hold several tokens, which is the case beyond depth [`SINGLE_TOKENS`].
     is_series: bool,
 }
 
@@ -90,23 +89,23 @@ impl Hashed for Child {
 struct Span {
     start: u32,
     end: u32,
-    /// Hash of the token, which is computed when it is first needed.
+    /// Lazily computed hash of the token.
     hash: Option<u64>,
 }
 
-/// Memory that is reused by searches in the trie.
+/// Scratch buffers reused across trie searches.
 #[derive(Debug, Default)]
 pub(super) struct WalkBuffers {
     spans: Vec<Span>,
-    /// Trie nodes that must still be visited, with their depths. Recursion could overflow the
-    /// stack, because a subject may have very many tokens.
+    /// Stack of trie nodes left to visit, with their depths. Used instead of recursion, which could
+    /// overflow the call stack on subjects with many tokens.
     pending: Vec<(u32, u32)>,
-    /// Value of the meter at which the search stops.
+    /// Work meter reading at which the search is suspended.
     work_max: usize,
 }
 
 impl WalkBuffers {
-    /// Returns whether the last search stopped before its end.
+    /// Returns whether the last search stopped early with nodes left to visit.
     #[inline]
     pub(super) fn is_unfinished(&self) -> bool {
         !self.pending.is_empty()
@@ -123,14 +122,14 @@ impl WalkBuffers {
     }
 }
 
-/// Trie of wildcard subjects. It finds the subscriptions that match a published subject.
+/// Trie used to find the wildcard subscriptions that match a published subject.
 #[derive(Debug)]
 pub(super) struct Trie {
     nodes: Arena<Node>,
     children: SplitTable<Child>,
     /// Number of suspended searches, which may still visit removed nodes.
     searches: usize,
-    /// Removed nodes whose ids are not free yet, because a search was suspended.
+    /// Removed nodes whose IDs cannot be reused yet because a suspended search may refer to them.
     retired: Vec<u32>,
 }
 
@@ -147,18 +146,19 @@ impl Trie {
         }
     }
 
-    /// Keeps the ids of removed nodes for a search that is suspended, until
-    /// [`release_nodes`](Self::release_nodes) is called.
+    /// Prevents node IDs from being reused while a search is suspended. Undone by
+    /// [`release_nodes`](Self::release_nodes).
     pub(super) fn hold_nodes(&mut self) {
         self.searches += 1;
     }
 
-    /// Releases the hold on removed node ids that [`hold_nodes`](Self::hold_nodes) took.
+    /// Undoes one call to [`hold_nodes`](Self::hold_nodes). Node IDs can be reused once no holds
+    /// remain.
     pub(super) fn release_nodes(&mut self) {
         self.searches -= 1;
     }
 
-    /// Adds a subscription to the trie. `pattern` is its subject. Charges `meter` for each token.
+    /// Inserts a subscription into the trie under `pattern`, charging `meter` for each token.
     pub(super) fn insert(
         &mut self,
         hashes: &Hashes,
@@ -196,11 +196,11 @@ impl Trie {
         subs[id].trie_node = at;
     }
 
-    /// Removes a subscription from the trie. Its record has already been freed. Nodes that become
-    /// empty are removed, too. Returns the number of removed nodes.
+    /// Removes an already freed subscription from the trie and prunes empty nodes. Returns the
+    /// number of nodes pruned.
     ///
     /// # Cost
-    /// Linear in the number of removed nodes. The caller charges for them.
+    /// Linear in the number of nodes pruned, charged by the caller.
     pub(super) fn remove(
         &mut self,
         trie_node: u32,
@@ -229,11 +229,10 @@ impl Trie {
         removed
     }
 
-    /// Calls `found` with each list of subscriptions whose pattern matches `subject`. Charges
-    /// `meter` for each visited node, and for the work that `found` returns.
+    /// Calls `found` with each subscription list whose pattern matches `subject`.
     ///
-    /// The search stops when the work of `meter` reaches `work_max`, see
-    /// [`WalkBuffers::is_unfinished`].
+    /// Charges `meter` for each node visited and for the work that `found` reports. The search
+    /// stops early once `meter` reaches `work_max`; see [`WalkBuffers::is_unfinished`].
     pub(super) fn walk(
         &self,
         hashes: &Hashes,
@@ -252,8 +251,7 @@ impl Trie {
         self.walk_from((ROOT, 0), hashes, subject, walk, meter, found);
     }
 
-    /// Continues a search that has stopped before its end. The parameters are those of
-    /// [`walk`](Self::walk).
+    /// Resumes a trie search that stopped early. Takes the same arguments as [`walk`](Self::walk).
     pub(super) fn continue_walk(
         &self,
         hashes: &Hashes,
@@ -368,7 +366,7 @@ impl Trie {
         self.nodes[parent].star_child
     }
 
-    /// Makes a node with a literal token a child of `parent`.
+    /// Attaches `node` to `parent` as a non-wildcard child.
     #[inline]
     fn link_literal(&mut self, parent: u32, hash: u32, node: u32) {
         let parent = &mut self.nodes[parent];
@@ -377,7 +375,7 @@ impl Trie {
         self.children.insert(Child { hash, node });
     }
 
-    /// Removes a node from the children of its parent, and returns the parent.
+    /// Detaches a node from its parent and returns the parent's ID.
     #[inline(always)]
     fn unlink(&mut self, at: u32) -> u32 {
         let Node { hash, parent, .. } = self.nodes[at];
@@ -407,8 +405,8 @@ impl Trie {
         parent
     }
 
-    /// Frees the ids of a few removed nodes if no search is suspended. Each change of the trie
-    /// frees some, so that none takes long.
+    /// Frees the IDs of a few removed nodes, unless a search is suspended. This spreads the cleanup
+    /// over many trie updates.
     #[inline]
     fn free_some_retired(&mut self) {
         if self.searches > 0 {
@@ -489,10 +487,10 @@ fn ends_with_full_wildcard(pattern: &[u8]) -> bool {
     matches!(pattern, b">" | [.., TOKEN_SEPARATOR, b'>'])
 }
 
-/// Appends the position of the next token of `subject` to `spans`. Returns `false` if there is
+/// Appends the position of the next token in `subject` to `spans`. Returns `false` if there is
 /// none.
 ///
-/// Tokens are only found when a search reaches them, because most searches end early.
+/// Subjects are tokenized lazily because most searches end early.
 ///
 /// # Cost
 /// Linear in the length of the token.

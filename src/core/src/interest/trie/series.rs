@@ -15,8 +15,8 @@ use crate::meter::{Meter, NODE_WORK, PATTERN_BYTE_WORK};
 use crate::subject::{self, TOKEN_SEPARATOR};
 
 impl Trie {
-    /// Returns the node for the last token of `pattern` that is not `>`, and adds it if necessary.
-    /// `at` is the node for its first [`SINGLE_TOKENS`] tokens.
+    /// Finds or creates the trie node where `pattern` ends, ignoring a trailing `>`. `at` is the
+    /// node reached after the first [`SINGLE_TOKENS`] tokens.
     #[cold]
     pub(super) fn find_or_add_series(
         &mut self,
@@ -50,7 +50,7 @@ impl Trie {
         at
     }
 
-    /// Returns the child whose series starts with a literal token, or [`NIL`].
+    /// Returns the child of `parent` whose first token is the literal `token`, or [`NIL`].
     fn literal_child(&self, hashes: &Hashes, parent: u32, token: &[u8]) -> u32 {
         let hash = hashes.child(parent, hashes.text(token));
         self.child(hash, parent, token).unwrap_or(NIL)
@@ -79,7 +79,8 @@ impl Trie {
         (node.parent, node.hash, node.token) = (parent, hash, token);
     }
 
-    /// Moves the first `len` bytes of a series to a new node, and returns this node.
+    /// Splits a multi-token node by moving its first `len` bytes into a new parent. Returns the new
+    /// node.
     fn split(&mut self, hashes: &Hashes, at: u32, len: usize) -> u32 {
         let parent = self.unlink(at);
         let series = self.nodes[at].token.all().to_vec();
@@ -94,9 +95,9 @@ impl Trie {
         upper
     }
 
-    /// Merges a node with its child if the node has exactly one child and no subscriptions.
+    /// Merges a node that has no subscriptions with its only child.
     ///
-    /// This is left out while a search is suspended, because the search may continue at the node.
+    /// Does nothing while a search is suspended, since the search may resume at this node.
     #[cold]
     pub(super) fn merge_with_child(&mut self, at: u32) {
         let node = &self.nodes[at];
@@ -115,8 +116,8 @@ impl Trie {
         self.link(child, parent, hash, Token::series(&series));
     }
 
-    /// Adds the children of a node to the search if their whole series matches the subject. The
-    /// node is given with its depth, at which the subject must have a token.
+    /// Queues each child of node `at` whose tokens all match `subject`, starting at token index
+    /// `depth`. The subject must have a token at that index.
     #[cold]
     pub(super) fn push_matching_series(
         &self,
@@ -152,11 +153,11 @@ impl Trie {
     }
 }
 
-/// Returns the length in bytes of the tokens with which both series start. At least the first token
-/// must be equal.
+/// Returns the length in bytes of the longest common token prefix. The inputs must share at least
+/// their first token.
 ///
 /// # Cost
-/// Linear in the length of the pattern. The caller charges for this.
+/// Linear in the pattern length, charged by the caller.
 fn common_len(one: &[u8], other: &[u8]) -> usize {
     let pairs = subject::tokens(one).zip(subject::tokens(other));
     let equal = pairs.take_while(|(one, other)| one == other);
