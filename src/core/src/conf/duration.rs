@@ -3,8 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-/// Time units in Go syntax and their length in nanoseconds. There are two Unicode characters for
-/// the micro sign, and Go accepts both.
+/// Go duration suffixes and their values in nanoseconds. Like Go, this accepts both Unicode forms
+/// of the micro sign.
 const UNITS: [(&str, u64); 8] = [
     ("ns", 1),
     ("us", 1_000),
@@ -16,19 +16,19 @@ const UNITS: [(&str, u64); 8] = [
     ("h", 3_600_000_000_000),
 ];
 
-/// Error in the text of a duration, such as a missing unit. The messages are those of Go, except
-/// for [`DurationError::Negative`].
+/// Error returned when parsing a duration fails. The messages match Go's, except for
+/// [`DurationError::Negative`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DurationError {
-    /// The text is not a duration, or the duration is longer than 292 years.
+    /// The duration is malformed or exceeds 292 years.
     Invalid(String),
-    /// The text contains a number without a unit.
+    /// The duration contains a number without a unit.
     MissingUnit(String),
-    /// The text contains an unknown time unit.
+    /// The duration contains an unknown unit.
     UnknownUnit {
         /// Name of the unknown unit.
         unit: String,
-        /// Complete text that should be a duration.
+        /// The full input that failed to parse.
         text: String,
     },
     /// The duration is negative, which no setting accepts.
@@ -123,8 +123,10 @@ fn split_digits(text: &str) -> (&str, &str) {
     text.split_at(end)
 }
 
-/// Returns the fraction `0.<digits>` of `size`, rounded down. `size` is the length of a time unit
-/// in nanoseconds. Digits after the 15th are too small to matter and are ignored.
+/// Converts the fraction `0.<digits>` of a time unit to nanoseconds, rounding down.
+///
+/// `size` is the unit's length in nanoseconds. Digits beyond the 15th are insignificant and
+/// ignored.
 fn scale(digits: &str, size: u64) -> u64 {
     let digits = &digits[..digits.len().min(15)];
     let mut numerator: u128 = 0;

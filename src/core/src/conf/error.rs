@@ -21,35 +21,35 @@ pub struct ConfError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundChar(pub Option<char>);
 
-/// Part of a configuration file that is incomplete because the file has ended.
+/// The syntax element that was being parsed when a configuration file ended unexpectedly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Construct {
-    /// String, or key outside of all maps.
+    /// A string or a top-level key.
     Text,
     /// Map that has no closing brace.
     Map,
-    /// Unquoted key in a map of the configuration.
+    /// An unquoted map key.
     MapKey,
-    /// Key in a map of the configuration, in single quotes.
+    /// A single-quoted map key.
     QuotedMapKey,
-    /// Key in a map of the configuration, in double quotes.
+    /// A double-quoted map key.
     DoubleQuotedMapKey,
     /// Array that has no closing bracket.
     Array,
     /// Text block in parentheses.
     Block,
-    /// Path of an included file, in single quotes.
+    /// A single-quoted include path.
     QuotedInclude,
-    /// Path of an included file, in double quotes.
+    /// A double-quoted include path.
     DoubleQuotedInclude,
 }
 
 /// Kind of error in a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Problem {
-    /// The file ends before this part of it is complete.
+    /// The file ended in the middle of the given syntax element.
     UnexpectedEof(Construct),
-    /// An unexpected character follows a value outside of all maps.
+    /// An unexpected character follows a top-level value.
     AfterTopValue(FoundChar),
     /// An unexpected character follows a value in a map.
     AfterMapValue(FoundChar),
@@ -61,21 +61,21 @@ pub enum Problem {
     EmptyMapValue(char),
     /// A key in a map is followed by a closing brace instead of a value.
     MissingMapValue,
-    /// A separator (`=` or `:`) outside of all maps has no key before it.
+    /// A top-level separator (`=` or `:`) is not preceded by a key.
     TopSeparator(char),
-    /// A separator (`=` or `:`) in a map has no key before it.
+    /// A separator (`=` or `:`) in a map is not preceded by a key.
     MapSeparator(char),
     /// A top-level key has no value.
     KeyWithoutValue,
-    /// The included file with this path has no keys.
+    /// The named include file contains no keys.
     EmptyInclude(String),
-    /// A closing brace outside of all maps has no opening brace.
+    /// A top-level closing brace has no matching opening brace.
     UnmatchedBrace,
-    /// The text contains a control character, or an invisible one outside of quotes.
+    /// The input contains a control character or an unquoted invisible character.
     ControlCharacter(char),
-    /// The text has this encoding instead of UTF-8.
+    /// The file uses the named encoding instead of UTF-8.
     Encoding(&'static str),
-    /// The line ends before the value of a key.
+    /// A newline was found where a value was expected.
     NewLineForValue,
     /// A value starts with a decimal point.
     FloatStart,
@@ -85,15 +85,15 @@ pub enum Problem {
     FloatDigit(FoundChar),
     /// A minus sign is not followed by a digit.
     Digit(FoundChar),
-    /// A date does not start with a year of four digits.
+    /// A date does not start with a four-digit year.
     DateForm,
-    /// A date contains another character instead of a digit.
+    /// A date has a non-digit character where a digit was expected.
     DateDigit(FoundChar),
-    /// A date contains another character instead of `-`, `T`, `:` or `Z`.
+    /// A date is missing an expected `-`, `T`, `:` or `Z`.
     DateMark {
         /// Character that the date format requires here.
         expected: char,
-        /// Character that was found instead.
+        /// The character found in place of the expected one.
         found: FoundChar,
     },
     /// The date or time does not exist, for example February 30.
@@ -104,26 +104,26 @@ pub enum Problem {
     HexDigits(String),
     /// The line ends before the two hexadecimal digits after `\x`.
     HexEnd,
-    /// An integer, multiplied by its suffix, does not fit into 64 bits.
+    /// An integer overflows 64 bits once its unit suffix is applied.
     IntegerRange(String),
     /// A number is too large for a 64-bit float.
     FloatRange(String),
-    /// A text is not valid UTF-8. This can also be caused by `\x` escapes.
+    /// A string is not valid UTF-8, possibly as a result of `\x` escapes.
     NotUtf8,
-    /// A variable is neither a previous key nor an environment variable with a valid value.
+    /// A variable reference matches neither an earlier key nor a valid environment variable.
     VariableNotFound {
         /// Name of the missing variable, without `$`.
         name: String,
-        /// Number of the line that refers to the variable.
+        /// Line number of the variable reference.
         line: u32,
     },
-    /// The environment variable with this name is set, but its text is not a valid value.
+    /// The named environment variable is set, but its value cannot be parsed.
     VariableValue(String),
-    /// The value of an environment variable refers to the same variable.
+    /// An environment variable refers to itself.
     VariableCycle(String),
     /// The keyword `include` is not followed by a path.
     IncludeStart(&'static str),
-    /// The keyword `include` is in quotes, or not followed by a path on the same line.
+    /// The `include` keyword is quoted or has no path on the same line.
     IncludeForm,
     /// The value of an environment variable contains `include`.
     IncludeInVariable,
@@ -136,19 +136,19 @@ pub enum Problem {
         /// Error in the included file.
         inner: Box<ConfError>,
     },
-    /// A file cannot be read. The text is the error message of
+    /// A file could not be read. Contains the error message from
     /// [`Sources::read_file`](super::Sources::read_file).
     File(String),
     /// Maps, arrays, includes and variables are nested deeper than
     /// [`NESTING_MAX`](super::NESTING_MAX).
     TooDeep,
-    /// The files, or the values copied for variables, are larger than
+    /// The total size of the input files or of the variable expansions exceeds
     /// [`INPUT_BYTES_MAX`](super::INPUT_BYTES_MAX).
     TooLarge,
 }
 
 impl Problem {
-    /// Returns whether the problem is only a missing or invalid variable value.
+    /// Returns whether this error was caused by a missing or invalid variable.
     pub(super) fn is_variable(&self) -> bool {
         match self {
             Problem::VariableNotFound { .. }
@@ -187,8 +187,8 @@ impl fmt::Display for FoundChar {
     }
 }
 
-/// Writer for error messages that escapes control characters. A message then stays on one line and
-/// cannot manipulate a terminal.
+/// Writer that escapes control characters, so that an error message stays on one line and cannot
+/// inject terminal escape sequences.
 pub(super) struct OneLine<'a, 'f>(pub(super) &'a mut fmt::Formatter<'f>);
 
 impl fmt::Write for OneLine<'_, '_> {

@@ -12,24 +12,24 @@ use std::sync::Arc;
 use super::error::{ConfError, Construct, FoundChar, Problem};
 use super::value::{Position, Value};
 
-/// Byte order mark at the start of a file, which is skipped. gnatsd 1.2.0 treats it as a part of
-/// the first key, which is then unknown.
+/// UTF-8 byte order mark, skipped at the start of a file. gnatsd 1.2.0 instead treats it as part of
+/// the first key and so fails to recognize that key.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// Lexer for the text of one configuration file.
+/// Lexer for a single configuration file.
 pub(super) struct Lexer<'a> {
     text: &'a [u8],
     file: Arc<str>,
     mark: Mark,
 }
 
-/// Position in the configuration text that the lexer can return to.
+/// Saved input position that the lexer can rewind to.
 #[derive(Clone, Copy)]
 pub(super) struct Mark {
     at: usize,
     line: u32,
-    /// Current column in the configuration text. It is counted while reading, because searching for
-    /// the start of the line each time would take quadratic time.
+    /// Current column. Tracked incrementally, because scanning back to the start of the line each
+    /// time would take quadratic time.
     column: u32,
 }
 
@@ -37,14 +37,14 @@ pub(super) struct Mark {
 pub(super) struct Key {
     pub(super) text: String,
     pub(super) position: Position,
-    /// Whether the key is written without quotes. The keyword `include` must be unquoted.
+    /// Whether the key is unquoted. Only an unquoted `include` acts as a keyword.
     pub(super) is_bare: bool,
 }
 
 /// Configuration value that is neither a map nor an array.
 pub(super) enum Scalar {
     Value(Value),
-    /// Reference to a variable, with its name without `$`.
+    /// A variable reference. Holds the name without the leading `$`.
     Variable(String),
 }
 
@@ -64,8 +64,8 @@ fn is_separator(byte: u8) -> bool {
     matches!(byte, b'=' | b':')
 }
 
-/// Returns whether a byte ends an unquoted word in a configuration file. A single quote also ends
-/// the word, but the lexer consumes it.
+/// Returns whether `byte` terminates an unquoted word. Single quotes also do, but are handled
+/// separately because the lexer consumes them.
 fn ends_bare_word(byte: u8) -> bool {
     is_blank(byte) || is_line_end(byte) || matches!(byte, b',' | b';' | b']' | b'}')
 }
@@ -84,8 +84,10 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Refuses a text in UTF-16 or UTF-32, and any other text that contains a NUL byte. Such a file
-    /// is damaged or is not a configuration file, and some of its settings could be lost.
+    /// Rejects input that is UTF-16 or UTF-32, or that contains a NUL byte.
+    ///
+    /// Such a file is either corrupt or not a configuration file, and parsing it could drop
+    /// settings.
     pub(super) fn check_encoding(&mut self) -> Result<(), ConfError> {
         let encoding = match self.text {
             [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Some("UTF-32"),
@@ -124,8 +126,8 @@ impl<'a> Lexer<'a> {
         self.mark = mark;
     }
 
-    /// Returns the next byte of the configuration text. A multi-byte white space character is
-    /// returned as an ASCII space.
+    /// Returns the next byte without consuming it. Multi-byte whitespace is reported as an ASCII
+    /// space.
     pub(super) fn peek(&self) -> Option<u8> {
         match self.wide_space() {
             0 => self.peek_past(0),
@@ -133,8 +135,8 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Returns the length in bytes of a white space character that is not ASCII, or 0 if none
-    /// follows. These are the characters for which Go's `unicode.IsSpace` is true.
+    /// Returns the byte length of the next character if it is non-ASCII whitespace (as defined by
+    /// Go's `unicode.IsSpace`), or 0 otherwise.
     fn wide_space(&self) -> usize {
         match &self.text[self.mark.at..] {
             [0xc2, 0x85 | 0xa0, ..] => 2,
@@ -150,7 +152,7 @@ impl<'a> Lexer<'a> {
         self.text.get(self.mark.at + bytes).copied()
     }
 
-    /// Returns the next character in the configuration text, for an error message.
+    /// Returns the next input character, for use in error messages.
     pub(super) fn found(&self) -> FoundChar {
         let rest = &self.text[self.mark.at..];
         let head = String::from_utf8_lossy(&rest[..rest.len().min(4)]);
@@ -179,13 +181,13 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Returns the configuration text from `from` to the current position.
+    /// Returns the input between `from` and the current position.
     pub(super) fn since(&self, from: Mark) -> &'a [u8] {
         &self.text[from.at..self.mark.at]
     }
 
-    /// Returns the text from `start` up to the next blank or the end of the value. A comment that
-    /// follows directly is included.
+    /// Returns the source text of the value that begins at `start`. If a comment directly follows
+    /// it, as in `3#4`, the rest of that word is included.
     pub(super) fn word_from(&mut self, start: Mark) -> String {
         let end = self.mark;
         if self.at_comment() {
@@ -204,12 +206,12 @@ impl<'a> Lexer<'a> {
         while self.eat(is_space).is_some() {}
     }
 
-    /// Consumes the separator between a key and its value, `=` or `:`, if it is the next character.
+    /// Consumes the next character if it is a key-value separator (`=` or `:`).
     pub(super) fn eat_separator(&mut self) -> Option<u8> {
         self.eat(is_separator)
     }
 
-    /// Returns whether a comment starts at the current position in the configuration text.
+    /// Returns whether a comment starts at the current position.
     pub(super) fn at_comment(&self) -> bool {
         match self.peek() {
             Some(b'#') => true,
@@ -227,8 +229,8 @@ impl<'a> Lexer<'a> {
         is_comment
     }
 
-    /// Returns whether U+0085, U+2028 or U+2029 is at the current position. Editors show a new line
-    /// there, so the text behind it must not be taken for a part of a comment.
+    /// Returns whether the next character is a Unicode line break (U+0085, U+2028 or U+2029).
+    /// Editors display these as newlines, so they must end a comment.
     fn at_unicode_line_end(&self) -> bool {
         matches!(
             self.text[self.mark.at..],
@@ -238,8 +240,7 @@ impl<'a> Lexer<'a> {
 
     /// Returns whether a number can end at the current position.
     ///
-    /// A single quote ends a number, too, and the parser then reports it as an unexpected
-    /// character.
+    /// A single quote also ends a number; the parser then reports the quote as unexpected.
     pub(super) fn at_number_end(&self) -> bool {
         self.peek()
             .is_none_or(|byte| ends_bare_word(byte) || byte == b'\'')
@@ -250,8 +251,7 @@ impl<'a> Lexer<'a> {
         String::from_utf8(bytes).map_err(|_| Problem::NotUtf8.at(position.clone()))
     }
 
-    /// Reads a key of the configuration. The caller has checked that the next character is neither
-    /// white space nor a separator.
+    /// Reads a configuration key. The next character must not be whitespace or a separator.
     pub(super) fn key(&mut self, in_map: bool) -> Result<Key, ConfError> {
         let position = self.position();
         let within = |within| if in_map { within } else { Construct::Text };
@@ -292,7 +292,8 @@ impl<'a> Lexer<'a> {
         })
     }
 
-    /// Refuses a control character in an unquoted word, unless it `ends` the word.
+    /// Returns an error if the next byte is a control character that `ends` does not accept as a
+    /// word terminator.
     fn refuse_control(&self, ends: impl Fn(u8) -> bool) -> Result<(), ConfError> {
         match self.peek() {
             Some(byte) if byte.is_ascii_control() && !ends(byte) => {
@@ -302,8 +303,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Reads a quoted text up to the closing `quote` and consumes the quote. Backslashes have no
-    /// special meaning.
+    /// Reads a quoted string and consumes the closing `quote`. Backslashes have no special meaning.
     fn raw(&mut self, quote: u8, within: Construct) -> Result<Vec<u8>, ConfError> {
         let start = self.mark;
         while self.eat(|byte| byte != quote).is_some() {}
@@ -314,11 +314,10 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Reads a configuration value that is neither a map nor an array. A missing value is the empty
-    /// string.
+    /// Reads a scalar configuration value. A missing value yields an empty string.
     ///
-    /// If `is_text` is set, a word that only starts like a number, such as `3#4` or `5.x`, is read
-    /// as a string.
+    /// If `is_text` is set, a word that merely starts like a number, such as `3#4` or `5.x`, is
+    /// read as a string.
     pub(super) fn scalar(&mut self, is_text: bool) -> Result<Scalar, ConfError> {
         let position = self.position();
         let text = match self.peek() {
@@ -351,9 +350,9 @@ impl<'a> Lexer<'a> {
         Ok(Scalar::Value(Value::String(Self::utf8(text, &position)?)))
     }
 
-    /// Creates a buffer for the text in front of the next byte that `ends` it.
+    /// Allocates a buffer large enough for the input up to the next byte that satisfies `ends`.
     ///
-    /// If the buffer had to grow, the beginning of a password would stay behind in memory.
+    /// This avoids reallocating, which could leave part of a password in freed memory.
     fn buffer_up_to(&self, ends: impl Fn(u8) -> bool) -> Vec<u8> {
         let mut rest = self.text[self.mark.at..].iter();
         let mut len = 0;
@@ -473,16 +472,16 @@ impl<'a> Lexer<'a> {
         Ok(Scalar::Value(Value::String(text)))
     }
 
-    /// Reads an unquoted word as a string. The word starts like a number, so it cannot be a Boolean
-    /// or a variable.
+    /// Reads an unquoted word as a string. Used for words that start like a number and so cannot be
+    /// booleans or variables.
     pub(super) fn bare_string(&mut self) -> Result<Value, ConfError> {
         let position = self.position();
         let (text, _) = self.bare_text()?;
         Ok(Value::String(Self::utf8(text, &position)?))
     }
 
-    /// Reads an unquoted word of the configuration. The second result is `false` if the word
-    /// contains an escape sequence or ends in a quote.
+    /// Reads an unquoted word. The returned flag is `false` if the word contains an escape sequence
+    /// or ends in a quote.
     fn bare_text(&mut self) -> Result<(Vec<u8>, bool), ConfError> {
         let start = self.mark;
         let position = self.position();
@@ -549,10 +548,10 @@ impl<'a> Lexer<'a> {
     }
 }
 
-/// Returns the first control character or invisible character of a word.
+/// Returns the first control or invisible character in `word`.
 ///
-/// U+200C and U+200D are accepted between non-ASCII characters, because they belong to the spelling
-/// of some languages and to emoji.
+/// U+200C and U+200D are allowed between non-ASCII characters, since emoji and some languages
+/// require them.
 fn invisible(word: &str) -> Option<char> {
     let is_invisible = |c: char| {
         c.is_control()

@@ -14,12 +14,12 @@ fn is_digit(byte: u8) -> bool {
     byte.is_ascii_digit()
 }
 
-/// Type of a configuration value, as recognized from the start of the word.
+/// Kind of number-like configuration value, inferred from its leading characters.
 enum Shape {
-    /// Integer, with the factor that its suffix stands for.
+    /// An integer. Holds the multiplier for its unit suffix.
     Integer(i64),
     Float,
-    /// Network address, which has at least two points.
+    /// A network address, recognized by having at least two dots.
     Address,
 }
 
@@ -76,8 +76,8 @@ impl Lexer<'_> {
         String::from_utf8_lossy(self.since(start)).into_owned()
     }
 
-    /// Reads the suffix of an integer, such as `k`, and returns its factor. `k`, `m` and `g` are
-    /// powers of 1000, and `kb`, `mb` and `gb` are powers of 1024.
+    /// Reads an integer's unit suffix and returns its multiplier. `k`, `m` and `g` are powers of
+    /// 1000; `kb`, `mb` and `gb` are powers of 1024.
     fn suffix(&mut self) -> i64 {
         let power = match self.eat(|byte| b"kmg".contains(&byte.to_ascii_lowercase())) {
             None => return 1,

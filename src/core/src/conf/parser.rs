@@ -14,24 +14,23 @@ use super::error::{ConfError, Construct, Problem};
 use super::lexer::{Key, Lexer, Scalar, is_blank, is_line_end};
 use super::value::{Entry, Located, Map, Position, Value};
 
-/// Maximum nesting depth of maps, arrays, includes and environment variables together.
+/// Maximum combined nesting depth of maps, arrays, includes and environment variables.
 ///
 /// Typical files have fewer than ten levels. Each level takes about 1 KiB of stack.
 pub const NESTING_MAX: usize = 128;
 
-/// Maximum size of a configuration file and its included files together, in bytes. The same limit
-/// applies to the total size of values that are copied for variables.
+/// Maximum combined size of a configuration file and its includes, in bytes. The same limit applies
+/// separately to variable expansions.
 pub const INPUT_BYTES_MAX: usize = 64 << 20;
 
 /// Number of errors after which the parser stops.
 const ERRORS_MAX: usize = 100;
 
-/// Minimum number of bytes that each configuration file adds to the total for [`INPUT_BYTES_MAX`].
-/// This also limits the number of empty files.
+/// Minimum number of bytes that each file counts toward [`INPUT_BYTES_MAX`], so that even empty
+/// files cannot be included without limit.
 const FILE_BYTES_MIN: usize = 4096;
 
-/// Provides the configuration parser with files, environment variables and information about the
-/// keys.
+/// Provides the configuration parser with files, environment variables and type hints for keys.
 pub trait Sources {
     /// Reads a configuration file.
     ///
@@ -43,23 +42,25 @@ pub trait Sources {
     /// Returns the value of an environment variable, or `None` if it is not set.
     fn variable(&self, name: &str) -> Option<String>;
 
-    /// Returns whether a key takes a text, which may look like a number with a comment. An example
-    /// is the password `3#4`.
+    /// Returns whether the key expects a string. If so, a value such as the password `3#4` is not
+    /// parsed as a number followed by a comment.
     fn is_text(&self, _key: &str) -> bool {
         false
     }
 
-    /// Receives a problem that does not prevent the use of the configuration.
+    /// Called for each non-fatal problem in the configuration.
     fn warn(&mut self, _warning: ConfError) {}
 }
 
-/// Errors in a configuration, in the order of the text.
+/// Errors found while parsing a configuration, in source order.
 #[derive(Clone, Debug)]
 pub struct ConfErrors {
-    /// Errors that the parser has found. There is at least one.
+    /// The parse errors. Never empty.
     pub errors: Vec<ConfError>,
-    /// Parsed configuration, present if all errors concern variables. Each unresolved variable is
-    /// replaced by its name. Use this map only to look for further errors.
+    /// Best-effort parse result, available if the only errors are unresolved variables.
+    ///
+    /// Each unresolved variable is replaced by its name, so use this only to look for further
+    /// errors.
     pub map: Option<Map>,
 }
 
@@ -84,11 +85,11 @@ impl fmt::Display for ConfErrors {
 
 impl std::error::Error for ConfErrors {}
 
-/// Parses a configuration file and the files that it includes.
+/// Parses a configuration file and its includes.
 ///
 /// # Errors
 ///
-/// Returns the errors in the text, or an error if a file cannot be read.
+/// Fails if a file cannot be read or parsed.
 pub fn parse_file(path: &Path, sources: &mut dyn Sources) -> Result<Map, ConfErrors> {
     let text = sources.read_file(path).map_err(|error| {
         ConfErrors::new(ConfError {
@@ -99,13 +100,13 @@ pub fn parse_file(path: &Path, sources: &mut dyn Sources) -> Result<Map, ConfErr
     parse_text(path, &Zeroizing::new(text), sources)
 }
 
-/// Parses the text of a configuration file. `path` is the name of the file in error messages, and
-/// include paths are relative to its directory.
+/// Parses a configuration from memory. `path` is used in error messages and to resolve relative
+/// includes.
 ///
 /// # Errors
 ///
-/// Returns the errors in the text or in an included file. After an error in the structure of the
-/// text, the rest is not read.
+/// Returns the errors found in `text` and its includes. Parsing stops at the first structural
+/// error.
 pub fn parse_text(path: &Path, text: &[u8], sources: &mut dyn Sources) -> Result<Map, ConfErrors> {
     let mut parser = Parser {
         sources,
@@ -135,24 +136,23 @@ pub fn parse_text(path: &Path, text: &[u8], sources: &mut dyn Sources) -> Result
 
 pub(super) struct Parser<'s> {
     pub(super) sources: &'s mut dyn Sources,
-    /// Errors after which the parser has continued.
+    /// Recoverable errors collected so far.
     pub(super) errors: Vec<ConfError>,
     /// Normalized paths of the files that are being parsed, starting with the main file.
     open_files: Vec<PathBuf>,
     /// Names of the environment variables whose values are being parsed.
     pub(super) open_variables: Vec<String>,
     input_bytes_left: usize,
-    /// Number of bytes that may still be copied for variables.
+    /// Remaining budget for variable expansion, in bytes.
     pub(super) copied_bytes_left: usize,
 }
 
-/// Configuration text that is being parsed.
+/// Parser state for one configuration file or environment variable.
 pub(super) struct Document<'a> {
     pub(super) lexer: Lexer<'a>,
-    /// Maps that contain the current position in the file, outermost first. There is always at
-    /// least one.
+    /// Stack of maps enclosing the current position, outermost first. Never empty.
     pub(super) scopes: Vec<Map>,
-    /// Directory for relative include paths. `None` if the text must not include other files.
+    /// Base directory for relative include paths, or `None` if includes are not allowed.
     folder: Option<PathBuf>,
 }
 
@@ -183,8 +183,8 @@ enum Context {
     Array,
 }
 
-/// What ends at a terminator such as a comma or a closing brace: only a value, or also the map or
-/// array that contains it.
+/// Whether a terminator ended just a value (such as a comma) or also the enclosing map or array
+/// (such as a closing brace).
 #[derive(PartialEq)]
 enum EndOf {
     Value,
@@ -206,11 +206,11 @@ impl Parser<'_> {
         result.map(|()| document.into_map())
     }
 
-    /// Adds an error after which the parser can continue.
+    /// Records a recoverable error.
     ///
     /// # Errors
     ///
-    /// Returns the error if there are too many already.
+    /// Hands the error back if the error limit has been reached.
     pub(super) fn report(&mut self, error: ConfError) -> Result<(), ConfError> {
         if self.errors.len() >= ERRORS_MAX {
             return Err(error);
@@ -219,7 +219,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Parses all keys and values of a configuration text.
+    /// Parses a document's top-level key-value pairs.
     fn top(&mut self, document: &mut Document<'_>, depth: usize) -> Result<(), ConfError> {
         let mut open_braces: usize = 0;
         loop {
@@ -257,7 +257,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Parses an `include`, or a key with its value, and consumes the terminator.
+    /// Parses an `include` directive or a key-value pair, including its terminator.
     fn pair(
         &mut self,
         document: &mut Document<'_>,
@@ -330,8 +330,8 @@ impl Parser<'_> {
         end_value(&mut document.lexer, context)
     }
 
-    /// Parses a value. With `is_text`, a word that only starts like a number is a text. See
-    /// [`Sources::is_text`].
+    /// Parses a value. If `is_text` is set, a word that merely starts like a number is parsed as a
+    /// string; see [`Sources::is_text`].
     pub(super) fn value(
         &mut self,
         document: &mut Document<'_>,
@@ -491,8 +491,8 @@ fn in_include(path: String, inner: ConfError, position: Position) -> ConfError {
     Problem::Include { path, inner }.at(position)
 }
 
-/// Skips blanks and a comment after a value, and consumes the terminator, such as a comma or
-/// newline.
+/// Consumes what follows a value: whitespace, an optional comment and a terminator such as a comma
+/// or newline.
 fn end_value(lexer: &mut Lexer<'_>, context: Context) -> Result<EndOf, ConfError> {
     lexer.skip_blanks();
     lexer.skip_comment();
@@ -513,8 +513,8 @@ fn end_value(lexer: &mut Lexer<'_>, context: Context) -> Result<EndOf, ConfError
     Ok(ended)
 }
 
-/// Returns the path without `.` components, to recognize files that include themselves. Cycles of
-/// symbolic links end at [`NESTING_MAX`] instead.
+/// Strips `.` components from `path` so that include cycles can be detected. Cycles through
+/// symlinks are caught by [`NESTING_MAX`] instead.
 fn normalize_path(path: &Path) -> PathBuf {
     path.components()
         .filter(|part| *part != Component::CurDir)

@@ -6,8 +6,8 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Test source in which all files and all variables with a one-letter name contain the same text.
-/// Includes and references are therefore nested.
+/// Test source that returns the same text for every file and every one-letter variable, making
+/// includes and references recursive.
 struct SameText(String);
 
 impl Sources for SameText {
@@ -25,7 +25,7 @@ impl Sources for SameText {
     }
 }
 
-/// Generates random configuration texts from valid syntax elements.
+/// Generates random configurations by concatenating syntax fragments.
 fn random_pieces() -> impl Strategy<Value = String> {
     let pieces = prop::sample::select(vec![
         "a",

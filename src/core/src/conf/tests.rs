@@ -179,7 +179,7 @@ fn keys_separators_and_terminators() {
     ]);
 }
 
-/// A damaged file could have lost the settings that protect the server.
+/// Truncated or corrupt files are rejected, since they may be missing security settings.
 #[test]
 fn incomplete_and_damaged_texts_are_refused() {
     let no_value = "The key has no value.";

@@ -65,11 +65,11 @@ impl fmt::Display for Date {
 /// Value in a configuration file.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// String. A value that looks like an address is a string, too.
+    /// A string. Network addresses are also represented as strings.
     String(String),
-    /// Integer, already multiplied by its suffix such as `k`.
+    /// An integer, with any unit suffix such as `k` already applied.
     Integer(i64),
-    /// Number with a decimal point.
+    /// A floating-point number.
     Float(f64),
     /// Boolean, written as `true`, `yes`, `on`, `false`, `no` or `off` without quotes.
     Bool(bool),
@@ -77,13 +77,12 @@ pub enum Value {
     Date(Date),
     /// Array of values, which may have different types.
     Array(Vec<Located>),
-    /// Map with keys and their values.
+    /// A map of key-value pairs.
     Map(Map),
 }
 
 impl Value {
-    /// Returns the name of the corresponding Go type, which appears in error messages of NATS
-    /// servers.
+    /// Returns the name of the equivalent Go type, as used in NATS server error messages.
     pub fn go_type(&self) -> &'static str {
         match self {
             Value::String(_) => "string",
@@ -97,58 +96,56 @@ impl Value {
     }
 }
 
-/// Configuration value with its position. If the value comes from a variable, this is the position
-/// of the reference.
+/// A configuration value and its source position. For a variable, the position points to the
+/// reference rather than the definition.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Located {
-    /// Configuration value without its position.
+    /// The parsed value.
     pub value: Value,
     /// Position of the value's first character.
     pub position: Position,
-    /// Text of a number, date or Boolean as it is written, or of any simple value from an
-    /// environment variable. It is `None` for all other values.
+    /// Original source text of a number, date or boolean, or of any scalar read from an environment
+    /// variable. `None` otherwise.
     ///
-    /// For a number with a comment directly behind it, such as `3#4`, the text includes the comment
-    /// up to the next blank.
+    /// If a comment directly follows a number, as in `3#4`, it is included up to the next
+    /// whitespace.
     pub written: Option<String>,
     /// Whether the value comes from a variable.
     pub is_variable: bool,
 }
 
-/// Key in a configuration map, with its value.
+/// A key-value pair in a configuration map.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entry {
     /// Key as written in the configuration. Keys that differ only in case are separate entries.
     pub key: String,
     /// Position of the key, or of its opening quote.
     pub key_position: Position,
-    /// Whether the key is followed by `=` or `:`. White space alone is also a valid separator.
+    /// Whether the key and value are separated by `=` or `:` rather than by whitespace alone.
     pub has_separator: bool,
     /// Value of the configuration key.
     pub value: Located,
-    /// Whether another value refers to this key as a variable. Such a key need not be an option of
-    /// the server.
+    /// Whether this key is referenced as a variable, in which case it need not be a known server
+    /// option.
     pub is_variable: bool,
 }
 
-/// Map of configuration keys, in the order of the file. If a key is repeated, only its last entry
-/// counts.
+/// A configuration map that preserves source order. If a key is repeated, the last entry wins.
 ///
-/// All texts are overwritten when the map is dropped, because some of them are passwords.
+/// Strings are zeroed on drop because they may contain passwords.
 ///
 /// # Cost
 ///
-/// Insertion takes constant time. Replaced entries stay in memory until the map is dropped.
+/// Insertion takes constant time. Overridden entries stay in memory until the map is dropped.
 #[derive(Clone, Debug, Default)]
 pub struct Map {
     entries: Vec<Entry>,
-    /// Index of the last entry for each key, in `entries`.
+    /// Maps each key to the index of its last occurrence in `entries`.
     latest: HashMap<String, usize>,
 }
 
 impl Map {
-    /// Adds an entry at the end of the configuration map. It replaces an existing entry with the
-    /// same key.
+    /// Appends an entry, overriding any earlier entry with the same key.
     pub fn insert(&mut self, mut entry: Entry) {
         if let Some(&before) = self.latest.get(&entry.key) {
             entry.is_variable |= self.entries[before].is_variable;
@@ -157,7 +154,7 @@ impl Map {
         self.entries.push(entry);
     }
 
-    /// Returns the entry whose key is exactly `key`, including its case.
+    /// Returns the entry for `key`. The lookup is case-sensitive.
     pub fn entry(&self, key: &str) -> Option<&Entry> {
         self.latest.get(key).map(|&index| &self.entries[index])
     }
@@ -171,7 +168,7 @@ impl Map {
         found.map(|entry| &entry.value)
     }
 
-    /// Returns an iterator over the entries in the order of the file, without replaced ones.
+    /// Iterates over the entries in source order, skipping those overridden by a later duplicate.
     pub fn iter(&self) -> impl Iterator<Item = &Entry> {
         let live = |(index, entry): &(usize, &Entry)| self.latest.get(&entry.key) == Some(index);
         self.entries
@@ -181,13 +178,12 @@ impl Map {
             .map(|(_, entry)| entry)
     }
 
-    /// Returns an iterator over all entries in the order of the file, including entries that a
-    /// later one with the same key has replaced.
+    /// Iterates over all entries in source order, including those overridden by a later duplicate.
     pub fn iter_all(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter()
     }
 
-    /// Returns the number of different keys in the map.
+    /// Returns the number of distinct keys in the map.
     pub fn len(&self) -> usize {
         self.latest.len()
     }
@@ -197,15 +193,14 @@ impl Map {
         self.latest.is_empty()
     }
 
-    /// Returns the value of `key` for a variable that refers to it, and sets
-    /// [`Entry::is_variable`].
+    /// Resolves a variable reference to `key` and sets the entry's [`Entry::is_variable`] flag.
     pub(super) fn use_as_variable(&mut self, key: &str) -> Option<&Located> {
         let index = *self.latest.get(key)?;
         self.entries[index].is_variable = true;
         Some(&self.entries[index].value)
     }
 
-    /// Adds all entries of another map, including replaced ones.
+    /// Appends all entries from `other`, including overridden duplicates.
     pub(super) fn merge(&mut self, mut other: Map) {
         for entry in std::mem::take(&mut other.entries) {
             self.insert(entry);
@@ -221,7 +216,8 @@ impl Drop for Map {
     }
 }
 
-/// Overwrites the texts of a configuration value. Maps do this themselves.
+/// Zeroes the strings in a configuration value. Nested maps are skipped because they wipe
+/// themselves on drop.
 fn wipe(located: &mut Located) {
     if let Some(text) = &mut located.written {
         text.zeroize();
@@ -233,7 +229,7 @@ fn wipe(located: &mut Located) {
     }
 }
 
-/// Compares the entries of two maps in order. Replaced entries are ignored.
+/// Compares two maps entry by entry, ignoring overridden duplicates.
 impl PartialEq for Map {
     fn eq(&self, other: &Map) -> bool {
         self.iter().eq(other.iter())

@@ -7,13 +7,13 @@ use super::lexer::Scalar;
 use super::parser::{Document, NESTING_MAX, Parser};
 use super::value::{Located, Position, Value};
 
-/// Minimum number of bytes that each copied value adds to the total for
+/// Minimum number of bytes that each value in a variable expansion counts toward
 /// [`INPUT_BYTES_MAX`](super::INPUT_BYTES_MAX).
 const VALUE_BYTES_MIN: usize = 64;
 
 impl Parser<'_> {
-    /// Returns the value of a variable. After an error, the parser continues with the name of the
-    /// variable instead.
+    /// Resolves a variable. If it is missing or invalid, records the error and substitutes the
+    /// variable's name so that parsing can continue.
     pub(super) fn resolve(
         &mut self,
         document: &mut Document<'_>,
@@ -78,10 +78,10 @@ impl Parser<'_> {
         }
     }
 
-    /// Reads the text of an environment variable, which is a single value.
+    /// Parses an environment variable's contents as a single value.
     ///
-    /// The text is taken as it is, unless it is a number or a Boolean, or starts like a quoted
-    /// text, an array, a map or a variable. A password may therefore contain any character.
+    /// Numbers and booleans are parsed, as is anything that starts like a quoted string, array, map
+    /// or variable. Everything else is taken verbatim, so a password may contain any character.
     fn environment(&mut self, name: &str, text: &str, depth: usize) -> Result<Located, ConfError> {
         let text = text.trim_matches(|c: char| c.is_ascii_whitespace());
         let mut document = Document::new(&format!("${name}"), text.as_bytes(), None);
@@ -113,8 +113,8 @@ impl Parser<'_> {
         })
     }
 
-    /// Adds a value that is copied for a variable to the total size of copies. Without a limit,
-    /// nested variables could grow exponentially.
+    /// Counts `value` against the size limit for variable expansion, which keeps nested variables
+    /// from growing exponentially.
     fn count_copy(
         &mut self,
         value: &Value,

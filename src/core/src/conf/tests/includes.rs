@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Files that include each other.
+/// Paths and contents of the files used by the include tests.
 const FILES: [(&str, &str); 15] = [
     (
         "etc/main.conf",

@@ -73,7 +73,7 @@ fn long_lines_are_parsed_quickly() {
     assert_eq!(parse(many).unwrap().len(), 1000);
 }
 
-/// The memory of a text must not depend on what follows it.
+/// A parsed string's allocation size must not depend on the input that follows it.
 #[test]
 fn texts_take_only_their_own_memory() {
     for item in [r"a\\,", r#""a\\","#, r"'a',", r#""\"","#] {

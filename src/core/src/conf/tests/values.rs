@@ -94,7 +94,7 @@ fn numbers_dates_and_addresses() {
     ]);
 }
 
-/// Only some keys take a text that is not in quotes and starts like a number.
+/// Unquoted values such as `3#4` are parsed as strings only for keys that expect a string.
 #[test]
 fn texts_that_start_like_numbers() {
     for word in [
