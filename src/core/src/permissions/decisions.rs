@@ -4,20 +4,20 @@ use hashbrown::HashTable;
 
 use crate::rng::Rng;
 
-/// Maximum number of subjects per connection whose permission check is cached. Source:
-/// `maxPermCacheSize` in `server/client.go` of nats-server.
+/// Maximum number of cached permission decisions per connection. Matches `maxPermCacheSize` in
+/// nats-server's `server/client.go`.
 pub(super) const DECISIONS_MAX: usize = 128;
-/// Maximum length in bytes of a subject whose permission check is cached. Clients choose the
-/// length, and this limits the cached texts to 16 KiB per connection.
+/// Maximum length in bytes of a subject in the permission cache. This caps the client-supplied text
+/// at 16 KiB per connection.
 pub(super) const SUBJECT_LEN_MAX: usize = 128;
 
-/// Cache of recent decisions on whether a connection may publish to a subject.
+/// Cache of a connection's recent publish permission decisions.
 ///
-/// When the cache is full, a new subject replaces a random one. If it replaced the oldest one, a
-/// client that publishes in turn to one subject more than fits would never find a cached decision.
+/// Eviction is random. With oldest-first eviction, a client cycling through one more subject than
+/// the cache holds would never get a hit.
 #[derive(Debug)]
 pub(super) struct DecisionCache {
-    /// Indices of the cached decisions in `kept`, by the hash of the subject.
+    /// Maps subject hashes to indices into `kept`.
     table: HashTable<u8>,
     /// Cached permission decisions, at most [`DECISIONS_MAX`].
     kept: Vec<Decision>,
@@ -34,8 +34,7 @@ struct Decision {
 const _: () = assert!(DECISIONS_MAX <= 1 << u8::BITS);
 
 impl DecisionCache {
-    /// Creates an empty cache of permission decisions. `seed` determines which decisions are
-    /// replaced.
+    /// Creates an empty permission cache, using `seed` for random eviction.
     pub(super) fn new(seed: u64) -> Self {
         DecisionCache {
             table: HashTable::new(),
@@ -44,8 +43,7 @@ impl DecisionCache {
         }
     }
 
-    /// Returns the cached permission decision for `subject`, which is `true` if publishing is
-    /// allowed.
+    /// Returns whether publishing to `subject` is allowed, or `None` on a cache miss.
     #[inline]
     pub(super) fn find(&self, hash: u64, subject: &[u8]) -> Option<bool> {
         let is_match = |&at: &u8| {

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use super::pattern_tree::{PatternTree, QueueScope};
 use crate::subject;
 
-/// Permission filter of a subscription with wildcards. It withholds messages that the user may not
-/// receive.
+/// Filter on a wildcard subscription that blocks messages the user is not permitted to receive.
 #[derive(Debug)]
 pub struct DeliveryFilter {
     /// Subjects that the user may not receive.
@@ -23,10 +22,10 @@ impl DeliveryFilter {
         }
     }
 
-    /// Returns whether messages to `subject` are withheld from the subscription.
+    /// Returns whether this filter blocks messages published to `subject`.
     ///
     /// # Cost
-    /// Searches the denied subjects, which takes some tens of nanoseconds for usual lists.
+    /// One deny list lookup, typically tens of nanoseconds.
     pub fn denies(&self, subject: &[u8]) -> bool {
         self.denied
             .matching(subject, |scope| applies_to(scope, self.queue.as_deref()))
@@ -35,8 +34,7 @@ impl DeliveryFilter {
 
 /// Returns whether a deny entry applies to a subscription in the queue group `queue`.
 ///
-/// An entry for certain queue groups does not apply to other groups, nor to subscriptions without a
-/// group.
+/// An entry that names queue groups applies only to members of those groups.
 pub(super) fn applies_to(denial: &QueueScope, queue: Option<&[u8]>) -> bool {
     denial.is_plain
         || queue.is_some_and(|queue| {

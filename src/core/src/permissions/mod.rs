@@ -46,17 +46,17 @@ use pattern_tree::PatternTree;
 
 use crate::subject;
 
-/// Permissions of a user, compiled from [`Rules`]. All connections of the user share them.
+/// A user's permissions, compiled from [`Rules`] and shared by all of the user's connections.
 pub struct Permissions {
     rules: Rules,
     publish: CompiledLists,
     subscribe: CompiledLists,
-    /// Message filter for all subscriptions to which no deny entry with a queue group applies. Most
-    /// users need only this one.
+    /// Default delivery filter, shared by all subscriptions not subject to a queue-specific deny
+    /// entry. Most users need no other filter.
     filter: Arc<DeliveryFilter>,
 }
 
-/// Allowed and denied subjects in a form that can be searched quickly.
+/// Allow and deny lists, compiled for fast lookup.
 struct CompiledLists {
     /// Allowed subjects. `None` allows all subjects.
     allow: Option<PatternTree>,
@@ -87,13 +87,12 @@ impl Permissions {
         }
     }
 
-    /// Returns the permission rules from which this was compiled.
+    /// Returns the rules that these permissions were compiled from.
     pub fn rules(&self) -> &Rules {
         &self.rules
     }
 
-    /// Returns the limits for replies to received messages, or `None` if there is no permission to
-    /// reply.
+    /// Returns the user's `allow_responses` limits, or `None` if that permission is not granted.
     pub fn responses(&self) -> Option<Responses> {
         self.rules.responses
     }
@@ -114,8 +113,9 @@ impl Permissions {
     /// Returns whether the user may subscribe to `subject` in the queue group `queue`. `subject`
     /// must be valid.
     ///
-    /// The [module documentation](self) has the rules. A denied subject that only matches a part of
-    /// the subscription does not refuse it, but is applied by [`Permissions::filter_for`].
+    /// A subscription that only partly overlaps the deny list is allowed, and its messages are
+    /// filtered by [`Permissions::filter_for`]. See the [module documentation](self) for the full
+    /// rules.
     pub fn may_subscribe(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
         let CompiledLists { allow, deny } = &self.subscribe;
         allow
@@ -124,22 +124,23 @@ impl Permissions {
             && !deny.matching(subject, |scope| applies_to(scope, queue))
     }
 
-    /// Returns whether the user could receive a message with this subject, with a subscription of
-    /// any kind. Wildcards in `subject` are taken literally.
+    /// Returns whether any permitted subscription could receive a message published to `subject`.
+    /// Wildcards in `subject` are taken literally.
     pub fn may_receive(&self, subject: &[u8]) -> bool {
         let allow = self.subscribe.allow.as_ref();
         allow.is_none_or(|list| list.matching(subject, |_| true)) && !self.denies_receiving(subject)
     }
 
-    /// Returns whether a deny entry withholds the messages that are published to `subject`.
+    /// Returns whether the deny list blocks the user from receiving messages published to
+    /// `subject`.
     pub fn denies_receiving(&self, subject: &[u8]) -> bool {
         self.subscribe
             .deny
             .matching(subject, |scope| scope.is_plain)
     }
 
-    /// Returns the size of the denied subscriptions, in tokens. The time of
-    /// [`filter_for`](Self::filter_for) for a subject with wildcards depends on it.
+    /// Returns the size of the subscribe deny list in tokens, which determines the cost of
+    /// [`filter_for`](Self::filter_for) on a wildcard subject.
     pub fn denied_tokens(&self) -> usize {
         self.subscribe.deny.node_count()
     }

@@ -15,8 +15,8 @@ use super::{AccessLists, Entry, Permissions, PublishChecker, Rules};
 use crate::rng::Rng;
 use crate::time::Time;
 
-/// Number of different tokens in the test subjects. Patterns contain the tokens 0, 1 and the
-/// wildcards. Subjects also contain token 2 and the empty token.
+/// Size of the token alphabet for generated tests. Patterns use two literals and the two wildcards;
+/// subjects may also use a third literal and the empty token.
 const TOKENS: u8 = 6;
 const EMPTY: u8 = 3;
 const STAR: u8 = 4;
@@ -24,8 +24,8 @@ const FULL_WILDCARD: u8 = 5;
 const SUBJECT_TOKENS_MAX: usize = 5;
 const PATTERN_TOKENS_MAX: usize = 4;
 
-/// Texts of the test tokens. Each policy uses one row. The last row has wildcard characters in
-/// literal tokens.
+/// Token alphabets, one of which is chosen for each generated policy. The last one embeds wildcard
+/// characters in literal tokens.
 const TEXTS: [[&str; TOKENS as usize]; 4] = [
     ["a", "b", "z", "", "*", ">"],
     ["same-start-1", "same-start-2", "same-start", "", "*", ">"],
@@ -44,7 +44,7 @@ fn is_match(pattern: &[u8], subject: &[u8]) -> bool {
     }
 }
 
-/// Returns all sequences of one to `len_max` tokens, which are the test subjects.
+/// Returns every token sequence of length 1 to `len_max`.
 fn sequences(tokens: &[u8], len_max: usize) -> Vec<Vec<u8>> {
     let (mut all, mut longest) = (Vec::new(), vec![Vec::new()]);
     for _ in 0..len_max {
@@ -60,19 +60,18 @@ fn sequences(tokens: &[u8], len_max: usize) -> Vec<Vec<u8>> {
     all
 }
 
-/// All test subjects and patterns, and tables of the relations between them.
+/// All test subjects and patterns, with their relationships precomputed.
 struct Universe {
     subjects: Vec<Vec<u8>>,
     patterns: Vec<Vec<u8>>,
     /// `matches[pattern][subject]` is `true` if the pattern matches the subject.
     matches: Vec<Vec<bool>>,
-    /// `covers[pattern][other]` is `true` if the pattern matches all subjects that the other one
-    /// matches.
+    /// `covers[a][b]` is `true` if pattern `a` matches every subject that pattern `b` matches.
     covers: Vec<Vec<bool>>,
-    /// `overlaps[pattern][other]` is `true` if both patterns match a common subject.
+    /// `overlaps[a][b]` is `true` if some subject matches both patterns `a` and `b`.
     overlaps: Vec<Vec<bool>>,
-    /// `matches_text[pattern][other]` is `true` if the pattern matches the text of the other one,
-    /// including its wildcards.
+    /// `matches_text[a][b]` is `true` if pattern `a` matches pattern `b` taken as a literal
+    /// subject.
     matches_text: Vec<Vec<bool>>,
     /// Number of patterns with one or two tokens. They come first in `patterns`, and are also used
     /// for queue groups.
@@ -105,8 +104,8 @@ impl Universe {
     }
 }
 
-/// Entry of a permission list in the test model: index of the subject pattern, and index of the
-/// queue group pattern.
+/// Permission entry in the reference model: a subject pattern index and an optional queue group
+/// pattern index.
 #[derive(Clone, Copy)]
 struct ModelEntry(usize, Option<usize>);
 
@@ -184,7 +183,7 @@ fn random_pattern(universe: &Universe, rng: &mut Rng) -> usize {
     rng.below(bound)
 }
 
-/// Random permissions in two forms: as a simple model, and as the permissions under test.
+/// A random policy, held as both a reference model and the real implementation under test.
 struct PolicyCheck<'w> {
     universe: &'w Universe,
     texts: &'static [&'static str; TOKENS as usize],
@@ -232,8 +231,8 @@ impl<'w> PolicyCheck<'w> {
         text(self.texts, &self.universe.subjects[at])
     }
 
-    /// Publishes to some random subjects, and compares the permission lists and a
-    /// [`PublishChecker`] with the model.
+    /// Checks that the permission lists and a [`PublishChecker`] agree with the reference model on
+    /// random subjects.
     fn check_publishes(&self, rng: &mut Rng, tally: &mut Tally) {
         let mut checker = PublishChecker::new(Arc::clone(&self.permissions), 7);
         let few: [usize; 3] = std::array::from_fn(|_| rng.below(self.universe.subjects.len()));
@@ -257,8 +256,8 @@ impl<'w> PolicyCheck<'w> {
         }
     }
 
-    /// Subscribes to a random pattern, and compares the permissions and the delivered messages with
-    /// the model.
+    /// Checks that the subscribe and delivery decisions for a random pattern agree with the
+    /// reference model.
     fn check_subscribes(&self, rng: &mut Rng, tally: &mut Tally) {
         let universe = self.universe;
         let subscribed = random_pattern(universe, rng);
@@ -320,7 +319,7 @@ const QUESTIONS: [&str; 5] = [
     "deliver",
 ];
 
-/// Number of negative and positive answers to each question of the test.
+/// Counts how often each kind of permission check returned `false` and `true`.
 #[derive(Default)]
 struct Tally([[u64; 2]; QUESTIONS.len()]);
 

@@ -12,62 +12,60 @@ use super::rules::Entry;
 use super::search_stack::SearchStack;
 use crate::subject;
 
-/// Maximum number of tree nodes that [`PatternTree::overlap`] visits. After that it assumes an
+/// Maximum number of nodes that [`PatternTree::overlap`] visits before giving up and assuming an
 /// overlap.
 ///
-/// An unnecessary filter costs little. A complete search for `*.*.*` in a list of thousands of
-/// subjects would be expensive, and would be repeated for each SUB.
+/// A false positive only adds a cheap delivery filter, whereas checking `*.*.*` against thousands
+/// of subjects on every SUB would be expensive.
 const OVERLAP_NODES_MAX: usize = 1024;
 
-/// Subjects of a permission list, stored as a tree of their tokens.
+/// Token trie of the subjects in a permission list.
 #[derive(Debug)]
 pub(super) struct PatternTree {
     /// Nodes of the subject tree. The root comes first, and each child comes after its parent.
     nodes: Vec<Node>,
-    /// Edges from tree nodes to their children with a literal token. The edges of a node are
-    /// adjacent and sorted.
+    /// Edges leading to non-wildcard children. Each node's edges are contiguous and sorted.
     edges: Vec<Edge>,
-    /// Tokens of all edges in the tree, without separators.
+    /// The concatenated tokens of all edges.
     text: Vec<u8>,
-    /// Queue groups to which the list entries apply. Index 0 means that there is no entry.
+    /// Queue group restrictions of the permission entries. Index 0 is reserved to mean "no entry".
     scopes: Vec<QueueScope>,
     names_queues: bool,
 }
 
-/// Node of a [`PatternTree`]. Index 0 means that a child or an entry does not exist.
+/// Node in a [`PatternTree`]. A child or scope index of 0 means "none".
 #[derive(Debug, Default)]
 struct Node {
     edges_start: u32,
     edges_end: u32,
-    /// Child of this tree node for the wildcard `*`.
+    /// Child node for the `*` wildcard.
     star_child: u32,
-    /// Index in `scopes` for the list entries whose subject ends at this node.
+    /// Index into `scopes` for the permission entries whose subject ends at this node.
     scope: u32,
-    /// Index in `scopes` for the list entries whose subject ends with `>` after this node.
+    /// Index into `scopes` for the permission entries whose subject ends with `>` after this node.
     open_scope: u32,
 }
 
 #[derive(Debug)]
 struct Edge {
-    /// Result of [`key`] for the token of this edge. Comparing it first avoids most text
-    /// comparisons.
+    /// Precomputed [`key`] of this edge's token, which avoids most string comparisons.
     key: u64,
     start: usize,
     len: usize,
     child: u32,
 }
 
-/// Queue groups to which the permission entries for one subject apply.
+/// The queue groups that a subject's permission entries apply to.
 #[derive(Debug, Default)]
 pub(super) struct QueueScope {
-    /// Whether one of the permission entries names no queue group.
+    /// Whether the subject has a permission entry that does not name a queue group.
     pub(super) is_plain: bool,
-    /// Patterns for the queue group names in the other permission entries.
+    /// Queue group patterns named by the subject's permission entries.
     pub(super) queues: Vec<Box<[u8]>>,
 }
 
 impl PatternTree {
-    /// Builds the tree of a permission list. An entry with a malformed subject matches nothing, as
+    /// Builds a tree from a permission list. An entry with a malformed subject matches nothing, as
     /// in [`subject::matches`].
     pub(super) fn new(entries: &[Entry]) -> Self {
         let mut tree = TreeBuilder::new();
@@ -227,8 +225,8 @@ impl PatternTree {
     }
 }
 
-/// Splits a subject into its first token and the text after the separator. The text is `None` if
-/// there is no separator.
+/// Splits a subject into its first token and the remainder, which is `None` if there is only one
+/// token.
 #[inline]
 fn split(rest: &[u8]) -> (&[u8], Option<&[u8]>) {
     // Tokens are short, so a simple loop is faster than a vectorised search.
@@ -241,12 +239,11 @@ fn split(rest: &[u8]) -> (&[u8], Option<&[u8]>) {
     }
 }
 
-/// Number of bytes at the start of a token that its comparison [`key`] contains. The eighth byte of
-/// the key is the length.
+/// Number of leading token bytes packed into a comparison [`key`]. The eighth byte holds the
+/// length.
 const KEY_TEXT_LEN: usize = 7;
 
-/// Returns a number for comparing tokens quickly. It contains the first bytes of the token and its
-/// length. Lengths above 255 become 255.
+/// Packs a token's prefix and length (capped at 255) into an integer for fast comparison.
 #[inline]
 fn key(token: &[u8]) -> u64 {
     let text = match token.first_chunk() {
@@ -258,10 +255,11 @@ fn key(token: &[u8]) -> u64 {
     text << 8 | token.len().min(255) as u64
 }
 
-/// Children of a tree node with literal tokens, in the order that [`PatternTree::child`] expects.
+/// A node's non-wildcard children, in the order that [`PatternTree::child`] expects.
 type Children = BTreeMap<(u64, Box<[u8]>), u32>;
 
-/// Tree of a permission list that is still being built. The edges of a node are not adjacent yet.
+/// Builder for a `PatternTree`. Each node's edges are kept in a separate map until the tree is
+/// finished.
 struct TreeBuilder {
     nodes: Vec<Node>,
     children: Vec<Children>,
@@ -314,7 +312,7 @@ impl TreeBuilder {
         }
     }
 
-    /// Returns the child of a tree node for `token`. Adds the child if it is missing.
+    /// Returns the child of `node` for `token`, creating it if necessary.
     fn child(&mut self, node: usize, token: &[u8]) -> usize {
         let new = self.nodes.len() as u32;
         let child = if token == b"*" {

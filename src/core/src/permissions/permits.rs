@@ -14,55 +14,57 @@ use super::rules::Responses;
 use crate::allocation::allocated_bytes;
 use crate::time::Time;
 
-/// Maximum number of reply subjects to which a connection may publish at a time.
+/// Maximum number of reply subjects that a connection can hold publish permits for.
 ///
-/// Source: `replyPermLimit` in `server/client.go` of nats-server, which starts to remove expired
-/// ones at this number. Here it is a strict limit.
+/// Matches `replyPermLimit` in nats-server's `server/client.go`. There it only triggers pruning of
+/// expired permits; here it is a hard limit.
 pub(super) const PERMITS_MAX: usize = 4096;
-/// Maximum total length in bytes of the reply subjects of a connection. Other clients choose these
-/// subjects, so their length must be limited. A subject counts fully, even if other connections
-/// share its memory.
-pub(super) const PERMIT_BYTES_MAX: usize = PERMITS_MAX * 128;
-/// Maximum number of expired reply permits that are removed when a new one is added.
+/// Maximum total length in bytes of the reply subjects stored for one connection.
 ///
-/// Removing more than one reduces their number over time. With a small limit, no message has to
-/// remove thousands of them.
+/// The limit is needed because other clients choose these subjects. Subjects shared between
+/// connections count in full for each.
+pub(super) const PERMIT_BYTES_MAX: usize = PERMITS_MAX * 128;
+/// Maximum number of expired reply permits pruned each time one is granted.
+///
+/// Pruning more than one drains a backlog over time, while the low limit keeps any one message from
+/// having to prune thousands.
 const PRUNED_PER_GRANT: usize = 2;
-/// Maximum number of slots that are kept for reuse when there are no reply permits.
+/// Maximum number of slots that an empty permit table keeps for reuse.
 const KEPT_SLOTS_MAX: usize = 64;
 
-/// Value of a link between reply permits that means "no slot".
+/// Sentinel slot index marking the end of a linked list.
 const NONE: u32 = u32::MAX;
 
-/// Memory of the reply permits of all connections of a shard (thread).
+/// Shared counter of the memory used by all reply permits on a shard (thread).
 #[derive(Clone, Debug, Default)]
 pub struct PermitMemory {
     bytes: Rc<Cell<usize>>,
 }
 
 impl PermitMemory {
-    /// Returns the memory in bytes.
+    /// Returns the memory used by reply permits, in bytes.
     #[inline]
     pub fn bytes(&self) -> usize {
         self.bytes.get()
     }
 
-    /// Records that a part of the memory has changed its size.
+    /// Updates the total after an allocation changes size from `from` to `to` bytes.
     fn resize(&self, from: usize, to: usize) {
         self.bytes.set(self.bytes.get() - from + to);
     }
 }
 
-/// Reply subject of a message. All receivers that keep it share one copy, and must use the same
-/// keys for its hash.
+/// A message's reply subject, shared by all receivers that are granted permission to reply.
+///
+/// The hash is shared as well, so all receivers must use the same hash keys.
 #[derive(Debug)]
 pub struct ReplySubject<'a> {
     text: &'a [u8],
-    /// Copy for the receivers. Created on first use.
+    /// Reference-counted copy of the reply subject, allocated on first use.
     shared: Option<Rc<SharedReply>>,
 }
 
-/// Data of a reply permit that is the same for all receivers of the message.
+/// The part of a reply permit that all receivers of a message share.
 #[derive(Debug)]
 struct SharedReply {
     hash: u64,
@@ -84,7 +86,7 @@ impl Drop for SharedReply {
 }
 
 impl<'a> ReplySubject<'a> {
-    /// Creates the reply subject of a message that is being delivered. This does not allocate.
+    /// Wraps a message's reply subject without allocating.
     pub fn new(text: &'a [u8]) -> Self {
         ReplySubject { text, shared: None }
     }
@@ -108,24 +110,24 @@ impl<'a> ReplySubject<'a> {
     }
 }
 
-/// Reply subjects to which a connection may publish, with the remaining number of replies and the
-/// time for them.
+/// A connection's temporary permits to publish to reply subjects, limited by reply count and expiry
+/// time.
 #[derive(Debug)]
 pub(super) struct Permits {
     responses: Responses,
-    /// Slots of the permits, by the hash of their reply subject.
+    /// Maps reply subject hashes to permit slots.
     table: HashTable<u32>,
     slots: Vec<Slot>,
     /// Slot of the oldest reply permit.
     oldest: u32,
     /// Slot of the newest reply permit.
     newest: u32,
-    /// First free slot for a reply permit.
+    /// Head of the linked list of free slots.
     free: u32,
     /// Total length of the reply subjects in bytes.
     bytes: usize,
     memory: PermitMemory,
-    /// Part of `memory` that belongs to this connection, in bytes.
+    /// This connection's contribution to the shared `memory` counter, in bytes.
     counted_bytes: usize,
 }
 
@@ -135,9 +137,10 @@ struct Slot {
     reply: Option<Rc<SharedReply>>,
     /// Number of replies that are still permitted. `None` means no limit.
     left: Option<NonZeroU32>,
-    /// Slot of the next older reply permit.
+    /// Slot of the permit granted just before this one.
     older: u32,
-    /// Slot of the next newer reply permit. In a free slot, this is the next free slot.
+    /// Slot of the permit granted just after this one. In a vacant slot, this links to the next
+    /// vacant slot.
     newer: u32,
 }
 
@@ -164,13 +167,13 @@ impl Permits {
         }
     }
 
-    /// Returns the memory of the connection's own data in bytes, without the reply subjects that it
-    /// shares with other connections.
+    /// Returns the memory used by this connection's permits in bytes, excluding the shared reply
+    /// subjects.
     pub(super) fn own_bytes(&self) -> usize {
         self.counted_bytes
     }
 
-    /// Updates the memory count after the tables may have grown.
+    /// Recomputes the permit table's memory usage and updates the shared counter.
     fn count_memory(&mut self) {
         // The table has at least 8 buckets for 7 entries, with one more byte each.
         let table = self.table.capacity() * 8 / 7 * (size_of::<u32>() + 1);
@@ -179,11 +182,11 @@ impl Permits {
         self.counted_bytes = bytes;
     }
 
-    /// Permits replies to a received message with the reply subject `reply`. Unused replies to
-    /// earlier messages with this subject remain valid.
+    /// Grants permission to publish to `reply`. Any unused allowance for the same subject carries
+    /// over.
     ///
     /// # Cost
-    /// Allocates the text for the first receiver of a message.
+    /// Allocates a copy of the subject for the message's first receiver only.
     pub(super) fn grant(&mut self, hash: u64, reply: &mut ReplySubject<'_>, now: Time) {
         for _ in 0..PRUNED_PER_GRANT {
             match self.slots.get(self.oldest as usize) {
@@ -330,7 +333,7 @@ mod tests {
         Permits::new(Responses { max, expires }, PermitMemory::default())
     }
 
-    /// Poor hash function for tests, so that many texts collide.
+    /// Deliberately weak hash function that forces collisions in tests.
     fn hash(text: &[u8]) -> u64 {
         text.iter().map(|&byte| u64::from(byte)).sum::<u64>() % 7
     }
@@ -454,7 +457,7 @@ mod tests {
     }
 
     proptest! {
-        /// Tests that the reply permits behave like a plain list that is searched from the start.
+        /// Checks the permit table against a naive list-based model.
         #[test]
         fn agrees_with_a_plain_list(
             max in prop_oneof![Just(None), (0_u64..4).prop_map(Some)],

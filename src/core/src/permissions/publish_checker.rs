@@ -19,30 +19,29 @@ use crate::time::Time;
 pub struct PublishChecker {
     /// Last subject that the permission lists allowed. Only the first `last_len` bytes are used.
     last: [u8; SUBJECT_LEN_MAX],
-    /// Length of the subject in `last`, or `usize::MAX` if there is none.
+    /// Length of the subject cached in `last`, or `usize::MAX` if there is none.
     ///
-    /// Subjects that are only allowed for replies are not stored there, because each reply must be
+    /// Subjects allowed only by a reply permit are never cached, because each reply must be
     /// counted.
     last_len: usize,
     permissions: Arc<Permissions>,
     decisions: DecisionCache,
-    /// Reply subjects to which the connection may publish. `None` without `allow_responses`.
+    /// Reply subjects that the connection may publish to. `None` unless `allow_responses` is
+    /// enabled.
     permits: Option<Permits>,
     hashes: RandomState,
 }
 
 impl PublishChecker {
-    /// Creates the publish checker of a connection with these permissions. `seed` is the key for
-    /// its hashes.
+    /// Creates a checker for `permissions`, using `seed` as the hash key.
     ///
-    /// In a server, the seed must be random, because clients choose the subjects. Simulations use a
+    /// The seed must be random in production because clients choose the subjects. Simulations use a
     /// fixed seed.
     pub fn new(permissions: Arc<Permissions>, seed: u64) -> Self {
         Self::with_memory(permissions, seed, &PermitMemory::default())
     }
 
-    /// Creates the publish checker of a connection whose reply permits are counted in `memory`. See
-    /// [`new`](Self::new) for the other parameters.
+    /// Like [`new`](Self::new), but tracks the memory used by reply permits in `memory`.
     pub fn with_memory(permissions: Arc<Permissions>, seed: u64, memory: &PermitMemory) -> Self {
         let responses = permissions.responses();
         PublishChecker {
@@ -55,13 +54,13 @@ impl PublishChecker {
         }
     }
 
-    /// Returns the memory of the connection's reply permits in bytes, without the subjects that it
-    /// shares with other connections.
+    /// Returns the memory used by the connection's reply permits in bytes, excluding shared
+    /// subjects.
     pub fn permit_bytes(&self) -> usize {
         self.permits.as_ref().map_or(0, Permits::own_bytes)
     }
 
-    /// Returns the permissions of the connection.
+    /// Returns the connection's permissions.
     pub fn permissions(&self) -> &Arc<Permissions> {
         &self.permissions
     }
@@ -81,10 +80,11 @@ impl PublishChecker {
         self.last.get(..self.last_len) == Some(subject) || self.check_uncached(subject, now)
     }
 
-    /// Records that the connection was sent a message with this reply subject.
+    /// Grants permission to reply to a message delivered to this connection, if `allow_responses`
+    /// is enabled.
     ///
-    /// With `allow_responses`, the connection may then reply, even to a denied subject (nats-server
-    /// 2.x). Nothing is recorded if the connection may publish to the subject anyway.
+    /// As in nats-server 2.x, this overrides the deny list. Does nothing if the connection may
+    /// already publish to the subject.
     pub fn allow_reply(&mut self, reply: &mut ReplySubject<'_>, now: Time) {
         let text = reply.text();
         if let Some(permits) = &mut self.permits
@@ -131,7 +131,7 @@ fn hash(hashes: &RandomState, text: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// Derives the four keys of a hash function from one seed, with splitmix64.
+/// Derives four hash keys from `seed` using splitmix64.
 fn keys(mut seed: u64) -> RandomState {
     let mut next = || {
         seed = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-/// Subject in a permission list. The entry can be limited to certain queue groups.
+/// Permission list entry: a subject, optionally restricted to certain queue groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Subject of the permission entry, which may contain wildcards. It must be valid for a
-    /// subscription.
+    /// Subject that this entry applies to. It must be a valid subscription subject and may contain
+    /// wildcards.
     pub subject: Box<str>,
-    /// Pattern for the names of the queue groups to which the entry is limited. It is matched like
-    /// a subject. `None` means that the entry names no queue group.
+    /// Optional pattern that restricts this entry to matching queue groups. Uses subject wildcard
+    /// syntax.
     pub queue: Option<Box<str>>,
 }
 
@@ -42,16 +42,16 @@ impl Default for Responses {
     }
 }
 
-/// Permissions of a user, as configured.
+/// A user's configured permissions.
 ///
-/// gnatsd 1.2.0 and nats-server 2.x interpret a missing list differently. The configuration reader
-/// resolves this difference, so the rules have the same meaning for both formats.
+/// gnatsd 1.2.0 and nats-server 2.x disagree on what an omitted list means. That is resolved when
+/// the configuration is loaded, so these rules are independent of the format.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rules {
     /// Subjects to which the user may publish messages.
     pub publish: AccessLists,
     /// Subjects to which the user may subscribe, such as `orders.*`.
     pub subscribe: AccessLists,
-    /// Permission to reply to received messages, in addition to `publish`.
+    /// Permission to reply to received messages even where `publish` would not allow it.
     pub responses: Option<Responses>,
 }

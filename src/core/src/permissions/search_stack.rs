@@ -1,16 +1,16 @@
 //! Stack for searches in a [`PatternTree`](super::pattern_tree::PatternTree).
 
-/// Number of search stack entries that are stored without an allocation. Searches rarely need more.
+/// Number of stack entries stored inline before spilling to the heap. Searches rarely need more.
 const INLINE_LEN: usize = 4;
 
-/// Stack of tree nodes that a search must still visit, each with the rest of the subject.
+/// Stack of tree nodes left to visit, each paired with the unmatched remainder of the subject.
 ///
-/// Recursion could overflow the call stack, because the configuration determines the depth of the
-/// tree.
+/// Used instead of recursion because the tree's depth depends on the configuration and could
+/// overflow the call stack.
 #[derive(Default)]
 pub(super) struct SearchStack<'s> {
     inline: [SearchPosition<'s>; INLINE_LEN],
-    /// Number of stack entries in `inline`. It is full if `heap` is not empty.
+    /// Number of entries in `inline`. Entries spill to `heap` only once `inline` is full.
     len: usize,
     heap: Vec<SearchPosition<'s>>,
 }

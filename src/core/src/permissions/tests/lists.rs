@@ -281,7 +281,8 @@ fn equality_and_debug_output_use_only_the_rules() {
 }
 
 proptest! {
-    /// Tests that a long permission list gives the same result as a separate check of each entry.
+    /// Checks that matching against a whole permission list agrees with matching each entry in
+    /// turn.
     #[test]
     fn list_agrees_with_its_single_entries(
         entries in prop::collection::vec(pattern(), 0..200),

@@ -7,8 +7,7 @@ use super::{AccessLists, Entry};
 mod lists;
 mod publish_checker;
 
-/// Creates the entries of a test permission list. As in a configuration file, each text is
-/// `subject` or `subject queue`.
+/// Builds a permission list from `subject` or `subject queue` strings, as in a configuration file.
 pub(crate) fn list(entries: &[&str]) -> Vec<Entry> {
     let entry = |text: &&str| {
         let (subject, queue) = match text.split_once(' ') {
@@ -30,7 +29,7 @@ fn side(allow: Option<&[&str]>, deny: &[&str]) -> AccessLists {
     }
 }
 
-/// Returns short and long subject tokens, some of which have the same beginning.
+/// Generates short and long subject tokens, some with a common prefix.
 fn token() -> impl Strategy<Value = &'static str> {
     prop::sample::select(vec![
         "a",

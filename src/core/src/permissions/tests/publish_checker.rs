@@ -101,8 +101,7 @@ fn replies_are_refused_without_allow_responses() {
 }
 
 proptest! {
-    /// Tests that a publish checker gives the same results as the permission lists and a plain list
-    /// of permitted replies.
+    /// Compares the publish checker against a naive model of permission lists and reply permits.
     #[test]
     fn agrees_with_a_list_of_reply_permits(
         allow in prop::collection::vec(pattern(), 0..4),
