@@ -35,19 +35,19 @@ pub struct Connect {
     pub no_responders: Option<bool>,
     /// Version of the protocol that the client supports.
     pub protocol: Option<i64>,
-    /// User name for the login.
+    /// Username to authenticate with.
     pub user: Option<String>,
-    /// Name that the client has chosen for itself.
+    /// The client's self-reported name.
     pub name: Option<String>,
     /// Programming language of the client library.
     pub lang: Option<String>,
     /// Version of the client library.
     pub version: Option<String>,
-    /// Password for the login (`pass` in CONNECT).
+    /// Password, from the `pass` field.
     pub password: Option<Secret>,
-    /// Authentication token for the login (`auth_token` in CONNECT).
+    /// Authentication token, from the `auth_token` field.
     pub token: Option<Secret>,
-    /// Public nkey of the user, which identifies the user by a key pair.
+    /// Public nkey that identifies the user.
     pub nkey: Option<String>,
     /// Signature of the server's nonce (`sig`), which proves that the client has the private nkey.
     pub signature: Option<Secret>,
@@ -57,8 +57,8 @@ pub struct Connect {
 }
 
 impl Connect {
-    /// Returns the fields that are not secret as JSON, for the trace log. gnatsd 1.2.0 logs the
-    /// complete text, including passwords.
+    /// Serializes the non-secret fields as JSON for the trace log. By contrast, gnatsd 1.2.0 logs
+    /// the whole message, including passwords.
     pub fn redacted(&self) -> String {
         let mut redacted = serde_json::Map::new();
         let flags = [
@@ -102,17 +102,16 @@ pub fn parse_connect(arg: &[u8]) -> Result<Connect, serde_json::Error> {
     serde_json::Deserializer::from_str(&text).deserialize_option(ConnectVisitor)
 }
 
-/// Checks the argument of an INFO message from a client. The rules are those of [`parse_connect`],
-/// and the content is ignored.
+/// Validates the JSON in a client's INFO message using [`parse_connect`], and discards the result.
 ///
 /// # Errors
 ///
-/// Returns the JSON error.
+/// Returns an error if the JSON is invalid.
 pub fn check_info(arg: &[u8]) -> Result<(), serde_json::Error> {
     parse_connect(arg).map(|_| ())
 }
 
-/// Formatter for a JSON error that omits the invalid value, which may be a password.
+/// Displays a JSON error without the offending value, which may be a password.
 pub struct RedactedError<'a>(
     /// JSON error, which may contain a secret.
     pub &'a serde_json::Error,
@@ -218,7 +217,7 @@ where
 
 /// Reads a JSON integer into `field`. `null` leaves the field unchanged.
 ///
-/// Go reads the digits as text. So `-0` is an integer, and `1.0` is not.
+/// As in Go, the raw text is parsed, so `-0` is accepted and `1.0` is not.
 fn set_integer<'de, A: MapAccess<'de>>(
     field: &mut Option<i64>,
     map: &mut A,
@@ -262,7 +261,8 @@ fn text_of(value: &RawValue) -> Option<String> {
     text.ok().map(|LossyString(text)| text)
 }
 
-/// Folds the case of a key as Go does. The long s and the Kelvin sign fold to `s` and `k`.
+/// Case-folds a JSON key as Go does, which includes mapping the Unicode long s to `s` and the
+/// Kelvin sign to `k`.
 fn folded(key: &str) -> String {
     let fold = |letter: char| match letter {
         '\u{17f}' => 's',
@@ -272,8 +272,8 @@ fn folded(key: &str) -> String {
     key.chars().map(fold).collect()
 }
 
-/// JSON string in which unpaired surrogates such as `\ud800` are replaced, as in Go. The `String`
-/// type would reject them.
+/// JSON string that, as in Go, decodes unpaired surrogates such as `\ud800` to replacement
+/// characters. A plain `String` would reject them.
 struct LossyString(String);
 
 impl<'de> Deserialize<'de> for LossyString {

@@ -4,7 +4,7 @@
 pub const PONG: &[u8] = b"PONG\r\n";
 /// PING that the server sends to check whether a client still responds.
 pub const PING: &[u8] = b"PING\r\n";
-/// Confirmation of an operation, for clients that enable `verbose`.
+/// Acknowledgement sent to clients in `verbose` mode.
 pub const OK: &[u8] = b"+OK\r\n";
 
 /// Returns the protocol line `-ERR '<text>'`, including CR LF.
@@ -32,11 +32,10 @@ pub fn push_decimal(out: &mut Vec<u8>, mut n: usize) {
     out.extend_from_slice(&digits[at..]);
 }
 
-/// Appends the end of the message that tells a client that its request has no responders (status
-/// 503). It follows `HMSG <reply> <sid> `.
+/// Appends a "no responders" (503) status message, minus its `HMSG <reply> <sid> ` prefix.
 ///
-/// The header `Nats-Subject` names the subject of the request. A client that waits for several
-/// responses in one inbox needs it to find the request. Source: nats-server 2.12.
+/// As in nats-server 2.12, the `Nats-Subject` header carries the request's subject, so that a
+/// client sharing one inbox between requests can tell which one failed.
 pub fn push_no_responders(out: &mut Vec<u8>, subject: &[u8]) {
     const START: &[u8] = b"NATS/1.0 503\r\nNats-Subject: ";
     const END: &[u8] = b"\r\n\r\n";

@@ -5,43 +5,41 @@ use std::fmt;
 use crate::close_reason::CloseReason;
 use crate::quote::{Printable, Quoted};
 
-/// Error in the input of a client. Every parse error closes the connection.
+/// Error returned when client input cannot be parsed. Every parse error closes the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ParseError {
     /// The client sent an unknown operation, or a payload that does not end in CR LF.
     UnknownOperation {
-        /// Parser state of the Go server at this position, which the log message contains.
+        /// Equivalent state number in the Go server's parser, included in the log message.
         state: u8,
         /// Offset of the invalid byte in the receive buffer.
         at: usize,
-        /// Input from the client that starts at the invalid byte, at most 32 bytes.
+        /// Up to 32 bytes of input, starting at the invalid byte.
         snippet: Box<[u8]>,
     },
-    /// The argument of a protocol line is longer than the limit.
+    /// A protocol line's arguments exceed the maximum control line length.
     ControlLine,
     /// The announced payload is larger than `max_payload`.
     Payload {
-        /// Announced payload size in bytes. Larger numbers become `u64::MAX`.
+        /// Declared payload size in bytes, saturating at `u64::MAX`.
         size: u64,
         /// Maximum payload size in bytes.
         max: i64,
     },
     /// The arguments of a protocol operation are invalid. The connection is closed without `-ERR`.
     Arguments {
-        /// Description of the mistake in the style of the Go server, such as `processPub Parse
-        /// Error`.
+        /// Error description in the Go server's wording, such as `processPub Parse Error`.
         what: &'static str,
-        /// Arguments as the client has sent them.
+        /// The raw arguments sent by the client.
         args: Box<[u8]>,
     },
-    /// A connection without header support has sent `HPUB`. The connection is closed without
-    /// `-ERR`.
+    /// The client sent `HPUB` without enabling headers. The connection is closed without `-ERR`.
     HeadersNotSupported,
 }
 
 impl ParseError {
-    /// Returns the text that the client receives in `-ERR`, or `None` if the connection is closed
-    /// without it.
+    /// Returns the `-ERR` message to send to the client, or `None` if the connection is closed
+    /// silently.
     pub fn wire_text(&self) -> Option<&'static str> {
         match self {
             ParseError::UnknownOperation { .. } => Some("Unknown Protocol Operation"),
@@ -64,12 +62,12 @@ impl ParseError {
     }
 }
 
-/// Text of `-ERR` for a protocol line that is too long. It is in lower case as in nats-server 2.x,
-/// because the tests of the Go client expect it.
+/// `-ERR` message for an overlong protocol line. It is lowercase, as in nats-server 2.x, because
+/// the Go client's tests expect that.
 const CONTROL_LINE: &str = "maximum control line exceeded";
 
-/// Returns the part of a protocol line before the first `{`, `"` or `:`. The rest may contain a
-/// password if CONNECT was misspelled.
+/// Truncates a protocol line at the first `{`, `"` or `:`, so that a misspelled CONNECT cannot leak
+/// a password.
 fn before_first_value(line: &[u8]) -> &[u8] {
     let end = line.iter().position(|b| matches!(b, b'{' | b'"' | b':'));
     &line[..end.unwrap_or(line.len())]
@@ -100,16 +98,16 @@ impl fmt::Display for ParseError {
     }
 }
 
-/// Error that is reported to the client with `-ERR`. See [`ParseError`] for errors of the parser.
+/// Error reported to the client with `-ERR`. For syntax errors, see [`ParseError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProtocolError {
-    /// The subject of a SUB has an empty token, or `>` is not its last token.
+    /// A SUB subject contains an empty token or a `>` that is not the last token.
     InvalidSubject,
-    /// A pedantic connection has published to a subject with an empty token or a wildcard.
+    /// A client in pedantic mode published to a subject containing an empty token or a wildcard.
     InvalidPublishSubject,
     /// The connection has reached its maximum number of subscriptions.
     MaxSubscriptions,
-    /// The subscriptions of the connection have reached their maximum memory.
+    /// The connection has reached its memory limit for subscriptions.
     MaxSubscriptionBytes,
     /// CONNECT contains an unknown protocol version.
     InvalidClientProtocol,
@@ -126,10 +124,10 @@ pub enum ProtocolError {
 }
 
 impl ProtocolError {
-    /// Returns the text that the client receives in `-ERR`, capitalized as in gnatsd 1.2.0.
+    /// Returns the `-ERR` message to send to the client, capitalized as in gnatsd 1.2.0.
     ///
-    /// `Authentication Timeout` is the wording of nats-server 2.x, whose clients treat the old text
-    /// as an unknown error.
+    /// `Authentication Timeout` follows nats-server 2.x instead, because 2.x clients do not
+    /// recognize the older wording.
     pub fn wire_text(self) -> &'static str {
         match self {
             ProtocolError::InvalidSubject => "Invalid Subject",

@@ -7,10 +7,10 @@ use serde::Serialize;
 
 use crate::auth::Nonce;
 
-/// Content of the INFO message, with which the server introduces itself to a client.
+/// Body of the INFO message that the server sends to clients.
 ///
-/// As in the Go server, some fields are omitted if they are `false` or empty. Clients treat a
-/// missing field in the same way.
+/// As in the Go server, some fields are omitted when `false` or empty, which clients treat as
+/// equivalent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ServerInfo {
     /// Random ID of the server process, 22 characters long.
@@ -22,8 +22,8 @@ pub struct ServerInfo {
     /// Protocol version. Version 1 means that the server may send further INFO messages at any
     /// time.
     pub proto: u8,
-    /// Version of the compiler that built the server. The protocol names this field after the Go
-    /// language, and clients only display it.
+    /// Version of the compiler that built the server. The field name comes from the Go server;
+    /// clients only display the value.
     pub go: String,
     /// Host that clients can connect to: the listen host, or the host in `client_advertise`.
     pub host: String,
@@ -64,8 +64,7 @@ fn is_false(flag: &bool) -> bool {
 }
 
 impl ServerInfo {
-    /// Returns the INFO line for one connection. There is a space before CR LF, as in the Go
-    /// server.
+    /// Builds the INFO line for one connection. As in the Go server, a space precedes the CRLF.
     pub fn line(&self, cid: u64, client_ip: IpAddr, nonce: Option<&Nonce>) -> Vec<u8> {
         // Strings, numbers and flags can always be serialized.
         let mut json = serde_json::to_string(self).unwrap_or_else(|_| "{}".to_owned());

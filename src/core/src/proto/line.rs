@@ -23,8 +23,8 @@ enum Verb {
     Error,
 }
 
-/// Protocol verbs, each with the parser states of the Go server after its letters. Log messages of
-/// parse errors contain these states.
+/// Protocol verbs, along with the Go server's parser state after each letter. The state numbers
+/// appear in parse error logs.
 static VERBS: [(Verb, &[u8], &[u8]); 10] = [
     (Verb::Pub, b"PUB", &[18, 19, 20]),
     (Verb::Hpub, b"HPUB", &[53, 54, 55, 56]),
@@ -38,7 +38,8 @@ static VERBS: [(Verb, &[u8], &[u8]); 10] = [
     (Verb::Error, b"-ERR", &[4, 5, 6, 7]),
 ];
 
-/// Parses the protocol operation at the start of `buf` in any form that the protocol allows.
+/// Parses the operation at the start of `buf`. Unlike the fast paths, this accepts every valid
+/// form.
 pub(super) fn parse_general<'a>(
     buf: &'a [u8],
     limits: &ParseLimits,
@@ -135,13 +136,12 @@ fn missing_blank_error(buf: &[u8], verb: Verb, at: usize) -> ParseError {
 struct Argument<'a> {
     /// Argument of a protocol line, without CR LF.
     bytes: &'a [u8],
-    /// Length in bytes from the start of the argument to the end of the protocol line, including
-    /// LF.
+    /// Number of bytes from the start of the argument through the terminating LF.
     line_len: usize,
 }
 
-/// Returns the argument of a protocol line, or `None` if the line is incomplete. The length limit
-/// applies in both cases.
+/// Extracts a protocol line's argument, or returns `None` if the line is incomplete. The length
+/// limit is enforced even on incomplete lines.
 fn take_argument<'a>(
     rest: &'a [u8],
     limits: &ParseLimits,
@@ -158,8 +158,8 @@ fn take_argument<'a>(
     }))
 }
 
-/// Splits the argument of a protocol line at its blanks. Returns the first four parts and the total
-/// number of parts. A CR within the line counts as a blank, as in the Go server.
+/// Splits `arg` on whitespace and returns the first four fields and the total field count. As in
+/// the Go server, an embedded CR counts as whitespace.
 fn split_arguments(arg: &[u8]) -> ([&[u8]; 4], usize) {
     let mut args: [&[u8]; 4] = [&[]; 4];
     let mut count = 0;
@@ -286,8 +286,8 @@ fn header_publish_line<'a>(
     })
 }
 
-/// Returns whether a protocol line has single blanks between its arguments and ends in CR LF.
-/// `canonical_len` is the length of the line in this form.
+/// Returns whether `line` separates its arguments with single spaces and ends in CRLF.
+/// `canonical_len` is the length it would have in that form.
 pub(super) fn is_canonical(line: &[u8], canonical_len: usize) -> bool {
     line.len() == canonical_len
         && line.ends_with(b"\r\n")
@@ -296,8 +296,8 @@ pub(super) fn is_canonical(line: &[u8], canonical_len: usize) -> bool {
             .any(|b| matches!(b, b'\t' | b'\r'))
 }
 
-/// Parses a decimal number. Returns `None` for any other text. Larger numbers become `u64::MAX`,
-/// which exceeds every limit.
+/// Parses a decimal number, returning `None` if `text` is not one. Saturates at `u64::MAX`, which
+/// exceeds every limit.
 fn parse_size(text: &[u8]) -> Option<u64> {
     if text.is_empty() {
         return None;

@@ -5,34 +5,34 @@
 pub enum Op<'a> {
     /// Message published by `PUB` or `HPUB`.
     Publish(Publish<'a>),
-    /// New subscription: `SUB <subject> [queue] <sid>`.
+    /// Creates a subscription: `SUB <subject> [queue] <sid>`.
     Subscribe {
         /// Subject or wildcard pattern of the subscription. It has not been validated.
         subject: &'a [u8],
         /// Name of the queue group, if there is one.
         queue: Option<&'a [u8]>,
-        /// ID of the subscription (sid), an arbitrary text that the client has chosen.
+        /// Subscription ID, an arbitrary string chosen by the client.
         sid: &'a [u8],
     },
-    /// End of a subscription: `UNSUB <sid> [max]`.
+    /// Cancels a subscription: `UNSUB <sid> [max]`.
     Unsubscribe {
-        /// ID of the subscription (sid).
+        /// ID of the subscription to cancel.
         sid: &'a [u8],
-        /// Number of messages after which the subscription ends. 0 ends it immediately and also
-        /// stands for an invalid number.
+        /// Number of messages after which to unsubscribe, or 0 to unsubscribe immediately. An
+        /// invalid number is treated as 0.
         max: u64,
     },
     /// `PING`, which the server answers with `PONG`.
     Ping,
     /// `PONG`, the response to a `PING` from the server.
     Pong,
-    /// `CONNECT` with the rest of the line, which is a JSON object.
+    /// `CONNECT` with its unparsed JSON argument.
     Connect(&'a [u8]),
-    /// `INFO` with the rest of the line. The server ignores its content.
+    /// `INFO` with its unparsed JSON argument, whose contents the server ignores.
     Info(&'a [u8]),
     /// `+OK`, which the server ignores.
     Okay,
-    /// `-ERR` from a client, with its text.
+    /// `-ERR` with the client's error message.
     Error(&'a [u8]),
 }
 
@@ -45,21 +45,22 @@ pub struct Publish<'a> {
     pub reply: Option<&'a [u8]>,
     /// Size of the message headers. `None` for messages published by `PUB`.
     pub headers: Option<Headers<'a>>,
-    /// Total size of headers and payload as written by the publisher, including leading zeros.
+    /// The total size field (headers plus payload) exactly as the publisher sent it, including any
+    /// leading zeros.
     pub size_text: &'a [u8],
     /// Headers and payload of the message, without the final CR LF.
     pub body: &'a [u8],
-    /// Rest of the operation after the subject: `[reply ][hdr ]size␍␊body␍␊`. The delivered message
-    /// ends in the same bytes, so they are copied unchanged.
+    /// Raw bytes following the subject, `[reply ][hdr ]size␍␊body␍␊`, which can be copied verbatim
+    /// to subscribers.
     ///
-    /// This is `None` if the line contains tabs or additional blanks, or does not end in CR LF.
+    /// `None` if the line contains tabs or extra spaces, or does not end in CRLF.
     pub tail: Option<&'a [u8]>,
 }
 
 /// Size of the header block in an `HPUB` operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Headers<'a> {
-    /// Size of the header block as written by the publisher.
+    /// The header size field exactly as the publisher sent it.
     pub size_text: &'a [u8],
     /// Size of the header block in bytes, at most the length of the body.
     pub len: usize,

@@ -37,7 +37,7 @@ pub enum Parsed<'a> {
     Op(Op<'a>, usize),
     /// The protocol line is incomplete.
     More,
-    /// The protocol line of a published message is complete, but the payload is not.
+    /// A publish operation's control line is complete, but more payload bytes are needed.
     Body {
         /// Subject of the message, which can be checked before the payload has arrived.
         subject: &'a [u8],
@@ -90,12 +90,12 @@ pub fn parse_publish<'a>(buf: &'a [u8], limits: &ParseLimits) -> Option<(Publish
     (is_within && end_of_body == b"\r\n").then_some((publish, end + 2))
 }
 
-/// `PUB` operation with a subject that the caller already knows.
+/// A parsed `PUB` operation whose subject matched the one the caller expected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Repeat<'a> {
     /// Reply subject of the message.
     pub reply: Option<&'a [u8]>,
-    /// Rest of the protocol operation after the subject, see [`Publish::tail`].
+    /// Raw bytes following the subject. See [`Publish::tail`].
     pub tail: &'a [u8],
     /// Length of the payload in bytes.
     pub body_len: usize,
@@ -103,10 +103,11 @@ pub struct Repeat<'a> {
     pub len: usize,
 }
 
-/// Fast path for a complete `PUB` operation with a known `subject`. Publishers often use the same
-/// subject again, and then only the rest of the line must be parsed.
+/// Fast path for a complete `PUB` to the expected `subject`. Publishers often repeat a subject, in
+/// which case only the rest of the line needs parsing.
 ///
-/// Returns `None` if the input needs [`parse`], which gives the same result.
+/// Returns `None` if the caller must fall back to [`parse`]. Both give the same result on input
+/// accepted here.
 #[inline(always)]
 pub fn parse_repeat<'a>(buf: &'a [u8], subject: &[u8], limits: &ParseLimits) -> Option<Repeat<'a>> {
     let (named, rest) = buf.strip_prefix(b"PUB ")?.split_at_checked(subject.len())?;
@@ -148,22 +149,22 @@ pub fn parse_repeat<'a>(buf: &'a [u8], subject: &[u8], limits: &ParseLimits) -> 
     })
 }
 
-/// Returns whether `rest` starts with a message size, which is digits followed by CR. Other digits
-/// are the start of a reply subject.
+/// Returns whether `rest` starts with a size field (digits followed by CR), as opposed to a reply
+/// subject that begins with digits.
 #[inline]
 fn is_size(rest: &[u8]) -> bool {
     rest.iter().find(|b| !b.is_ascii_digit()) == Some(&b'\r')
 }
 
-/// Parsed line of a `PUB` or `HPUB` operation.
+/// Parsed control line of a `PUB` or `HPUB` operation.
 pub(super) struct PublishLine<'a> {
     pub(super) subject: &'a [u8],
     pub(super) reply: Option<&'a [u8]>,
     pub(super) headers: Option<Headers<'a>>,
     pub(super) size_text: &'a [u8],
     pub(super) size: u64,
-    /// Length of the arguments in the protocol line, in bytes. They start after the verb and its
-    /// blanks, and end before CR LF.
+    /// Length of the line's arguments in bytes, excluding the verb, the whitespace after it and the
+    /// CRLF.
     pub(super) arg_len: usize,
     /// Offset of the payload in bytes, counted from the start of the arguments.
     pub(super) body_at: usize,
@@ -227,8 +228,7 @@ fn parse_publish_canonical(rest: &[u8]) -> Option<PublishLine<'_>> {
     })
 }
 
-/// Returns the number of bytes before the first blank or control character, or `None` if there is
-/// none.
+/// Returns the index of the first space or control character, if any.
 #[inline]
 fn token_len(bytes: &[u8]) -> Option<usize> {
     const ONES: u64 = 0x0101_0101_0101_0101;
@@ -298,10 +298,10 @@ pub(super) fn finish_publish<'a>(
     Ok(Parsed::Op(Op::Publish(publish), needed))
 }
 
-/// Creates the error for an unknown protocol operation at offset `at`.
+/// Creates the error for an unknown operation at offset `at`.
 ///
-/// The snippet is the same as in the log of the Go server. It has up to 32 bytes. If there are
-/// fewer, the last one is omitted.
+/// To match the Go server's log, the error quotes the next 32 bytes of input, or all but the last
+/// byte if fewer remain.
 #[cold]
 pub(super) fn unknown_operation(buf: &[u8], state: u8, at: usize) -> ParseError {
     let stop = if at + 32 > buf.len() {

@@ -6,14 +6,14 @@
 
 use crate::bytes::bytes_equal;
 
-/// Consecutive messages of one connection with equal protocol lines.
+/// One or more consecutive messages from a connection that differ only in their payload.
 ///
-/// A run consists of the [tails](crate::proto::Publish::tail) of at least one message. The tails
-/// are stored at equal distances in one buffer.
+/// Each message is represented by its [tail](crate::proto::Publish::tail), the bytes after its
+/// subject. The tails are evenly spaced in a single buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run<'a> {
-    /// Buffer that contains the messages. It starts and ends with a
-    /// [tail](crate::proto::Publish::tail).
+    /// Buffer spanning all the messages, starting just after the first one's subject (at its
+    /// [tail](crate::proto::Publish::tail)).
     bytes: &'a [u8],
     /// Distance in bytes from one message to the next.
     stride: usize,
@@ -23,12 +23,11 @@ pub struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    /// Creates a [`Run`] of `count` equal protocol lines. The first
-    /// [tail](crate::proto::Publish::tail) starts at the beginning of `bytes`, and the others
-    /// follow at a distance of `stride` bytes.
+    /// Creates a [`Run`] of `count` messages spaced `stride` bytes apart.
     ///
-    /// Returns `None` if `count` is 0, if the lengths contradict each other, or if `bytes` is too
-    /// short.
+    /// `bytes` must start just after the first message's subject, at its
+    /// [tail](crate::proto::Publish::tail). Returns `None` if `count` is 0, the lengths are
+    /// inconsistent or `bytes` is too short.
     pub fn new(
         bytes: &'a [u8],
         stride: usize,
@@ -48,27 +47,26 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Returns the number of messages in the run, which is at least 1.
+    /// Returns the number of messages, which is at least 1.
     #[inline]
     pub fn count(&self) -> usize {
         self.count
     }
 
-    /// Returns the length in bytes that each message has after its subject, see
+    /// Returns the number of bytes that follow the subject in each message. See
     /// [`Publish::tail`](crate::proto::Publish::tail).
     #[inline]
     pub fn tail_len(&self) -> usize {
         self.tail_len
     }
 
-    /// Returns the length of each message body in bytes. The body consists of the headers and the
-    /// payload.
+    /// Returns the length of each message's body (headers plus payload), in bytes.
     #[inline]
     pub fn body_len(&self) -> usize {
         self.body_len
     }
 
-    /// Returns the first `count` messages as a run, or all messages if there are fewer.
+    /// Returns the first `count` messages, or all of them if there are fewer.
     #[inline]
     pub fn first(&self, count: usize) -> Self {
         Run {
@@ -77,7 +75,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Returns the messages after the first `count` as a run, or `None` if no messages remain.
+    /// Skips `count` messages and returns the rest, or `None` if none remain.
     #[inline]
     pub fn skip(&self, count: usize) -> Option<Self> {
         let left = self.count.checked_sub(count).filter(|&left| left > 0)?;
@@ -88,7 +86,7 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Returns an iterator over the part of each message that follows its subject, see
+    /// Iterates over the messages, yielding the bytes after each one's subject. See
     /// [`Publish::tail`](crate::proto::Publish::tail).
     #[inline]
     pub fn tails(&self) -> impl ExactSizeIterator<Item = &'a [u8]> + use<'a> {
@@ -101,15 +99,15 @@ impl<'a> Run<'a> {
 }
 
 impl Run<'_> {
-    /// Appends every message to `out`, each as `head` followed by the part after its subject.
+    /// Appends each message to `out`, with `head` in place of its verb and subject.
     ///
     /// # Cost
     ///
-    /// Short messages are copied without a call of `memcpy`.
+    /// Short messages are copied without calling `memcpy`.
     #[inline]
     pub fn append_to(&self, out: &mut Vec<u8>, head: &[u8]) {
-        /// Maximum length in bytes of a message that is copied without `memcpy`. For longer
-        /// messages, two calls of `memcpy` cost less than filling the buffer with zeros first.
+        /// Maximum length in bytes of a message copied with inline stores. Above this, two `memcpy`
+        /// calls are cheaper than the zero-fill that inline stores require.
         const STORED_BYTES_MAX: usize = 192;
         let each = head.len() + self.tail_len;
         if each > STORED_BYTES_MAX {
@@ -130,8 +128,8 @@ impl Run<'_> {
     }
 }
 
-/// Copies `from` to `to`, which must have the same length. Short slices are copied by overlapping
-/// stores, without a call of `memcpy`.
+/// Copies `from` into `to`, which must have the same length. Short slices use overlapping stores
+/// instead of `memcpy`.
 #[inline(always)]
 fn store(to: &mut [u8], from: &[u8]) {
     let is_stored = from.len() < 64
@@ -141,8 +139,9 @@ fn store(to: &mut [u8], from: &[u8]) {
     }
 }
 
-/// Copies the first and the last `N` bytes of a slice, which is everything if it has at most `2 *
-/// N` bytes. Returns `false` if it has fewer than `N` bytes.
+/// Copies the first and last `N` bytes of `from` into `to`.
+///
+/// This fully covers slices of up to `2 * N` bytes. Returns `false` if `from` is shorter than `N`.
 #[inline(always)]
 fn store_ends<const N: usize>(to: &mut [u8], from: &[u8]) -> bool {
     let (Some(head), Some(end)) = (from.first_chunk::<N>(), from.last_chunk::<N>()) else {
@@ -157,16 +156,14 @@ fn store_ends<const N: usize>(to: &mut [u8], from: &[u8]) -> bool {
     true
 }
 
-/// Returns how many operations at the start of `buf` differ from `op` only in their payload, at
-/// most `max`.
+/// Counts the leading operations in `buf` that differ from `op` only in their payload, up to `max`.
 ///
-/// Their protocol lines and payload lengths are equal to those of `op`. `line_len` is the length of
-/// the protocol line in bytes. The parser would find the same operations.
+/// `line_len` is the length of `op`'s control line in bytes. The result agrees with what the full
+/// parser would find.
 ///
 /// # Cost
 ///
-/// A few instructions for each operation if the line has up to 32 bytes, otherwise two calls of
-/// `memcmp`.
+/// A few instructions per operation for lines of up to 32 bytes, otherwise two `memcmp` calls.
 #[inline]
 pub fn count_repeats(op: &[u8], line_len: usize, buf: &[u8], max: usize) -> usize {
     let Some(line) = op.get(..line_len) else {

@@ -11,8 +11,7 @@ const LIMITS: ParseLimits = ParseLimits {
     headers: true,
 };
 
-/// Parses protocol input and returns a description of each operation, and of the error if there is
-/// one.
+/// Parses `input` and returns a description of each operation, followed by the error, if any.
 fn transcript(input: &[u8], limits: &ParseLimits) -> Vec<String> {
     let mut at = 0;
     let mut out = Vec::new();
@@ -31,8 +30,7 @@ fn transcript(input: &[u8], limits: &ParseLimits) -> Vec<String> {
     }
 }
 
-/// Parses protocol input that arrives in several pieces, and returns the same descriptions as
-/// [`transcript`].
+/// Like [`transcript`], but feeds the input to the parser in pieces.
 fn transcript_split(pieces: &[&[u8]], limits: &ParseLimits) -> Vec<String> {
     let mut buf: Vec<u8> = Vec::new();
     let mut out = Vec::new();
@@ -55,7 +53,7 @@ fn transcript_split(pieces: &[&[u8]], limits: &ParseLimits) -> Vec<String> {
     out
 }
 
-/// Name and arguments of a protocol operation, without the formatting of its line.
+/// Owned copy of an operation's name and arguments, independent of wire formatting.
 #[derive(Debug)]
 #[allow(dead_code)] // read through Debug
 struct Owned {
@@ -387,8 +385,8 @@ proptest! {
         prop_assert_eq!(&transcript_split(&bytes, &LIMITS), &whole);
     }
 
-    /// Tests that the fast parser and the general one give the same result. A verb in lower case
-    /// selects the general parser.
+    /// Checks that the fast and general parsers agree, using a lowercase verb to force the general
+    /// one.
     #[test]
     fn canonical_and_general_path_agree(line in any_line()) {
         prop_assume!(line.starts_with(b"PUB"));

@@ -4,34 +4,32 @@ use serde::{Deserialize, Serialize};
 
 use crate::auth::Secret;
 
-/// Dialect of the protocol between servers.
+/// Variant of the server-to-server (route) protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
-    /// Dialect of gnatsd 1.x, which sends every subscription.
+    /// The gnatsd 1.x route protocol, which announces each subscription individually.
     One,
-    /// Dialect of nats-server 2.x, which sends each subject once.
+    /// The nats-server 2.x route protocol, which announces each subscribed subject once.
     Two,
 }
 
-/// First `proto` value of a server that uses [`Dialect::Two`].
+/// Lowest `proto` value in INFO that indicates [`Dialect::Two`].
 const PROTO_OF_DIALECT_TWO: i64 = 2;
 
-/// Content of the INFO message with which servers introduce themselves to each other. Unknown
-/// fields are ignored.
+/// Body of the INFO message exchanged between cluster peers. Unknown fields are ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RouteInfo {
     /// ID of the server process.
     pub server_id: String,
-    /// Name of the server. Servers of version 2.x refuse a second server with the same name.
+    /// Server name. nats-server 2.x rejects peers with duplicate names.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub server_name: String,
     /// Version of the server in the form `N.N.N`.
     pub version: String,
-    /// Version of the protocol between servers: 0 and 1 for gnatsd 1.x, 2 and 3 for nats-server
-    /// 2.x.
+    /// Route protocol version: 0 or 1 for gnatsd 1.x, 2 or 3 for nats-server 2.x.
     pub proto: i64,
-    /// Version of the compiler. Only the Go server uses it.
+    /// Compiler version. Only used by the Go server.
     pub go: String,
     /// Host that other servers can connect to. It may be a wildcard address such as `0.0.0.0`.
     pub host: String,
@@ -49,27 +47,27 @@ pub struct RouteInfo {
     /// Whether other servers must present a TLS certificate.
     #[serde(skip_serializing_if = "is_false")]
     pub tls_verify: bool,
-    /// Maximum payload size for clients in bytes.
+    /// Maximum payload size accepted from clients, in bytes.
     pub max_payload: i64,
-    /// Address for new routes to the server, such as `nats-route://10.0.0.1:6222/`. The server that
-    /// passes the message on to others adds it.
+    /// The server's route URL, such as `nats-route://10.0.0.1:6222/`. Filled in by the peer that
+    /// forwards this INFO to the rest of the cluster.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub ip: String,
-    /// Name of the cluster. Servers of version 1.x have none.
+    /// Cluster name. Empty for 1.x servers.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cluster: String,
-    /// Whether the cluster name was generated rather than configured, so that the server may adopt
-    /// a different name.
+    /// Whether the cluster name was auto-generated, in which case the server may adopt a different
+    /// one.
     #[serde(skip_serializing_if = "is_false")]
     pub cluster_dynamic: bool,
-    /// Addresses for clients of the server, in the form `host:port`.
+    /// Addresses at which clients can reach the server, as `host:port`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub connect_urls: Vec<String>,
     /// Whether the server is in lame duck mode and will stop soon.
     #[serde(skip_serializing_if = "is_false")]
     pub ldm: bool,
-    /// Account that the connection is reserved for. Such a connection is not a route to this
-    /// server.
+    /// Account that the connection is dedicated to, if any. The local server does not accept such
+    /// connections as routes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub route_account: Option<String>,
     /// Whether the server supports the route protocols of both gnatsd 1.x and nats-server 2.x. Only
@@ -80,16 +78,17 @@ pub struct RouteInfo {
     /// allows all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub import: Option<SubjectLists>,
-    /// Subscriptions of other servers that the server accepts. `None` means all.
+    /// Permissions that select which subscriptions the server accepts from its peers. `None` allows
+    /// all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub export: Option<SubjectLists>,
-    /// ID of a client connection. It is only set in an INFO for clients, which gnatsd 1.4 also
-    /// sends to other servers.
+    /// Client connection ID. Only present in client-facing INFO messages, which gnatsd 1.4 also
+    /// sends to its peers.
     #[serde(skip_serializing)]
     pub client_id: Option<u64>,
 }
 
-/// Subjects that the permissions between two servers allow and deny.
+/// Subject allow and deny lists for a cluster route.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SubjectLists {
@@ -108,16 +107,16 @@ fn is_false(flag: &bool) -> bool {
 }
 
 impl RouteInfo {
-    /// Parses the argument of an INFO message.
+    /// Parses the body of an INFO message.
     ///
     /// # Errors
     ///
-    /// Returns the JSON error.
+    /// Returns an error if the JSON is invalid.
     pub fn parse(json: &[u8]) -> Result<Self, serde_json::Error> {
         serde_json::from_slice(json)
     }
 
-    /// Returns the dialect that the server uses on this route.
+    /// Returns the route protocol dialect spoken by the sender of this INFO.
     pub fn dialect(&self) -> Dialect {
         if self.proto >= PROTO_OF_DIALECT_TWO {
             Dialect::Two
@@ -126,7 +125,7 @@ impl RouteInfo {
         }
     }
 
-    /// Returns the INFO line. There is a space before CR LF, as in the Go server.
+    /// Serializes this message as an INFO line. As in the Go server, a space precedes the CRLF.
     pub fn line(&self) -> Vec<u8> {
         // Strings, numbers and flags can always be serialized.
         let json = serde_json::to_string(self).unwrap_or_else(|_| "{}".to_owned());
@@ -134,26 +133,26 @@ impl RouteInfo {
     }
 }
 
-/// Content of the CONNECT message of a server that has opened a route.
+/// Body of the CONNECT message sent by the server that initiates a route.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct RouteConnect {
-    /// User name of the route.
+    /// Username for route authentication.
     pub user: Option<String>,
-    /// Password of the route.
+    /// Password for route authentication.
     pub pass: Option<Secret>,
-    /// ID of the server process.
+    /// The connecting server's ID, which the protocol sends in the `name` field.
     pub name: String,
-    /// Name of the cluster. Servers of version 1.x have none.
+    /// Cluster name. Empty for 1.x servers.
     pub cluster: String,
-    /// Whether the cluster name was generated rather than configured, so that the server may adopt
-    /// a different name.
+    /// Whether the cluster name was auto-generated, in which case the server may adopt a different
+    /// one.
     pub cluster_dynamic: bool,
-    /// Whether the server requires TLS on its own port for routes.
+    /// Whether the connecting server requires TLS on its own cluster port.
     pub tls_required: bool,
-    /// Programming language of a client. Servers do not send it.
+    /// Client library language. Sent only by clients, never by servers.
     pub lang: String,
-    /// Name of the cluster of a server that wants to open a gateway instead of a route.
+    /// The sender's cluster name, set only if it is trying to open a gateway rather than a route.
     pub gateway: String,
     /// Whether each operation must be confirmed with `+OK`.
     pub verbose: bool,
@@ -170,7 +169,7 @@ impl RouteConnect {
         serde_json::from_slice(json)
     }
 
-    /// Returns the CONNECT line of a server with this ID, cluster name and credentials.
+    /// Serializes this message as a CONNECT line.
     pub fn line(&self) -> Vec<u8> {
         #[derive(Serialize)]
         struct Line<'a> {

@@ -8,12 +8,12 @@ use crate::proto::error::ParseError;
 use crate::proto::line::is_canonical;
 use crate::proto::parser::unknown_operation;
 
-/// Message from another server.
+/// Message received from a cluster peer.
 #[derive(Debug, PartialEq, Eq)]
 pub struct RoutedMessage<'a> {
     /// Subject of the message. It has not been validated.
     pub subject: &'a [u8],
-    /// Receivers that the other server has chosen.
+    /// The subscriptions that the sending peer addressed the message to.
     pub recipients: Recipients<'a>,
     /// Reply subject of the message.
     pub reply: Option<&'a [u8]>,
@@ -21,46 +21,45 @@ pub struct RoutedMessage<'a> {
     pub headers_len: Option<usize>,
     /// Headers and payload.
     pub body: &'a [u8],
-    /// Rest of the operation in the form that follows the subject in a PUB or HPUB operation:
-    /// `[reply ][hdr ]size␍␊body␍␊`.
-    ///
-    /// This is `None` if the operation has another form.
+    /// Raw trailing bytes of the operation, if they have the same layout as in a client's PUB or
+    /// HPUB: `[reply ][hdr ]size␍␊body␍␊`.
     pub tail: Option<&'a [u8]>,
 }
 
-/// Receivers of a message from another server.
+/// Specifies which subscriptions receive a message from a cluster peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recipients<'a> {
-    /// The subscription with this identifier if it is in a queue group. Otherwise all matching
-    /// subscriptions outside queue groups.
+    /// Addressed by subscription ID. If the ID names a queue subscription, only that subscription
+    /// receives the message; otherwise all matching non-queue subscriptions do.
     Sid(&'a [u8]),
-    /// All matching subscriptions outside queue groups, and one member of each listed group.
+    /// Addressed to all matching non-queue subscriptions, plus one member of each listed queue
+    /// group.
     Interest {
-        /// Account of the subscriptions.
+        /// Account that the message belongs to.
         account: &'a [u8],
-        /// Names of the queue groups.
+        /// Queue groups that should each receive one copy of the message.
         queues: Queues<'a>,
     },
 }
 
-/// Names of queue groups, separated by blanks.
+/// Whitespace-separated list of queue group names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Queues<'a>(&'a [u8]);
 
 impl<'a> Queues<'a> {
-    /// Returns the names of the queue groups.
+    /// Iterates over the queue group names.
     pub fn iter(self) -> impl Iterator<Item = &'a [u8]> {
         let mut words = Words::new(self.0);
         std::iter::from_fn(move || words.next())
     }
 
-    /// Returns whether there is no queue group.
+    /// Returns `true` if the list contains no queue groups.
     pub fn is_empty(self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// Form of a message operation.
+/// Wire format of a message sent between servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     /// `MSG <subject> <sid> [reply] <size>`
@@ -72,7 +71,8 @@ pub(super) enum Form {
 }
 
 impl Form {
-    /// Returns the name of the operation in error messages.
+    /// Returns the parse error text for this message format. `is_size` selects the text for a bad
+    /// or missing size.
     fn error(self, is_size: bool) -> &'static str {
         match (self, is_size) {
             (Form::Sid, false) => "processMsgArgs Parse Error",
@@ -83,8 +83,8 @@ impl Form {
     }
 }
 
-/// Parses the message operation at the start of `buf`. `line` is the range of its protocol line
-/// behind the verb, including LF.
+/// Parses the routed message at the start of `buf`. `line` spans its control line from just after
+/// the verb through the LF.
 pub(super) fn parse<'a>(
     buf: &'a [u8],
     line: Range<usize>,
@@ -138,17 +138,17 @@ pub(super) fn parse<'a>(
     Ok(ParsedRoute::Op(RouteOp::Message(message), needed))
 }
 
-/// Arguments of a message operation.
+/// Parsed control line of a routed message.
 struct Header<'a> {
     subject: &'a [u8],
-    /// Subscription identifier, or account.
+    /// The subscription ID for `MSG`, or the account name for `RMSG` and `HMSG`.
     target: &'a [u8],
     reply: Option<&'a [u8]>,
     queues: Queues<'a>,
-    /// Size of the header block. Empty if the operation has none.
+    /// The unparsed header size field, or empty if there is none.
     headers_text: &'a [u8],
     size_text: &'a [u8],
-    /// Offset of the arguments behind the subject and the target.
+    /// Offset of the arguments that follow the subject and the subscription ID or account.
     tail_at: usize,
 }
 
@@ -188,7 +188,7 @@ impl<'a> Header<'a> {
         Some((size, Some(headers_len)))
     }
 
-    /// Returns the length of the line behind the subject if it has single blanks and ends in CR LF.
+    /// Returns the length of `[reply ][hdr ]size` plus CRLF, assuming single spaces between fields.
     fn tail_line_len(&self) -> usize {
         let words = [self.reply.unwrap_or_default(), self.headers_text];
         let words = words.iter().filter(|word| !word.is_empty());

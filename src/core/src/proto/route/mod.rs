@@ -25,8 +25,8 @@ use super::error::ParseError;
 use super::parser::{find_line_end, unknown_operation};
 use words::{Words, is_blank};
 
-/// Name of the account that all clients of this server belong to. Servers with accounts use it for
-/// clients without an account of their own.
+/// Name of the global account, which all local clients belong to. Servers that support multiple
+/// accounts use it as the default.
 pub const GLOBAL_ACCOUNT: &[u8] = b"$G";
 
 /// Limits that the parser enforces for a route.
@@ -45,25 +45,25 @@ pub enum ParsedRoute<'a> {
     Op(RouteOp<'a>, usize),
     /// The protocol line is incomplete.
     More,
-    /// The protocol line of a message is complete, but the message is not. The complete operation
-    /// has this length in bytes.
+    /// The control line is complete, but more payload bytes are needed. Holds the total length of
+    /// the operation in bytes.
     Body(usize),
 }
 
-/// Complete operation from another server.
+/// Complete protocol operation received from a cluster peer.
 #[derive(Debug, PartialEq, Eq)]
 pub enum RouteOp<'a> {
-    /// `CONNECT` with the rest of the line, see [`RouteConnect`].
+    /// `CONNECT` with its unparsed JSON argument. See [`RouteConnect`].
     Connect(&'a [u8]),
-    /// `INFO` with the rest of the line, see [`RouteInfo`].
+    /// `INFO` with its unparsed JSON argument. See [`RouteInfo`].
     Info(&'a [u8]),
     /// `PING`, which is answered with `PONG`.
     Ping,
     /// `PONG`, the response to a `PING`.
     Pong,
-    /// `-ERR` with its text.
+    /// `-ERR` with the peer's error message.
     Error(&'a [u8]),
-    /// New subscription of a client of the other server: `SUB <subject> [queue] <sid>`.
+    /// One of the peer's clients subscribed: `SUB <subject> [queue] <sid>`.
     Subscribe {
         /// Subject or wildcard pattern. It has not been validated.
         subject: &'a [u8],
@@ -72,31 +72,30 @@ pub enum RouteOp<'a> {
         /// Identifier of the subscription on this route, such as `RSID:2:1`.
         sid: &'a [u8],
     },
-    /// End of a subscription: `UNSUB <sid>`.
+    /// One of the peer's clients unsubscribed: `UNSUB <sid>`.
     Unsubscribe {
         /// Identifier of the subscription on this route.
         sid: &'a [u8],
     },
-    /// The other server has subscriptions to a subject: `RS+ <account> <subject> [queue weight]`.
+    /// The peer has subscribers for a subject: `RS+ <account> <subject> [queue weight]`.
     AddInterest {
-        /// Account of the subscriptions.
+        /// Account that the subscriptions belong to.
         account: &'a [u8],
         /// Subject or wildcard pattern. It has not been validated.
         subject: &'a [u8],
-        /// Name of the queue group and its number of members, if there is a group.
+        /// Queue group name and member count, if this is a queue subscription.
         queue: Option<(&'a [u8], u32)>,
     },
-    /// The other server has no subscriptions to a subject any more: `RS- <account> <subject>
-    /// [queue]`.
+    /// The peer no longer has subscribers for a subject: `RS- <account> <subject> [queue]`.
     RemoveInterest {
-        /// Account of the subscriptions.
+        /// Account that the subscriptions belonged to.
         account: &'a [u8],
         /// Subject or wildcard pattern.
         subject: &'a [u8],
         /// Name of the queue group, if there is one.
         queue: Option<&'a [u8]>,
     },
-    /// Message for clients of this server.
+    /// A message to deliver to local clients.
     Message(RoutedMessage<'a>),
     /// Operation that has no effect, such as `+OK`.
     Ignored,
@@ -138,8 +137,8 @@ const VERBS: [(Verb, &[u8]); 15] = [
     (Verb::Account, b"A-"),
 ];
 
-/// Parses the operation at the start of `buf`, which another server has sent. Verbs may be in lower
-/// case, and arguments may be separated by several blanks.
+/// Parses the route protocol operation at the start of `buf`. Verbs are case-insensitive, and extra
+/// whitespace between arguments is allowed.
 ///
 /// # Errors
 ///
@@ -147,7 +146,7 @@ const VERBS: [(Verb, &[u8]); 15] = [
 ///
 /// # Cost
 ///
-/// One pass over the protocol line. Memory is allocated only for errors.
+/// One pass over the protocol line. Allocates only on error.
 pub fn parse_route<'a>(buf: &'a [u8], limits: &RouteLimits) -> Result<ParsedRoute<'a>, ParseError> {
     let Some((verb, verb_len)) = match_verb(buf)? else {
         return Ok(ParsedRoute::More);
@@ -210,7 +209,7 @@ fn match_verb(buf: &[u8]) -> Result<Option<(Verb, usize)>, ParseError> {
     Err(unknown_operation(buf, 0, longest))
 }
 
-/// Creates the error for a protocol line with wrong arguments.
+/// Creates the error for a protocol line with invalid arguments.
 #[cold]
 fn invalid(operation: &'static str, line: &[u8]) -> ParseError {
     let what = match operation {

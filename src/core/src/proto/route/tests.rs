@@ -192,7 +192,7 @@ fn limits_are_enforced_before_the_end_of_the_line() {
     );
 }
 
-/// Operations of both dialects.
+/// Sample operations from the 1.x and 2.x route protocols.
 const OPERATIONS: [&str; 13] = [
     "CONNECT {\"name\":\"a\"}\r\n",
     "INFO {} \r\n",

@@ -1,11 +1,10 @@
 //! Splits a protocol line into its arguments.
 
-/// Arguments of a protocol line, separated by any number of blanks. They can be taken from both
-/// ends.
+/// Double-ended cursor over the whitespace-separated arguments of a protocol line.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Words<'a> {
     line: &'a [u8],
-    /// Offset in `line` behind the last argument that was taken from the start.
+    /// Offset in `line` just past the last argument consumed from the front.
     pub(super) start: usize,
     end: usize,
 }
@@ -27,19 +26,19 @@ impl<'a> Words<'a> {
         }
     }
 
-    /// Returns the arguments that were not taken yet, without blanks at the start and the end.
+    /// Returns the remaining arguments, with surrounding whitespace trimmed.
     pub(super) fn rest(&self) -> &'a [u8] {
         let rest = &self.line[self.start..self.end];
         let blanks = rest.iter().take_while(|&&b| is_blank(b)).count();
         &rest[blanks..]
     }
 
-    /// Returns whether all arguments were taken.
+    /// Returns `true` if no arguments remain.
     pub(super) fn is_empty(&self) -> bool {
         self.rest().is_empty()
     }
 
-    /// Removes the first of the remaining arguments and returns it.
+    /// Consumes and returns the next argument.
     pub(super) fn next(&mut self) -> Option<&'a [u8]> {
         let rest = self.rest();
         if rest.is_empty() {
@@ -50,7 +49,7 @@ impl<'a> Words<'a> {
         Some(&rest[..len])
     }
 
-    /// Takes the last argument.
+    /// Consumes and returns the last remaining argument.
     pub(super) fn next_back(&mut self) -> Option<&'a [u8]> {
         let rest = self.rest();
         if rest.is_empty() {
@@ -69,8 +68,8 @@ pub(super) fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\r')
 }
 
-/// Reads a decimal number. Returns `None` for any other text. Numbers that are too large become
-/// `usize::MAX`, which exceeds every limit.
+/// Parses a decimal number, returning `None` if `text` is not one. Saturates at `usize::MAX`, which
+/// exceeds every limit.
 pub(super) fn number(text: &[u8]) -> Option<usize> {
     if text.is_empty() {
         return None;

@@ -3,9 +3,10 @@
 use super::GLOBAL_ACCOUNT;
 use crate::proto::encode::push_decimal;
 
-/// Appends the line that tells a server of [`Dialect::Two`](super::Dialect::Two) how many
-/// subscriptions a subject has. `weight` is the number of members of the queue group, or 1 without
-/// a group. 0 means that there are no subscriptions any more.
+/// Appends an `RS+` or `RS-` subscription update for a [`Dialect::Two`](super::Dialect::Two) peer.
+///
+/// `weight` is the queue group's member count, or 1 for non-queue subscriptions. A weight of 0
+/// produces `RS-`, meaning that no subscribers remain.
 pub fn interest(out: &mut Vec<u8>, subject: &[u8], queue: &[u8], weight: u32) {
     out.extend_from_slice(if weight == 0 { b"RS- " } else { b"RS+ " });
     out.extend_from_slice(GLOBAL_ACCOUNT);
@@ -20,8 +21,8 @@ pub fn interest(out: &mut Vec<u8>, subject: &[u8], queue: &[u8], weight: u32) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Appends the line that tells a server of [`Dialect::One`](super::Dialect::One) about a new
-/// subscription of the client `cid`. An empty `queue` means no queue group.
+/// Appends a `SUB` line announcing client `cid`'s subscription to a
+/// [`Dialect::One`](super::Dialect::One) peer. An empty `queue` means no queue group.
 pub fn subscription(out: &mut Vec<u8>, subject: &[u8], queue: &[u8], cid: u64, sid: &[u8]) {
     out.extend_from_slice(b"SUB");
     push_word(out, subject);
@@ -30,15 +31,14 @@ pub fn subscription(out: &mut Vec<u8>, subject: &[u8], queue: &[u8], cid: u64, s
     push_identifier(out, !queue.is_empty(), cid, sid);
 }
 
-/// Appends the line that tells a server of [`Dialect::One`](super::Dialect::One) about the end of a
-/// subscription of the client `cid`.
+/// Appends an `UNSUB` line telling a [`Dialect::One`](super::Dialect::One) peer that client `cid`
+/// has unsubscribed.
 pub fn subscription_end(out: &mut Vec<u8>, is_queue: bool, cid: u64, sid: &[u8]) {
     out.extend_from_slice(b"UNSUB");
     push_identifier(out, is_queue, cid, sid);
 }
 
-/// Appends the identifier of a subscription on a route, such as `QRSID:2:1`, and the end of the
-/// line.
+/// Appends a route subscription ID such as `QRSID:2:1`, followed by CRLF.
 fn push_identifier(out: &mut Vec<u8>, is_queue: bool, cid: u64, sid: &[u8]) {
     out.extend_from_slice(if is_queue { b" QRSID:" } else { b" RSID:" });
     push_decimal(out, cid as usize);

@@ -3,9 +3,9 @@
 use super::*;
 use crate::rng::Rng;
 
-/// Number of lines for each operation.
+/// Number of test lines generated per protocol verb.
 const LINES: usize = 1000;
-/// Arguments of the generated lines.
+/// Pool of arguments from which test lines are generated.
 const WORDS: [&str; 20] = [
     "a",
     "foo.*",
@@ -37,7 +37,7 @@ fn size(word: &str) -> Option<usize> {
     is_number.then(|| word.parse().unwrap_or(usize::MAX))
 }
 
-/// Parses the arguments of an operation by the rules in the module documentation.
+/// Reference parser that computes the expected result for a verb and its arguments.
 fn expected(verb: &str, words: &[&str]) -> Outcome {
     let show = |fields: &[&str]| Some(format!("{verb} {fields:?}"));
     match (verb, words) {
@@ -91,7 +91,7 @@ fn message_outcome(
     ))
 }
 
-/// Returns what the parser makes of `text`.
+/// Runs the real parser on `text` and formats the result for comparison.
 fn actual(verb: &str, text: &[u8]) -> Outcome {
     let show = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let list = |fields: &[&[u8]]| {
