@@ -9,57 +9,59 @@ use crate::proto::route::RouteInfo;
 use crate::rng::Rng;
 use crate::time::Time;
 
-/// Maximum number of connections that are being opened at the same time.
+/// Maximum number of concurrent outbound connection attempts.
 const DIALS_MAX: usize = 8;
-/// Maximum number of connections accepted with one peer while that peer decides which connection to
+/// Maximum number of connections to the same peer allowed while that peer decides which one to
 /// keep.
 const SAME_SERVER_MAX: usize = 4;
-/// Delay before the server with the higher ID connects, so that its peer can connect first.
+/// Head start given to the server with the lower ID when two servers are about to dial each other.
 const COURTESY_DELAY: Duration = Duration::from_millis(20);
-/// Minimum time that a route must stay open for its closing not to count as a failed attempt.
+/// Minimum time a route must stay open to count as a successful connection.
 ///
-/// A server may accept a route and close it at once, for example because of a wrong password.
-/// Without this limit, it would be dialled again without a growing delay.
+/// This keeps the reconnect backoff growing when a peer accepts a route and closes it right away,
+/// for example because of a wrong password.
 const STABLE_AGE: Duration = Duration::from_secs(1);
-/// Maximum number of servers that are known from the reports of others.
+/// Maximum number of discovered (not configured) peers tracked at a time.
 const REPORTED_MAX: usize = 1000;
 /// Maximum number of addresses per server that are advertised to clients.
 const CLIENT_URLS_MAX: usize = 64;
-/// Maximum length of an address advertised to clients, in bytes: a host name and a port.
+/// Maximum length in bytes of a `host:port` address advertised to clients.
 const CLIENT_URL_BYTES_MAX: usize = 253 + 6;
 
-/// Options of the cluster that concern the connections between its servers.
+/// Settings for connecting to cluster peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MeshConfig {
-    /// Configured routes.
+    /// Peer URLs listed in the configuration.
     pub routes: Vec<RouteUrl>,
-    /// Whether the delay between two attempts may grow to 30 s. Otherwise it grows to 1 s.
+    /// Whether the reconnect delay for configured peers is capped at 30 seconds instead of 1
+    /// second.
     pub has_backoff: bool,
-    /// Number of further attempts to reach a reported server after the first has failed. With 0, a
-    /// former member is tried for an hour, and any other server for three minutes.
+    /// Number of times to retry a failed connection to a discovered peer.
+    ///
+    /// If 0, previously connected peers are retried for an hour and others for three minutes.
     pub retries: u32,
 }
 
-/// Route to a server that has introduced itself.
+/// Connection to a cluster peer whose INFO has been received.
 #[derive(Clone, Debug)]
 struct Route {
     conn: ConnKey,
     info: RouteInfo,
-    /// Whether this server has opened the connection.
+    /// Whether the local server initiated the connection.
     is_dialled: bool,
     since: Time,
 }
 
-/// Decision about a connection whose server has introduced itself.
+/// Outcome of registering a peer connection as a cluster route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Registration {
-    /// The connection is a route to that server.
+    /// The connection was accepted as a route to the peer.
     Accepted {
-        /// Older route to the same server, which should be checked with a PING. The other server
-        /// closes one of the two routes, unless the older route is dead.
+        /// Existing route to the same peer, which the caller should probe with a PING. If it is
+        /// still alive, the peer will close one of the two routes.
         beside: Option<ConnKey>,
     },
-    /// The connection must be closed.
+    /// The route was rejected, and the caller must close the connection.
     Refused(Rejection),
 }
 
@@ -68,45 +70,45 @@ pub enum Registration {
 pub enum Rejection {
     /// The server has connected to itself.
     Own,
-    /// There is already a route to the same server. It should be checked with a PING, because it
-    /// may be dead.
+    /// A route to this peer already exists. The caller should probe it with a PING in case it is
+    /// dead.
     Duplicate {
-        /// Route that stays.
+        /// The existing route, which stays open.
         of: ConnKey,
     },
-    /// The connection is reserved for a single account of a nats-server 2.x.
+    /// The peer opened a per-account route, an unsupported nats-server 2.x feature.
     OneAccount,
-    /// The route has been removed from the configuration since the connection was requested.
+    /// The route was removed from the configuration while it was connecting.
     Removed,
 }
 
-/// Next action of a [`Mesh`] after one of its outgoing connections has ended.
+/// What the [`Mesh`] will do after an outbound connection closes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Plan {
-    /// The mesh will ask for another connection.
+    /// Reconnect to the peer.
     Connect,
-    /// The mesh does not connect again, because the address belongs to this server itself.
+    /// Do not reconnect, because the address belongs to the local server.
     IgnoreOwn,
-    /// The mesh does not connect again, because there is another route to the server.
+    /// Do not reconnect, because another route to the peer is already open.
     UseOtherRoute {
-        /// ID of the server.
+        /// The peer's server ID.
         id: String,
     },
 }
 
-/// Server that an INFO on a registered route is about.
+/// Identifies which server is described by an INFO received on an established route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InfoSubject {
-    /// The server of the route.
+    /// The INFO describes the peer that sent it.
     Peer {
-        /// Whether the server may now accept subscriptions that it previously ignored.
+        /// Whether the peer may now accept subscriptions that it previously ignored.
         accepts_more: bool,
     },
-    /// Another server.
+    /// The INFO describes a server other than its sender.
     Other,
 }
 
-/// Servers of the cluster, as far as this server knows them.
+/// The local server's view of the cluster: its known peers and the routes to them.
 #[derive(Debug)]
 pub struct Mesh {
     own_id: String,
@@ -118,7 +120,8 @@ pub struct Mesh {
 }
 
 impl Mesh {
-    /// Creates a mesh without routes. It asks for connections to all configured servers at once.
+    /// Creates a mesh with no open routes and schedules an immediate connection to each configured
+    /// peer.
     pub fn new(own_id: &str, config: MeshConfig, seed: u64, now: Time) -> Self {
         let mut mesh = Mesh {
             own_id: own_id.to_owned(),
@@ -132,11 +135,11 @@ impl Mesh {
         mesh
     }
 
-    /// Replaces the options. Returns the routes that must be closed, because their servers are no
-    /// longer configured.
+    /// Applies a new configuration and returns the routes to close because their peers were removed
+    /// from it.
     ///
-    /// A route stays open if the other server has opened it, or if a third server has reported that
-    /// server. If such a route were closed, it would be reopened at once.
+    /// Inbound routes and routes to peers advertised by another server stay open, since they would
+    /// be re-established immediately.
     pub fn configure(&mut self, config: MeshConfig, now: Time) -> Vec<(ConnKey, Address)> {
         let mut removed = Vec::new();
         let old_targets = std::mem::take(&mut self.targets);
@@ -180,21 +183,21 @@ impl Mesh {
         removed
     }
 
-    /// Returns whether this server has opened the connection of a registered route.
+    /// Returns whether the local server initiated the route `conn`.
     fn is_dialled(&self, conn: ConnKey) -> bool {
         let mut routes = self.routes.iter();
         routes.any(|route| route.conn == conn && route.is_dialled)
     }
 
-    /// Returns the user name and password in the configured URL of a server that is being connected
-    /// to.
+    /// Returns the username and password for a connection attempt, taken from the peer's configured
+    /// URL.
     pub fn credentials(&self, id: DialId) -> Option<(String, Secret)> {
         let state = State::Dialling(id);
         let target = self.targets.iter().find(|target| target.state == state);
         target?.url.credentials.clone()
     }
 
-    /// Returns the next connection to open, or `None` if there is nothing to open now.
+    /// Returns the next outbound connection to open, or `None` if none is due.
     pub fn next_dial(&mut self, now: Time) -> Option<Dial> {
         // The target that has waited longest comes first, so that silent ones cannot keep it out.
         let first = self.next_deadline().filter(|&at| at <= now)?;
@@ -227,8 +230,8 @@ impl Mesh {
         })
     }
 
-    /// Returns when [`next_dial`](Self::next_dial) must be called again, or `None` if nothing is
-    /// planned before an attempt ends.
+    /// Returns when to call [`next_dial`](Self::next_dial) again, or `None` if no attempt is
+    /// scheduled or too many are already in progress.
     pub fn next_deadline(&self) -> Option<Time> {
         let is_dialling = |target: &&Target| matches!(target.state, State::Dialling(_));
         if self.targets.iter().filter(is_dialling).count() >= DIALS_MAX {
@@ -241,8 +244,7 @@ impl Mesh {
         times.flatten().min()
     }
 
-    /// Reports that a connection could not be opened, or that it ended before the other server was
-    /// registered.
+    /// Records that an outbound connection failed or closed before it was registered as a route.
     pub fn dial_failed(&mut self, id: DialId, now: Time) {
         let state = State::Dialling(id);
         let Some(target) = self.targets.iter_mut().find(|t| t.state == state) else {
@@ -274,8 +276,8 @@ impl Mesh {
         target.map(|target| target.url.address.clone())
     }
 
-    /// Returns what happens next with an address whose connection has ended. Returns `None` if
-    /// there is no reason to connect to it again.
+    /// Returns what the mesh will do now that the connection to `address` has closed, or `None` if
+    /// there is no need to reconnect.
     pub fn plan(&self, address: &Address) -> Option<Plan> {
         let mut targets = self.targets.iter();
         let target = targets.find(|target| target.url.address == *address)?;
@@ -295,8 +297,8 @@ impl Mesh {
         self.targets.iter_mut().find(|target| target.state == state)
     }
 
-    /// Decides about a connection whose server has sent its INFO. `dial` is set if this server has
-    /// opened the connection.
+    /// Accepts or rejects a connection as a route once the peer's INFO has arrived. `dial` is
+    /// `Some` for outbound connections.
     pub fn register(
         &mut self,
         conn: ConnKey,
@@ -337,21 +339,20 @@ impl Mesh {
         Registration::Accepted { beside }
     }
 
-    /// Returns whether this server decides which of several connections to a peer is kept.
+    /// Returns whether the local server chooses which duplicate connection to a peer is kept.
     ///
-    /// Two servers often connect to each other at the same time. If both closed a connection, they
-    /// could lose both, and messages on them. So the server with the lower ID keeps the first
-    /// connection on which it receives INFO. It closes the others before it has sent any
-    /// subscription on them. The other server therefore never sends a message there.
+    /// Two servers often dial each other simultaneously. If each closed one connection, both
+    /// connections could be lost along with their messages. So the server with the lower ID keeps
+    /// the first connection on which it receives INFO. It closes the rest before announcing any
+    /// subscriptions on them, so the peer never uses them for messages.
     ///
-    /// Only this implementation follows the rule. Other implementations keep the first connection
-    /// that they know.
+    /// This rule is specific to this implementation. Others keep the first connection they see.
     fn decides_about(&self, info: &RouteInfo) -> bool {
         !info.bilingual || self.own_id < info.server_id
     }
 
-    /// Records that the route `conn` leads to the server that was dialled, and to all other known
-    /// addresses of that server.
+    /// Marks the dialled address, and every other known address of the same peer, as connected via
+    /// `conn`.
     fn connect_targets(&mut self, dial: Option<DialId>, server_id: &str, conn: ConnKey) {
         for target in &mut self.targets {
             let is_dialled = dial.is_some_and(|id| target.state == State::Dialling(id));
@@ -364,8 +365,8 @@ impl Mesh {
         }
     }
 
-    /// Reports that a registered route has ended. Returns its last INFO, or `None` if the
-    /// connection was not a route.
+    /// Records that a route has closed. Returns the peer's last INFO, or `None` if `conn` was not a
+    /// registered route.
     pub fn closed(&mut self, conn: ConnKey, now: Time) -> Option<RouteInfo> {
         let at = self.routes.iter().position(|route| route.conn == conn)?;
         let route = self.routes.swap_remove(at);
@@ -395,7 +396,7 @@ impl Mesh {
         Some(route.info)
     }
 
-    /// Handles an INFO that the server of the route `from` has sent about another server.
+    /// Handles an INFO in which the peer on route `from` advertises another cluster member.
     pub fn handle_report(&mut self, from: ConnKey, info: &RouteInfo, now: Time) {
         let Some(address) = Address::parse(&info.ip) else {
             return;
@@ -446,10 +447,10 @@ impl Mesh {
         });
     }
 
-    /// Returns how long to wait before connecting to a server that a peer has reported.
+    /// Returns how long to wait before dialling a newly discovered peer.
     ///
-    /// Two servers often hear of each other at the same time. The one with the lower ID connects
-    /// first, so that they do not open two connections.
+    /// Two servers often discover each other simultaneously. Letting the one with the lower ID dial
+    /// first avoids a duplicate connection.
     fn courtesy(&self, info: &RouteInfo) -> Duration {
         if info.bilingual && self.own_id > info.server_id {
             COURTESY_DELAY
@@ -458,8 +459,8 @@ impl Mesh {
         }
     }
 
-    /// Handles another INFO on a registered route. If it is about the server of the route, this
-    /// updates what is known about that server.
+    /// Handles an INFO received on an established route. If it describes the peer itself, the
+    /// peer's stored details are updated.
     pub fn update(&mut self, conn: ConnKey, info: &RouteInfo) -> InfoSubject {
         let mut routes = self.routes.iter_mut();
         let Some(route) = routes.find(|r| r.conn == conn && r.info.server_id == info.server_id)
@@ -481,10 +482,10 @@ impl Mesh {
         InfoSubject::Peer { accepts_more }
     }
 
-    /// Returns the routes that must be told about the server of the route `new`.
+    /// Returns the routes on which to advertise the peer that just connected over `new`.
     ///
-    /// A server that uses only one dialect is not told about one that uses only the other.
-    /// Otherwise they would try to connect to each other for ever.
+    /// Peers that share no protocol dialect with it are skipped, since they would retry connecting
+    /// to it forever.
     pub fn listeners(&self, new: ConnKey) -> impl Iterator<Item = ConnKey> {
         let about = self.routes.iter().find(|route| route.conn == new);
         self.routes.iter().filter_map(move |route| {
@@ -494,21 +495,20 @@ impl Mesh {
         })
     }
 
-    /// Returns the INFO of a registered route.
+    /// Returns the INFO of the peer on route `conn`.
     pub fn info(&self, conn: ConnKey) -> Option<&RouteInfo> {
         let route = self.routes.iter().find(|route| route.conn == conn);
         route.map(|route| &route.info)
     }
 
-    /// Returns whether a registered route is in the configuration.
+    /// Returns whether the peer on route `conn` is listed in the configuration.
     pub fn is_configured(&self, conn: ConnKey) -> bool {
         let state = State::Connected(conn);
         let mut targets = self.targets.iter();
         targets.any(|target| target.is_configured && target.state == state)
     }
 
-    /// Returns the addresses for clients of all other servers. Servers in lame duck mode are left
-    /// out.
+    /// Returns the client-facing addresses of all peers that are not in lame duck mode.
     pub fn client_urls(&self) -> Vec<String> {
         let routes = self.routes.iter().filter(|route| !route.info.ldm);
         let mut urls: Vec<String> = routes
@@ -526,7 +526,7 @@ impl Mesh {
         self.routes.len()
     }
 
-    /// Returns whether there is no registered route.
+    /// Returns `true` if no routes are registered.
     pub fn is_empty(&self) -> bool {
         self.routes.is_empty()
     }
@@ -536,7 +536,8 @@ impl Mesh {
         routes.position(|route| route.info.server_id == server_id)
     }
 
-    /// Forgets the servers that are not configured and that nobody reports any more.
+    /// Drops discovered peers that are disconnected and either no longer advertised or out of
+    /// retries.
     fn forget(&mut self) {
         self.targets
             .retain(|target| !target.is_hopeless(self.config.retries));

@@ -8,38 +8,39 @@ use crate::interest::ConnKey;
 use crate::rng::Rng;
 use crate::time::Time;
 
-/// First delay before connecting again. Servers that start at the same time must find each other
-/// soon, although some of them do not listen yet.
+/// Initial reconnect delay. Kept short so that servers started together connect quickly even if
+/// some are not listening yet.
 const DELAY_MIN: Duration = Duration::from_millis(25);
-/// Longest delay between two attempts to reach a configured server.
+/// Maximum reconnect delay for a configured peer.
 const DELAY_MAX: Duration = Duration::from_secs(1);
-/// Longest delay between two attempts to reach a server that others have reported. With
-/// `connect_backoff`, it also applies to configured servers.
+/// Maximum reconnect delay for a discovered peer. Also applies to configured peers if
+/// `connect_backoff` is set.
 const DELAY_MAX_BACKOFF: Duration = Duration::from_secs(30);
-/// Number of failed attempts after which a reported server that never answered is forgotten. With
-/// the delays above, this takes about three minutes.
+/// Number of failed attempts before giving up on a discovered peer that has never been reached.
+/// With backoff, this takes about three minutes.
 pub(super) const REPORTED_ATTEMPTS_MAX: u32 = 16;
-/// Number of failed attempts after which a former member of the cluster is forgotten. This takes
-/// about an hour. Servers never withdraw their reports, so there must be a limit.
+/// Number of failed attempts (about an hour's worth) before giving up on a former cluster member.
+///
+/// A limit is needed because servers never announce that a peer has left.
 const MEMBER_ATTEMPTS_MAX: u32 = 150;
 
-/// Host and port of another server.
+/// Host and port of a cluster peer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Address {
     /// Host name or IP address, without brackets.
     pub host: String,
-    /// Port for routes.
+    /// Port on which the peer accepts route connections.
     pub port: u16,
 }
 
 impl Address {
-    /// Returns whether the host is a name and not an IP address.
+    /// Returns whether the host is a hostname rather than an IP address.
     pub(super) fn is_name(&self) -> bool {
         self.host.parse::<std::net::IpAddr>().is_err()
     }
 
-    /// Reads the address in a URL such as `nats-route://10.0.0.1:6222/`. The scheme and a path are
-    /// optional.
+    /// Parses the host and port from a URL such as `nats-route://10.0.0.1:6222/`. The scheme and
+    /// path are optional.
     pub fn parse(url: &str) -> Option<Self> {
         let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
         let rest = rest.split_once('/').map_or(rest, |(rest, _)| rest);
@@ -65,12 +66,12 @@ impl fmt::Display for Address {
     }
 }
 
-/// Route in the configuration: the address of another server, and the credentials for it.
+/// A configured route URL: a peer's address and optional credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RouteUrl {
-    /// Address of the server.
+    /// The peer's host and port.
     pub address: Address,
-    /// User name and password. `None` if the URL has none.
+    /// Username and password from the URL, if present.
     pub credentials: Option<(String, Secret)>,
 }
 
@@ -81,59 +82,61 @@ pub struct DialId(pub(super) u64);
 /// Request to connect to another server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dial {
-    /// Identifier for reporting the result.
+    /// Identifies this connection attempt when its outcome is reported.
     pub id: DialId,
-    /// Address of the server.
+    /// Address of the peer to connect to.
     pub address: Address,
-    /// Whether the route is in the configuration.
+    /// Whether the peer is listed in the configuration, as opposed to discovered.
     pub is_configured: bool,
-    /// Host that the TLS certificate of the server must be valid for.
+    /// Host to verify the peer's TLS certificate against.
     ///
-    /// Servers report each other by IP address, and many certificates contain only names. Attempts
-    /// to reach such an address alternate between the name in a configured route and the address.
+    /// Peers are discovered by IP address, but many certificates list only hostnames. Attempts to
+    /// reach such a peer therefore alternate between a configured route's hostname and the IP
+    /// address.
     pub certificate_host: String,
 }
 
 /// State of the connection to a [`Target`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// The next attempt starts at this time.
+    /// Waiting until the given time to make the next connection attempt.
     Waiting(Time),
-    /// A connection is being opened, or the other server has not introduced itself yet.
+    /// Connecting to the peer, or waiting for its INFO.
     Dialling(DialId),
-    /// This route leads to the server.
+    /// The peer is connected over the route with this key.
     Connected(ConnKey),
-    /// The address belongs to this server itself.
+    /// The address turned out to belong to the local server.
     Own,
 }
 
-/// Server that this server wants a route to.
+/// A configured or discovered peer that the local server tries to stay connected to.
 #[derive(Clone, Debug)]
 pub(super) struct Target {
     pub(super) url: RouteUrl,
     pub(super) is_configured: bool,
-    /// ID of the server, as far as it is known.
+    /// The peer's server ID, if known.
     pub(super) server_id: Option<String>,
-    /// Routes whose servers have reported this target server. A server that nobody reports any more
-    /// is forgotten.
+    /// Routes on which this peer was advertised. A discovered peer is no longer retried once this
+    /// list is empty.
     pub(super) reporters: Vec<ConnKey>,
     pub(super) state: State,
-    /// Number of failed attempts since the last route.
+    /// Number of consecutive failed connection attempts.
     pub(super) failures: u32,
-    /// Whether there has been a route to the server.
+    /// Whether a route to this peer has ever been established.
     pub(super) had_route: bool,
-    /// Start of the last attempt, if its result has not been handled yet.
+    /// When the latest connection attempt started, or `None` once its outcome has been handled.
     pub(super) dialled_at: Option<Time>,
 }
 
 impl Target {
-    /// Sets the time of the next attempt. The delay doubles with each further failure. It is
-    /// shortened by a random part, so that servers do not always connect to each other at the same
-    /// time.
+    /// Schedules the next connection attempt using exponential backoff.
     ///
-    /// Short delays are for a server that is starting and refuses connections at once. If attempts
-    /// keep timing out, the delay is at least twice the duration of the last one, up to
-    /// [`DELAY_MAX`].
+    /// The delay doubles after each failure and is shortened by random jitter, so that servers do
+    /// not keep dialling each other simultaneously.
+    ///
+    /// Short delays suit a peer that is still starting and refuses connections immediately. If
+    /// attempts keep timing out instead, the delay is at least twice the duration of the last
+    /// attempt, up to [`DELAY_MAX`].
     pub(super) fn wait(&mut self, now: Time, has_backoff: bool, retries: u32, rng: &mut Rng) {
         let max = if has_backoff || !self.is_configured {
             DELAY_MAX_BACKOFF
@@ -157,7 +160,7 @@ impl Target {
         self.state = State::Waiting(now + (delay - random));
     }
 
-    /// Returns whether the server should be forgotten. `retries` is the option `connect_retries`.
+    /// Returns whether to give up on this peer. `retries` is the `connect_retries` setting.
     pub(super) fn is_hopeless(&self, retries: u32) -> bool {
         let is_exhausted = match retries {
             0 if self.had_route => self.failures >= MEMBER_ATTEMPTS_MAX,

@@ -18,14 +18,14 @@ struct Server {
 /// Connection in a simulated cluster.
 #[derive(Clone, Copy, Debug)]
 struct Link {
-    /// Servers that have opened and accepted the connection.
+    /// Indices of the dialling server and the accepting server, in that order.
     ends: [usize; 2],
     dial: DialId,
-    /// Ends that have received the INFO of the other.
+    /// Whether each end of the connection has received its peer's INFO.
     has_info: [bool; 2],
 }
 
-/// Several servers whose meshes exchange INFO messages in random order.
+/// Simulated cluster whose servers exchange INFO messages in random order.
 struct World {
     servers: Vec<Server>,
     links: Vec<Option<Link>>,
@@ -37,7 +37,8 @@ struct World {
 }
 
 impl World {
-    /// Creates `count` servers. The servers with an index in `seeds` are configured on all others.
+    /// Creates a cluster of `count` servers, each configured with routes to the servers listed in
+    /// `seeds`.
     fn new(count: usize, seeds: &[usize], seed: u64) -> Self {
         let mut world = World {
             servers: Vec::new(),
@@ -77,7 +78,7 @@ impl World {
         }
     }
 
-    /// Lets one random thing happen. Returns `false` if nothing can happen at this time.
+    /// Runs one random simulation event. Returns `false` if none is due.
     fn step(&mut self) -> bool {
         for at in 0..self.servers.len() {
             if !self.servers[at].is_up {
@@ -120,7 +121,7 @@ impl World {
         }
     }
 
-    /// Passes the INFO of one end of a connection to the other.
+    /// Delivers the peer's INFO to one end of a connection.
     fn introduce(&mut self, at: usize, end: usize) {
         let Some(link) = &mut self.links[at] else {
             return;
@@ -147,8 +148,10 @@ impl World {
         }
     }
 
-    /// Panics if messages may have been sent on a connection that is about to be refused. This is
-    /// so if the server with the lower ID uses it as a route, and has announced its subscriptions.
+    /// Asserts that a connection about to be rejected cannot have carried messages.
+    ///
+    /// It could have if the server with the lower ID already uses it as a route and has announced
+    /// its subscriptions.
     fn check_unused(&self, at: usize) {
         let ends = self.links[at].expect("a connection").ends;
         let [a, b] = ends.map(|end| &self.servers[end]);
@@ -173,7 +176,7 @@ impl World {
         }
     }
 
-    /// Runs until nothing happens any more or the time is over.
+    /// Runs the simulation until it is idle or `time` has elapsed.
     fn run(&mut self, time: Duration) {
         let end = self.now + time;
         loop {
