@@ -12,8 +12,7 @@ use std::time::Instant;
 use gnatsd_core::interest::{ConnKey, ConnSubs, Inserted, Interest, MatchHint, SubId};
 
 const CONNS: usize = 1000;
-/// Number of times that each value is measured. The fastest result is printed, because it was
-/// disturbed the least.
+/// Number of runs per benchmark. The fastest is reported, since it is the least affected by noise.
 const ROUNDS: usize = 7;
 
 fn main() {
@@ -200,7 +199,7 @@ impl Table {
     }
 }
 
-/// Measures `count` calls several times, and prints the shortest time in nanoseconds per call.
+/// Times several rounds of `count` calls and prints the best result in nanoseconds per call.
 fn measure(what: &str, count: usize, mut call: impl FnMut(usize) -> usize) {
     let mut best = f64::MAX;
     for _ in 0..ROUNDS {
@@ -217,7 +216,7 @@ fn report(what: &str, nanos: f64) {
     println!("{what:<40} {nanos:>9.1} ns");
 }
 
-/// Returns a unique text of 22 characters, the length of a NUID.
+/// Returns a unique 22-character string, the same length as a NUID.
 fn unique(n: usize) -> String {
     format!(
         "NUID{:018x}",

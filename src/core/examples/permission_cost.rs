@@ -15,13 +15,12 @@ use gnatsd_core::permissions::{
 };
 use gnatsd_core::time::Time;
 
-/// Number of times that each value is measured. The fastest result is printed, because it was
-/// disturbed the least.
+/// Number of runs per benchmark. The fastest is reported, since it is the least affected by noise.
 const ROUNDS: usize = 201;
-/// Number of permission checks in one measurement.
+/// Number of permission checks per run.
 ///
-/// It is small enough that most measurements are not interrupted. It is also much larger than the
-/// number of results that a [`PublishChecker`] caches.
+/// Small enough that most runs are not interrupted, yet far larger than the [`PublishChecker`]
+/// cache.
 const CHECKS: usize = 4096;
 
 fn main() {
@@ -104,7 +103,7 @@ fn gate(what: &str, permissions: &Arc<Permissions>, subjects: &[Vec<u8>]) {
     });
 }
 
-/// Measures the permission checks for a request with a new reply subject and for the reply to it.
+/// Measures granting a permit for a new reply subject and then checking the reply against it.
 fn answers(permissions: &Arc<Permissions>) {
     let mut gate = PublishChecker::new(Arc::clone(permissions), 7);
     let inbox = |n| format!("_INBOX.{:016x}.{n}", spread(n)).into_bytes();

@@ -15,10 +15,10 @@ use std::time::Instant;
 use gnatsd_core::interest::{ConnKey, ConnSubs, Inserted, Interest};
 
 const HASH_SEED: u64 = 4711;
-/// Number of removed subscriptions that are sent to the second interest table at a time.
+/// Number of subscription removals sent to the replica table in each batch.
 const REMOVALS_PER_BATCH: usize = 64;
 
-/// Durations of all changes to the interest table in nanoseconds, in the order of the changes.
+/// Duration of each subscription table update in nanoseconds, in execution order.
 #[derive(Default)]
 struct Times(Vec<u32>);
 
@@ -31,7 +31,7 @@ impl Times {
         result
     }
 
-    /// Keeps the shorter of two measured durations for each change.
+    /// Merges in the timings from another round, keeping the minimum for each update.
     fn keep_shorter(&mut self, again: &Times) {
         if self.0.is_empty() {
             self.0.clone_from(&again.0);
@@ -131,7 +131,7 @@ fn run(count: usize, is_first: bool) -> [Times; 4] {
     times
 }
 
-/// Applies the pending changes of an interest table to the second one, and measures the time.
+/// Applies the outgoing changes from `table` to `other` and records how long that takes.
 fn send(table: &mut Interest, other: &mut Interest, times: &mut Times) {
     let Some(outgoing) = table.outgoing().filter(|outgoing| !outgoing.is_empty()) else {
         return;

@@ -1,9 +1,10 @@
 //! Estimate of the memory that the allocator needs for a block.
 
-/// Approximate memory that the allocator needs for a block in addition to its size, in bytes.
+/// Approximate allocator overhead per allocation, in bytes.
 const OVERHEAD_BYTES: usize = 16;
 
-/// Returns the approximate memory of a heap block with `len` bytes. An empty block needs none.
+/// Estimates the memory used by a `len`-byte heap allocation, including overhead. Returns 0 if
+/// `len` is 0.
 #[inline]
 pub(crate) fn allocated_bytes(len: usize) -> usize {
     match len {

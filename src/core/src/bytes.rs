@@ -9,8 +9,8 @@ pub(crate) fn take<'a>(bytes: &mut &'a [u8], len: usize) -> Option<&'a [u8]> {
     Some(taken)
 }
 
-/// Compares two slices of equal length. Slices of up to 32 bytes are compared without a call of
-/// `memcmp`, because most protocol lines and subjects are short.
+/// Compares two slices of equal length. Avoids calling `memcmp` for up to 32 bytes, since most
+/// protocol lines and subjects are short.
 #[inline(always)]
 pub(crate) fn bytes_equal(a: &[u8], b: &[u8]) -> bool {
     if a.len() > 32 {
@@ -32,7 +32,7 @@ fn ends_equal<const N: usize>(a: &[u8], b: &[u8]) -> Option<bool> {
 
 /// Calls `found` with the position of each `wanted` byte in `text`, in ascending order.
 ///
-/// This compares 8 bytes at a time. It is faster than `memchr` for a short text with several hits.
+/// Scans 8 bytes at a time, which is faster than `memchr` on short inputs with several matches.
 #[inline(always)]
 pub(crate) fn for_each_position(wanted: u8, text: &[u8], mut found: impl FnMut(usize)) {
     const LOW_BITS: u64 = u64::from_ne_bytes([0x7f; 8]);

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Reason for closing a connection. `/connz` shows its text as `reason`.
+/// Why a connection was closed. Reported in the `reason` field of `/connz`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum CloseReason {
     /// The client closed the connection.
@@ -13,7 +13,7 @@ pub enum CloseReason {
     WriteError,
     /// The client did not log in before the deadline.
     AuthenticationTimeout,
-    /// The client sent wrong credentials, or an operation before CONNECT.
+    /// The client sent invalid credentials, or sent another operation before CONNECT.
     AuthenticationFailure,
     /// The TLS handshake failed or took too long.
     TlsHandshakeFailure,
@@ -21,8 +21,7 @@ pub enum CloseReason {
     SlowConsumerPending,
     /// The client did not accept its pending data within `write_deadline`.
     SlowConsumerDeadline,
-    /// All clients together used more memory than `max_client_memory`, and this client used the
-    /// most.
+    /// Total client memory exceeded `max_client_memory`, and this client was using the most.
     MemoryExceeded,
     /// The client reported a parse error by sending `-ERR`.
     ParseError,
@@ -44,15 +43,14 @@ pub enum CloseReason {
     NoRespondersRequiresHeaders,
     /// The server is shutting down.
     ServerShutdown,
-    /// There is already a route to the same server.
+    /// A route to the same peer already exists.
     DuplicateRoute,
-    /// The route to another server was removed from the configuration, or has to be opened again
-    /// after a change.
+    /// A configuration change removed the cluster route or requires it to reconnect.
     RouteRemoved,
 }
 
 impl CloseReason {
-    /// All reasons for closing a connection.
+    /// Every `CloseReason` variant.
     pub const ALL: [CloseReason; 21] = [
         CloseReason::ClientClosed,
         CloseReason::ReadError,
@@ -77,8 +75,8 @@ impl CloseReason {
         CloseReason::RouteRemoved,
     ];
 
-    /// Returns the reason as text, for logs and `/connz`. The text is that of gnatsd 1.2.0 or, for
-    /// newer reasons, of nats-server 2.x.
+    /// Returns the description used in logs and `/connz`. The wording follows gnatsd 1.2.0, or
+    /// nats-server 2.x for reasons added later.
     pub fn text(self) -> &'static str {
         match self {
             CloseReason::ClientClosed => "Client",

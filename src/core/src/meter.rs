@@ -14,39 +14,39 @@ use std::ops::{Index, IndexMut};
 
 /// Work charged for visiting an item of a [`MeteredVec`].
 pub const VISIT_WORK: usize = 2;
-/// Work charged for delivering a message to a subscription, in addition to its bytes.
+/// Fixed work charged per message delivery, on top of the per-byte cost.
 pub const DELIVERY_WORK: usize = 32;
 /// Work charged for finding a queue group and choosing one of its members.
 pub const CHOICE_WORK: usize = 64;
 /// Work charged for skipping a queue group member that cannot receive a message.
 pub const SKIP_WORK: usize = 8;
-/// Work charged for a search for the receivers of a subject, in addition to its steps.
+/// Fixed work charged per subscriber search, on top of the per-step cost.
 pub const MATCH_WORK: usize = 512;
-/// Work charged for visiting, adding or removing a node in the index of wildcard subscriptions. A
-/// node is rarely in the CPU cache if there are many.
+/// Work charged for visiting, adding or removing a wildcard trie node. Assumes a CPU cache miss,
+/// which is typical in a large trie.
 pub const NODE_WORK: usize = 128;
-/// Work charged for each byte of a long pattern that is divided into its tokens.
+/// Work charged per byte for tokenizing a long pattern.
 pub const PATTERN_BYTE_WORK: usize = 4;
 /// Work charged for adding a subscription to a match result that is being built.
 pub const RECEIVER_WORK: usize = 32;
-/// Work charged for adding a queue group to a match result, in addition to its name.
+/// Fixed work charged for adding a queue group to a match result, on top of copying its name.
 pub const GROUP_WORK: usize = 256;
-/// Work charged for removing a subscription, in addition to the nodes removed with it.
+/// Fixed work charged for removing a subscription, on top of pruning its trie nodes.
 pub const REMOVAL_WORK: usize = 256;
-/// Work charged for applying an interest change of another shard.
+/// Work charged for applying a subscription change from another shard.
 pub const REMOTE_CHANGE_WORK: usize = 128;
-/// Work charged for applying the permission filter of a subscription.
+/// Work charged for evaluating a subscription's permission filter.
 pub const FILTER_WORK: usize = 64;
-/// Work charged for comparing a pattern with a published subject, in addition to their bytes.
+/// Fixed work charged for matching a pattern against a subject, on top of the per-byte cost.
 const COMPARISON_WORK: usize = 32;
 
-/// Returns the work of comparing a pattern with a published subject.
+/// Estimates the cost of matching `pattern` against `subject`, in work units.
 #[inline]
 pub fn comparison_work(pattern: &[u8], subject: &[u8]) -> usize {
     COMPARISON_WORK + (pattern.len() + subject.len()) * (PATTERN_BYTE_WORK / 2)
 }
 
-/// Counter of work. One unit is the copying of one byte.
+/// Accumulates estimated CPU work. One unit is the cost of copying one byte.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Meter {
     work: usize,
@@ -77,16 +77,16 @@ thread_local! {
     static STEPS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
-/// Returns the number of steps that this thread has done since the last call, and resets it.
+/// Returns and resets the current thread's step count.
 ///
-/// The steps are counted where data is visited, even if nobody charges for them. The simulator uses
-/// this to check that the work of a turn is limited.
+/// Steps are counted wherever data is visited, whether or not a meter is charged. The simulator
+/// uses them to verify that each event loop iteration does a bounded amount of work.
 #[cfg(feature = "mutants")]
 pub fn take_steps() -> u64 {
     STEPS.take()
 }
 
-/// Counts steps for the simulator. Does nothing in a server.
+/// Adds to the simulator's step count. A no-op in production builds.
 #[inline]
 pub(crate) fn count_steps(steps: usize) {
     #[cfg(feature = "mutants")]
@@ -95,9 +95,9 @@ pub(crate) fn count_steps(steps: usize) {
     let _ = steps;
 }
 
-/// List whose length depends on clients. Its items can only be visited with a [`Meter`].
+/// A vector that charges a [`Meter`] for iteration, used for lists whose length clients control.
 ///
-/// Access to a single item by its index is free.
+/// Indexing a single item is free.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MeteredVec<T> {
     items: Vec<T>,
@@ -144,13 +144,13 @@ impl<T> MeteredVec<T> {
         self.items.is_empty()
     }
 
-    /// Returns the item with this index.
+    /// Returns the item at index `at`, or `None` if out of bounds.
     #[inline]
     pub fn get(&self, at: usize) -> Option<&T> {
         self.items.get(at)
     }
 
-    /// Returns the only item of the list. Returns `None` if there are none or several.
+    /// Returns the list's only item, or `None` if its length is not exactly one.
     #[inline]
     pub fn only(&self) -> Option<&T> {
         match &self.items[..] {
@@ -159,7 +159,7 @@ impl<T> MeteredVec<T> {
         }
     }
 
-    /// Charges for visiting all items, and returns them.
+    /// Returns all items as a slice, charging `meter` for each.
     #[inline]
     pub fn walk(&self, meter: &mut Meter) -> &[T] {
         count_steps(self.items.len());
@@ -167,7 +167,7 @@ impl<T> MeteredVec<T> {
         &self.items
     }
 
-    /// Charges for visiting all items, and returns them as a mutable slice.
+    /// Returns all items as a mutable slice, charging `meter` for each.
     #[inline]
     pub fn walk_mut(&mut self, meter: &mut Meter) -> &mut [T] {
         count_steps(self.items.len());
@@ -175,7 +175,7 @@ impl<T> MeteredVec<T> {
         &mut self.items
     }
 
-    /// Charges for visiting up to `count` items from index `from` on, and returns them.
+    /// Returns up to `count` items starting at index `from`, charging `meter` for each.
     #[inline]
     pub fn walk_some(&self, from: usize, count: usize, meter: &mut Meter) -> &[T] {
         let from = from.min(self.items.len());
@@ -185,8 +185,8 @@ impl<T> MeteredVec<T> {
         some
     }
 
-    /// Returns the index of the first item that satisfies a condition. Charges for the items
-    /// visited.
+    /// Returns the index of the first item that satisfies `is_wanted`, charging `meter` for each
+    /// item visited.
     #[inline]
     pub fn position(&self, meter: &mut Meter, is_wanted: impl FnMut(&T) -> bool) -> Option<usize> {
         let found = self.items.iter().position(is_wanted);
@@ -208,26 +208,26 @@ impl<T> MeteredVec<T> {
         self.items.swap_remove(at)
     }
 
-    /// Removes the items for which `is_kept` is false. Charges for visiting all items.
+    /// Retains only the items that satisfy `is_kept`, charging `meter` for each item visited.
     pub fn retain(&mut self, meter: &mut Meter, is_kept: impl FnMut(&T) -> bool) {
         count_steps(self.items.len());
         meter.charge(self.items.len() * VISIT_WORK);
         self.items.retain(is_kept);
     }
 
-    /// Removes all items and keeps their memory.
+    /// Removes all items, keeping the allocated capacity.
     #[inline]
     pub fn clear(&mut self) {
         self.items.clear();
     }
 
-    /// Returns the number of items that fit without an allocation.
+    /// Returns the number of items the list can hold without reallocating.
     #[inline]
     pub fn capacity(&self) -> usize {
         self.items.capacity()
     }
 
-    /// Frees the unused memory.
+    /// Shrinks the capacity as much as possible.
     pub fn shrink_to_fit(&mut self) {
         self.items.shrink_to_fit();
     }

@@ -5,7 +5,7 @@ use std::fmt::{self, Write};
 /// Displays bytes as a quoted string in Go syntax (`%q`). Quotes, backslashes, control characters
 /// and invalid UTF-8 are escaped.
 pub struct Quoted<'a>(
-    /// Bytes that are displayed.
+    /// The bytes to display.
     pub &'a [u8],
 );
 
@@ -37,10 +37,10 @@ impl fmt::Display for Quoted<'_> {
     }
 }
 
-/// Displays bytes as text. Characters that are not printable and invalid UTF-8 are escaped. This
-/// prevents clients from manipulating a log or a terminal.
+/// Displays bytes as text, escaping unprintable characters and invalid UTF-8 to prevent log and
+/// terminal injection.
 pub struct Printable<'a>(
-    /// Bytes that are displayed.
+    /// The bytes to display.
     pub &'a [u8],
 );
 
@@ -62,11 +62,11 @@ impl fmt::Display for Printable<'_> {
     }
 }
 
-/// Returns whether the character is printable by the definition of Go: a letter, mark, number,
-/// punctuation mark, symbol or the ASCII space.
+/// Returns whether `c` is printable as defined by Go: a letter, mark, number, punctuation
+/// character, symbol or ASCII space.
 ///
-/// Other characters can hide text, or change its order. They include controls, other white space,
-/// invisible characters and those for private use.
+/// Anything else could hide or reorder text. This includes control, invisible and private-use
+/// characters and all other whitespace.
 fn is_printable(c: char) -> bool {
     if c.is_ascii() {
         return !c.is_ascii_control();

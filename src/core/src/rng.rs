@@ -14,8 +14,8 @@ impl Rng {
         Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
     }
 
-    /// Returns a random number below `bound`, or 0 if `bound` is 0. The distribution is uniform,
-    /// apart from an error of one part in 2^32.
+    /// Returns a random number in `0..bound`, or 0 if `bound` is 0. The distribution is uniform to
+    /// within one part in 2^32.
     pub(crate) fn below(&mut self, bound: usize) -> usize {
         self.0 ^= self.0 >> 12;
         self.0 ^= self.0 << 25;

@@ -2,12 +2,12 @@
 
 use std::ops::{BitAnd, BitOr, BitOrAssign};
 
-/// Set of shards (threads) with numbers below 64, stored as the bits of one word.
+/// Set of shard (thread) indices in `0..64`, stored as a bitmask.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ShardSet(u64);
 
 impl ShardSet {
-    /// Set that contains no shard.
+    /// The empty set.
     pub const NONE: Self = Self(0);
 
     /// Creates a set that contains only `shard`.
@@ -70,7 +70,7 @@ impl ShardSet {
         Self(self.0 & !other.0)
     }
 
-    /// Splits the set into the shards with numbers below `shard` and all others.
+    /// Splits the set into the indices below `shard` and those at or above it.
     pub fn split_at(self, shard: u16) -> (Self, Self) {
         let below = Self((1 << (shard & 63)) - 1);
         (self & below, self.without(below))

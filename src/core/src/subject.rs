@@ -33,13 +33,13 @@ pub fn is_valid_subscription(subject: &[u8]) -> bool {
 
 /// Returns whether `subject` has neither empty tokens nor wildcards.
 ///
-/// Pedantic connections receive an error if they publish to any other subject. The message is
-/// delivered in any case.
+/// Clients in pedantic mode get an error when a published subject fails this check, but the message
+/// is still delivered.
 pub fn is_valid_literal(subject: &[u8]) -> bool {
     tokens(subject).all(|token| !token.is_empty() && token != b"*" && token != b">")
 }
 
-/// Returns whether `subject` contains a wildcard, which is a token `*` or `>`.
+/// Returns whether `subject` contains a wildcard token (`*` or `>`).
 pub fn has_wildcard(subject: &[u8]) -> bool {
     // Most subjects contain neither character, so they need not be split into tokens.
     let is_boundary = |at: usize| subject.get(at).is_none_or(|&byte| byte == TOKEN_SEPARATOR);
@@ -47,16 +47,16 @@ pub fn has_wildcard(subject: &[u8]) -> bool {
         .any(|at| is_boundary(at.wrapping_sub(1)) && is_boundary(at + 1))
 }
 
-/// Returns whether a subscription to `pattern` receives messages that are published to `subject`.
+/// Returns whether the published `subject` matches the subscription `pattern`.
 ///
-/// Wildcards in `subject` have no special meaning. For example, `foo.*` matches the patterns
-/// `foo.*` and `foo.>`, but not `foo.bar`. The result is `false` if `subject` is empty, or if
-/// `pattern` contains `>` before its last token.
+/// Wildcards in `subject` are taken literally: `foo.*` matches the patterns `foo.*` and `foo.>`,
+/// but not `foo.bar`. Returns `false` if `subject` is empty or `pattern` has a `>` before its last
+/// token.
 ///
 /// # Cost
 ///
-/// Linear in the length of the shorter text, without allocation. Deliveries use the interest table
-/// instead, and its tests use this function as the reference.
+/// Linear in the shorter input; does not allocate. Message delivery uses the subscription table
+/// instead, which is tested against this function.
 pub fn matches(pattern: &[u8], subject: &[u8]) -> bool {
     if subject.is_empty() {
         return false;
@@ -129,8 +129,8 @@ pub(crate) mod tests {
         }
     }
 
-    /// Test cases for subject matching: published subject, subscription subject, and whether gnatsd
-    /// 1.2.0 delivers the message. The tests of the interest table use them, too.
+    /// Subject matching test cases: published subject, subscription pattern, and whether gnatsd
+    /// 1.2.0 delivers the message. Shared with the subscription table's tests.
     pub(crate) const MATCHING: &[(&str, &str, bool)] = &[
         ("foo", "foo", true),
         ("foo", "*", true),

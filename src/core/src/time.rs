@@ -6,12 +6,12 @@
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// Point in time, in nanoseconds since an origin that the caller has chosen.
+/// Monotonic timestamp, in nanoseconds since a caller-defined epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(pub u64);
 
 impl Time {
-    /// Origin of the clock, from which all times are counted.
+    /// The clock's epoch, from which all timestamps are measured.
     pub const ZERO: Time = Time(0);
 
     /// Returns the time since `earlier`, or zero if `earlier` is in the future.

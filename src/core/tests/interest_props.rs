@@ -47,18 +47,18 @@ enum Step {
         conn: usize,
         subject: String,
     },
-    /// Starts a search for the receivers of a subject, with a limit for its work.
+    /// Starts a subscriber search that is suspended if it exceeds `work_max`.
     Search {
         subject: String,
         work_max: usize,
     },
-    /// Continues the suspended searches.
+    /// Resumes all suspended subscriber searches.
     Continue {
         work_max: usize,
     },
 }
 
-/// Subscription in the plain list with which the interest table is compared.
+/// A subscription in the reference model.
 #[derive(Clone, Debug)]
 struct ModelSub {
     conn: usize,
@@ -70,9 +70,10 @@ struct ModelSub {
 }
 
 impl ModelSub {
-    /// Returns whether the subscription receives messages published to `published`. Permissions
-    /// withhold messages only from subscriptions with wildcards, because they refuse other
-    /// subscriptions as a whole.
+    /// Returns whether this subscription should receive a message on the subject `published`.
+    ///
+    /// Deny rules only filter wildcard subscriptions, since a denied literal subscription is
+    /// rejected outright.
     fn receives(&self, published: &str) -> bool {
         let is_denied = |denied: &String| {
             subject::has_wildcard(self.subject.as_bytes())
@@ -158,8 +159,7 @@ fn limits() -> impl Strategy<Value = CacheLimits> {
     ]
 }
 
-/// Interest table under test, its connections, and the plain subscription list with which it is
-/// compared.
+/// The subscription table under test, along with its connections and the reference model.
 struct TestTable {
     interest: Interest,
     conns: [ConnSubs; CONNS],

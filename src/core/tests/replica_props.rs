@@ -29,8 +29,8 @@ enum Step {
     Disconnect {
         shard: u16,
     },
-    /// Sends up to `limit` pending subscription changes to the other shards. These are removed
-    /// subscriptions and changed queue group sizes.
+    /// Sends up to `limit` deferred changes (subscription removals and queue group size updates) to
+    /// the other shards.
     Encode {
         shard: u16,
         limit: usize,
@@ -41,7 +41,7 @@ enum Step {
     },
 }
 
-/// Existing subscription of a simulated shard (thread).
+/// A live subscription in the reference model of a shard (thread).
 #[derive(Clone, Debug)]
 struct ModelSub {
     subject: String,
@@ -56,8 +56,8 @@ struct Shard {
     expected: Vec<ModelSub>,
 }
 
-/// Number of queue group members by shard and group name. Subscriptions without a queue group have
-/// an empty name and count as one.
+/// Member counts keyed by shard and queue group name. A shard's non-queue subscriptions appear
+/// under the empty name with a count of 1.
 type RemoteView = BTreeMap<(u16, String), u64>;
 
 struct Server(Vec<Shard>);
@@ -178,7 +178,8 @@ impl Server {
         view
     }
 
-    /// Returns how many subscribers `subject` really has on the other shards.
+    /// Returns the expected subscriber counts for `subject` on the other shards, according to the
+    /// reference model.
     fn expected(&self, shard: u16, subject: &str) -> RemoteView {
         let mut view = RemoteView::new();
         for (other, of) in (0..).zip(&self.0).filter(|&(other, _)| other != shard) {

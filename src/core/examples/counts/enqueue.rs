@@ -12,8 +12,8 @@ use gnatsd_core::proto::encode;
 use crate::frame::{Case, Measured, measure};
 use crate::test_server;
 
-/// Number of pending bytes at which the measured outbox is emptied. The server writes to the socket
-/// at this size, too.
+/// Number of pending bytes at which the benchmark drains the output buffer. Matches the server's
+/// flush threshold.
 const BATCH_BYTES: usize = 64 * 1024;
 
 pub(crate) const CASES: [Case; 5] = [
@@ -37,8 +37,7 @@ const fn case(name: &'static str, unit: &'static str, run: fn(u32) -> Measured) 
     }
 }
 
-/// Measures adding messages to the outgoing data of a client, which is emptied when it is large
-/// enough.
+/// Measures appending messages to a client's output buffer, draining it periodically.
 fn push(repeats: u32, size: usize) -> Measured {
     let prefix = b"MSG foo.bar 1 ";
     let tail = format!("{size}\r\n{}\r\n", "x".repeat(size)).into_bytes();

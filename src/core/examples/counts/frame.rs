@@ -5,24 +5,22 @@
 
 use std::time::{Duration, Instant};
 
-/// Number of times that each case is measured. The fastest result is printed, because it was
-/// disturbed the least.
+/// Number of runs per benchmark. The fastest is reported, since it is the least affected by noise.
 const ROUNDS: usize = 5;
 
-/// Piece of work whose cost is measured, with a fixed input.
+/// A benchmark with a fixed input.
 pub(crate) struct Case {
-    /// Name of the measurement case, in the form `group/name`.
+    /// Benchmark name, in the form `group/name`.
     pub(crate) name: &'static str,
     /// Name of the measured operation, for example "message".
     pub(crate) unit: &'static str,
-    /// Number of times that the work is repeated in one measurement.
+    /// Number of iterations per measurement.
     pub(crate) repeats: u32,
-    /// Prepares the input and does the work in [`measure`]. The argument is the number of
-    /// repetitions.
+    /// Sets up the input and runs the given number of iterations inside [`measure`].
     pub(crate) run: fn(u32) -> Measured,
 }
 
-/// Result of measuring a case once.
+/// Result of a single benchmark run.
 pub(crate) struct Measured {
     /// Number of measured operations.
     pub(crate) ops: u64,
@@ -30,15 +28,14 @@ pub(crate) struct Measured {
     pub(crate) took: Duration,
 }
 
-/// Calls `work` with the numbers from 0 to `repeats` - 1 and returns the total time.
+/// Calls `work` for each number in `0..repeats` and returns the elapsed time.
 pub(crate) fn measure(repeats: u32, mut work: impl FnMut(u32)) -> Duration {
     let start = Instant::now();
     counted_part(repeats, &mut work);
     start.elapsed()
 }
 
-/// Runs the work whose instructions callgrind counts. `scripts/instructions` finds this function by
-/// its name.
+/// Runs the loop that callgrind profiles. `scripts/instructions` refers to this function by name.
 #[inline(never)]
 fn counted_part(repeats: u32, work: &mut impl FnMut(u32)) {
     for n in 0..repeats {
@@ -46,10 +43,10 @@ fn counted_part(repeats: u32, work: &mut impl FnMut(u32)) {
     }
 }
 
-/// Runs the measurement cases that the command line selects.
+/// Runs the benchmarks selected on the command line.
 ///
-/// - `--list` prints the name, the number of repetitions and the unit of each case.
-/// - `CASE [REPEATS]` runs a case once and prints the number of operations, for use with callgrind.
+/// - `--list` prints each benchmark's name, iteration count and unit.
+/// - `CASE [REPEATS]` runs a benchmark once and prints its operation count, for use with callgrind.
 /// - `--time [CASE]` prints the time per operation in nanoseconds.
 pub(crate) fn run(cases: &[Case]) {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -83,7 +80,7 @@ fn fail(message: &str) -> ! {
     std::process::exit(2);
 }
 
-/// Runs a measurement case once and returns the number of operations.
+/// Runs a benchmark once and returns the number of operations performed.
 fn once(case: &Case, repeats: Option<u32>) -> u64 {
     (case.run)(repeats.unwrap_or(case.repeats)).ops
 }

@@ -10,12 +10,12 @@ use gnatsd_core::interest::{ConnKey, ConnSubs, Inserted, Interest, MatchHint, Su
 use crate::frame::{Case, Measured, measure};
 
 const MANY: usize = 100_000;
-/// Number of connections among which the measured subscriptions are divided.
+/// Number of connections that the benchmark's subscriptions are spread across.
 const CONNS: usize = 1000;
 const HASH_SEED: u64 = 4711;
-/// Number of subjects in the measurements in which the cache finds the receivers.
+/// Number of distinct subjects in the cache-hit benchmarks.
 const WARM: usize = 64;
-/// Number of subjects in the measurements in which the cache does not help.
+/// Number of distinct subjects in the cache-miss benchmarks.
 const ONCE: usize = 20_000;
 
 pub(crate) const CASES: [Case; 10] = [
@@ -46,7 +46,7 @@ const fn case(name: &'static str, run: fn(u32) -> Measured) -> Case {
     }
 }
 
-/// Interest table to measure, with its connections.
+/// The subscription table being benchmarked, along with its connections.
 struct Table {
     interest: Interest,
     conns: Vec<ConnSubs>,
@@ -86,15 +86,15 @@ impl Table {
         }
     }
 
-    /// Returns the number of subscriptions that receive a message to this subject.
+    /// Returns the number of subscriptions that match `subject`.
     fn look_up(&mut self, subject: &str, hint: &mut MatchHint) -> usize {
         let subject = black_box(subject.as_bytes());
         let found = self.interest.match_subject(subject, hint);
         self.interest.matched(found).0.plain.len()
     }
 
-    /// Measures the search for the receivers of all `subjects` in turn. Each must have the given
-    /// number of receivers.
+    /// Measures lookups that cycle through `subjects`, asserting that each finds `receivers`
+    /// subscribers.
     fn measure(&mut self, repeats: u32, subjects: &[String], receivers: usize) -> Measured {
         let mut hint = MatchHint::default();
         let took = measure(repeats, |n| {
@@ -113,14 +113,13 @@ fn order(n: usize) -> String {
     format!("orders.eu.{n}.created")
 }
 
-/// Returns a unique text of 22 characters, the length of a NUID.
+/// Returns a unique 22-character string, the same length as a NUID.
 fn unique(n: usize) -> String {
     let mixed = (n as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     format!("NUID{mixed:018x}")
 }
 
-/// Returns `count` subjects that have a subscription. They are spread over the whole interest
-/// table.
+/// Returns `count` subscribed subjects, scattered across the subscription table.
 fn orders(count: usize) -> Vec<String> {
     (0..count)
         .map(|n| n * 7919 % (MANY / 10) * 10 + 1 + n % 9)
@@ -146,13 +145,12 @@ fn cached(repeats: u32, held: usize) -> Measured {
     table.measure(repeats, &subjects, 1)
 }
 
-/// Measures searches for receivers that the cache cannot answer, because each subject occurs only
-/// once.
+/// Measures subject lookups that miss the cache, by using each subject only once.
 fn table(repeats: u32, held: usize) -> Measured {
     Table::filled(held).measure(repeats, &orders(ONCE), 1)
 }
 
-/// Measures searches for the receivers of subjects without subscriptions.
+/// Measures lookups of subjects that have no subscribers.
 fn nobody(repeats: u32, held: usize) -> Measured {
     let subjects: Vec<String> = (0..ONCE)
         .map(|n| format!("orphans.eu.{n}.created"))

@@ -11,8 +11,7 @@ const LIMITS: ParseLimits = ParseLimits {
     payload_bytes_max: 1 << 20,
     headers: true,
 };
-/// Number of protocol operations in the buffer to parse. One read from a busy publisher returns
-/// about as many.
+/// Number of operations in the input buffer, roughly what one read from a busy publisher returns.
 const OPS: usize = 1000;
 const UNIT: &str = "operation";
 

@@ -19,8 +19,7 @@ use gnatsd_core::permissions::{AccessLists, Entry, Permissions, Rules};
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::time::Time;
 
-/// Maximum number of batches in the queue (lane) from one shard to another. The server uses the
-/// same value.
+/// Capacity of each inter-shard queue, in batches. Matches the real server.
 const LANE_ENTRIES: usize = 8;
 
 /// Server with simulated sockets and one or more shards (threads).
@@ -34,7 +33,7 @@ struct Shard {
     edge: Sockets,
 }
 
-/// Identifies a client connection by its shard (thread) and its key there.
+/// Identifies a client by its shard (thread) and connection key.
 #[derive(Clone, Copy)]
 pub(crate) struct Client {
     shard: usize,
@@ -47,20 +46,20 @@ struct Peer {
     /// Bytes that the client sends repeatedly.
     stream: Vec<u8>,
     at: usize,
-    /// Number of bytes from the client that the server can read now.
+    /// Number of bytes currently available for the server to read.
     due: usize,
 }
 
-/// Simulated sockets of one shard (thread), and its access to the other shards.
+/// Simulated I/O for one shard (thread): its sockets and its queues to other shards.
 struct Sockets {
     own: usize,
-    /// User as which all clients log in. `None` if they do not have to log in.
+    /// User that all clients log in as, or `None` if authentication is disabled.
     user: Option<Arc<User>>,
     peers: Vec<Peer>,
     mesh: Rc<RefCell<Mesh>>,
 }
 
-/// Queues (lanes) between all shards of the test server.
+/// The test server's inter-shard queues.
 #[derive(Default)]
 struct Mesh {
     shards: usize,
@@ -83,10 +82,10 @@ impl TestServer {
         TestServer::with_user(shards, None)
     }
 
-    /// Creates a test server with one shard and required logins. The permissions of each client
-    /// contain 20 subjects for publishing and 20 for subscribing.
+    /// Creates a single-shard test server that requires authentication and allows each client 20
+    /// publish and 20 subscribe subjects.
     ///
-    /// The subjects that the measurements use are the last ones in each list.
+    /// The benchmarked subjects come last in each list.
     pub(crate) fn with_policy() -> Self {
         let list = || {
             let others = (0..16).map(|n| match n % 3 {
@@ -159,7 +158,7 @@ impl TestServer {
         };
     }
 
-    /// Lets a client send `text` once, and runs all shards until they are idle.
+    /// Sends `text` from `client`, then runs all shards until they are idle.
     fn play(&mut self, client: Client, text: Vec<u8>) {
         let len = text.len();
         self.repeat(client, text);
@@ -169,8 +168,8 @@ impl TestServer {
         }
     }
 
-    /// Lets the server receive the next `bytes` bytes of a client's data, and runs one turn of its
-    /// shard.
+    /// Feeds the next `bytes` bytes of a client's data to the server and runs one iteration of its
+    /// shard's event loop.
     pub(crate) fn send(&mut self, client: Client, bytes: usize) {
         self.peer(client).due = bytes;
         let ready = Ready {
@@ -181,7 +180,7 @@ impl TestServer {
         self.turn(client.shard, &[ready]);
     }
 
-    /// Runs turns of one shard (thread) until it is idle.
+    /// Runs a shard's event loop until it is idle.
     pub(crate) fn settle(&mut self, shard: usize) {
         while self.turn(shard, &[]) == Next::Again {}
     }

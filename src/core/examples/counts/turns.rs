@@ -8,15 +8,15 @@
 use crate::frame::{Case, Measured, measure};
 use crate::test_server::{Client, TestServer};
 
-/// Number of bytes that a busy publisher sends in each turn of the server.
+/// Number of bytes that a busy publisher sends per event loop iteration.
 const FLOOD_BYTES: usize = 256 * 1024;
-/// Number of turns of the server that run before the measurement to fill tables, pools and caches.
+/// Number of warm-up iterations run before measuring, to fill tables, pools and caches.
 const WARM_UP: u32 = 20;
-/// Number of measured turns of the server with a busy publisher.
+/// Number of event loop iterations measured in the busy-publisher benchmarks.
 const FLOODS: u32 = 4;
-/// Number of measured turns of the server with one message per turn.
+/// Number of event loop iterations measured in the single-message benchmarks.
 const SINGLES: u32 = 2000;
-/// Number of turns for which different input is prepared. Longer measurements repeat it.
+/// Number of iterations' worth of distinct input to generate. Longer runs cycle through it.
 const PREPARED: u32 = 3 * SINGLES;
 
 pub(crate) const CASES: [Case; 26] = [
@@ -84,13 +84,14 @@ fn varied(subject: &str) -> String {
         .collect()
 }
 
-/// Repeats `messages` until there is enough data for one turn of the server.
+/// Repeats `messages` until there is enough input to fill one event loop iteration.
 fn flood_of(messages: &str) -> Vec<u8> {
     let times = FLOOD_BYTES.div_ceil(messages.len());
     messages.repeat(times).into_bytes()
 }
 
-/// Runs turns of the server and returns how much the counter `count` has grown.
+/// Warms up the server, then times `repeats` calls to `turn`. The increase in `count` is reported
+/// as the number of operations.
 fn flooded(
     test_server: &mut TestServer,
     from: Client,
@@ -293,7 +294,7 @@ fn singles_to(repeats: u32, receivers: usize) -> Measured {
     )
 }
 
-/// Measures requests that are sent one after the other. Each one has its own reply subject.
+/// Measures sequential request-reply round trips, each with its own reply subject.
 fn request_reply(repeats: u32) -> Measured {
     const INBOX: &str = "_INBOX.NUID00000000000047110815";
     let mut test_server = TestServer::new(1);
@@ -321,7 +322,7 @@ fn request_reply(repeats: u32) -> Measured {
     }
 }
 
-/// Measures SUB, UNSUB and PING of one client, with another inbox each time.
+/// Measures a client's SUB, UNSUB and PING cycle, using a new inbox each time.
 fn sub_unsub(repeats: u32) -> Measured {
     let round = |n| format!("SUB _INBOX.NUID{n:018} 1\r\nUNSUB 1\r\nPING\r\n");
     answered(repeats, (0..PREPARED).map(round).collect())
@@ -331,7 +332,7 @@ fn ping(repeats: u32) -> Measured {
     answered(repeats, "PING\r\n".repeat(PREPARED as usize))
 }
 
-/// Measures a client that sends an equal part of `stream` in each turn.
+/// Measures a client that sends `stream` in equal chunks, one per event loop iteration.
 fn answered(repeats: u32, stream: String) -> Measured {
     let mut test_server = TestServer::new(1);
     let client = test_server.connect(0, "");

@@ -24,16 +24,16 @@ use libfuzzer_sys::fuzz_target;
 const LISTENER: ConnKey = ConnKey(0);
 const CLIENT: ConnKey = ConnKey(1);
 const CONNECTIONS: usize = 2;
-/// Input of a second client, whose subscriptions match every message.
+/// Input sent by an observer client that subscribes to every subject.
 const LISTENER_INPUT: &[u8] =
     b"CONNECT {\"verbose\":false,\"headers\":true}\r\nSUB > all\r\nSUB a.* few one\r\n";
-/// Maximum number of turns until an engine must be idle.
+/// Maximum number of event loop iterations that the engine may take to become idle.
 const TURNS_MAX: usize = 100_000;
 
-/// Socket in memory.
+/// An in-memory socket.
 #[derive(Default)]
 struct MemorySocket {
-    /// Data for the engine. A read returns at most one of these pieces.
+    /// Chunks of input waiting to be read. Each read returns at most one chunk.
     incoming: VecDeque<Vec<u8>>,
     is_finished: bool,
     outgoing: Vec<u8>,
@@ -43,8 +43,8 @@ struct MemorySocket {
     is_released: bool,
 }
 
-/// Implementation of [`Edge`] with sockets in memory. Each socket accepts `room` bytes and then
-/// blocks until the next notification.
+/// [`Edge`] implementation backed by in-memory sockets. Each socket accepts `room` bytes, then
+/// blocks until the next readiness event.
 struct MemoryEdge {
     wires: [MemorySocket; CONNECTIONS],
     room: usize,
@@ -200,7 +200,7 @@ fn setup(is_logged: bool) -> Setup {
     }
 }
 
-/// Runs turns until the engine is idle.
+/// Runs the engine until it is idle.
 fn settle(engine: &mut Engine, wires: &mut MemoryEdge) {
     let mut ready = wires.ready();
     for _ in 0..TURNS_MAX {
@@ -215,8 +215,8 @@ fn settle(engine: &mut Engine, wires: &mut MemoryEdge) {
     panic!("the engine does not come to rest");
 }
 
-/// Runs an engine on the input of a client. Returns the output and the close reason of both
-/// connections.
+/// Feeds `pieces` to an engine as client input. Returns the output and close reason for both the
+/// fuzzed client and the observer client.
 fn exchange(pieces: &[&[u8]], room: usize, is_logged: bool) -> Vec<(Vec<u8>, Option<CloseReason>)> {
     let mut wires = MemoryEdge {
         wires: Default::default(),

@@ -6,10 +6,10 @@ use std::path::Path;
 use gnatsd_core::conf::{Map, Sources, Value, parse_text};
 use libfuzzer_sys::fuzz_target;
 
-/// Maximum number of included files. It allows nested includes and keeps each run short.
+/// Maximum number of included files, enough to exercise nesting while keeping each run short.
 const FILES_MAX: usize = 8;
 
-/// Source in which all files and variables with a one-letter name contain the same text.
+/// Configuration source that returns the same text for every file and every one-letter variable.
 struct SameText<'a> {
     text: &'a [u8],
     files_left: usize,

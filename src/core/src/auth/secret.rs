@@ -5,24 +5,23 @@ use std::fmt;
 use serde::Deserialize;
 use zeroize::Zeroize;
 
-/// Password, token or signature. It does not appear in debug output, and its memory is overwritten
-/// when it is dropped.
+/// Password, token or signature that is hidden from debug output and wiped from memory on drop.
 #[derive(Clone, Default, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(Box<str>);
 
 impl Secret {
-    /// Wraps a secret text, so that it cannot appear in logs by accident.
+    /// Wraps a string so that it cannot be logged by accident.
     pub fn new(text: impl Into<Box<str>>) -> Self {
         Secret(text.into())
     }
 
-    /// Returns the secret text.
+    /// Returns the secret in plain text.
     pub fn reveal(&self) -> &str {
         &self.0
     }
 
-    /// Returns whether the secret text is empty.
+    /// Returns whether the secret is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -34,8 +33,8 @@ impl Drop for Secret {
     }
 }
 
-/// Compares secrets from configuration files. The time depends on the texts, so credentials from
-/// clients must not be compared this way.
+/// Compares secrets from configuration files. The comparison is not constant-time, so it must not
+/// be used to check client credentials.
 impl PartialEq for Secret {
     fn eq(&self, other: &Self) -> bool {
         self.0 == other.0

@@ -13,44 +13,44 @@ use crate::auth::Credentials;
 use crate::proto::ProtocolError;
 use crate::proto::connect::Connect;
 
-/// Options that a client has set in CONNECT.
+/// Options set by a client in CONNECT.
 ///
-/// The defaults apply to a client that sends no CONNECT. They are those of gnatsd 1.2.0.
+/// A client that never sends CONNECT gets the same defaults as in gnatsd 1.2.0.
 #[derive(Clone, Debug)]
 pub struct Client {
     /// Whether each accepted operation is confirmed with `+OK`.
     pub verbose: bool,
     /// Whether the client gets an error if it publishes to an invalid subject.
     pub pedantic: bool,
-    /// Whether the client receives the messages that it publishes itself.
+    /// Whether the client receives its own published messages.
     pub echo: bool,
     /// Whether the client supports message headers.
     pub headers: bool,
     /// Whether the client gets a status message if a request has no receiver.
     pub no_responders: bool,
-    /// Protocol version of the client. Clients of version 1 accept INFO at any time.
+    /// The client's protocol version. Version 1 clients accept INFO at any time.
     pub protocol: i64,
     /// Whether the server has accepted a CONNECT from the client.
     pub is_connected: bool,
-    /// Whether a PING from the client has been answered since CONNECT. Before that, the client
-    /// could mistake a new INFO for the first response.
+    /// Whether the server has answered a PING since CONNECT. Until then, the client could mistake
+    /// an INFO update for the handshake response.
     pub had_first_pong: bool,
-    /// Client name and similar texts for logs and monitoring. `None` if CONNECT contained none.
+    /// Client name and other metadata for logs and monitoring, if CONNECT included any.
     pub texts: Option<Box<ClientTexts>>,
-    /// Credentials that the client has sent in CONNECT, or `None` if it has sent none.
+    /// Credentials supplied in CONNECT, if any.
     pub credentials: Option<Box<Credentials>>,
 }
 
-/// Texts from a client's CONNECT that are shown in logs and monitoring.
+/// Client metadata from CONNECT, shown in logs and monitoring.
 #[derive(Clone, Debug, Default)]
 pub struct ClientTexts {
-    /// Name that the client has chosen for itself.
+    /// The client's self-reported name.
     pub name: Box<str>,
     /// Programming language of the client library.
     pub lang: Box<str>,
     /// Version of the client library.
     pub version: Box<str>,
-    /// Name of the user that the client has sent.
+    /// Username supplied by the client.
     pub user: Box<str>,
 }
 
@@ -72,9 +72,9 @@ impl Default for Client {
 }
 
 impl Client {
-    /// Adds the options of a CONNECT message. Options that it does not contain keep their values.
+    /// Merges in the options from a CONNECT message. Omitted options keep their current values.
     ///
-    /// Call [`Self::accept`] afterwards to check the result.
+    /// Call [`Self::accept`] afterwards to validate the result.
     pub fn merge(&mut self, connect: Connect) {
         let merge = |field: &mut bool, value: Option<bool>| *field = value.unwrap_or(*field);
         merge(&mut self.verbose, connect.verbose);
@@ -120,12 +120,12 @@ impl Client {
         }
     }
 
-    /// Checks the options of all CONNECT messages so far and marks the client as connected.
+    /// Validates the merged CONNECT options and marks the client as connected.
     ///
-    /// Check the credentials first, as gnatsd 1.2.0 does.
+    /// The caller should check the credentials first, as gnatsd 1.2.0 does.
     ///
     /// # Errors
-    /// Returns the error to send to the client before its connection is closed.
+    /// Returns the error to send to the client before closing its connection.
     pub fn accept(&mut self) -> Result<(), ProtocolError> {
         if !(0..=1).contains(&self.protocol) {
             return Err(ProtocolError::InvalidClientProtocol);
@@ -142,7 +142,7 @@ impl Client {
         self.protocol >= 1 && self.had_first_pong
     }
 
-    /// Returns the credentials that the client has sent. They may be empty.
+    /// Returns the client's credentials, which are empty if it sent none.
     pub fn credentials(&self) -> &Credentials {
         static NO_CREDENTIALS: Credentials = Credentials {
             user: None,
@@ -154,7 +154,7 @@ impl Client {
         self.credentials.as_deref().unwrap_or(&NO_CREDENTIALS)
     }
 
-    /// Returns the user name that the client has sent, or an empty string.
+    /// Returns the client's username, or an empty string if it sent none.
     pub fn user(&self) -> &str {
         self.texts.as_ref().map_or("", |t| &t.user)
     }

@@ -24,40 +24,40 @@ use bytes::Bytes;
 
 use crate::proto::Run;
 
-/// Size of the first chunk of outgoing data on a connection with little traffic, in bytes.
+/// Size in bytes of the first output buffer on a low-traffic connection.
 const SMALL_CHUNK_BYTES: usize = 4 * 1024;
-/// Size of further chunks of outgoing data, in bytes. A busy connection also starts with a chunk of
-/// this size.
+/// Standard output buffer size in bytes, used on busy connections and whenever a small buffer fills
+/// up.
 const LARGE_CHUNK_BYTES: usize = 64 * 1024;
-/// Size of the chunks in a large backlog of outgoing data, in bytes. The allocator should return
-/// freed blocks of this size to the system.
+/// Size in bytes of the output buffers used once a client has a large backlog.
 ///
-/// A few smaller blocks that stay in use could keep the whole heap allocated.
+/// The allocator should return freed blocks of this size to the OS. With smaller blocks, a few
+/// still in use could pin the whole heap.
 pub const BACKLOG_CHUNK_BYTES: usize = 256 * 1024;
-/// Number of full chunks of outgoing data after which new ones have the size
+/// Number of full output buffers at which a connection switches to buffers of
 /// [`BACKLOG_CHUNK_BYTES`].
 const BACKLOG_CHUNKS_MIN: usize = 4;
 /// Maximum number of bytes that a shard (thread) frees at a time. Freeing 256 MiB at once would
 /// block it for milliseconds.
 const FREED_BYTES_PER_TURN: usize = 4 * 1024 * 1024;
-/// Maximum number of slices that are passed to the socket in one write.
+/// Maximum number of slices in one vectored socket write.
 pub const SLICES_MAX: usize = 16;
-/// Maximum number of bytes that are passed to the socket in one write. A socket can accept several
-/// MiB, and copying them would take too long for one turn.
+/// Maximum size of one socket write, in bytes. A socket may accept several MiB, but copying that
+/// much would stall the event loop.
 const TRANSMIT_BYTES_MAX: usize = 512 * 1024;
 
-/// Part of the pending data of a client to which nothing is appended any more.
+/// Completed buffer of outgoing data, to which nothing more is appended.
 #[derive(Debug)]
 enum Chunk {
-    /// Buffer that returns to the [`ChunkPool`].
+    /// Buffer borrowed from the [`ChunkPool`].
     Pooled(Vec<u8>),
-    /// Data that other outboxes may contain, too.
+    /// Reference-counted data that may be shared with other connections.
     Shared(Bytes),
 }
 
 impl Chunk {
-    /// Returns the memory in bytes. Shared data counts fully, because each outbox can be the last
-    /// one that keeps it.
+    /// Returns the chunk's memory usage in bytes. Shared data is counted in full, since any
+    /// connection may end up holding the last reference.
     fn memory_bytes(&self) -> usize {
         match self {
             Chunk::Pooled(buffer) => buffer.capacity(),
@@ -78,7 +78,7 @@ impl Deref for Chunk {
     }
 }
 
-/// Spare chunks (buffers) of the same size.
+/// Free list of equally sized buffers.
 #[derive(Debug)]
 struct SizeClass {
     chunk_bytes: usize,
@@ -105,18 +105,17 @@ impl SizeClass {
     }
 }
 
-/// Spare chunks (buffers) for the outgoing data of all clients of a shard (thread).
+/// Pool of reusable output buffers, shared by all clients on a shard (thread).
 #[derive(Debug)]
 pub struct ChunkPool {
     small: SizeClass,
     large: SizeClass,
     backlog: SizeClass,
-    /// Memory of the chunks that outboxes use now, in bytes.
+    /// Total size in bytes of the buffers currently in use by connections.
     lent_bytes: usize,
-    /// Chunks that the pool does not keep. They are freed over several turns.
+    /// Discarded buffers, which are freed gradually over several event loop iterations.
     retired: Vec<Vec<u8>>,
-    /// Number of freed bytes that the allocator may not have returned to the system, because their
-    /// chunks were small.
+    /// Bytes freed in small buffers, which the allocator may not have returned to the OS.
     freed: usize,
 }
 
@@ -150,7 +149,7 @@ impl ChunkPool {
         chunk
     }
 
-    /// Returns the memory that all outboxes use now, in bytes.
+    /// Returns the total size in bytes of the output buffers currently in use.
     #[inline]
     pub fn lent_bytes(&self) -> usize {
         self.lent_bytes
@@ -183,10 +182,10 @@ impl ChunkPool {
         }
     }
 
-    /// Discards half of the spare chunks that have not been needed since the last call. Returns
-    /// whether to call this again later.
+    /// Discards half of the spare buffers that have gone unused since the last call. Returns `true`
+    /// if any spares remain.
     ///
-    /// Call this regularly. Otherwise the pool would keep the memory of a burst forever.
+    /// Call this periodically to release memory after a traffic burst.
     pub fn trim(&mut self) -> bool {
         for size_class in [&mut self.small, &mut self.large, &mut self.backlog] {
             let kept = size_class.chunks.len() - size_class.idle.div_ceil(2);
@@ -202,8 +201,8 @@ impl ChunkPool {
         size_classes.iter().any(|class| !class.chunks.is_empty())
     }
 
-    /// Returns whether at least `bytes` have been freed in chunks smaller than
-    /// [`BACKLOG_CHUNK_BYTES`] since this last returned `true`.
+    /// Returns `true` and resets the count once at least `bytes` bytes have been freed. Only
+    /// buffers smaller than [`BACKLOG_CHUNK_BYTES`] are counted.
     #[inline]
     pub fn has_freed(&mut self, bytes: usize) -> bool {
         let has = self.freed >= bytes;
@@ -213,7 +212,8 @@ impl ChunkPool {
         has
     }
 
-    /// Frees some of the discarded chunks. Returns whether there are more. Call this once per turn.
+    /// Frees a batch of discarded buffers and returns `true` if any remain. Call this once per
+    /// event loop iteration.
     pub fn free_retired(&mut self) -> bool {
         let mut freed_bytes = 0;
         while freed_bytes < FREED_BYTES_PER_TURN
@@ -233,15 +233,15 @@ impl ChunkPool {
 pub struct Outbox {
     /// Full chunks of data for the client, oldest first.
     full: VecDeque<Chunk>,
-    /// Chunk that is being filled with data for the client.
+    /// The buffer currently being appended to.
     tail: Vec<u8>,
-    /// Number of bytes of the first chunk that have been written to the socket. The first chunk is
-    /// `tail` if `full` is empty.
+    /// Number of bytes already written to the socket from the oldest buffer (`tail`, if `full` is
+    /// empty).
     sent: usize,
-    /// Number of bytes that have not been written to the socket. Always the length of all chunks
+    /// Number of bytes not yet written to the socket. Always equals the total length of all chunks
     /// minus `sent`.
     pending: usize,
-    /// Whether recent data for the client did not fit into a small chunk.
+    /// Whether recent output overflowed a small buffer, so that a large one should be used next.
     is_busy: bool,
 }
 
@@ -252,7 +252,7 @@ impl Outbox {
         self.pending
     }
 
-    /// Returns the memory of the chunks in bytes.
+    /// Returns the memory used by this outbox's buffers, in bytes.
     ///
     /// # Cost
     /// Visits all chunks.
@@ -261,10 +261,10 @@ impl Outbox {
         full.sum::<usize>() + self.tail.capacity()
     }
 
-    /// Appends `head`, followed by `rest`, to the data for the client.
+    /// Queues `head` followed by `rest` for sending.
     ///
     /// # Cost
-    /// Copies both. Allocates memory only if the pool is empty.
+    /// Copies both slices. Allocates only if the pool is empty.
     #[inline]
     pub fn push(&mut self, pool: &mut ChunkPool, head: &[u8], rest: &[u8]) {
         self.pending += head.len() + rest.len();
@@ -293,8 +293,8 @@ impl Outbox {
         self.full.push_back(Chunk::Shared(payload.clone()));
     }
 
-    /// Appends data that does not fit into the last chunk. This includes every message for a client
-    /// without pending data, because its outbox has no chunk.
+    /// Appends data that does not fit in the current buffer. An empty outbox has no buffer, so its
+    /// first message always takes this path.
     #[inline(never)]
     fn push_to_new_chunk(&mut self, pool: &mut ChunkPool, head: &[u8], rest: &[u8]) {
         let is_small = !self.is_busy && head.len() + rest.len() <= SMALL_CHUNK_BYTES;
@@ -308,10 +308,10 @@ impl Outbox {
         }
     }
 
-    /// Appends the messages of a [`Run`] to the data for the client, each preceded by `head`.
+    /// Queues every message in a [`Run`] for sending, prefixing each with `head`.
     ///
     /// # Cost
-    /// The same as [`Run::append_to`]. Allocates memory only if the pool is empty.
+    /// Same as [`Run::append_to`]. Allocates only if the pool is empty.
     #[inline]
     pub fn push_run(&mut self, pool: &mut ChunkPool, head: &[u8], run: &Run<'_>) {
         let each = head.len() + run.tail_len();
@@ -378,10 +378,10 @@ impl Outbox {
         count
     }
 
-    /// Removes the first `bytes` bytes of the pending data, because the socket has accepted them.
+    /// Consumes `bytes` bytes of pending data after a successful socket write.
     ///
     /// # Panics
-    /// If fewer bytes are pending.
+    /// Panics if `bytes` exceeds the amount of pending data.
     pub fn handle_transmitted(&mut self, pool: &mut ChunkPool, bytes: usize) {
         assert!(bytes <= self.pending, "more written than there was");
         self.pending -= bytes;

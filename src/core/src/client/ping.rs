@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::time::Time;
 
-/// Timer of one connection that decides when to send a PING.
+/// Per-connection timer that schedules keepalive PINGs.
 #[derive(Clone, Copy, Debug)]
 pub struct PingTimer {
     due: Time,
@@ -27,7 +27,7 @@ pub enum PingAction {
     Wait,
     /// Send a PING to the client.
     Ping,
-    /// Close the connection, because too many PINGs are unanswered.
+    /// Close the connection because too many PINGs have gone unanswered.
     Close,
 }
 
@@ -42,19 +42,19 @@ impl PingTimer {
         }
     }
 
-    /// Returns when the PING timer expires. [`Self::handle_timeout`] must be called at this time.
+    /// Returns the deadline at which [`Self::handle_timeout`] must be called.
     pub fn due(&self) -> Time {
         self.due
     }
 
-    /// Returns whether the next timeout of the PING timer will close the connection, unless a PONG
+    /// Returns whether the connection will be closed when the timer next fires, unless a PONG
     /// arrives first.
     pub fn will_be_stale(&self, ping_max: u32) -> bool {
         self.outstanding.saturating_add(1) > ping_max
     }
 
-    /// Handles the expired PING timer and returns what to do. `last_activity` is the time at which
-    /// the connection was last active.
+    /// Handles expiry of the PING timer and returns the action to take. `last_activity` is when the
+    /// connection was last active.
     pub fn handle_timeout(
         &mut self,
         now: Time,
@@ -74,10 +74,10 @@ impl PingTimer {
         PingAction::Ping
     }
 
-    /// Brings the next ping timeout forward if it is more than `interval` away. Returns whether the
-    /// timeout changed.
+    /// Moves the next PING deadline to within `interval` of `now`. Returns whether it changed.
     ///
-    /// The timeouts of many connections stay spread over the interval.
+    /// The remaining time is taken modulo `interval`, so that deadlines stay staggered across
+    /// connections.
     pub fn shorten(&mut self, now: Time, interval: Duration) -> bool {
         let (wait, interval) = (self.due.since(now).as_nanos(), interval.as_nanos());
         let is_late = wait > interval;

@@ -10,20 +10,20 @@ use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{self, Edge, Lane, Ready, Received, Sent};
 use gnatsd_core::interest::ConnKey;
 
-/// Capacity of each lane in batches.
+/// Capacity of each inter-shard queue, in batches.
 const LANE_BATCHES: usize = 4;
-/// Number of sockets of each shard.
+/// Number of sockets per shard.
 const SOCKETS: usize = 2;
 
-/// Lanes between both shards.
+/// In-memory queues connecting the two shards under test.
 #[derive(Default)]
 pub struct Lanes {
-    /// Batches for each shard, by [`Lane::index`].
+    /// Queued batches, indexed by receiving shard and then by [`Lane::index`].
     queues: [[VecDeque<Vec<u8>>; 2]; 2],
     transfers: u64,
 }
 
-/// Socket in memory.
+/// An in-memory socket.
 #[derive(Default)]
 struct MemorySocket {
     incoming: VecDeque<u8>,
@@ -34,12 +34,12 @@ struct MemorySocket {
     is_released: bool,
 }
 
-/// Implementation of [`Edge`] for one shard. Each socket accepts `room` bytes and then blocks until
-/// the next notification.
+/// In-memory [`Edge`] implementation for one shard. Each socket accepts `room` bytes, then blocks
+/// until the next readiness event.
 pub struct MemoryEdge {
     own: usize,
     lanes: Rc<RefCell<Lanes>>,
-    /// Batches that the other shard cannot see yet, with their lane.
+    /// Outgoing batches not yet visible to the other shard, each paired with its queue index.
     staged: Vec<(usize, Vec<u8>)>,
     sockets: [MemorySocket; SOCKETS],
     room: usize,
@@ -58,7 +58,7 @@ impl MemoryEdge {
         }
     }
 
-    /// Returns how many batches both shards have sent and received.
+    /// Returns the total number of batches sent and received by the two shards.
     pub fn transfers(&self) -> u64 {
         self.lanes.borrow().transfers
     }
@@ -79,7 +79,7 @@ impl MemoryEdge {
         self.sockets[key.0 as usize].ended
     }
 
-    /// Returns the notifications that are due.
+    /// Returns the pending socket readiness events.
     pub fn ready(&mut self) -> Vec<Ready> {
         self.used = [0; SOCKETS];
         let mut ready = Vec::new();

@@ -22,22 +22,22 @@ use gnatsd_core::time::Time;
 const CLIENT: (usize, ConnKey) = (0, ConnKey(0));
 /// Shard and connection key of the fuzzed route.
 const ROUTE: (usize, ConnKey) = (1, ConnKey(0));
-/// Shard and connection key of a route to a server that behaves correctly.
+/// Shard and connection key of the route to a well-behaved peer.
 const HEALTHY: (usize, ConnKey) = (1, ConnKey(1));
-/// Input of the client.
+/// Handshake and subscriptions sent by the test client.
 const CLIENT_INPUT: &[u8] =
     b"CONNECT {\"verbose\":false,\"headers\":true}\r\nSUB > 1\r\nSUB bar q 2\r\nSUB a.* 3\r\n";
-/// Input of the healthy route.
+/// Handshake and subscription sent by the well-behaved peer.
 const HEALTHY_INPUT: &[u8] =
     b"CONNECT {\"name\":\"H\"}\r\nINFO {\"server_id\":\"H\",\"proto\":2}\r\nRS+ $G b.*\r\n";
-/// Maximum number of rounds until all shards must be idle.
+/// Maximum number of rounds that the shards may take to become idle.
 const ROUNDS_MAX: usize = 100_000;
 
-/// Sends the input as another server, once in one piece and once in many. The effects must be the
-/// same, and the other connections must still work.
+/// Checks that a peer's input has the same effect whether it arrives whole or in pieces, and that
+/// other connections keep working.
 ///
-/// The first two bytes of the input select how it is divided. `proto` selects the dialect of the
-/// other server.
+/// The first two bytes of `input` control the fragmentation. `proto` selects the peer's protocol
+/// dialect.
 pub fn check(input: &[u8], proto: u8) {
     let [mean, room, bytes @ ..] = input else {
         return;
@@ -56,11 +56,11 @@ pub fn check(input: &[u8], proto: u8) {
     }
 }
 
-/// What the connections have received.
+/// The output that each connection received during a fuzz run.
 struct Effect {
     client: Vec<u8>,
-    /// Output for the fuzzed route, without subscriptions. After several INFO messages they may be
-    /// repeated once or several times.
+    /// Output sent to the fuzzed route. Subscription lines are excluded, because multiple INFO
+    /// messages can cause them to be resent a varying number of times.
     route: Vec<u8>,
     ended: Option<CloseReason>,
 }
