@@ -219,8 +219,8 @@ fn wrong_arguments_affect_only_their_connection() {
     }
 }
 
-/// Sends invalid input as a peer server. Checks that the client receives only whole messages and
-/// that the connection stays within its limits.
+/// Sends invalid input as a peer server. Checks that the client receives either nothing or a
+/// message for one of its subscriptions.
 fn check_wrong(talk: &mut Talk, input: &[u8]) {
     let shown = String::from_utf8_lossy(&input[..input.len().min(100)]).into_owned();
     let effect = talk.effect(&[input]);
