@@ -29,12 +29,12 @@ const SOCKET_STEPS: u64 = 64;
 
 type ShardCoroutine = Coroutine<(), Pause, Box<Engine>, DefaultStack>;
 
-/// Simulated shard, which is a thread of the server.
+/// Simulated shard, standing in for one server thread.
 pub(crate) struct Shard {
     stack: ShardCoroutine,
-    /// What the shard does when it continues. `None` if its loop has exited.
+    /// Point at which the shard is suspended, or `None` if its event loop has exited.
     pub(crate) pause: Option<Pause>,
-    /// Server logic of the shard. `None` until the loop has exited.
+    /// The shard's engine, handed back when its event loop exits. `None` until then.
     pub(crate) engine: Option<Box<Engine>>,
 }
 
@@ -55,7 +55,7 @@ impl Shard {
         }
     }
 
-    /// Runs the shard (thread) until it is suspended again.
+    /// Runs the shard until it is suspended again.
     pub(crate) fn step(&mut self) {
         match self.stack.resume(()) {
             CoroutineResult::Yield(pause) => self.pause = Some(pause),
@@ -148,12 +148,12 @@ fn run_loop(
     }
 }
 
-/// Access to the sockets and lanes of one simulated shard (thread), as the server logic uses it.
+/// Simulated I/O layer through which a shard's engine reaches its sockets and the other shards.
 struct ShardEdge<'a> {
     shard: usize,
     shared: &'a Rc<RefCell<Shared>>,
     yielder: &'a Yielder<(), Pause>,
-    /// User of the clients that log in with a name. `None` if there are no such users any more.
+    /// User assigned to clients that log in by name, or `None` once a reload has removed it.
     temporary_user: Option<Arc<User>>,
     /// Number of steps that are counted for each read or write of a socket.
     socket_steps: u64,
@@ -168,7 +168,7 @@ impl ShardEdge<'_> {
         self.shared.borrow_mut()
     }
 
-    /// Suspends the shard (thread) before `step`, so that others can run.
+    /// Suspends the shard before `step`, so that others can run.
     fn step(&self, step: Step) {
         // The steps of the other shards are counted separately.
         self.shared_mut().turn_steps[self.shard] += take_steps();
@@ -176,8 +176,8 @@ impl ShardEdge<'_> {
         take_steps();
     }
 
-    /// Sleeps until the shard is woken up or the time `until` is reached. The shard first announces
-    /// this and then checks again for work.
+    /// Sleeps until the shard is woken or the deadline `until` passes. The shard first announces
+    /// that it is going to sleep, then rechecks for work.
     fn park(&mut self, until: Option<gnatsd_core::time::Time>) {
         let shard = self.shard;
         let now = self.shared().now;
