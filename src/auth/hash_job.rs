@@ -55,7 +55,8 @@ impl HashJob {
 }
 
 impl Work for HashJob {
-    /// Verifies the password in constant time and returns the login result.
+    /// Verifies the password and returns the login result. The running time does not depend on the
+    /// password.
     fn run(&self, pause: &mut dyn FnMut() -> Result<(), Cancelled>) -> Result<Login, Cancelled> {
         let matches = self.hash.matches(&self.key, pause)?;
         Ok(match &self.user {

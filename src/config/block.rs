@@ -38,7 +38,8 @@ pub(super) struct Opt<T: 'static> {
     pub(super) example: &'static str,
     /// Whether the value is a secret that must be hidden from the process list.
     pub(super) is_secret: bool,
-    /// Whether the value is a duration. If so, an unquoted value such as `2m` triggers a warning.
+    /// Whether the value is a duration. If so, an unquoted number with a suffix, such as `2m`,
+    /// triggers a warning.
     pub(super) is_duration: bool,
     /// Resolves the keys nested in this option, if it is a block. When set, repeated occurrences of
     /// the block are merged.
@@ -197,8 +198,8 @@ fn apply_option<T>(option: &'static Opt<T>, entry: &Entry, into: &mut T, finding
     }
 }
 
-/// Warns about an unquoted duration such as `2m`. For the suffix `m`, returns a corrected entry
-/// that is read as minutes.
+/// Warns about a duration written as an unquoted number with a suffix, such as `2m`. For the suffix
+/// `m`, returns a corrected entry that is read as minutes.
 ///
 /// Unquoted, `2m` means two million seconds (23 days), which is never intended. It is not an error,
 /// because existing configurations must keep working.

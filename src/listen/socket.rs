@@ -73,7 +73,7 @@ impl BoundSocket {
 
 /// Opens a replacement listener while `old` is still open.
 ///
-/// SO_REUSEPORT is set temporarily if needed, so the addresses may overlap, like `127.0.0.1:4222`
+/// `SO_REUSEPORT` is set temporarily if needed, so the addresses may overlap, like `127.0.0.1:4222`
 /// and `0.0.0.0:4222`.
 ///
 /// # Errors

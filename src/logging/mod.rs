@@ -39,8 +39,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
 /// Global logger behind the `log` crate's macros.
 static INSTALLED: OnceLock<Log> = OnceLock::new();
 
-/// Blocks until all queued log lines have been written. Call this before responding to a client, so
-/// that the reason for the response is logged first.
+/// Blocks until all queued log lines have been written. Call this when a log line explains a
+/// response, so that the line is written before the client sees the response.
 ///
 /// Returns immediately if the log target is stalled. A slow target delays the caller by up to 20
 /// ms, and by less if it stays slow.

@@ -107,8 +107,8 @@ pub(super) fn listen(early: &EarlySignals) -> io::Result<Receiver<Signal>> {
     Ok(from_thread)
 }
 
-/// Blocks until a signal handler writes to `pipe`. Always returns `true` to indicate that signals
-/// may be pending.
+/// Blocks until a signal handler writes to the other end of `pipe`. Always returns `true` to
+/// indicate that signals may be pending.
 fn wait(pipe: &mut UnixStream) -> io::Result<bool> {
     match pipe.read(&mut [0]) {
         Err(error) if error.kind() != ErrorKind::Interrupted => thread::sleep(RETRY_PAUSE),

@@ -35,11 +35,11 @@ pub struct TlsOptions {
     /// SHA-256 digests of the allowed client public keys. An empty list allows any key.
     ///
     /// A non-empty list also rejects clients without a certificate. Each digest covers the
-    /// DER-encoded SubjectPublicKeyInfo. Source: nats-server 2.x.
+    /// DER-encoded `SubjectPublicKeyInfo`. Source: nats-server 2.x.
     pub pinned_certs: Vec<[u8; 32]>,
     /// Oldest TLS version that clients may use.
     pub min_version: TlsVersion,
-    /// Whether to reload the certificate and key files automatically when they change.
+    /// Whether to reload the certificate, key and CA files automatically when they change.
     pub watch: bool,
     /// Whether a reload closes clients whose certificates are no longer trusted.
     pub recheck: bool,

@@ -12,7 +12,7 @@ use super::failure::{self, HEADER_BYTES};
 use super::session::{End, Session};
 
 /// Fixed processing cost charged per received TLS record, in the units of [`Session::take_work`]
-/// (about 1 ns).
+/// (about 1 ns each).
 const RECORD_WORK: usize = 256;
 
 /// Bytes of application data a peer must send per control record, such as a key update. Chosen so

@@ -138,7 +138,7 @@ fn wildcard_kind(index: usize) -> usize {
     index / WILDCARD_EVERY % 3
 }
 
-/// Returns the numeric tokens of the test subject `bench.<area>.<group>.<number>` for `index`.
+/// Returns the area, group and unique number that appear in the test subject for `index`.
 fn tokens(index: usize) -> (usize, usize, usize) {
     (index / 1000 % 100, index / 10 % 100, index)
 }

@@ -153,8 +153,8 @@ impl Dispatcher {
         self.has_unanswered().then(|| self.last_progress + patience)
     }
 
-    /// Computes one password hash on the dispatcher thread. Takes over a worker's unfinished job if
-    /// there is one, or else the next queued job.
+    /// Computes one password hash on the dispatcher thread. Races a worker on its unfinished job if
+    /// there is one, and otherwise takes the next queued job.
     fn help(&mut self, now: Instant) {
         let mut running = self.workers.iter().filter_map(|w| w.current.as_ref());
         if let Some(current) = running.find(|current| current.done.is_some()) {

@@ -17,7 +17,8 @@ const LIMIT_DEFAULT: u64 = 1024;
 pub(in crate::monitor) struct InvalidParameter(pub(in crate::monitor) Vec<u8>);
 
 impl InvalidParameter {
-    /// Creates an error whose message is `text` followed by the unescaped parameter value.
+    /// Creates an error whose message is `text` followed by the parameter value, which is not
+    /// escaped.
     pub(in crate::monitor) fn with_value(text: &str, sent: &[u8]) -> Self {
         InvalidParameter([text.as_bytes(), sent].concat())
     }

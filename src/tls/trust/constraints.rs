@@ -150,7 +150,7 @@ fn is_host(name: &str) -> bool {
 }
 
 /// Extracts the host name from a URI for name constraint checks. Returns `None` if the host is
-/// missing or is an IP address.
+/// missing or is an IP address, since neither can be matched against a constraint.
 fn host_of(uri: &str) -> Option<&str> {
     let (_, rest) = uri.split_once("://")?;
     let authority = rest.split(['/', '?', '#']).next()?;

@@ -119,7 +119,8 @@ impl TrustStore {
         self.listed.is_empty()
     }
 
-    /// Stops treating X.509 v1 certificates as CAs. Returns whether any were affected.
+    /// Stops treating X.509 v1 certificates as CAs, so that they vouch only for themselves. Returns
+    /// whether any were affected.
     ///
     /// A legacy root is indistinguishable from a self-signed client certificate. When certificates
     /// identify users, such a client could otherwise issue itself a certificate for any user.

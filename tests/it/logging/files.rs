@@ -21,8 +21,8 @@ fn log_files(directory: &Path) -> Vec<PathBuf> {
 }
 
 both_drivers! {
-    /// An error must be logged before it is sent to the client. The server only waits 0.2 s for the
-    /// log thread, so the test retries on a busy machine.
+    /// An error must be logged before it is sent to the client. The server waits at most 0.2 s for
+    /// the log thread, so the test retries on a busy machine.
     fn errors_are_in_the_log_before_the_client_is_told(driver) {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("gnatsd.log");

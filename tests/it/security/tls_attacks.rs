@@ -25,7 +25,7 @@ const LOWEST_PRIORITY: i32 = 19;
 /// longest chain that the server considers.
 const AUTHORITIES: usize = 9;
 
-/// Number of host names in an oversized certificate.
+/// Number of host names in a large forged certificate.
 const HOSTS: usize = 1000;
 
 /// Returns a client configuration with a certificate signed by `issuer` for the given host names.
