@@ -3,7 +3,7 @@
 //!
 //! `cargo run --release -p gnatsd-shards --example stress -- ITEMS SHARDS [DRIVER]`
 //!
-//! It is most useful with ThreadSanitizer, as described in the README of this crate. It runs in
+//! It is most useful with `ThreadSanitizer`, as described in the README of this crate. It runs in
 //! rounds and prints a total after each.
 
 use std::error::Error;

@@ -1,4 +1,4 @@
-//! Lanes: bounded queues of batches from each shard to each other shard.
+//! Lanes, or inter-shard queues: bounded queues of batches from each shard to each other shard.
 //!
 //! For each ordered pair of shards there is one ring buffer per entry of
 //! [`Config::lanes`](crate::Config). [`Lanes::publish`] makes new entries visible in all of them at
@@ -219,8 +219,8 @@ impl<T> Lanes<T> {
     /// Returns whether any inter-shard queue needs this shard to stay awake.
     ///
     /// That is the case if an incoming queue has at least `wakes_at` visible entries, or if an
-    /// outgoing queue that this shard was waiting on has space again. Use this to implement
-    /// [`Service::has_inbound`](crate::Service::has_inbound).
+    /// outgoing queue that this shard was waiting on is now at least half empty. Use this to
+    /// implement [`Service::has_inbound`](crate::Service::has_inbound).
     pub fn has_inbound(&self) -> bool {
         self.others().any(Peer::has_inbound)
             || self.awaiting_room.iter().any(|&(to, lane)| {
@@ -279,9 +279,9 @@ impl<T: Default + Send> Lanes<T> {
 
     /// Makes all pushed entries visible to the other shards.
     ///
-    /// Wakes receivers whose queues have reached their wake-up threshold, and senders waiting for
-    /// space that this shard has freed. Does nothing, not even a fence, if no entries were pushed
-    /// or taken.
+    /// Wakes receivers whose queues have reached their wake-up threshold, and waiting senders whose
+    /// queues are now at least half empty. Does nothing, not even a fence, if no entries were
+    /// pushed or taken.
     ///
     /// Call this at the end of every event loop iteration and before writing to a socket.
     pub fn publish(&mut self) {

@@ -1,10 +1,10 @@
 //! Thread-per-core runtime: each shard is one pinned thread with one driver and one service.
 //!
 //! A **shard** is a thread with its sockets and its [`Service`]. Shards share nothing except the
-//! **lanes**, which are bounded queues of batches between each two shards. This crate starts the
-//! threads, reports which sockets are ready, delivers control messages, and puts idle shards to
-//! sleep without losing a wake-up. It does not read or write the sockets and does not depend on a
-//! protocol.
+//! **lanes**, which are bounded queues of batches between each pair of shards. Other comments also
+//! call them "inter-shard queues". This crate starts the threads, reports which sockets are ready,
+//! delivers control messages, and puts idle shards to sleep without losing a wake-up. It does not
+//! read or write the sockets and does not depend on a protocol.
 //!
 //! ```text
 //!   any thread                     shard thread `<name>-<n>`

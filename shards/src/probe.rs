@@ -118,7 +118,7 @@ impl fmt::Display for Refusal {
 
 /// Checks whether io_uring works by creating and entering a small ring.
 ///
-/// The function first raises the locked-memory limit (RLIMIT_MEMLOCK) as far as an unprivileged
+/// The function first raises the locked-memory limit (`RLIMIT_MEMLOCK`) as far as an unprivileged
 /// process may.
 ///
 /// # Errors

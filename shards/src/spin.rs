@@ -19,8 +19,8 @@ const WAKE_UP_TIME: Duration = Duration::from_micros(50);
 /// After a wait this long, it takes nine short waits before the shard resumes spinning.
 const SAMPLE_MAX: Duration = Duration::from_micros(600);
 
-/// Smoothing factor for the moving average in [`WaitEstimate`]. Each new sample has a weight of `1
-/// / SMOOTHING`.
+/// Smoothing factor for the moving average in [`WaitEstimate`]. Each new sample has a weight of
+/// `1 / SMOOTHING`.
 const SMOOTHING: u32 = 4;
 
 /// Estimates how soon new work arrives at a shard, based on recent waits.

@@ -4,7 +4,7 @@
 //! few handshake steps, in the order in which clients have sent data, and the number of handshakes
 //! in progress is limited. Steps with slow keys run on other threads. If many clients connect at
 //! once, their handshakes take longer, and other connections are hardly affected. A client that
-//! sends nothing costs no more than its socket. An incomplete ClientHello costs no more than the
+//! sends nothing costs no more than its socket. An incomplete `ClientHello` costs no more than the
 //! memory for its bytes.
 //!
 //! Each handshake has one deadline, which the client cannot extend. Data that the client sent in

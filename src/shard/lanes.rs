@@ -1,7 +1,8 @@
 //! Lanes between this shard and the others, and the memory of their buffers.
 //!
-//! A lane is a queue of batches from one shard to another. This module implements the engine's
-//! [`Lanes`] trait with the lock-free rings of `gnatsd-shards`.
+//! A lane is a queue of batches from one shard to another. Other comments also call it an
+//! "inter-shard queue". This module implements the engine's [`Lanes`] trait with the lock-free
+//! rings of `gnatsd-shards`.
 
 use std::mem;
 use std::time::{Duration, Instant};
@@ -56,7 +57,8 @@ impl ShardLanes {
         }
     }
 
-    /// Returns whether another shard has sent data. If so, this shard must not sleep.
+    /// Returns whether an incoming queue has reached its wake-up threshold, or an outgoing queue
+    /// that this shard is waiting on is at least half empty. If so, this shard must not sleep.
     pub(super) fn has_inbound(&self) -> bool {
         self.rings.has_inbound()
     }

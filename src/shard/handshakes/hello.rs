@@ -12,7 +12,7 @@ const VERSION_END: u8 = 0x10;
 const HEADER_BYTES: usize = 5;
 /// Maximum number of bytes to buffer from a client's first TLS record.
 ///
-/// A ClientHello is usually a few hundred bytes, or a few thousand with a large ticket or key
+/// A `ClientHello` is usually a few hundred bytes, or a few thousand with a large ticket or key
 /// share. Longer records are fed to the TLS session in pieces.
 const HELLO_BYTES_MAX: usize = 4096;
 

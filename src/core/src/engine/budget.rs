@@ -55,8 +55,8 @@ impl Budget {
         self.spent += work;
     }
 
-    /// Returns the limit on [`spent`](Self::spent) for a phase that starts now and may use `1 /
-    /// divisor` of the total budget.
+    /// Returns the limit on [`spent`](Self::spent) for a phase that starts now and may use
+    /// `1 / divisor` of the total budget.
     #[inline]
     pub(super) fn end_of_share(&self, divisor: usize) -> usize {
         self.spent + self.total / divisor

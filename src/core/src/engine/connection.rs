@@ -161,8 +161,8 @@ pub(crate) struct Connection {
     /// Time of the last attempt to write to a socket that was known to be full.
     pub(crate) last_write_attempt: Time,
 
-    /// Sequence number of the last duplicate check to visit this connection. Used to count a
-    /// message only once when it matches several of the connection's subscriptions.
+    /// Sequence number of the last duplicate check to visit this connection. Used to detect that a
+    /// message matches several of the connection's subscriptions.
     pub(crate) duplicate_check: u64,
     pub(crate) hint: MatchHint,
     pub(crate) subs: ConnSubs,

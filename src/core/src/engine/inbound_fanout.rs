@@ -12,8 +12,8 @@ use super::{Edge, Engine};
 use crate::interest::{ConnKey, MatchRef, SearchId};
 
 impl Engine {
-    /// Returns the work limit for looking up the subscribers of a message from another shard.
-    /// `work_max` is the limit for the whole turn.
+    /// Returns the work limit for looking up the subscribers of a message from another shard. The
+    /// caller stops delivering once the turn's work reaches `work_max`.
     #[inline]
     fn inbound_search_work_max(&self, work_max: usize) -> usize {
         // If everything must be delivered at once, the rest is practically unlimited.

@@ -4,7 +4,8 @@
 //! batches, and a batch is a sequence of bytes. The server implements the lanes with lock-free
 //! rings, and the simulator with queues. The rules K1 to K5 are defined in `engine/crossing.rs`.
 
-/// Kind of lane. A lane is a bounded queue of batches from one shard to another.
+/// Kind of lane. A lane is a bounded queue of batches from one shard to another. Other comments
+/// also call it an "inter-shard queue".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Lane {
     /// Carries a shard's subscription changes.

@@ -25,8 +25,8 @@ use super::slot::{STALE, Slot, writable};
 use crate::meter::Meter;
 use crate::shard_set::ShardSet;
 
-/// Reserved cache slot holding an empty match result. Its subject is empty, so it never matches a
-/// published message.
+/// Reserved cache slot holding the match result for the empty subject, which has no receivers. A
+/// match hint that points to this slot is always stale.
 pub(super) const SLOT_EMPTY: u32 = 0;
 /// Reserved cache slot in which new match results are built. A result may later be moved to a
 /// regular slot.

@@ -437,7 +437,7 @@ impl ClientSubscriptions {
     /// Pending changes must be encoded first.
     ///
     /// # Cost
-    /// Bounded by `bytes_max`. Skipping vacant entries is not charged.
+    /// Linear in `bytes_max`, plus the vacant or hidden entries skipped, which are not charged.
     pub fn write_existing(&self, progress: &mut Progress, out: &mut Vec<u8>, bytes_max: usize) {
         let end = match progress.dialect {
             Dialect::One => self.subscriptions.end(),

@@ -6,7 +6,7 @@
 
 use crate::bytes::bytes_equal;
 
-/// One or more consecutive messages from a connection that differ only in their payload.
+/// One or more consecutive messages from a connection that have identical control lines.
 ///
 /// Each message is represented by its [tail](crate::proto::Publish::tail), the bytes after its
 /// subject. The tails are evenly spaced in a single buffer.
@@ -158,8 +158,8 @@ fn store_ends<const N: usize>(to: &mut [u8], from: &[u8]) -> bool {
 
 /// Counts the leading operations in `buf` that differ from `op` only in their payload, up to `max`.
 ///
-/// `line_len` is the length of `op`'s control line in bytes. The result agrees with what the full
-/// parser would find.
+/// Their control lines, and thus their payload lengths, must match `op`'s. `line_len` is the length
+/// of that line in bytes. The result agrees with what the full parser would find.
 ///
 /// # Cost
 ///
