@@ -3,19 +3,25 @@
 //! A test sends bytes as a client and compares what the client receives. [`test_shard`] runs the
 //! engine until it is idle, and then checks that no work was left undone.
 
+mod announced;
 mod budgets;
 mod conversations;
 mod delivery;
 mod ends;
 mod flush;
 mod forwarding;
+mod full_lanes;
+mod inbound;
 mod input;
+mod input_buffers;
 mod lanes;
 mod login;
 mod long_fanout;
 mod memory;
+mod memory_charges;
 mod model;
 mod protocol;
+mod rechoice;
 mod reconfigure;
 mod report;
 mod rights;
@@ -28,4 +34,5 @@ mod steps;
 mod stop;
 mod subscription_limit;
 mod test_shard;
+mod tickets;
 mod timers;

@@ -2,6 +2,7 @@
 //! shard.
 
 mod permissions;
+mod rechoice;
 mod reload;
 mod transcripts;
 
