@@ -58,3 +58,26 @@ fn unsubscribe_is_announced_before_the_removals_of_a_closed_connection() {
         assert_eq!(receiving_shards(&mut s, publisher), 0, "{kind}");
     }
 }
+
+#[test]
+fn interest_can_end_twice_in_one_turn() {
+    for kind in KINDS {
+        let mut s = Shards::new(2, 4);
+        let (reader, publisher) = (s.connect(1, ""), s.connect(0, ""));
+        s.send(reader, format!("SUB {kind} 1\r\nUNSUB 1\r\n").repeat(2));
+        assert_eq!(receiving_shards(&mut s, publisher), 0, "{kind}");
+    }
+}
+
+#[test]
+fn weight_returns_to_its_first_value() {
+    let mut s = Shards::new(2, 4);
+    let [publisher, remote] = [0, 1].map(|shard| subscriber(&mut s, shard, "foo q"));
+    for operation in ["SUB foo q", "UNSUB"] {
+        let lines = (2..20).map(|sid| format!("{operation} {sid}\r\n"));
+        s.send(remote, lines.collect::<String>());
+    }
+    s.send(publisher, publish("foo", 0).repeat(400));
+    let count = s.received(remote).matches("MSG").count();
+    assert!((140..260).contains(&count), "{count}");
+}

@@ -188,3 +188,17 @@ fn full_lane_stops_a_publisher_of_small_messages() {
         assert_eq!(s.received(reader).matches("MSG").count(), 400);
     }
 }
+
+#[test]
+fn shard_that_takes_a_batch_wakes_waiting_senders() {
+    for operation in ["PUB foo 0\r\n\r\n", "SUB bar 1\r\n"] {
+        let mut s = Shards::new(2, 4);
+        subscriber(&mut s, 1, "foo");
+        let client = s.connect(0, "");
+        send_alone(&mut s, client, operation);
+        // `Lanes::publish` wakes the senders. This empty batch becomes visible if it is called.
+        s.test_shard(1).sockets.push(0, Lane::Data, &mut Vec::new());
+        s.test_shard(1).run_until_idle();
+        assert!(s.test_shard(0).sockets.has_news(), "{operation}");
+    }
+}

@@ -166,3 +166,15 @@ fn slow_down_notice_throttles_a_publisher_until_the_resume_notice() {
     notify(&mut s, false);
     assert_eq!(s.received(publisher), "PONG\r\n");
 }
+
+#[test]
+fn request_with_a_local_responder_gets_no_status_from_another_shard() {
+    let mut s = Shards::new(2, 4);
+    let requester = s.connect(0, "\"headers\":true,\"no_responders\":true");
+    let [local, gone] = [0, 1].map(|shard| subscriber(&mut s, shard, "svc"));
+    send_alone(&mut s, requester, "SUB inbox 1\r\nPUB svc inbox 0\r\n\r\n");
+    s.break_connection(gone);
+    s.run_until_idle();
+    assert_eq!(s.received(local), "MSG svc 1 inbox 0\r\n\r\n");
+    assert_eq!(s.received(requester), "");
+}

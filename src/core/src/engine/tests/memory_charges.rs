@@ -105,3 +105,15 @@ fn closed_connection_keeps_only_some_of_its_subjects() {
     assert!(subjects.iter().all(|subject| subject.len() == 2000));
     assert!((1..=16 * 1024).contains(&(subjects.len() * 2000)));
 }
+
+#[test]
+fn shard_may_grow_within_its_share_while_others_exceed_the_limit() {
+    let mut s = Shards::new(2, 64);
+    let w = s.test_shard(0);
+    w.reconfigure(|config| config.limits.client_memory_max = 10 << 20);
+    w.sockets.memory_elsewhere = 100 << 20;
+    for _ in 0..15 {
+        large_subscriber(w);
+    }
+    assert_eq!(w.engine.stats().closed_for_memory, 0);
+}

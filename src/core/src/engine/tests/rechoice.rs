@@ -78,3 +78,24 @@ fn message_returns_for_new_members_of_several_groups() {
     s.run_until_idle();
     assert_eq!(s.received(third).matches("MSG").count(), 2);
 }
+
+#[test]
+fn message_behind_a_forwarded_one_keeps_its_subject() {
+    let mut s = Shards::new(3, 4);
+    let (gone, reader) = (subscriber(&mut s, 1, "foo q"), subscriber(&mut s, 2, "bar"));
+    let (remote, local) = (s.connect(0, ""), s.connect(1, ""));
+    // Hold the message back until all shards know that the group has moved.
+    send_alone(&mut s, remote, publish("foo", 0));
+    let mut batch = Vec::new();
+    assert!(s.test_shard(1).sockets.take(0, Lane::Data, &mut batch));
+    s.break_connection(gone);
+    s.send(reader, "SUB foo q 2\r\n");
+    s.test_shard(0).sockets.push(1, Lane::Data, &mut batch);
+    s.test_shard(0).sockets.publish();
+    // The UNSUB makes shard 1 forward the message between the two others (rule K3).
+    s.send(local, "PUB bar 0\r\n\r\nUNSUB 9\r\nPUB bar 0\r\n\r\n");
+    assert_eq!(
+        s.received(reader),
+        "MSG bar 1 0\r\n\r\nMSG foo 2 0\r\n\r\nMSG bar 1 0\r\n\r\n"
+    );
+}

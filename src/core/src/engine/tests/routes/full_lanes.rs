@@ -1,0 +1,27 @@
+//! Tests of subscriptions while the lane to the shard that owns the routes is full.
+
+use super::{CLUSTER_SHARD, server};
+use crate::engine::tests::tickets::{publish, send_alone, subscriber};
+use crate::engine::{Lane, Lanes};
+
+#[test]
+fn removal_requests_room_and_a_new_subscription_waits() {
+    let mut s = server(0, &[]);
+    let (gone, client) = (subscriber(&mut s, 0, "foo"), s.connect(0, ""));
+    let lanes = &mut s.test_shard(0).sockets;
+    while lanes.room(CLUSTER_SHARD as u16, Lane::Data) > 0 {
+        lanes.push(CLUSTER_SHARD as u16, Lane::Data, &mut Vec::new());
+    }
+    lanes.publish();
+    s.break_connection(gone);
+    let requests = s.test_shard(0).engine.crossing.room_requests[Lane::Data.index()];
+    assert!(requests.contains(CLUSTER_SHARD as u16));
+    send_alone(
+        &mut s,
+        client,
+        "SUB bar 1\r\n".to_owned() + &publish("bar", 0),
+    );
+    assert_eq!(s.received(client), "");
+    s.run_until_idle();
+    assert_eq!(s.received(client), "MSG bar 1 0\r\n\r\n");
+}
