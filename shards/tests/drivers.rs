@@ -26,6 +26,8 @@ support::on_both_drivers!(
     a_message_that_comes_during_the_turn_is_seen,
     a_forgotten_wake_is_rescued_and_counted,
     write_readiness_follows_a_full_socket,
+    a_half_closed_socket_can_be_armed_again,
+    detach_releases_an_armed_socket,
     a_reused_token_gets_no_old_notification,
     detach_drops_pending_notifications,
     arming_twice_notifies_once,
@@ -336,6 +338,53 @@ fn write_readiness_follows_a_full_socket(driver: DriverChoice) {
     assert!(ready.writable && !ready.readable);
     let count = shard.run(move |state, _| state.stream(ready.token).write(b"more").unwrap());
     assert_eq!(count, 4);
+    stop(runtime);
+}
+
+/// Tests a full socket whose peer has stopped sending, on an idle and on a busy shard. io_uring
+/// cannot wait for such a socket, so its driver uses a timer.
+fn a_half_closed_socket_can_be_armed_again(driver: DriverChoice) {
+    let runtime = script(1, driver);
+    let shard = &runtime.handles()[0];
+    for next in [None, Some(Next::Again)] {
+        let (ours, mut peer) = pair();
+        peer.shutdown(Shutdown::Write).unwrap();
+        peer.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let token = shard.run(move |state, io| {
+            state.next = next;
+            state.attach(io, ours)
+        });
+        for _ in 0..2 {
+            let written = shard.run(move |state, _| fill(state.stream(token)));
+            shard.run(move |_, io| io.arm_write(token));
+            // Let the shard submit the poll while the socket is still full.
+            thread::sleep(Duration::from_millis(20));
+            peer.read_exact(&mut vec![0; written]).unwrap();
+            let ready = shard.wait_for(|state, _| state.ready.pop());
+            assert!(ready.writable && ready.token == token);
+        }
+    }
+    stop(runtime);
+}
+
+/// Tests that the poll of a detached socket does not keep it open, even without a shutdown.
+fn detach_releases_an_armed_socket(driver: DriverChoice) {
+    let runtime = script(1, driver);
+    let shard = &runtime.handles()[0];
+    let (ours, mut peer) = pair();
+    let token = shard.run(move |state, io| {
+        let token = state.attach(io, ours);
+        io.arm_read(token);
+        token
+    });
+    // Let the shard submit the poll.
+    thread::sleep(Duration::from_millis(20));
+    shard.run(move |state, io| {
+        io.detach(token);
+        state.streams[token.index()] = None;
+    });
+    peer.set_read_timeout(Some(TIMEOUT)).unwrap();
+    assert_eq!(peer.read(&mut [0]).unwrap(), 0);
     stop(runtime);
 }
 

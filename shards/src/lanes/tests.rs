@@ -254,6 +254,40 @@ fn who_asked_for_room_is_woken_when_the_taking_is_published() {
 }
 
 #[test]
+fn each_request_for_room_wakes_the_sender_when_the_lane_is_half_empty() {
+    let mut w = Mesh::new(2);
+    for _ in 0..3 {
+        while w.at(A).room(B, HALF) > 0 {
+            w.push(A, B, HALF, 1);
+        }
+        w.at(A).publish();
+        assert_eq!(w.at(A).ask_room(B, HALF), 0);
+        // A check that finds no room does not end the request.
+        assert_eq!(w.at(A).room(B, HALF), 0);
+        w.sleep(A);
+        for is_half_empty in [false, true] {
+            w.take(A, B, HALF);
+            w.at(B).publish();
+            assert_eq!(w.is_woken(A), is_half_empty);
+            assert_eq!(w.at(A).has_inbound(), is_half_empty);
+        }
+        assert!(!w.at(A).has_news(), "the receiver has sent nothing");
+    }
+}
+
+#[test]
+fn an_entry_keeps_the_receiver_awake_until_it_is_taken() {
+    let mut w = Mesh::new(2);
+    w.push(A, B, ALWAYS, 1);
+    w.at(A).publish();
+    for _ in 0..2 {
+        assert!(w.at(B).has_inbound());
+    }
+    w.take(A, B, ALWAYS);
+    assert!(!w.at(B).has_inbound());
+}
+
+#[test]
 fn asking_where_there_is_room_leaves_no_trace() {
     let mut w = Mesh::new(2);
     w.push(A, B, ALWAYS, 1);
