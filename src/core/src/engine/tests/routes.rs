@@ -1,7 +1,9 @@
 //! Tests of the routes between servers. Each server has two shards with clients and a cluster
 //! shard.
 
+mod full_lanes;
 mod permissions;
+mod rechoice;
 mod reload;
 mod transcripts;
 
