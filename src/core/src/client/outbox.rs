@@ -161,7 +161,7 @@ impl ChunkPool {
             Chunk::Pooled(buffer) => self.give_back(buffer),
             Chunk::Shared(bytes) => {
                 self.lent_bytes -= bytes.len();
-                if bytes.is_unique() {
+                if bytes.len() >= BACKLOG_CHUNK_BYTES && bytes.is_unique() {
                     self.retired.push(bytes.into());
                 }
             }

@@ -13,7 +13,7 @@ pub(super) struct Budget {
     spent: usize,
     /// Value of `spent` at which the current connection must yield. Never exceeds `total`.
     input_max: usize,
-    writes_left: usize,
+    written: usize,
 }
 
 impl Budget {
@@ -25,7 +25,7 @@ impl Budget {
             total,
             spent: 0,
             input_max: total,
-            writes_left: total * WRITES_PER_WORK,
+            written: 0,
         }
     }
 
@@ -83,21 +83,22 @@ impl Budget {
         self.spent >= self.input_max
     }
 
-    /// Returns the remaining socket write budget.
+    /// Returns the remaining socket write budget. It grows if a large message exceeds the work
+    /// budget, so that writes keep up with deliveries.
     #[inline]
     pub(super) fn writes_left(&self) -> usize {
-        self.writes_left
+        (self.total.max(self.spent) * WRITES_PER_WORK).saturating_sub(self.written)
     }
 
     /// Returns how much of the socket write budget has been spent.
     pub(super) fn written(&self) -> usize {
-        self.total * WRITES_PER_WORK - self.writes_left
+        self.written
     }
 
     /// Charges `work` to the socket write budget.
     #[inline]
     pub(super) fn charge_write(&mut self, work: usize) {
-        self.writes_left = self.writes_left.saturating_sub(work);
+        self.written += work;
     }
 }
 

@@ -451,7 +451,7 @@ impl Fanout<'_> {
         // nothing for publishers with varying message sizes.
         let mut last_lens = (input.op.len(), publish.body.len());
         let mut repeated = (may_repeat && with_headers).then(|| LastPublish::of(input.op, publish));
-        let (mut sent_before, mut checked_len) = (0, input.op.len());
+        let (mut sent_before, receivers) = (0, self.set.receivers());
         loop {
             if source.wants_no_responders && self.tally.sent() == sent_before {
                 run.unanswered = reply;
@@ -483,12 +483,9 @@ impl Fanout<'_> {
             let Some(next) = parse_repeat(behind, publish.subject, source.limits) else {
                 return;
             };
-            if next.len > checked_len {
-                // A much larger message may need several turns. The caller decides this.
-                if next.len * self.set.receivers() > source.work_max {
-                    return;
-                }
-                checked_len = next.len;
+            // A large message may need several turns. The caller decides this.
+            if next.len * receivers > source.work_max {
+                return;
             }
             if source.wants_no_responders | source.checks_replies {
                 sent_before = self.tally.sent();

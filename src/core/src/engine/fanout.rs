@@ -173,6 +173,20 @@ impl Fanout<'_> {
         self.tally.meter.work()
     }
 
+    /// Returns whether a receiver outside queue groups has enough pending data to count as lagging.
+    pub(super) fn has_lagging_receiver(&mut self) -> bool {
+        // The run itself can add up to half of `max_pending`.
+        let limit = lag_bytes(self.limits.pending_bytes_max / 2, self.input, self.pool);
+        let lags = |target: &Target| {
+            let connection = self.connections.find(target.conn);
+            connection.is_some_and(|c| c.outbox.pending_bytes() > limit)
+        };
+        self.set
+            .plain
+            .position(&mut self.tally.meter, lags)
+            .is_some()
+    }
+
     /// Returns whether the last delivery needs no follow-up work.
     #[inline]
     pub(super) fn is_plain(&self) -> bool {

@@ -221,7 +221,8 @@ impl Engine {
             if connection.is_blocked || connection.outbox.pending_bytes() == 0 {
                 break;
             }
-            if written >= FLUSH_BYTES_MAX {
+            // A connection must be able to write as much as this turn has delivered to it.
+            if written >= FLUSH_BYTES_MAX.max(self.budget.spent()) {
                 self.writes.push(key, &mut connection.queued);
                 break;
             }

@@ -19,12 +19,13 @@ use std::collections::VecDeque;
 use std::mem;
 
 use super::connection::Connection;
-use super::deliver::{Delivered, Input};
+use super::deliver::Input;
 use super::delivery_progress::{DeliverySteps, Source};
 use super::fanout::{Outgoing, write_tail};
-use super::flow::Flow;
+use super::flow::{Flow, Wait};
 use super::input_buffers::HeldInput;
 use super::records::{Message, Origin};
+use super::runs::LastPublish;
 use super::{Edge, Engine, Mutant};
 use crate::interest::{ConnKey, MatchRef, Target};
 use crate::meter::Meter;
@@ -35,6 +36,8 @@ use crate::proto::{Op, ParseLimits, Parsed, Publish, Run, encode, parse};
 const FANOUT_BUDGET_DIVISOR: usize = 4;
 /// Maximum number of concurrent multi-turn deliveries that carry more than one message.
 const RUNS_MAX: usize = 4;
+/// Number of receivers from which a run is recognized before its first message is delivered.
+const WIDE_RECEIVERS_MIN: usize = 32;
 /// Memory limit in bytes for the subscriber lists held by multi-turn deliveries. No new delivery
 /// starts while it is exceeded.
 const RECEIVER_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -230,29 +233,73 @@ impl Engine {
         (tally.sent() > 0, mem::take(&mut self.deferred.groups))
     }
 
-    /// Starts a multi-turn delivery of the publishes that follow those in `delivered`. All
-    /// subscribers must be on this shard.
+    /// Returns whether a subject has enough local receivers for
+    /// [`try_long_run`](Self::try_long_run).
+    #[inline]
+    pub(super) fn is_wide(&mut self, found: MatchRef) -> bool {
+        self.interest.matched(found).0.plain.len() >= WIDE_RECEIVERS_MIN
+    }
+
+    /// Starts a multi-turn delivery if `publish` is the first message of a long run. Returns the
+    /// length in bytes of the following messages of the run, and how to continue.
     ///
-    /// Returns the number of bytes consumed after the first publish in `input`, and what to do
-    /// next.
+    /// Other runs are only recognized after two deliveries in one turn. With many receivers, these
+    /// may not fit into the work budget.
+    #[cold]
+    pub(super) fn try_long_run(
+        &mut self,
+        key: ConnKey,
+        found: MatchRef,
+        publish: &Publish<'_>,
+        input: Input<'_>,
+        limits: &ParseLimits,
+    ) -> Option<(usize, Flow)> {
+        let publisher = self.connections.find(key)?;
+        let needs_status = publisher.client.no_responders && publish.reply.is_some();
+        let is_verbatim =
+            publish.tail.is_some() && publish.headers.is_some() == publish.has_headers();
+        if needs_status || !is_verbatim || publisher.lagging_until > self.now {
+            return None;
+        }
+        let mut fanout = self.fanout(found, key, None);
+        let following = fanout.count_long_run(&LastPublish::of(input.op, publish), input.rest);
+        // The delivery of single messages throttles the publisher for a lagging subscriber.
+        let is_run =
+            following > 0 && !fanout.set.has_short_prefixes() && !fanout.has_lagging_receiver();
+        let tally = fanout.tally;
+        self.count(&tally);
+        if !is_run {
+            return None;
+        }
+        self.charge_interest();
+        if self.long_fanouts.room() == 0 {
+            self.wait_for_other_deliveries(key);
+            return Some((0, Flow::Wait(Wait::Deliveries)));
+        }
+        let len = input.op.len() * following;
+        let ops = [input.op, &input.rest[..len]].concat();
+        let (_, flow) = self.start_long_run(key, found, &ops, following + 1, limits);
+        Some((len, flow))
+    }
+
+    /// Starts the multi-turn delivery of the run of `count` messages at the start of `input`. All
+    /// receivers must be on this shard. Returns the number of bytes consumed, and how to continue.
     #[cold]
     pub(super) fn start_long_run(
         &mut self,
         key: ConnKey,
         found: MatchRef,
-        input: Input<'_>,
-        delivered: &Delivered<'_>,
+        input: &[u8],
+        count: usize,
         limits: &ParseLimits,
     ) -> (usize, Flow) {
-        let (before, count) = (delivered.run_len, delivered.long_run);
         if self.long_fanouts.room() == 0 {
             self.wait_for_other_deliveries(key);
-            return (before, Flow::Pause);
+            return (0, Flow::Pause);
         }
-        let input = &input.rest[before..];
         let Ok(Parsed::Op(Op::Publish(publish), len)) = parse(input, limits) else {
             debug_assert!(false, "the operation was compared with a parsed one");
-            return (before, Flow::Continue);
+            return (0, Flow::Continue);
         };
         let source = self.source(key, &publish);
         let Some(publisher) = self.connections.find_mut(key) else {
@@ -273,7 +320,7 @@ impl Engine {
             steps,
         });
         self.count_received(key, count as u64, (publish.body.len() * count) as u64);
-        (before + len * count, self.pause_for_delivery(key))
+        (len * count, self.pause_for_delivery(key))
     }
 
     /// Pauses a publisher until another multi-turn delivery may start.

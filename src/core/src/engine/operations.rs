@@ -145,6 +145,12 @@ impl Engine {
             self.charge_interest();
             return (0, Flow::Continue);
         }
+        if !input.rest.is_empty()
+            && self.is_wide(found)
+            && let Some(result) = self.try_long_run(key, found, publish, input, limits)
+        {
+            return result;
+        }
         let is_long = self.is_long_fanout(found, input.op.len());
         if is_special {
             self.handle_special_publish(key, publish, true, !is_long);
@@ -177,7 +183,9 @@ impl Engine {
             return (delivered.run_len, Flow::Continue);
         }
         if delivered.long_run > 0 {
-            return self.start_long_run(key, found, input, &delivered, limits);
+            let (before, count) = (delivered.run_len, delivered.long_run);
+            let (len, flow) = self.start_long_run(key, found, &input.rest[before..], count, limits);
+            return (before + len, flow);
         }
         let flow = self.follow_up(edge, key, publish, &delivered);
         (delivered.run_len, flow)

@@ -231,3 +231,31 @@ fn overloaded_shard_keeps_backlogs_small() {
     w.accept_bytes(reader, usize::MAX);
     assert_eq!(w.connection(reader).traffic.out_msgs, 600 * 900);
 }
+
+#[test]
+fn writes_keep_up_with_messages_that_exceed_the_budget() {
+    let mut w = TestShard::with(small_turns());
+    let readers = subscribers(&mut w, 8);
+    let publisher = w.connect();
+    w.add_input(publisher, publish(1024 * 1024).repeat(3));
+    while w.turn() == Next::Again {
+        assert!(readers.iter().all(|&key| w.pending(key) == 0));
+    }
+    w.run_until_idle();
+    assert_eq!(w.engine.stats().out_msgs, 24);
+}
+
+#[test]
+fn run_is_recognized_although_its_first_message_exceeds_the_budget() {
+    let mut w = TestShard::with(small_turns());
+    let readers = subscribers(&mut w, 100);
+    let publisher = w.connect();
+    let input = publish(1000).repeat(50);
+    w.add_input(publisher, &input);
+    w.turn();
+    assert_eq!(w.connection(readers[0]).traffic.out_msgs, 50);
+    w.run_until_idle();
+    for key in readers {
+        assert!(w.received(key) == input.replace("PUB foo", "MSG foo 1"));
+    }
+}
