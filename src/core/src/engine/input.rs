@@ -3,11 +3,11 @@
 //! This is step 2 (parse) of the PUB path, see ARCHITECTURE.md.
 
 use super::amounts::{OPERATION_BYTE_WORK, STORED_BYTES_PER_WORK};
-use super::connection::LoginGate;
+use super::connection::{LoginGate, Pause};
 use super::deliver::Input;
 use super::flow::{Flow, Wait};
 use super::login::Admission;
-use super::{Edge, Engine};
+use super::{Edge, Engine, Mutant};
 use crate::interest::ConnKey;
 use crate::proto::{self, Op, ParseError, ParseLimits, Parsed, Publish};
 
@@ -73,11 +73,20 @@ impl Engine {
     /// Saves the unhandled part of `input` in the connection's buffer.
     #[inline]
     pub(super) fn keep_rest(&mut self, key: ConnKey, input: &[u8], rest: &Rest) {
+        let keeps_ticket = self.is_mutant(Mutant::KeptTicket);
         let Some(connection) = self.connections.find_mut(key).filter(|c| c.is_open()) else {
             return;
         };
         connection.has_backlog = rest.has_backlog;
         connection.input_needed = rest.needed;
+        if connection.ticket != 0
+            && rest.at > 0
+            && !keeps_ticket
+            && !matches!(connection.pause, Some(Pause::Room { .. }))
+        {
+            // The connection has been served, so its next pause starts at the end of the queue.
+            connection.ticket = 0;
+        }
         if rest.at < input.len() {
             self.budget
                 .charge((input.len() - rest.at) / STORED_BYTES_PER_WORK);

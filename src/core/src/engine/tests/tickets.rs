@@ -113,7 +113,6 @@ fn busy_publisher_moves_behind_other_waiting_ones() {
 }
 
 #[test]
-#[ignore = "known fault: a connection keeps its ticket after it has been served"]
 fn ticket_of_an_earlier_pause_gives_no_priority() {
     let mut s = Shards::new(2, 1);
     let (reader, busy) = (subscriber(&mut s, 1, "*"), s.connect(0, ""));
