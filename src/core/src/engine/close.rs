@@ -192,6 +192,9 @@ impl Engine {
         self.input.discard(&mut connection.input);
         self.interest.waive_charge(&mut connection.subs);
         connection.client.texts = None;
+        if let Some(rights) = &mut connection.rights {
+            rights.drop_permits();
+        }
         self.stats.connections -= 1;
         let waiting_publishers = std::mem::take(&mut connection.waiting_publishers);
         self.resume_publishers(edge, waiting_publishers);

@@ -44,7 +44,10 @@ pub(super) struct MemoryCheck {
 impl Connection {
     /// Returns the memory that is freed when the connection is closed, in bytes.
     fn memory_bytes(&self) -> usize {
-        let permits = self.rights.as_ref().map_or(0, |r| r.permit_bytes());
+        let permits = self
+            .rights
+            .as_ref()
+            .map_or(0, |r| r.permit_bytes() + r.reply_subject_bytes());
         let buffers = self.outbox.pending_bytes() + self.input.capacity();
         buffers + self.subs.memory_bytes() + permits
     }
@@ -97,13 +100,12 @@ impl Engine {
             .charge(self.connections.len_max() * RECEIVER_WORK);
         sizes.sort_unstable_by(|a, b| b.cmp(a));
         let work_max = self.budget.spent() + self.budget.total();
-        let mut freed = 0;
+        let target = self.client_memory().saturating_sub(excess);
         for (bytes, key) in sizes {
-            if freed >= excess || self.budget.spent() >= work_max {
+            if self.client_memory() <= target || self.budget.spent() >= work_max {
                 return;
             }
             self.close_for_memory(edge, key, bytes);
-            freed += bytes;
         }
     }
 

@@ -173,6 +173,11 @@ impl Permits {
         self.counted_bytes
     }
 
+    /// Returns the total length of the permitted reply subjects in bytes.
+    pub(super) fn subject_bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Recomputes the permit table's memory usage and updates the shared counter.
     fn count_memory(&mut self) {
         // The table has at least 8 buckets for 7 entries, with one more byte each.

@@ -60,6 +60,17 @@ impl PublishChecker {
         self.permits.as_ref().map_or(0, Permits::own_bytes)
     }
 
+    /// Returns the total length of the permitted reply subjects in bytes. Other connections may
+    /// share their memory.
+    pub fn reply_subject_bytes(&self) -> usize {
+        self.permits.as_ref().map_or(0, Permits::subject_bytes)
+    }
+
+    /// Frees the reply permits of a closed connection.
+    pub fn drop_permits(&mut self) {
+        self.permits = None;
+    }
+
     /// Returns the connection's permissions.
     pub fn permissions(&self) -> &Arc<Permissions> {
         &self.permissions

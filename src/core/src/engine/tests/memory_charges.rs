@@ -63,7 +63,6 @@ fn reply_permits_count() {
 }
 
 #[test]
-#[ignore = "known fault: shared reply subjects do not count as freed memory"]
 fn small_client_is_not_closed_for_the_permits_of_another() {
     let (_, requester) = exceed_limit_with_permits();
     assert_eq!(requester, None);
