@@ -346,10 +346,10 @@ impl TestTable {
         }
         let mut names = Vec::new();
         for group in set.groups.walk(meter) {
-            names.push(set.group_name(group));
+            names.push(group.name(subs));
             for target in group.members.walk(&mut Meter::default()) {
                 let queue = subs[target.sub].queue().map(<[u8]>::to_vec);
-                assert_eq!(queue.as_deref(), Some(set.group_name(group)));
+                assert_eq!(queue.as_deref(), Some(group.name(subs)));
                 let prefix = [set.start_before(target), set.prefix(target)].concat();
                 got.push((queue, target.sub, target.conn, prefix));
             }

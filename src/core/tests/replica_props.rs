@@ -161,13 +161,13 @@ impl Server {
         let Shard { table, hint, .. } = &mut self.0[usize::from(shard)];
         let found = table.match_subject(subject.as_bytes(), hint);
         let shards = table.shards(found);
-        let (set, _) = table.matched(found);
+        let (set, subs) = table.matched(found);
         let mut view = RemoteView::new();
         for other in set.plain_shards().iter() {
             view.insert((other, String::new()), 1);
         }
         for group in set.groups.walk(&mut Meter::default()) {
-            let name = String::from_utf8_lossy(set.group_name(group)).into_owned();
+            let name = String::from_utf8_lossy(group.name(subs)).into_owned();
             for remote in &group.remote {
                 *view.entry((remote.shard, name.clone())).or_default() += u64::from(remote.weight);
             }

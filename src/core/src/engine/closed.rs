@@ -18,6 +18,9 @@ const CLOSED_BYTES_MAX: usize = 3584 * 1024;
 /// Maximum total length of the subjects recorded per closed connection, in bytes. Any further
 /// subjects are omitted.
 const SUBJECT_BYTES_MAX: usize = 16 * 1024;
+/// Maximum memory for the subjects of all closed connections, in bytes. It is a small part of
+/// [`CLOSED_BYTES_MAX`], because the table of entries cannot reuse the memory of freed subjects.
+const ALL_SUBJECT_BYTES_MAX: usize = 512 * 1024;
 /// Maximum number of entries to allocate at once when the closed connection history grows.
 const GROWTH_MAX: usize = 1024;
 /// Delimiter between the stored subjects of a closed connection. It cannot occur in a subject.
@@ -58,6 +61,8 @@ pub(super) struct ClosedConnections {
     len_max: usize,
     /// Total memory used by the strings in all entries, in bytes.
     text_bytes: usize,
+    /// Part of `text_bytes` that stores subjects.
+    subject_bytes: usize,
     /// Number of entries at the start of the list whose subjects were dropped to free memory.
     trimmed: usize,
 }
@@ -68,6 +73,7 @@ impl ClosedConnections {
             entries: VecDeque::new(),
             len_max,
             text_bytes: 0,
+            subject_bytes: 0,
             trimmed: 0,
         }
     }
@@ -97,8 +103,9 @@ impl ClosedConnections {
         }
         let entry = ClosedConnection { snapshot, subjects };
         self.text_bytes += entry.text_bytes();
+        self.subject_bytes += allocated_bytes(entry.subjects.len());
         self.entries.push_back(entry);
-        while self.bytes() > CLOSED_BYTES_MAX {
+        while self.bytes() > CLOSED_BYTES_MAX || self.subject_bytes > ALL_SUBJECT_BYTES_MAX {
             self.free_some();
         }
     }
@@ -114,6 +121,7 @@ impl ClosedConnections {
         match self.entries.get_mut(self.trimmed) {
             Some(entry) => {
                 self.text_bytes -= allocated_bytes(entry.subjects.len());
+                self.subject_bytes -= allocated_bytes(entry.subjects.len());
                 entry.subjects = Box::default();
                 self.trimmed += 1;
             }
@@ -124,6 +132,7 @@ impl ClosedConnections {
     fn remove_oldest(&mut self) {
         if let Some(entry) = self.entries.pop_front() {
             self.text_bytes -= entry.text_bytes();
+            self.subject_bytes -= allocated_bytes(entry.subjects.len());
             self.trimmed = self.trimmed.saturating_sub(1);
         }
     }

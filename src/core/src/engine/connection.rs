@@ -190,8 +190,8 @@ pub(crate) struct Connection {
     pub(crate) waiting_publishers: BTreeSet<WaitingPublisher>,
     /// Time until which this publisher is throttled for a lagging subscriber on another shard.
     pub(crate) lagging_until: Time,
-    /// The connection's place in line when the queue to another shard is full. 0 if it has never
-    /// had to wait.
+    /// The connection's place in line when the queue to another shard is full. 0 if it has made
+    /// progress since it last had to wait.
     pub(crate) ticket: u64,
     pub(crate) stalls: u64,
 

@@ -45,7 +45,7 @@ pub(super) struct Reencoded<'a> {
 /// This type borrows all parts of the engine that a delivery changes.
 pub(super) struct Fanout<'a> {
     pub(super) connections: &'a mut Connections,
-    subs: &'a mut Subs,
+    pub(super) subs: &'a mut Subs,
     pub(super) set: &'a MatchSet,
     pub(super) rng: &'a mut Rng,
     pool: &'a mut ChunkPool,

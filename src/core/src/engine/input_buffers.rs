@@ -23,6 +23,8 @@ const SPARE_LARGE_INPUT_SHARE: usize = 16;
 /// small, because the buffer may end up in an idle connection.
 const SPARE_SMALL_INPUT_BYTES_MAX: usize = 1024;
 /// Limit on a shard's total buffered input, in bytes. Above it, the shard switches to small reads.
+///
+/// A server with more than two shards uses half of this value for each of them.
 const HELD_INPUT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Read size in bytes used while too much input is buffered.
 const READ_BYTES_MIN: usize = 4 * 1024;
@@ -60,6 +62,8 @@ pub(super) struct InputBuffers {
     held_bytes: usize,
     /// Number of [`HeldInput`] buffers that hold an allocation.
     held_count: usize,
+    /// Value of `held_bytes` above which the shard reads in small pieces.
+    held_bytes_max: usize,
     /// Spare buffer for an incomplete operation at the end of a read. Under full load, almost every
     /// read ends with one.
     spare_small: Vec<u8>,
@@ -70,11 +74,13 @@ pub(super) struct InputBuffers {
 }
 
 impl InputBuffers {
-    pub(super) fn new() -> Self {
+    /// Creates the buffers for one shard of a server with `shards` shards.
+    pub(super) fn new(shards: u16) -> Self {
         InputBuffers {
             shared: vec![0; RECEIVE_BUFFER_BYTES],
             held_bytes: 0,
             held_count: 0,
+            held_bytes_max: HELD_INPUT_BYTES_MAX / if shards > 2 { 2 } else { 1 },
             spare_small: Vec::new(),
             spare_large: Vec::new(),
             was_large_used: false,
@@ -96,7 +102,7 @@ impl InputBuffers {
     /// Returns how many bytes to read at a time, at most `wanted`.
     #[inline]
     pub(super) fn read_bytes(&self, wanted: usize) -> usize {
-        if self.held_bytes > HELD_INPUT_BYTES_MAX {
+        if self.held_bytes > self.held_bytes_max {
             wanted.min(READ_BYTES_MIN)
         } else {
             wanted
@@ -176,7 +182,7 @@ impl InputBuffers {
                 input = spare;
             } else {
                 // At most twice the received size, and no more than the operation needs.
-                let capacity = if needed > len {
+                let capacity = if needed >= len {
                     needed.min(2 * len)
                 } else {
                     2 * len

@@ -253,6 +253,8 @@ pub struct Engine {
 const REMOVED_SUBSCRIPTIONS_MIN: usize = 65_536;
 /// Number of outbox bytes that must be freed before [`Engine::has_freed_much`] returns `true`.
 const FREED_BYTES_MIN: usize = 8 * 1024 * 1024;
+/// Replaces [`FREED_BYTES_MIN`] once the shard has freed all of its spare buffers.
+const IDLE_FREED_BYTES_MIN: usize = 128 * 1024;
 /// Minimum drop in open connections for [`Engine::has_freed_much`] to return `true`. Each
 /// connection uses 1 to 2 KiB, including its socket.
 const CLOSED_CONNECTIONS_MIN: u64 = 128;
@@ -265,8 +267,12 @@ impl Engine {
     /// Call this in every turn.
     #[inline]
     pub fn has_freed_much(&mut self) -> bool {
+        let freed_bytes_min = match self.trim_at {
+            Some(_) => FREED_BYTES_MIN,
+            None => IDLE_FREED_BYTES_MIN,
+        };
         self.interest.has_shrunk(REMOVED_SUBSCRIPTIONS_MIN)
-            | self.pool.has_freed(FREED_BYTES_MIN)
+            | self.pool.has_freed(freed_bytes_min)
             | self.has_lost_connections()
     }
 
@@ -344,7 +350,7 @@ impl Engine {
             stopping: None,
             part_ends: PartEnds::default(),
             inbound: Vec::new(),
-            input: InputBuffers::new(),
+            input: InputBuffers::new(setup.shards),
             scratch: Vec::new(),
             #[cfg(feature = "mutants")]
             mutant: None,

@@ -10,7 +10,7 @@ use hashbrown::HashTable;
 
 use super::filters::Filters;
 use super::hash::{Hashes, fold, spread};
-use super::subs::{ConnKey, Holder, Sub, SubId};
+use super::subs::{ConnKey, Holder, Sub, SubId, Subs};
 use crate::bytes::bytes_equal;
 use crate::meter::{
     CHOICE_WORK, DELIVERY_WORK, FILTER_WORK, GROUP_WORK, Meter, MeteredVec, RECEIVER_WORK,
@@ -65,11 +65,17 @@ pub struct Group {
     pub remote_weight: u32,
     /// Keyed hash of the queue group's name. It is the same on all shards of a server.
     pub name_hash: u64,
-    name_start: u32,
-    name_len: u32,
 }
 
 impl Group {
+    /// Returns the name of the queue group. A match result does not store names, because they can
+    /// be long. The result must be current, so that its members are in `subs`.
+    pub fn name<'a>(&self, subs: &'a Subs) -> &'a [u8] {
+        let local = self.members.get(0).map(|member| member.sub);
+        let member = local.or(self.remote.first().map(|remote| remote.sub));
+        member.map_or(&[], |id| subs[id].queue_name())
+    }
+
     /// Returns the group name's hash in the 32-bit form that subscription records use.
     fn queue_hash(&self) -> u32 {
         fold(self.name_hash) | 1
@@ -143,7 +149,7 @@ pub struct MatchSet {
     group_index: HashTable<GroupKey>,
     /// The subscription table's hash functions, or `None` until this result is first built.
     hashes: Option<Hashes>,
-    /// Buffer holding each receiver's protocol line prefix and the queue group names.
+    /// Buffer holding each receiver's protocol line prefix.
     ///
     /// It begins with `HMSG <subject> `, which doubles as the start of the first prefix. This keeps
     /// the subject to compare and the line to send together in memory.
@@ -262,9 +268,7 @@ impl MatchSet {
 
     /// Returns the matching queue group with this name.
     pub fn group_named(&self, name: &[u8]) -> Option<&Group> {
-        let hash = self.hashes.as_ref()?.text(name);
-        let at = self.find_group(fold(hash) | 1, |group| self.group_name(group) == name)?;
-        Some(&self.groups[at])
+        self.group_with_hash(self.hashes.as_ref()?.text(name))
     }
 
     /// Looks up a matching queue group by its [`Group::name_hash`].
@@ -273,17 +277,12 @@ impl MatchSet {
     }
 
     /// Returns the index of the matching queue group whose name has this hash.
-    pub fn group_position(&self, name_hash: u64) -> Option<usize> {
-        self.find_group(fold(name_hash) | 1, |group| group.name_hash == name_hash)
-    }
-
-    /// Returns the index of the queue group whose name hashes to `queue_hash` and that satisfies
-    /// `is_wanted`.
     ///
     /// # Cost
-    /// One hash lookup, or a scan of at most [`GROUPS_SEARCHED_MAX`] groups.
-    fn find_group(&self, queue_hash: u32, is_wanted: impl Fn(&Group) -> bool) -> Option<usize> {
-        let is_it = |group: &Group| group.queue_hash() == queue_hash && is_wanted(group);
+    /// Uses a hash index, or visits at most `GROUPS_SEARCHED_MAX` groups.
+    pub fn group_position(&self, name_hash: u64) -> Option<usize> {
+        let queue_hash = fold(name_hash) | 1;
+        let is_it = |group: &Group| group.name_hash == name_hash;
         if self.group_index.is_empty() {
             return (0..self.groups.len()).find(|&at| is_it(&self.groups[at]));
         }
@@ -293,9 +292,7 @@ impl MatchSet {
     }
 
     fn find_group_of(&self, receiver: &Receiver<'_>) -> Option<usize> {
-        self.find_group(receiver.queue_hash, |group| {
-            self.group_name(group) == receiver.queue
-        })
+        self.group_position(self.hashes.as_ref()?.text(receiver.queue))
     }
 
     pub(super) fn set_literal_shards(&mut self, shards: ShardSet, meter: &mut Meter) {
@@ -352,11 +349,6 @@ impl MatchSet {
     #[inline]
     pub fn prefix_len(&self) -> usize {
         VERB.len() + self.subject_len as usize + self.sid_len_max as usize
-    }
-
-    /// Returns the name of a queue group in this match result.
-    pub fn group_name(&self, group: &Group) -> &[u8] {
-        &self.text[group.name_start as usize..][..group.name_len as usize]
     }
 
     /// Returns the published subject. It is empty if the match result was never built.
@@ -534,7 +526,7 @@ impl MatchSet {
                 moved.at = removed;
             }
         }
-        self.garbage += self.groups.swap_remove(at).name_len;
+        self.groups.swap_remove(at);
     }
 
     /// Adds a non-queue wildcard subscription from another shard (thread).
@@ -637,7 +629,7 @@ impl MatchSet {
     /// messages. At that size, fanning out even one message would take over 4 GiB.
     fn add_prefix(&mut self, receiver: &Receiver<'_>, conn: ConnKey) -> Option<Target> {
         let shared = VERB.len() + self.subject_len as usize + 1;
-        let grown = self.text.len() + shared + receiver.sid.len() + 1 + receiver.queue.len();
+        let grown = self.text.len() + shared + receiver.sid.len() + 1;
         if grown > u32::MAX as usize {
             return None;
         }
@@ -674,10 +666,7 @@ impl MatchSet {
             remote: Vec::new(),
             remote_weight: 0,
             name_hash: hashes.map_or(0, |hashes| hashes.text(receiver.queue)),
-            name_start: self.text.len() as u32,
-            name_len: receiver.queue.len() as u32,
         });
-        self.text.extend_from_slice(receiver.queue);
     }
 
     /// Releases excess buffer capacity.
@@ -728,11 +717,13 @@ impl MatchSet {
             let named = group.members.len() + group.remote.len();
             assert!(named > 0, "a group without members");
             members += named;
-            let name = self.group_name(group);
-            let found = self.group_named(name).map(|found| found.name_start);
+            let name = &group.name_hash.to_le_bytes();
+            let found = self
+                .group_with_hash(group.name_hash)
+                .map(std::ptr::from_ref);
             assert_eq!(
                 found,
-                Some(group.name_start),
+                Some(std::ptr::from_ref(group)),
                 "a group is not found by its name"
             );
             let weight: u32 = group.remote.iter().map(|remote| remote.weight).sum();

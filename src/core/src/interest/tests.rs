@@ -65,11 +65,7 @@ impl TestTable {
         let mut all = sids(set.plain.walk(meter));
         let group = |group: &Group| {
             let members = group.members.walk(&mut Meter::default());
-            format!(
-                "{}:{}",
-                text(set.group_name(group)),
-                sids(members).join(",")
-            )
+            format!("{}:{}", text(group.name(subs)), sids(members).join(","))
         };
         let mut groups: Vec<_> = set.groups.walk(meter).iter().map(group).collect();
         groups.sort();

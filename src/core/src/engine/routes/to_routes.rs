@@ -233,7 +233,7 @@ fn push_groups<'a>(
     let set = fanout.set;
     for at in receivers.iter().filter_map(|receiver| receiver.group) {
         line.push(b' ');
-        line.extend_from_slice(set.group_name(&set.groups[at]));
+        line.extend_from_slice(set.groups[at].name(fanout.subs));
     }
     line.push(b' ');
     &tail[reply.map_or(0, |reply| reply.len() + 1)..]

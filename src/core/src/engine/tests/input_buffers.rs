@@ -14,7 +14,7 @@ fn buffer_grows_in_few_steps_to_the_size_of_the_operation() {
     const BYTES: usize = 300_000;
     // 0 means that the size of the operation is unknown.
     for (needed, capacity_max) in [(BYTES, BYTES), (0, 2 * BYTES)] {
-        let (mut buffers, mut held) = (InputBuffers::new(), HeldInput::default());
+        let (mut buffers, mut held) = (InputBuffers::new(1), HeldInput::default());
         let mut capacities = Vec::new();
         while held.len() < BYTES {
             buffers.append_received(&mut held, 1000, needed);
@@ -29,7 +29,7 @@ fn buffer_grows_in_few_steps_to_the_size_of_the_operation() {
 #[test]
 fn only_a_small_buffer_is_reused_for_an_incomplete_operation() {
     for (bytes, is_reused) in [(500, true), (50_000, false)] {
-        let (mut buffers, mut held) = (InputBuffers::new(), HeldInput::default());
+        let (mut buffers, mut held) = (InputBuffers::new(1), HeldInput::default());
         buffers.hold(&mut held, &vec![0; bytes]);
         buffers.discard(&mut held);
         buffers.hold(&mut held, b"P");
@@ -39,7 +39,7 @@ fn only_a_small_buffer_is_reused_for_an_incomplete_operation() {
 
 #[test]
 fn spare_buffer_goes_to_an_operation_that_fits_and_fills_a_part_of_it() {
-    let mut buffers = InputBuffers::new();
+    let mut buffers = InputBuffers::new(1);
     // The largest buffer within the limit is kept.
     for bytes in [500_000, 100_000, 16 << 20] {
         buffers.recycle_large(Vec::with_capacity(bytes));
@@ -52,7 +52,7 @@ fn spare_buffer_goes_to_an_operation_that_fits_and_fills_a_part_of_it() {
 
 #[test]
 fn spare_buffer_is_freed_after_an_interval_without_use() {
-    let mut buffers = InputBuffers::new();
+    let mut buffers = InputBuffers::new(1);
     buffers.recycle_large(Vec::with_capacity(500_000));
     buffers.trim();
     assert!(buffers.has_spare());
