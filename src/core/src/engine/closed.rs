@@ -244,7 +244,7 @@ mod tests {
         let counts: Vec<usize> = page.iter().map(|entry| entry.subjects.len()).collect();
         let with_subjects = counts.iter().position(|&count| count > 0).unwrap();
         assert!(counts[with_subjects..].iter().all(|&n| n == 8192));
-        assert!((700..900).contains(&with_subjects), "{with_subjects}");
+        assert_eq!(page.len() - with_subjects, 31, "31 lists fit into 512 KiB");
         // Long names cannot be dropped, so connections are removed.
         for cid in 1000..3000 {
             closed.push(snapshot(cid, &"n".repeat(4000)));
