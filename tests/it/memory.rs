@@ -1,5 +1,9 @@
 //! Limits of the memory that clients use.
 
+mod bounds;
+mod inputs;
+mod with_stalled;
+
 use std::time::Duration;
 
 use crate::support::{RawClient, Server, both_drivers, on_shards, wait_until};

@@ -6,14 +6,17 @@
 
 mod churn;
 mod ends;
+mod fairness;
 mod fanout;
 mod flood;
+mod many_groups;
+mod no_responders;
 mod probe;
 mod queues;
 pub(crate) mod readers;
 mod rich;
 mod spread;
-mod stalled;
+pub(crate) mod stalled;
 mod subjects;
 mod together;
 mod unsubscribe;

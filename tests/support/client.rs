@@ -6,6 +6,7 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -440,6 +441,17 @@ impl RawClient {
     #[track_caller]
     pub(crate) fn subscribe(&mut self, subject: &str, sid: u64) {
         self.send(format!("SUB {subject} {sid}\r\n"));
+        self.ping();
+    }
+
+    /// Sends `operation(number)` for each number and waits until all of them are in effect.
+    #[track_caller]
+    pub(crate) fn send_numbered(
+        &mut self,
+        numbers: Range<usize>,
+        operation: impl Fn(usize) -> String,
+    ) {
+        self.send(numbers.map(operation).collect::<String>());
         self.ping();
     }
 

@@ -15,6 +15,7 @@
 //! | `checker`, `ranges`, `crc32c` | numbered messages, and the counts of lost and wrong ones |
 //! | `shards` | a macro for tests with several shards, and clients on selected shards |
 //! | `load` | publishers, and subscribers that read fast, slowly or not at all |
+//! | `background` | unchecked load with thousands of connections on two threads |
 //! | `watched_connections` | many connections on one thread, with the times of their replies |
 //! | `sink` | subscribers that only count bytes, many on one thread |
 //! | `times` | measured durations, their percentiles, and a latency probe |
@@ -38,6 +39,7 @@
     reason = "a library for tests: not every build of them uses all of it"
 )]
 
+pub(crate) mod background;
 pub(crate) mod builder;
 pub(crate) mod certs;
 pub(crate) mod checker;

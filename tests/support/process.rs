@@ -57,6 +57,14 @@ pub(crate) fn rss_peak_bytes(pid: u32) -> u64 {
     status_number(pid, "VmHWM:") * 1024
 }
 
+/// Returns [`rss_peak_bytes`] and resets the peak to the current resident memory.
+pub(crate) fn take_rss_peak_bytes(pid: u32) -> u64 {
+    let peak = rss_peak_bytes(pid);
+    let path = format!("/proc/{pid}/clear_refs");
+    fs::write(&path, "5").unwrap_or_else(|e| panic!("{path}: {e}"));
+    peak
+}
+
 /// Returns the number of threads of a process.
 pub(crate) fn thread_count(pid: u32) -> u64 {
     status_number(pid, "Threads:")

@@ -14,23 +14,23 @@ use super::{LIMIT, SLACK_BYTES};
 use crate::support::load::{StopOnDrop, TINY_RCVBUF, flood, publication};
 use crate::support::soak::long_time;
 use crate::support::{
-    Case, Driver, RawClient, Report, Server, heavy, long, on_shards, process, wait_until,
+    Builder, Case, Driver, RawClient, Report, Server, heavy, long, on_shards, process, wait_until,
 };
 
 const MIB: usize = 1024 * 1024;
 
 /// Limit for the private memory of the server, in KiB. An allocation beyond it ends the process.
-const DATA_MAX_KIB: u32 = 512 * 1024;
+pub(crate) const DATA_MAX_KIB: u32 = 512 * 1024;
 
 /// Number of subscribers that never read.
-const STALLED: usize = 50;
+pub(crate) const STALLED: usize = 50;
 
 /// Maximum number of subscribers whose sockets the test keeps, including those that the server has
 /// closed.
 ///
 /// The server closes the oldest ones first, so the latest few hundred include all that are still
 /// open.
-const OPEN_MAX: usize = 400;
+pub(crate) const OPEN_MAX: usize = 400;
 
 /// Pause between two checks for closed connections.
 const ROUND_PAUSE: Duration = Duration::from_millis(10);
@@ -38,6 +38,15 @@ const ROUND_PAUSE: Duration = Duration::from_millis(10);
 /// Environment variable with the directory of a control group. Its memory limit then also applies
 /// to the server.
 const CGROUP_VARIABLE: &str = "GNATSD_SOAK_CGROUP";
+
+/// Limits the memory of a server to [`DATA_MAX_KIB`], and by a control group if one is given.
+pub(crate) fn limit_memory(builder: Builder) -> Builder {
+    let builder = builder.ulimit_data_kib(DATA_MAX_KIB);
+    match env::var(CGROUP_VARIABLE) {
+        Ok(directory) => builder.cgroup(&directory),
+        Err(_) => builder,
+    }
+}
 
 fn stalled_client(server: &Server) -> RawClient {
     let mut client = RawClient::connect_rcvbuf(server.address(), TINY_RCVBUF);
@@ -55,11 +64,7 @@ fn run_s5(driver: Driver, cores: usize, bytes: usize) {
         .monitor()
         .ulimit_nofile(4096);
     let builder = builder.conf(&format!("max_pending: {max_pending}"));
-    let builder = builder.ulimit_data_kib(DATA_MAX_KIB);
-    let server = match env::var(CGROUP_VARIABLE) {
-        Ok(directory) => builder.cgroup(&directory).start(),
-        Err(_) => builder.start(),
-    };
+    let server = limit_memory(builder).start();
     let base = server.rss_bytes();
     let mut publishers = server.clients_on(&(0..cores).collect::<Vec<_>>());
     let mut healthy = server.raw_client();
