@@ -96,10 +96,12 @@ pub(super) struct Clients<'a> {
 impl<'a> Clients<'a> {
     /// Connects the publishers. If the server has no other clients, each shard gets one of them.
     pub(super) fn new(server: &'a Server, short_divisor: usize) -> Self {
-        let publishers = server
-            .shards()
-            .into_iter()
-            .map(|_| server.login(&credentials("any")));
+        let publishers = server.shards().into_iter().map(|_| {
+            let mut publisher = server.login(&credentials("any"));
+            // Only the PONG of a subscriber must wait for the messages of other shards.
+            publisher.send("SUB unused unused\r\n");
+            publisher
+        });
         Self {
             server,
             publishers: publishers.collect(),

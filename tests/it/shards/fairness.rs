@@ -138,11 +138,16 @@ fn probe_for(time: Duration, probe: &mut RawClient) -> Times {
     })
 }
 
-/// Measures the PINGs of one client on each shard during the load.
+/// Measures the PINGs of two clients on each shard during the load.
+///
+/// One of them has a subscription, so that its PONG must wait for the messages of other shards.
 fn run_pings(code: &str, driver: Driver, cores: usize, load: Load) {
     let _alone = heavy();
     let server = start_server(driver, cores);
-    let mut probes = server.clients_on(&(0..cores).collect::<Vec<_>>());
+    let mut probes = server.clients_on(&(0..cores).chain(0..cores).collect::<Vec<_>>());
+    for probe in &mut probes[cores..] {
+        probe.subscribe("unused", 1);
+    }
     let time = long_time(Duration::from_millis(50), 1.0);
     let (times, varz) = load.during(&server, || {
         thread::scope(|scope| {
@@ -158,9 +163,10 @@ fn run_pings(code: &str, driver: Driver, cores: usize, load: Load) {
         varz["out_msgs"].as_f64().expect("a number") / time.as_secs_f64() / 1e6,
         varz["slow_consumers"],
     );
-    for (shard, times) in times.iter().enumerate() {
+    for (index, times) in times.iter().enumerate() {
+        let (shard, subs) = (index % cores, index / cores);
         let turn = &varz["shards"][shard]["longest_turn_us"];
-        println!("{label}: PING on shard {shard}: {times}; longest turn {turn} µs");
+        println!("{label}: PING on shard {shard}, {subs} subs: {times}; longest turn {turn} µs");
     }
     if is_soak_run() {
         assert_eq!(varz["slow_consumers"], 0, "the load has lost readers");
