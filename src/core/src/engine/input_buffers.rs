@@ -143,6 +143,22 @@ impl InputBuffers {
         self.held_count += usize::from(held.capacity() > 0);
     }
 
+    /// Returns a copy of `parts` as one buffer. Uses the spare buffer for large operations if its
+    /// size is suitable, because a new one causes page faults.
+    pub(super) fn hold_parts(&mut self, parts: [&[u8]; 2]) -> HeldInput {
+        let (len, spare) = (parts[0].len() + parts[1].len(), self.spare_large.capacity());
+        let mut buffer = if (spare / SPARE_LARGE_INPUT_SHARE..=spare).contains(&len) {
+            mem::take(&mut self.spare_large)
+        } else {
+            Vec::with_capacity(len)
+        };
+        buffer.extend_from_slice(parts[0]);
+        buffer.extend_from_slice(parts[1]);
+        self.held_bytes += buffer.capacity();
+        self.held_count += usize::from(buffer.capacity() > 0);
+        HeldInput(buffer)
+    }
+
     /// Removes and returns the input in `held`.
     #[inline]
     pub(super) fn take(&mut self, held: &mut HeldInput) -> Vec<u8> {

@@ -169,7 +169,7 @@ impl Engine {
             (is_received, groups) = self.send_to_shards(found, source, publish);
         }
         let steps = self.begin_delivery(found, source, publish, true, groups);
-        let ops = self.hold_operations(op);
+        let ops = self.input.hold_parts([op, &[]]);
         self.long_fanouts.start(LongFanout {
             receiver_bytes: steps.receivers.set().bytes(),
             publisher: key,
@@ -277,19 +277,21 @@ impl Engine {
             return Some((0, Flow::Wait(Wait::Deliveries)));
         }
         let len = input.op.len() * following;
-        let ops = [input.op, &input.rest[..len]].concat();
-        let (_, flow) = self.start_long_run(key, found, &ops, following + 1, limits);
+        let (_, flow) =
+            self.start_long_run(key, found, [input.op, input.rest], following + 1, limits);
         Some((len, flow))
     }
 
-    /// Starts the multi-turn delivery of the run of `count` messages at the start of `input`. All
-    /// receivers must be on this shard. Returns the number of bytes consumed, and how to continue.
+    /// Starts the multi-turn delivery of a run of `count` messages, whose receivers must be on this
+    /// shard. `first` is the first message or empty, and `rest` is the input after it.
+    ///
+    /// Returns the number of bytes consumed, and how to continue.
     #[cold]
     pub(super) fn start_long_run(
         &mut self,
         key: ConnKey,
         found: MatchRef,
-        input: &[u8],
+        [first, rest]: [&[u8]; 2],
         count: usize,
         limits: &ParseLimits,
     ) -> (usize, Flow) {
@@ -297,6 +299,7 @@ impl Engine {
             self.wait_for_other_deliveries(key);
             return (0, Flow::Pause);
         }
+        let input = if first.is_empty() { rest } else { first };
         let Ok(Parsed::Op(Op::Publish(publish), len)) = parse(input, limits) else {
             debug_assert!(false, "the operation was compared with a parsed one");
             return (0, Flow::Continue);
@@ -308,7 +311,9 @@ impl Engine {
         publisher.is_delivering = true;
         let cid = publisher.peer.cid;
         let steps = self.begin_delivery(found, source, &publish, true, Vec::new());
-        let ops = self.hold_operations(&input[..len * count]);
+        let ops = self
+            .input
+            .hold_parts([first, &rest[..len * count - first.len()]]);
         self.long_fanouts.start(LongFanout {
             receiver_bytes: steps.receivers.set().bytes(),
             publisher: key,
@@ -351,13 +356,6 @@ impl Engine {
                 self.ready.push_new(key, &mut publisher.queued);
             }
         }
-    }
-
-    /// Copies publish operations into a buffer that counts towards the shard's buffered input.
-    fn hold_operations(&mut self, ops: &[u8]) -> HeldInput {
-        let mut held = HeldInput::default();
-        self.input.hold(&mut held, ops);
-        held
     }
 
     /// Returns `Flow::Pause` for a publisher that has started a multi-turn delivery, unless a
@@ -444,7 +442,8 @@ impl Engine {
                 self.throttle(key, publish.subject, len, lagging_subscriber);
             }
         }
-        self.input.discard(&mut job.ops);
+        let ops = self.input.take(&mut job.ops);
+        self.input.recycle_large(ops);
         self.end_delivery(job.steps);
         self.close_slow_consumers(edge);
         // If the publisher is paused for another reason, the end of that pause resumes it.

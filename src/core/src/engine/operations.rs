@@ -184,7 +184,8 @@ impl Engine {
         }
         if delivered.long_run > 0 {
             let (before, count) = (delivered.run_len, delivered.long_run);
-            let (len, flow) = self.start_long_run(key, found, &input.rest[before..], count, limits);
+            let (len, flow) =
+                self.start_long_run(key, found, [&[], &input.rest[before..]], count, limits);
             return (before + len, flow);
         }
         let flow = self.follow_up(edge, key, publish, &delivered);

@@ -160,7 +160,9 @@ impl Cache {
         let last = &mut self.slots[SLOT_LAST as usize];
         last.applied_changes = STALE;
         let is_shared = Arc::strong_count(&last.set) > 1;
-        if is_shared || last.set.bytes() > self.limits.bytes_max / 2 {
+        // A new result for the same subject needs the memory again, and freeing it takes long.
+        let is_too_large = last.set.bytes() > self.limits.bytes_max / 2;
+        if is_shared || (is_too_large && !last.set.has_subject(subject)) {
             last.set = Arc::default();
         }
         let set = Arc::make_mut(&mut last.set);

@@ -285,18 +285,18 @@ impl Interest {
         }
         let mut rest = Vec::new();
         while let Some(list) = long_lists.pop() {
-            let mut steps = lists.members(&list).chunks(SUBS_PER_STEP);
-            while meter.work() < work_max
-                && let Some(some) = steps.next()
-            {
+            let mut left = lists.members(&list);
+            while meter.work() < work_max && !left.is_empty() {
+                let some;
+                (some, left) = left.split_at(SUBS_PER_STEP.min(left.len()));
                 count_steps(some.len());
                 for &id in some {
                     let receiver = Receiver::new(id, &subs[id], filters);
                     set.add_with(&receiver, buffers, meter);
                 }
             }
-            meter.charge(steps.len() * SUBS_PER_STEP);
-            rest.extend(steps.map(<[SubId]>::to_vec));
+            meter.charge(size_of_val(left));
+            rest.extend((!left.is_empty()).then(|| left.to_vec()));
         }
         if walk.is_unfinished() || !rest.is_empty() {
             return Some(self.suspend(hash, subject, rest));
