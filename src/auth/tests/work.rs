@@ -103,7 +103,7 @@ fn secrets_are_revealed_in_three_places() {
     ];
     for line in sources.iter().flat_map(|source| source.lines()) {
         assert!(!line.contains("Secret") || !line.contains("=="), "{line}");
-        if line.contains("reveal") {
+        if line.contains("reveal") && !line.trim_start().starts_with("//") {
             revealing.push(line.trim());
         }
     }

@@ -31,7 +31,7 @@ fn connections_that_stay_do_not_notice_reloads() {
         reload: Some(Moment::Random),
         ..Options::default()
     };
-    let summary = run_many(1, 600, 2, 3, &options);
+    let summary = run_many(1, 1500, 2, 3, &options);
     assert_without_faults(&summary);
     assert_covered(&summary);
 }

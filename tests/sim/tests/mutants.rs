@@ -133,7 +133,8 @@ fn waiting_for_clients_at_the_stop_is_needed() {
 
 #[test]
 fn looking_for_removed_receivers_is_needed() {
-    assert_found(Mutant::ServesRemoved, 1, &[Fault::AfterUnsub]);
+    // The engine panics if the record of the removed subscription has been freed.
+    assert_found(Mutant::ServesRemoved, 1, &[Fault::AfterUnsub, Fault::Panic]);
 }
 
 #[test]
