@@ -18,6 +18,9 @@ use crate::interest::{ConnKey, MatchHint, MatchRef, SearchId};
 
 /// Fraction (`1 / n`) of the work budget that a subscriber lookup may use before it is suspended.
 const SEARCH_BUDGET_DIVISOR: usize = 4;
+/// Maximum work in one step of a subscriber search. Searches cause many cache misses and page
+/// faults, so a budget that has grown during cheaper work would be too large for them.
+const SEARCH_WORK_MAX: usize = 128 * 1024;
 /// Maximum number of suspended subscriber lookups; additional publishers must wait. The limit
 /// exists because every subscription change is checked against all suspended lookups.
 const SEARCHES_MAX: usize = 4;
@@ -75,7 +78,7 @@ impl Engine {
     /// Returns how much work a subscriber lookup may do before it is suspended.
     #[inline]
     pub(super) fn search_work_max(&self) -> usize {
-        self.budget.total() / SEARCH_BUDGET_DIVISOR
+        SEARCH_WORK_MAX.min(self.budget.total() / SEARCH_BUDGET_DIVISOR)
     }
 
     /// Looks up a message's subscribers. If the lookup needs multiple turns, pauses the publisher
@@ -86,10 +89,11 @@ impl Engine {
         key: ConnKey,
         subject: &[u8],
     ) -> Result<MatchRef, Flow> {
+        let work_max = self.search_work_max();
         let Some(publisher) = self.connections.find_mut(key) else {
             return Err(Flow::Closed);
         };
-        let work_max = self.budget.total() / SEARCH_BUDGET_DIVISOR;
+
         match self
             .interest
             .match_within(subject, &mut publisher.hint, work_max)
