@@ -188,7 +188,10 @@ impl Engine {
             stop: Some((self.now, reason)),
             ..snapshot
         };
-        self.closed.push_with_subjects(snapshot, subjects.into());
+        // A copy of the exact size can reuse the memory of an older entry. Shrinking the buffer
+        // would leave gaps.
+        self.closed
+            .push_with_subjects(snapshot, subjects[..].into());
     }
 }
 
