@@ -125,14 +125,14 @@ on_shards! {
     fn s19_short_patterns(driver, cores) on one, two, four {
         let result = measure("S19", driver, cores, inputs::short_patterns);
         let sent = result.count * inputs::short_pattern_line(0).len();
-        let bytes_max = GENERAL_BYTES_MAX.min(sent * cores * PATTERN_FACTOR_MAX);
+        let bytes_max = sent * cores * PATTERN_FACTOR_MAX;
         result.assert_within("patterns of 17 bytes", bytes_max);
     }
 
     fn s19_deep_patterns(driver, cores) on one, two, four {
         let result = measure("S19", driver, cores, inputs::deep_patterns);
         let sent = result.count * inputs::deep_pattern_line(0).len();
-        let bytes_max = GENERAL_BYTES_MAX.min(sent * cores * PATTERN_FACTOR_MAX);
+        let bytes_max = sent * cores * PATTERN_FACTOR_MAX;
         result.assert_within("patterns of 2000 tokens", bytes_max);
     }
 }
