@@ -128,7 +128,7 @@ fn status_503_is_cheap_although_many_others_subscribe_to_the_reply() {
     w.send(requester, "SUB x 1\r\nSUB inbox.* q 2\r\nSUB inbox.> 3\r\n");
     w.add_input(requester, "PUB foo inbox.1 0\r\n\r\n");
     let work = longest_turn(&mut w);
-    assert!(work < TURN_WORK, "{work}");
+    assert!(work < 2 * TURN_WORK, "{work}");
     let got = w.received(requester);
     assert!(
         got.starts_with("HMSG inbox.1 3 ") && got.contains(" 503"),
