@@ -1,8 +1,10 @@
 //! Ports that stay free until a server listens on them.
 
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::process;
 use std::sync::atomic::{AtomicU16, Ordering};
+
+use socket2::{Domain, Socket, Type};
 
 /// Lowest port that tests can reserve.
 const FIRST: u16 = 10_000;
@@ -28,11 +30,22 @@ pub(crate) fn reserve_port() -> u16 {
         let next = u32::from(RESERVED.fetch_add(1, Ordering::Relaxed));
         let offset = start.wrapping_add(next) % u32::from(COUNT);
         let port = FIRST + u16::try_from(offset).expect("less than COUNT");
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
+        if is_free(port) {
             return port;
         }
     }
     panic!("all {COUNT} ports from {FIRST} on are in use");
+}
+
+/// Returns whether a listener could use `port`.
+///
+/// The check must not listen. If another thread starts a process at this moment, the child keeps
+/// the socket open until it executes its program, and a listening socket would block the port.
+fn is_free(port: u16) -> bool {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+    socket.set_reuse_address(true).expect("set SO_REUSEADDR");
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    socket.bind(&address.into()).is_ok()
 }
 
 #[test]
