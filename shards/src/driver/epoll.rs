@@ -8,8 +8,8 @@
 //! is armed.
 //!
 //! The driver uses `rustix` and not the `polling` crate. The `wait` function of `polling` makes
-//! five system calls, because it has a timer and a notifier that are not needed here. It took 1.8
-//! µs instead of 0.2 µs if no socket was ready, and it needs two more descriptors per shard.
+//! five system calls, because it arms its timer and its notifier each time. It took 1.8 µs instead
+//! of 0.2 µs if no socket was ready.
 
 use std::io;
 use std::net::TcpStream;
@@ -23,6 +23,7 @@ use rustix::event::Timespec;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::io::Errno;
 
+use super::alarm::Alarm;
 use super::slab::Slab;
 use super::{Direction, Driver, WakeReason, name_call, write_one_by_one};
 use crate::wake::Wake;
@@ -31,6 +32,9 @@ use crate::{Ready, SocketWrite, Token};
 /// Epoll key for the shard's wake-up eventfd. It cannot collide with a socket's key, because socket
 /// tokens are 32-bit.
 const SIGNAL_KEY: u64 = u64::MAX;
+
+/// Epoll key for the descriptor of the [`Alarm`].
+const ALARM_KEY: u64 = u64::MAX - 1;
 
 /// Maximum number of events returned per `epoll_wait` call.
 const EVENTS_PER_WAIT: usize = 1024;
@@ -117,6 +121,8 @@ pub(crate) struct EpollDriver {
     ready: Vec<(Ready, u32)>,
     wake: Arc<Wake>,
     epoll: OwnedFd,
+    /// Timer for distant deadlines. If the system refuses it, all waits use a timeout.
+    alarm: Option<Alarm>,
     /// Buffer for epoll events, reused to avoid allocations.
     events: Vec<Event>,
 }
@@ -130,7 +136,10 @@ impl EpollDriver {
         let epoll = epoll::create(CreateFlags::CLOEXEC)?;
         let data = EventData::new_u64(SIGNAL_KEY);
         epoll::add(&epoll, wake.signal().fd(), data, EventFlags::IN)?;
+        let data = EventData::new_u64(ALARM_KEY);
+        let is_added = |alarm: &Alarm| epoll::add(&epoll, alarm.fd(), data, EventFlags::IN).is_ok();
         Ok(Self {
+            alarm: Alarm::new().ok().filter(is_added),
             slots: Slab::new(),
             ready: Vec::new(),
             wake,
@@ -173,12 +182,16 @@ impl EpollDriver {
     /// Returns whether another thread has woken up the shard.
     fn wait_for_events(&mut self, until: Option<Instant>) -> io::Result<bool> {
         let is_parking = until.is_some();
-        let timeout = until.map_or_else(Timespec::default, timeout);
+        let timeout = match until {
+            None => Some(Timespec::default()),
+            Some(until) if self.alarm.as_mut().is_some_and(|a| a.expire_by(until)) => None,
+            Some(until) => Some(timeout(until)),
+        };
         self.events.clear();
         match epoll::wait(
             &self.epoll,
             spare_capacity(&mut self.events),
-            Some(&timeout),
+            timeout.as_ref(),
         ) {
             // A signal handler has interrupted the wait. The caller waits again if necessary.
             Ok(_) | Err(Errno::INTR) => {}
@@ -194,6 +207,8 @@ impl EpollDriver {
                 continue;
             }
             let Ok(index) = u32::try_from(key) else {
+                debug_assert_eq!(key, ALARM_KEY);
+                self.alarm.iter_mut().for_each(Alarm::reset);
                 continue;
             };
             let token = Token(index);

@@ -170,16 +170,20 @@ impl KernelRing {
         self.ignore_temporary(result)
     }
 
-    /// Submits all queued requests and waits up to `timeout` for a completion.
+    /// Submits all queued requests and waits for a completion, at most for `timeout` if there is
+    /// one.
     ///
     /// May return earlier, for example because of a signal.
     ///
     /// # Errors
     /// Like [`submit`](Self::submit).
-    pub(super) fn wait(&mut self, timeout: Duration) -> io::Result<()> {
+    pub(super) fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         self.check()?;
-        let timeout = Timespec::from(timeout);
-        let arguments = SubmitArgs::new().timespec(&timeout);
+        let timeout = timeout.map(Timespec::from);
+        let arguments = match &timeout {
+            Some(timeout) => SubmitArgs::new().timespec(timeout),
+            None => SubmitArgs::new(),
+        };
         let submitter = self.ring.submitter();
         let result = submitter.submit_with_args_and_flags(1, &arguments, self.wait_flags);
         self.ignore_temporary(result)

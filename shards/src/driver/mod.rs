@@ -3,6 +3,7 @@
 //! A driver reports which sockets are ready. It also watches the eventfd of the shard's
 //! [`Wake`](crate::wake::Wake), so that other threads can end a wait.
 
+mod alarm;
 pub(crate) mod epoll;
 pub(crate) mod executor;
 mod kernel_ring;

@@ -4,7 +4,7 @@
 //!   bits 63..32                 bits 31..1                 bit 0
 //!   generation of the slot      index of the slot          direction: 0 read, 1 write
 //!   position in the batch       0x7fff_ffff                1          (write)
-//!   0 or 1                      0x7fff_ffff                0          (wake-up, cancellation)
+//!   0 to 2                      0x7fff_ffff                0          (wake-up, cancel, alarm)
 //! ```
 
 use super::Direction;
@@ -26,6 +26,8 @@ pub(super) enum RequestId {
     WakeUp,
     /// Cancellation of another request. Its result is ignored.
     Cancel,
+    /// Poll request that waits for the timer of the shard.
+    Alarm,
     /// Socket write, identified by its index in the batch of writes.
     Write(u32),
 }
@@ -44,6 +46,7 @@ impl RequestId {
             }
             Self::WakeUp => (0, NO_SLOT, false),
             Self::Cancel => (1, NO_SLOT, false),
+            Self::Alarm => (2, NO_SLOT, false),
             Self::Write(position) => (position, NO_SLOT, true),
         };
         u64::from(high) << 32 | u64::from(index) << 1 | u64::from(is_write)
@@ -57,7 +60,8 @@ impl RequestId {
         match (index, is_write) {
             (NO_SLOT, true) => Self::Write(high),
             (NO_SLOT, false) if high == 0 => Self::WakeUp,
-            (NO_SLOT, false) => Self::Cancel,
+            (NO_SLOT, false) if high == 1 => Self::Cancel,
+            (NO_SLOT, false) => Self::Alarm,
             _ => Self::Poll {
                 token: Token(index),
                 generation: high,
@@ -90,6 +94,7 @@ mod tests {
             poll(NO_SLOT - 1, 0, Direction::Read),
             RequestId::WakeUp,
             RequestId::Cancel,
+            RequestId::Alarm,
             RequestId::Write(0),
             RequestId::Write(u32::MAX),
         ];

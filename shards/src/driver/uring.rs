@@ -27,6 +27,7 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
+use super::alarm::Alarm;
 use super::kernel_ring::KernelRing;
 use super::request_id::RequestId;
 use super::slab::Slab;
@@ -71,6 +72,10 @@ pub(crate) struct UringDriver {
     is_wake_up_armed: bool,
     /// Whether another thread has woken the shard since it last went to sleep.
     is_woken: bool,
+    /// Timer for distant deadlines. If the system refuses it, all waits use a timeout.
+    alarm: Option<Alarm>,
+    /// Whether io_uring is currently polling the descriptor of `alarm`.
+    is_alarm_armed: bool,
     /// Detached sockets, kept open until their queued requests are submitted so that their file
     /// descriptors cannot be reused.
     detached: Vec<Rc<TcpStream>>,
@@ -90,6 +95,8 @@ impl UringDriver {
             wake,
             is_wake_up_armed: false,
             is_woken: false,
+            alarm: Alarm::new().ok(),
+            is_alarm_armed: false,
             detached: Vec::new(),
             half_closed: Vec::new(),
             retry_at: None,
@@ -105,6 +112,21 @@ impl UringDriver {
             self.is_wake_up_armed = armed.is_ok();
         }
         self.is_wake_up_armed
+    }
+
+    /// Ensures that a completion arrives no later than `until`. Returns `false` if the wait needs a
+    /// timeout instead.
+    fn arm_alarm(&mut self, until: Instant) -> bool {
+        let Some(alarm) = &mut self.alarm else {
+            return false;
+        };
+        if !self.is_alarm_armed {
+            let armed = self
+                .ring
+                .poll(alarm.fd(), Direction::Read, RequestId::Alarm);
+            self.is_alarm_armed = armed.is_ok();
+        }
+        self.is_alarm_armed && alarm.expire_by(until)
     }
 
     fn arm(&mut self, token: Token, direction: Direction) {
@@ -161,6 +183,10 @@ impl UringDriver {
                     self.wake.signal().drain();
                     self.is_wake_up_armed = false;
                     self.is_woken = true;
+                }
+                RequestId::Alarm => {
+                    self.alarm.iter_mut().for_each(Alarm::reset);
+                    self.is_alarm_armed = false;
                 }
                 RequestId::Cancel => {}
                 RequestId::Write(position) => {
@@ -250,6 +276,7 @@ impl UringDriver {
             }
         }
         (self.is_wake_up_armed, self.is_woken) = (false, true);
+        self.is_alarm_armed = false;
         for write in writes {
             let _ = write.stream.shutdown(Shutdown::Both);
             write.result = Err(io::ErrorKind::OutOfMemory.into());
@@ -353,6 +380,11 @@ impl Driver for UringDriver {
             if !self.ready.is_empty() {
                 return Ok(WakeReason::Ready);
             }
+            if self.half_closed.is_empty() && self.arm_alarm(until) {
+                self.ring.wait(None)?;
+                self.take_all_completions()?;
+                continue;
+            }
             let now = Instant::now();
             if now >= until {
                 return Ok(WakeReason::Deadline);
@@ -362,7 +394,7 @@ impl Driver for UringDriver {
                 None if self.ready.is_empty() => until,
                 None => continue,
             };
-            self.ring.wait(end - now)?;
+            self.ring.wait(Some(end - now))?;
             self.take_all_completions()?;
         }
     }
