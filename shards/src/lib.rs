@@ -73,6 +73,7 @@ mod send_queue;
 mod service;
 mod sync;
 mod wake;
+mod yielding;
 
 #[cfg(not(loom))]
 mod driver;

@@ -15,6 +15,7 @@ use crossbeam_channel::Receiver;
 use crate::driver::{Driver, WakeReason};
 use crate::spin::{self, WaitEstimate};
 use crate::wake::Wake;
+use crate::yielding::Yielding;
 use crate::{Io, LONG_TURN, LoopStats, Next, Ready, Service, SocketWrite, TURN_LIMITS, Token};
 
 /// Maximum number of control messages handled per event loop iteration.
@@ -56,6 +57,7 @@ struct ShardIo<D> {
     now: Instant,
     stats: LoopStats,
     estimate: WaitEstimate,
+    yielding: Yielding,
 }
 
 impl<D: Driver> Io for ShardIo<D> {
@@ -144,6 +146,7 @@ pub(crate) fn run_loop<S: Service, D: Driver>(
         now: Instant::now(),
         stats: LoopStats::default(),
         estimate: WaitEstimate::new(may_spin),
+        yielding: Yielding::new(Instant::now()),
     };
     loop {
         for message in inbox.control.try_iter().take(CONTROL_PER_TURN) {
@@ -152,7 +155,7 @@ pub(crate) fn run_loop<S: Service, D: Driver>(
         let next = service.turn(&mut io);
         let now = io.count_turn(&mut service);
         io.now = match next {
-            Next::Again => poll(&mut io.driver)?,
+            Next::Again => poll(&service, &mut io, now)?,
             Next::Park(until) => park(&service, &mut io, &inbox, now, until)?,
             Next::Stop => break,
         };
@@ -162,9 +165,17 @@ pub(crate) fn run_loop<S: Service, D: Driver>(
     io.driver.close()
 }
 
-/// Polls for socket readiness without blocking, then returns the current time.
-fn poll(driver: &mut impl Driver) -> io::Result<Instant> {
-    driver.turn()?;
+/// Polls for socket readiness without blocking, then returns the current time. Other threads may
+/// run first if the shard has been busy until `now`.
+fn poll(
+    service: &impl Service,
+    io: &mut ShardIo<impl Driver>,
+    now: Instant,
+) -> io::Result<Instant> {
+    if let Some(interval) = service.yield_interval() {
+        io.yielding.yield_if_due(now, interval);
+    }
+    io.driver.turn()?;
     Ok(Instant::now())
 }
 
@@ -183,7 +194,7 @@ fn park<S: Service, D: Driver>(
     let heartbeat = now + HEARTBEAT;
     let until = until.unwrap_or(heartbeat);
     if until <= now {
-        return poll(&mut io.driver);
+        return poll(service, io, now);
     }
     let mut asleep_since = now;
     if io.estimate.should_spin(until - now) {
@@ -197,7 +208,7 @@ fn park<S: Service, D: Driver>(
     inbox.wake.announce_sleep();
     if has_work() {
         inbox.wake.end_sleep();
-        return poll(&mut io.driver);
+        return poll(service, io, now);
     }
     let woken = io.driver.park(until.min(heartbeat))?;
     if woken == WakeReason::Deadline && has_work() && inbox.wake.is_asleep() {
@@ -209,6 +220,7 @@ fn park<S: Service, D: Driver>(
     }
     inbox.wake.end_sleep();
     let up = Instant::now();
+    io.yielding.record_sleep(up);
     io.stats.parks += 1;
     io.stats.parked += up - asleep_since;
     match woken {

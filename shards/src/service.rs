@@ -6,6 +6,8 @@ use std::net::TcpStream;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use rustix::net::{SendFlags, send};
+
 /// Threshold above which an event loop iteration counts as too slow.
 ///
 /// A slow iteration delays every other connection on the shard.
@@ -95,7 +97,7 @@ impl<'a> SocketWrite<'a> {
     pub fn execute(&mut self) {
         self.result = loop {
             let result = match self.slices {
-                [slice] => self.stream.write(slice),
+                [slice] => send(self.stream, slice, SendFlags::NOSIGNAL).map_err(io::Error::from),
                 slices => self.stream.write_vectored(slices),
             };
             if !result
@@ -227,5 +229,14 @@ pub trait Service: 'static {
     /// Called when an event loop iteration took longer than [`LONG_TURN`], for example to log it.
     fn long_turn(&mut self, took: Duration) {
         let _ = took;
+    }
+
+    /// Returns how long the shard may work without sleeping before it offers its CPU to waiting
+    /// threads between two turns. By default, it never does.
+    ///
+    /// A short time lowers the latency if shards share CPUs with each other or with their clients,
+    /// but causes more context switches.
+    fn yield_interval(&self) -> Option<Duration> {
+        None
     }
 }

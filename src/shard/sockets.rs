@@ -1,6 +1,6 @@
 //! Client sockets of a shard, with and without TLS, and the engine's access to them.
 
-use std::io::{self, IoSlice, Read};
+use std::io::{self, IoSlice};
 use std::mem;
 use std::net::{Shutdown, TcpStream};
 use std::rc::Rc;
@@ -14,6 +14,8 @@ use gnatsd_core::engine::{
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::route::Dial;
 use gnatsd_shards::{Io, SocketWrite, Token};
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, recv};
 
 use super::PeerName;
 use super::handshakes::Handshake;
@@ -357,11 +359,12 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
             return self.receive_under_tls(key, into);
         }
         loop {
-            return match (&*socket.stream).read(into) {
-                Ok(0) => Received::Eof,
-                Ok(n) => Received::Bytes(n),
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => Received::Blocked,
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
+            // A direct system call avoids the checks of the C library for thread cancellation.
+            return match recv(&socket.stream, &mut *into, RecvFlags::empty()) {
+                Ok((0, _)) => Received::Eof,
+                Ok((n, _)) => Received::Bytes(n),
+                Err(Errno::AGAIN) => Received::Blocked,
+                Err(Errno::INTR) => continue,
                 Err(_) => Received::Failed,
             };
         }
