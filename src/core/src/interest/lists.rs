@@ -5,6 +5,10 @@
 //! built, the processor can then load several records in parallel, which a linked list would
 //! prevent. Adding and removing members takes constant time, because each record stores its index
 //! in the list.
+//!
+//! A suspended search reads a long list through a [`ListCursor`], while the list may change.
+
+use std::collections::BTreeMap;
 
 use super::arena::Arena;
 use super::subs::{SubId, Subs};
@@ -35,6 +39,19 @@ impl SubList {
 #[derive(Debug, Default)]
 pub(super) struct SubLists {
     vecs: Arena<Vec<SubId>>,
+    /// Number of cursors for each vector that has some. Such a vector is not freed.
+    cursors: BTreeMap<u32, u32>,
+}
+
+/// Position of a reader that visits a changing list from its end to its start.
+///
+/// Removals only move members towards the start. The reader therefore sees each member that stays
+/// in the list, some of them twice. It may also see members that were added or removed later.
+#[derive(Debug)]
+pub(super) struct ListCursor {
+    list: u32,
+    /// Number of positions that have not been read.
+    left: usize,
 }
 
 impl SubLists {
@@ -52,6 +69,32 @@ impl SubLists {
     #[inline]
     pub(super) fn first(&self, entry: SubList) -> SubId {
         entry.list().map_or(entry.0, |list| self.vecs[list][0])
+    }
+
+    /// Creates a cursor at the end of a list. Returns `None` if the list has fewer than two
+    /// members. Pass the cursor to [`Self::close_cursor`] at the end.
+    pub(super) fn open_cursor(&mut self, entry: SubList) -> Option<ListCursor> {
+        let list = entry.list()?;
+        *self.cursors.entry(list).or_default() += 1;
+        let left = self.vecs[list].len();
+        Some(ListCursor { list, left })
+    }
+
+    /// Returns up to `count` members and advances the cursor. The result is empty at the end.
+    pub(super) fn read(&self, cursor: &mut ListCursor, count: usize) -> &[SubId] {
+        let members = &self.vecs[cursor.list];
+        let end = cursor.left.min(members.len());
+        cursor.left = end.saturating_sub(count);
+        &members[cursor.left..end]
+    }
+
+    /// Closes a cursor, and frees its vector if nothing else uses it.
+    pub(super) fn close_cursor(&mut self, ListCursor { list, .. }: ListCursor) {
+        match self.cursors.remove(&list) {
+            Some(count @ 2..) => drop(self.cursors.insert(list, count - 1)),
+            _ if self.vecs[list].len() == 1 => drop(self.vecs.remove(list, Vec::new())),
+            _ => {}
+        }
     }
 
     pub(super) fn push(&mut self, entry: &mut SubList, id: SubId, subs: &mut Subs) {
@@ -96,7 +139,9 @@ impl SubLists {
         }
         if let [last] = vec[..] {
             *entry = SubList(last);
-            self.vecs.remove(list, Vec::new());
+            if !self.cursors.contains_key(&list) {
+                self.vecs.remove(list, Vec::new());
+            }
         } else if vec.capacity() > CAPACITY_KEPT && vec.len() < vec.capacity() / 4 {
             vec.shrink_to(vec.len() * 2);
         }
@@ -131,7 +176,8 @@ impl SubLists {
     pub(super) fn check_invariants(&self) {
         self.vecs.check_invariants();
         for (list, vec) in self.vecs.iter() {
-            assert!(vec.len() > 1, "list {list} has {} members", vec.len());
+            let is_used = vec.len() > 1 || self.cursors.contains_key(&list);
+            assert!(is_used, "list {list} has {} members", vec.len());
         }
     }
 }

@@ -402,7 +402,8 @@ impl MatchSet {
         meter: &mut Meter,
     ) {
         for group in self.groups.walk_mut(meter) {
-            meter.charge(RECEIVER_WORK);
+            // Returning a long list to the system takes about as long as visiting it.
+            meter.charge(RECEIVER_WORK + group.members.len() * VISIT_WORK);
             if buffers.lists.len() < SPARE_LISTS_MAX
                 && group.members.capacity() <= SPARE_LIST_CAPACITY_MAX
             {

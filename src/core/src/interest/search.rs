@@ -7,6 +7,7 @@
 //! - Each suspended search records the changed subscriptions that match its subject. It leaves them
 //!   out, and applies their latest state at the end.
 //! - The ids of removed trie nodes are not reused while a search is suspended.
+//! - Long lists of subscriptions are read in place, because a copy could take milliseconds.
 //!
 //! The result is therefore the same as that of a search at the end.
 
@@ -15,13 +16,13 @@ use std::sync::Arc;
 use super::cache::{SLOT_EMPTY, SLOT_LAST};
 use super::change_log::WildcardChange;
 use super::hash::{fold, spread};
-use super::lists::SubList;
+use super::lists::{ListCursor, SubList};
 use super::match_set::{MatchSet, Receiver};
 use super::split_table::{Hashed, SplitTable};
 use super::subs::{ConnKey, ConnSubs, SubId};
 use super::trie::WalkBuffers;
 use super::{Interest, MatchHint, MatchRef};
-use crate::meter::{MATCH_WORK, Meter, comparison_work, count_steps};
+use crate::meter::{MATCH_WORK, Meter, NODE_WORK, VISIT_WORK, comparison_work, count_steps};
 use crate::subject;
 
 /// Number of subscriptions added to a match result between work limit checks. Longer subscription
@@ -74,7 +75,11 @@ struct Search {
     set: Arc<MatchSet>,
     walk: WalkBuffers,
     /// Matching subscriptions that have not been added to `set` yet.
-    lists: Vec<Vec<SubId>>,
+    found: Vec<SubId>,
+    /// Long lists of matching subscriptions that have not been read completely.
+    lists: Vec<ListCursor>,
+    /// Subscriptions that must not be added again if a cursor returns them twice.
+    seen: SubSet,
     /// Matching subscriptions that have changed since the search was suspended.
     changed: SubSet,
     /// Latest state of the subscriptions that changed during the search, excluding removed ones.
@@ -295,11 +300,10 @@ impl Interest {
                     set.add_with(&receiver, buffers, meter);
                 }
             }
-            meter.charge(size_of_val(left));
-            rest.extend((!left.is_empty()).then(|| left.to_vec()));
+            rest.extend((!left.is_empty()).then_some((list, left.len())));
         }
         if walk.is_unfinished() || !rest.is_empty() {
-            return Some(self.suspend(hash, subject, rest));
+            return Some(self.suspend(hash, subject, &rest));
         }
         set.hash = hash;
         let shards = remotes.literal(hash);
@@ -310,16 +314,26 @@ impl Interest {
         None
     }
 
-    /// Saves an unfinished subscriber search so that it can be resumed. `lists` holds the matches
-    /// not yet added to the result.
+    /// Saves an unfinished subscriber search so that it can be resumed. `rest` holds the long
+    /// lists, each with the number of members at its end that are not in the result yet.
     #[cold]
-    fn suspend(&mut self, hash: u64, subject: &[u8], lists: Vec<Vec<SubId>>) -> Box<Search> {
+    fn suspend(&mut self, hash: u64, subject: &[u8], rest: &[(SubList, usize)]) -> Box<Search> {
+        let (mut lists, mut seen) = (Vec::new(), SubSet::default());
+        for &(list, left) in rest {
+            let members = self.lists.members(&list);
+            let added = &members[..members.len() - left];
+            self.meter.charge(NODE_WORK + added.len() * VISIT_WORK);
+            added.iter().for_each(|&id| seen.insert(id));
+            lists.extend(self.lists.open_cursor(list));
+        }
         Box::new(Search {
             subject: subject.into(),
             hash,
             set: self.cache.take_last(),
             walk: std::mem::take(&mut self.walk),
+            found: Vec::new(),
             lists,
+            seen,
             changed: SubSet::default(),
             changes: SplitTable::default(),
         })
@@ -352,23 +366,39 @@ impl Interest {
 
     /// Cancels a suspended search.
     pub fn cancel_search(&mut self, id: SearchId) {
-        if self.searches.remove(&id).is_some() {
+        if let Some(search) = self.searches.remove(&id) {
+            for cursor in search.lists {
+                self.meter.charge(NODE_WORK);
+                self.lists.close_cursor(cursor);
+            }
             self.trie.release_nodes();
         }
     }
 
     /// Advances a search by one step. Returns `false` if there is nothing left to do.
     fn search_some(&mut self, search: &mut Search, work_max: usize) -> bool {
-        if let Some(list) = search.lists.last_mut() {
-            let some = list.split_off(list.len().saturating_sub(SUBS_PER_STEP));
-            if list.is_empty() {
-                search.lists.pop();
+        if search.found.is_empty()
+            && let Some(mut cursor) = search.lists.pop()
+        {
+            let some = self.lists.read(&mut cursor, SUBS_PER_STEP);
+            if some.is_empty() {
+                self.lists.close_cursor(cursor);
+                return true;
             }
+            search.found.extend_from_slice(some);
+            search.lists.push(cursor);
+        }
+        if !search.found.is_empty() {
+            let set = Arc::make_mut(&mut search.set);
+            let some = search
+                .found
+                .drain(search.found.len().saturating_sub(SUBS_PER_STEP)..);
             count_steps(some.len());
+            self.meter.charge(some.len() * VISIT_WORK);
             for id in some {
-                if !search.changed.contains(id) {
+                if !search.changed.contains(id) && !search.seen.contains(id) {
+                    search.seen.insert(id);
                     let receiver = Receiver::new(id, &self.subs[id], &self.filters);
-                    let set = Arc::make_mut(&mut search.set);
                     set.add_with(&receiver, &mut self.buffers, &mut self.meter);
                 }
             }
@@ -377,17 +407,16 @@ impl Interest {
         if !search.walk.is_unfinished() {
             return false;
         }
-        let lists = &mut search.lists;
-        let mut some = Vec::new();
         let push = |list: SubList| {
             let members = self.lists.members(&list);
-            if members.len() > SUBS_PER_STEP {
-                lists.push(members.to_vec());
+            let len = members.len();
+            if len > SUBS_PER_STEP {
+                search.lists.extend(self.lists.open_cursor(list));
             } else {
-                some.extend_from_slice(members);
+                search.found.extend_from_slice(members);
             }
             // They are charged when they are added to the result.
-            members.len()
+            len.min(SUBS_PER_STEP)
         };
         self.trie.continue_walk(
             &self.hashes,
@@ -397,7 +426,6 @@ impl Interest {
             work_max,
             push,
         );
-        search.lists.push(some);
         true
     }
 
@@ -513,6 +541,31 @@ mod tests {
         assert_eq!(t.interest.take_work(), 0, "the result is stored");
         assert_eq!(got, (steps..next).collect::<Vec<_>>());
         t.interest.check_invariants();
+    }
+
+    /// A long list shrinks to one member and grows again while two searches read it.
+    #[test]
+    fn suspended_searches_outlive_their_list() {
+        for kept in [0, 500, 999] {
+            let mut t = TestTable {
+                interest: Interest::new(1),
+                subs: ConnSubs::default(),
+            };
+            let mut ids: Vec<SubId> = (0..1000).map(|sid| t.sub("a.b", sid)).collect();
+            let hint = &mut MatchHint::default();
+            let [cancelled, search] =
+                [0; 2].map(|_| t.interest.match_within(b"a.b", hint, 1000).unwrap_err());
+            ids.remove(kept);
+            ids.into_iter().for_each(|id| t.unsub(id));
+            t.interest.cancel_search(cancelled);
+            for (subject, sid) in [("c", 1000), ("c", 1001), ("a.b", 1002)] {
+                t.sub(subject, sid);
+            }
+            t.interest.check_invariants();
+            *hint = t.interest.continue_search(search, usize::MAX).unwrap();
+            assert_eq!(t.receivers(hint), [kept, 1002]);
+            t.interest.check_invariants();
+        }
     }
 
     #[test]
