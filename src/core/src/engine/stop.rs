@@ -113,6 +113,10 @@ impl Engine {
         if self.is_mutant(Mutant::BusyStop) {
             self.serve_while_stopping(edge);
         }
+        // Checking the receivers of a batch for old options can use up the whole budget of a turn.
+        if self.is_reconfiguring() {
+            self.update_some_connections(edge);
+        }
         self.continue_long_fanouts(edge);
         self.receive_batches(edge);
         self.send_delayed(edge);
