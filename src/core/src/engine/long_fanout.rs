@@ -41,6 +41,9 @@ const WIDE_RECEIVERS_MIN: usize = 32;
 /// Memory limit in bytes for the subscriber lists held by multi-turn deliveries. No new delivery
 /// starts while it is exceeded.
 const RECEIVER_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Size in bytes from which copying a message is a step of its own. New memory of this size causes
+/// many page faults.
+const SLOW_COPY_BYTES_MIN: usize = 512 * 1024;
 
 /// Message delivery that is spread over multiple event loop turns.
 #[derive(Debug)]
@@ -56,6 +59,8 @@ struct LongFanout {
     limits: ParseLimits,
     /// Whether another shard has received the message.
     is_received: bool,
+    /// Whether the delivery skips one turn, because copying its message took long.
+    skips_turn: bool,
     steps: DeliverySteps,
     /// Memory used by the subscriber list when the delivery started, in bytes.
     receiver_bytes: usize,
@@ -178,6 +183,7 @@ impl Engine {
             count: 1,
             limits: *limits,
             is_received,
+            skips_turn: op.len() >= SLOW_COPY_BYTES_MIN,
             steps,
         });
         if !self.crossing.full.is_empty() {
@@ -322,6 +328,7 @@ impl Engine {
             count,
             limits: *limits,
             is_received: false,
+            skips_turn: false,
             steps,
         });
         self.count_received(key, count as u64, (publish.body.len() * count) as u64);
@@ -378,6 +385,10 @@ impl Engine {
         let turn_work = self.budget.total();
         let work_max = turn_work.max(self.budget.spent() + turn_work / FANOUT_BUDGET_DIVISOR);
         while let Some(mut job) = self.long_fanouts.jobs.pop_front() {
+            if mem::take(&mut job.skips_turn) {
+                self.long_fanouts.jobs.push_back(job);
+                break;
+            }
             let each_max = work_max.min(self.budget.spent() + turn_work / FANOUT_BUDGET_DIVISOR);
             job.steps.block = mem::take(&mut self.long_fanouts.block);
             let is_done = self.continue_long_fanout(edge, &mut job, each_max);

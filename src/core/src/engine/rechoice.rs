@@ -71,9 +71,12 @@ impl Engine {
             return false;
         }
         rechosen.forwards += 1;
+        let found = self.match_for_forwarding(message.subject);
         if self.is_mutant(Mutant::EndlessRechoice) {
             rechosen.tried = ShardSet::NONE;
-        } else if !self.announce_absence(edge, message.subject, unserved) {
+        } else if !found
+            .is_some_and(|found| self.announce_absence(edge, found, message.subject, unserved))
+        {
             rechosen.tried.insert(self.shard);
         }
         if self.crossing.cluster_shard == Some(rechosen.origin.shard) {
@@ -87,23 +90,26 @@ impl Engine {
             groups: unserved.groups(),
             ..*message
         };
-        self.forward_or_delay(edge, &message)
+        match found {
+            Some(_) => self.forward_or_delay(edge, &message),
+            None => self.forward_to_any_shard(edge, &message, rechosen.tried),
+        }
     }
 
     /// Tells the other shards that this shard has no members of the queue groups in `unserved` for
     /// `subject`. Returns `false` if it still has some, or if the other shards cannot be told now.
+    ///
+    /// `found` is the current match result for `subject`.
     fn announce_absence(
         &mut self,
         edge: &mut impl Edge,
+        found: MatchRef,
         subject: &[u8],
         unserved: &GroupList,
     ) -> bool {
         if self.interest.has_filters() {
             return false;
         }
-        let Some(found) = self.match_for_forwarding(subject) else {
-            return false;
-        };
         self.budget.charge(unserved.len() * CHOICE_WORK);
         self.remove_gone_members(found, unserved);
         let Some(found) = self.match_for_forwarding(subject) else {
