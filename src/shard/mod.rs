@@ -99,6 +99,12 @@ impl ShardIo {
         }
     }
 
+    /// Tells the shard whether the server has more shards than CPUs. Its turns are then shorter.
+    pub fn with_shared_cpu(self, shares_cpu: bool) -> Self {
+        let pace = Pace::new(shares_cpu);
+        ShardIo { pace, ..self }
+    }
+
     /// Starts serving a connection. `dial` is `Some` for outbound connections.
     fn open(&mut self, io: &mut impl Io, accepted: Accepted, dial: Option<Dial>) {
         self.poll_config(io);
@@ -438,7 +444,9 @@ impl Service for ShardIo {
             sockets: &mut self.sockets,
             lanes: &mut self.lanes,
         };
-        let work_max = self.pace.work(now);
+        let work_max = self
+            .pace
+            .begin_turn(now, self.engine.has_quiet_clients(now));
         let next = self
             .engine
             .turn_within(&mut edge, &self.engine_ready, now, work_max);
@@ -476,6 +484,10 @@ impl Service for ShardIo {
 
     fn has_inbound(&self) -> bool {
         self.lanes.has_inbound() || self.sockets.config.is_next_ready()
+    }
+
+    fn yield_interval(&self) -> Option<Duration> {
+        Some(self.pace.yield_interval())
     }
 
     fn longest_turn(&mut self, took: Duration) {

@@ -2,42 +2,86 @@
 //!
 //! The engine counts work and has no clock. A unit of work can take between 0.1 and 5 ns, depending
 //! on the machine, the CPU cache and page faults. The shard therefore measures its busy turns, and
-//! changes the budget so that they take about [`TURN_TIME`].
+//! changes the budget so that they take about 1 ms.
 //!
 //! A measurement only helps the following turns. After a quiet period, the budget therefore starts
 //! with a value that is safe for the slowest kind of work.
+//!
+//! If there are more shards than CPUs, a client also waits for the turns of other shards. Turns are
+//! then shorter while clients with light traffic are active.
 
 use std::time::Duration;
 
 use gnatsd_core::time::Time;
 
-/// Target duration of an event loop turn under load.
-const TURN_TIME: Duration = Duration::from_millis(1);
-/// Work budget for the first busy turn after an idle period.
-const WORK_INITIAL: usize = 512 * 1024;
-/// Lower bound on the work budget. Turns also run long when the thread is waiting for a CPU, in
-/// which case shrinking the budget would only hurt throughput.
-const WORK_MIN: usize = 256 * 1024;
 /// Time without a busy turn after which the work budget resets to its initial value.
 const QUIET_TIME: Duration = Duration::from_millis(20);
+
+/// Target for the length of busy turns.
+#[derive(Clone, Copy, Debug)]
+struct Target {
+    turn_time: Duration,
+    /// Lower bound on the work budget, and half of its initial value. Turns also run long when the
+    /// thread is waiting for a CPU, in which case a smaller budget would only hurt throughput.
+    work_min: usize,
+    /// How long the shard works before it offers its CPU to other threads.
+    yield_interval: Duration,
+}
+
+const USUAL: Target = Target {
+    turn_time: Duration::from_millis(1),
+    work_min: 256 * 1024,
+    yield_interval: Duration::from_micros(400),
+};
+
+/// Target for shards that share CPUs while clients wait for responses. A PING is answered in half
+/// the time, and a fan-out over all shards loses about a quarter of its rate.
+const SHORT: Target = Target {
+    turn_time: Duration::from_micros(250),
+    work_min: 128 * 1024,
+    yield_interval: Duration::from_micros(100),
+};
 
 /// Adaptive work budget, tuned from the duration of recent event loop turns.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     work: usize,
-    /// When `work` expires and falls back to [`WORK_INITIAL`].
+    /// When `work` expires and falls back to its initial value.
     until: Time,
+    /// Whether the server has more shards than CPUs.
+    shares_cpu: bool,
+    /// Whether the current turn has the target [`SHORT`].
+    is_short: bool,
 }
 
 impl Pace {
+    pub(super) fn new(shares_cpu: bool) -> Self {
+        Pace {
+            shares_cpu,
+            ..Pace::default()
+        }
+    }
+
+    #[inline]
+    fn target(&self) -> Target {
+        if self.is_short { SHORT } else { USUAL }
+    }
+
     /// Returns the work budget for a turn that starts at `now`.
     #[inline]
-    pub(super) fn work(&self, now: Time) -> usize {
+    pub(super) fn begin_turn(&mut self, now: Time, has_quiet_clients: bool) -> usize {
+        self.is_short = self.shares_cpu && has_quiet_clients;
         if now < self.until {
             self.work
         } else {
-            WORK_INITIAL
+            2 * self.target().work_min
         }
+    }
+
+    /// Returns how long the shard should work before it offers its CPU to other threads.
+    #[inline]
+    pub(super) fn yield_interval(&self) -> Duration {
+        self.target().yield_interval
     }
 
     /// Records the duration of a busy turn that started at `start` with the budget `work`.
@@ -45,8 +89,9 @@ impl Pace {
     /// The budget grows by at most a quarter and shrinks by at most a half, so that one unusual
     /// turn has little effect.
     pub(super) fn record(&mut self, start: Time, work: usize, took: Duration) {
-        let factor = TURN_TIME.div_duration_f64(took).clamp(0.5, 1.25);
-        self.work = ((work as f64 * factor) as usize).max(WORK_MIN);
+        let target = self.target();
+        let factor = target.turn_time.div_duration_f64(took).clamp(0.5, 1.25);
+        self.work = ((work as f64 * factor) as usize).max(target.work_min);
         self.until = start + took + QUIET_TIME;
     }
 }
@@ -60,7 +105,7 @@ mod tests {
     fn run(pace: &mut Pace, now: &mut Time, turns: usize, nanos: f64) -> Duration {
         let mut took = Duration::ZERO;
         for _ in 0..turns {
-            let work = pace.work(*now);
+            let work = pace.begin_turn(*now, true);
             took = Duration::from_nanos((work as f64 * nanos) as u64);
             pace.record(*now, work, took);
             *now = *now + took;
@@ -73,26 +118,44 @@ mod tests {
         let (mut pace, mut now) = (Pace::default(), Time::ZERO);
         for nanos in [0.5, 3.0, 1.0] {
             let took = run(&mut pace, &mut now, 10, nanos);
-            assert!(took.abs_diff(TURN_TIME) < TURN_TIME / 100, "{took:?}");
+            assert!(
+                took.abs_diff(USUAL.turn_time) < USUAL.turn_time / 100,
+                "{took:?}"
+            );
         }
+    }
+
+    #[test]
+    fn shared_cpus_get_short_turns_only_beside_quiet_clients() {
+        let (mut pace, mut now) = (Pace::new(true), Time::ZERO);
+        let took = run(&mut pace, &mut now, 10, 1.0);
+        assert!(
+            took.abs_diff(SHORT.turn_time) < SHORT.turn_time / 100,
+            "{took:?}"
+        );
+        assert_eq!(pace.yield_interval(), SHORT.yield_interval);
+        let work = pace.begin_turn(now, false);
+        pace.record(now, work, took);
+        assert!(pace.begin_turn(now, false) > work / 5 * 6);
+        assert_eq!(pace.yield_interval(), USUAL.yield_interval);
     }
 
     #[test]
     fn interruptions_have_a_limited_effect() {
         let (mut pace, mut now) = (Pace::default(), Time::ZERO);
         run(&mut pace, &mut now, 10, 0.5);
-        let before = pace.work(now);
+        let before = pace.begin_turn(now, true);
         run(&mut pace, &mut now, 1, 1000.0);
-        assert_eq!(pace.work(now), before / 2);
+        assert_eq!(pace.begin_turn(now, true), before / 2);
         run(&mut pace, &mut now, 10, 1000.0);
-        assert_eq!(pace.work(now), WORK_MIN);
+        assert_eq!(pace.begin_turn(now, true), USUAL.work_min);
     }
 
     #[test]
     fn budget_starts_again_after_a_quiet_period() {
         let (mut pace, mut now) = (Pace::default(), Time::ZERO);
         run(&mut pace, &mut now, 3, 0.0);
-        assert!(pace.work(now) > WORK_INITIAL);
-        assert_eq!(pace.work(now + QUIET_TIME), WORK_INITIAL);
+        assert!(pace.begin_turn(now, true) > 2 * USUAL.work_min);
+        assert_eq!(pace.begin_turn(now + QUIET_TIME, true), 2 * USUAL.work_min);
     }
 }

@@ -13,7 +13,10 @@ pub(super) const READ_BYTES_ALONE: usize = 256 * 1024;
 ///
 /// At this size, the output from one read stays below [`EARLY_FLUSH_BYTES`] and needs only one
 /// write, even though MSG lines are longer than PUB lines.
-pub(super) const READ_BYTES_BESIDE_QUIET: usize = 56 * 1024;
+pub(super) const READ_BYTES_BESIDE_QUIET: usize = 40 * 1024;
+/// Maximum bytes of input or output per turn that count as light traffic, which does not wait for
+/// busy clients.
+pub(super) const QUIET_BYTES_MAX: usize = 2 * 1024;
 /// Approximate limit on the bytes read from sockets per event loop turn.
 pub(super) const TURN_IN_BYTES: usize = 1024 * 1024;
 /// Maximum number of bytes of consecutive messages to copy to one subscriber before moving on to

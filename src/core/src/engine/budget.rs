@@ -49,6 +49,12 @@ impl Budget {
         self.spent
     }
 
+    /// Returns whether the turn has done enough work to use up the share of one of its phases.
+    #[inline]
+    pub(super) fn is_busy(&self) -> bool {
+        self.spent >= self.total / 4
+    }
+
     /// Charges `work` to the current turn's budget.
     #[inline]
     pub(super) fn charge(&mut self, work: usize) {

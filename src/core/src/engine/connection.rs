@@ -128,10 +128,21 @@ pub(crate) struct Traffic {
     pub(crate) out_bytes: u64,
 }
 
-/// State of one connection. The fields that every delivery uses come first.
+/// State of one connection.
+///
+/// The order of the fields is fixed, so that a message touches few cache lines. The four groups are
+/// for deliveries, for both directions, for input, and for rare events.
 #[derive(Debug)]
+#[repr(C)]
 pub(crate) struct Connection {
     pub(crate) outbox: Outbox,
+    /// Publishers waiting for this connection to catch up.
+    pub(crate) waiting_publishers: BTreeSet<WaitingPublisher>,
+    /// Time at which the socket last accepted data or became full.
+    pub(crate) last_progress: Time,
+
+    pub(crate) traffic: Traffic,
+    pub(crate) last_activity: Time,
     pub(crate) state: ConnectionState,
     pub(crate) queued: QueueMarks,
     /// Whether the socket is full and writes must wait until it is reported writable.
@@ -144,37 +155,11 @@ pub(crate) struct Connection {
     /// Whether deliveries to this client need extra handling: trace logging or granting reply
     /// permissions.
     pub(crate) is_watched: bool,
-    pub(crate) gate: LoginGate,
-    /// Configuration revision last applied to this connection. See
-    /// [`reconfigure`](super::reconfigure).
-    pub(crate) revision: u32,
-    /// Whether INFO has changed since the client received it. The client gets the new one after its
-    /// first PONG.
-    pub(crate) misses_info: bool,
-    /// Permissions to publish and subscribe. `None` allows everything.
-    pub(crate) rights: Option<Box<PublishChecker>>,
-    pub(crate) client: Client,
-    pub(crate) traffic: Traffic,
-    pub(crate) last_activity: Time,
-    /// Time at which the socket last accepted data or became full.
-    pub(crate) last_progress: Time,
-    /// Time of the last attempt to write to a socket that was known to be full.
-    pub(crate) last_write_attempt: Time,
-
-    /// Sequence number of the last duplicate check to visit this connection. Used to detect that a
-    /// message matches several of the connection's subscriptions.
-    pub(crate) duplicate_check: u64,
-    pub(crate) hint: MatchHint,
-    pub(crate) subs: ConnSubs,
-    /// Received data that has not been handled yet, for example an incomplete operation.
-    pub(crate) input: HeldInput,
-    /// Length in bytes that `input` must reach before it is parsed again.
-    pub(crate) input_needed: usize,
     /// Whether `input` may contain complete operations, because handling it was interrupted.
     pub(crate) has_backlog: bool,
     /// Whether the subject of the incomplete publish at the start of `input` has been checked.
     pub(crate) is_subject_checked: bool,
-    pub(crate) pause: Option<Pause>,
+
     /// Whether a message from this publisher is still being matched or delivered over multiple
     /// turns. While set, input is paused regardless of `pause`.
     pub(crate) is_delivering: bool,
@@ -184,17 +169,38 @@ pub(crate) struct Connection {
     /// Whether a PING was answered while messages from other shards were still in flight. If so,
     /// the next non-PING operation waits for those messages.
     pub(crate) had_early_pong: bool,
-    /// Number of bytes that the client may publish before it is throttled again.
-    pub(crate) throttle_credit_bytes: u32,
-    /// Publishers waiting for this connection to catch up.
-    pub(crate) waiting_publishers: BTreeSet<WaitingPublisher>,
-    /// Time until which this publisher is throttled for a lagging subscriber on another shard.
-    pub(crate) lagging_until: Time,
+    /// Whether INFO has changed since the client received it. The client gets the new one after its
+    /// first PONG.
+    pub(crate) misses_info: bool,
+    pub(crate) hint: MatchHint,
+    pub(crate) pause: Option<Pause>,
+    pub(crate) gate: LoginGate,
+    /// Received data that has not been handled yet, for example an incomplete operation.
+    pub(crate) input: HeldInput,
+    /// Length in bytes that `input` must reach before it is parsed again.
+    pub(crate) input_needed: usize,
     /// The connection's place in line when the queue to another shard is full. 0 if it has made
     /// progress since it last had to wait.
     pub(crate) ticket: u64,
-    pub(crate) stalls: u64,
+    /// Permissions to publish and subscribe. `None` allows everything.
+    pub(crate) rights: Option<Box<PublishChecker>>,
+    pub(crate) final_read: FinalRead,
+    pub(crate) client: Client,
+    /// Time until which this publisher is throttled for a lagging subscriber on another shard.
+    pub(crate) lagging_until: Time,
 
+    /// Configuration revision last applied to this connection. See
+    /// [`reconfigure`](super::reconfigure).
+    pub(crate) revision: u32,
+    /// Number of bytes that the client may publish before it is throttled again.
+    pub(crate) throttle_credit_bytes: u32,
+    /// Time of the last attempt to write to a socket that was known to be full.
+    pub(crate) last_write_attempt: Time,
+    /// Sequence number of the last duplicate check to visit this connection. Used to detect that a
+    /// message matches several of the connection's subscriptions.
+    pub(crate) duplicate_check: u64,
+    pub(crate) subs: ConnSubs,
+    pub(crate) stalls: u64,
     pub(crate) peer: Peer,
     /// User that the client has logged in as. `None` without a login.
     pub(crate) user: Option<Arc<User>>,
@@ -202,7 +208,6 @@ pub(crate) struct Connection {
     pub(crate) nonce: Option<Box<Nonce>>,
     pub(crate) start: Time,
     pub(crate) ping: PingTimer,
-    pub(crate) final_read: FinalRead,
     /// When the connection's next timer fires, not counting the PING timer.
     pub(crate) timer_at: Option<Time>,
     /// Number of input bytes discarded since the write side was closed.
@@ -281,6 +286,14 @@ impl Connection {
             (Some(reply), Some(rights)) => rights.permissions().may_receive(reply),
             _ => true,
         }
+    }
+
+    /// Loads the fields for input into the CPU cache. The CPU then waits for all of them at once,
+    /// and not for one after the other.
+    #[inline]
+    pub(crate) fn preload_input(&self) {
+        let from_each_line = self.traffic.in_msgs ^ self.input_needed as u64 ^ self.lagging_until.0;
+        std::hint::black_box(from_each_line);
     }
 
     /// Records that the socket was read, even if it had no data.

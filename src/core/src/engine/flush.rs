@@ -6,12 +6,16 @@
 //!
 //! At the end of the turn, the edge gets the data of several connections at once, because a system
 //! call for each of them would take longer.
+//!
+//! A busy turn that delivers to many connections has little data for each of them. Their writes are
+//! *postponed* while each turn adds more, so that short turns do not cause small writes.
 
 use std::collections::BTreeSet;
 use std::io::IoSlice;
 use std::mem;
+use std::time::Duration;
 
-use super::amounts::FLUSH_WORK;
+use super::amounts::{FLUSH_WORK, QUIET_BYTES_MAX, early_flush_bytes};
 use super::connection::{Connection, ConnectionState, Pause, WaitingPublisher};
 use super::overload::lag_bytes;
 use super::{Edge, Engine, Mutant, Sent, Transmit};
@@ -24,6 +28,10 @@ use crate::meter::RECEIVER_WORK;
 const FLUSH_BYTES_MAX: usize = 512 * 1024;
 /// Maximum number of connections to flush in one batch.
 const BATCH_MAX: usize = 64;
+/// Number of connections with pending data from which writes are postponed.
+const POSTPONING_CONNECTIONS_MIN: usize = 8;
+/// Time after the previous write to a connection at which its next write is no longer postponed.
+const POSTPONED_TIME_MAX: Duration = Duration::from_millis(4);
 
 impl Engine {
     /// Flushes connections in FIFO order until the turn's write budget is exhausted.
@@ -45,8 +53,9 @@ impl Engine {
         self.flush_urgent(edge);
         // Connections that are added during the loop are left for the next call.
         let mut count = self.writes.begin_flush();
+        let may_postpone = count >= POSTPONING_CONNECTIONS_MIN && self.budget.is_busy();
         while count > 1 && self.budget.writes_left() > 0 {
-            self.flush_some_dirty(edge, &mut count);
+            self.flush_some_dirty(edge, &mut count, may_postpone);
         }
         if count == 1
             && self.budget.writes_left() > 0
@@ -69,13 +78,15 @@ impl Engine {
     /// Writes the pending data of up to [`BATCH_MAX`] connections and decrements `count` for each
     /// connection taken from the queue.
     #[inline(never)]
-    fn flush_some_dirty(&mut self, edge: &mut impl Edge, count: &mut usize) {
+    fn flush_some_dirty(&mut self, edge: &mut impl Edge, count: &mut usize, may_postpone: bool) {
         let mut keys = [ConnKey(0); BATCH_MAX];
         let mut len = 0;
         let mut work = 0;
         while *count > 0 && len < BATCH_MAX && work < self.budget.writes_left() {
             *count -= 1;
-            if let Some((key, pending)) = self.pop_dirty() {
+            if let Some((key, pending)) = self.pop_dirty()
+                && !(may_postpone && self.postpone_write(key))
+            {
                 work += pending + FLUSH_WORK;
                 keys[len] = key;
                 len += 1;
@@ -90,6 +101,25 @@ impl Engine {
                 self.flush(edge, *key);
             }
         }
+    }
+
+    /// Queues a connection again if the next turn is likely to add to its pending data. Returns
+    /// `false` if the connection must be written now.
+    ///
+    /// A few bytes are never postponed, because they may be a reply that a client waits for.
+    fn postpone_write(&mut self, key: ConnKey) -> bool {
+        let Some(connection) = self.connections.find_mut(key) else {
+            return false;
+        };
+        let sizes = QUIET_BYTES_MAX..early_flush_bytes(&self.config.limits) / 2;
+        let is_postponed = sizes.contains(&connection.outbox.pending_bytes())
+            && connection.is_open()
+            && connection.last_activity == self.now
+            && self.now < connection.last_progress + POSTPONED_TIME_MAX;
+        if is_postponed {
+            self.writes.push(key, &mut connection.queued);
+        }
+        is_postponed
     }
 
     /// Performs a single write to each connection in `keys`.

@@ -214,6 +214,8 @@ pub struct Engine {
     ready: ReadyQueue,
     /// Time until which busy clients are limited to small reads. See [`Engine::record_input`].
     small_reads_until: Time,
+    /// Time until which low-traffic clients count as active.
+    quiet_clients_until: Time,
     writes: WriteQueue,
     deferred: Deferred,
     long_fanouts: LongFanouts,
@@ -334,6 +336,7 @@ impl Engine {
             config: setup.config,
             ready: ReadyQueue::default(),
             small_reads_until: Time::ZERO,
+            quiet_clients_until: Time::ZERO,
             writes: WriteQueue::default(),
             deferred: Deferred::default(),
             long_fanouts: LongFanouts::default(),

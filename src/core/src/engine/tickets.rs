@@ -39,6 +39,12 @@ impl Tickets {
         }
     }
 
+    /// Returns whether no connection is waiting.
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.contended == [ShardSet::NONE; 2]
+    }
+
     /// Returns the shard whose wait list should be served first, advancing round-robin on each
     /// call.
     fn rotate(&mut self) -> u16 {
@@ -93,13 +99,15 @@ impl Engine {
     /// Serves connections that were waiting to send to other shards, oldest first. Returns the
     /// number of bytes received.
     ///
-    /// This uses at most half of the turn's budget. The rest is left for the other connections.
+    /// This uses about half of the remaining budget, and leaves the rest for the other connections.
+    /// One connection is served even if nothing remains.
     pub(super) fn serve_tickets(&mut self, edge: &mut impl Edge) -> usize {
         let mut in_bytes = 0;
-        if self.crossing.tickets.contended == [ShardSet::NONE; 2] {
+        if self.crossing.tickets.is_empty() {
             return in_bytes;
         }
-        let work_max = self.budget.total() / 2;
+        let spent = self.budget.spent();
+        let work_max = spent + self.budget.total().saturating_sub(spent) / 2 + 1;
         let first = if self.is_mutant(Mutant::FixedLaneOrder) {
             0
         } else {

@@ -9,8 +9,8 @@
 use std::time::Duration;
 
 use super::amounts::{
-    READ_BYTES, READ_BYTES_ALONE, READ_BYTES_BESIDE_QUIET, READ_WORK, RECEIVED_BYTES_PER_WORK,
-    TURN_IN_BYTES,
+    QUIET_BYTES_MAX, READ_BYTES, READ_BYTES_ALONE, READ_BYTES_BESIDE_QUIET, READ_WORK,
+    RECEIVED_BYTES_PER_WORK, TURN_IN_BYTES,
 };
 use super::catch_up::CatchUp;
 use super::connection::ConnectionState;
@@ -19,11 +19,10 @@ use crate::client::CloseReason;
 use crate::interest::ConnKey;
 use crate::time::Time;
 
-/// Maximum bytes of new input per turn that count as light traffic, which is answered before busy
-/// clients are served.
-const QUIET_BYTES_MAX: usize = 2 * 1024;
 /// How long busy clients are limited to small reads after a low-traffic client sends input.
 const SMALL_READS_TIME: Duration = Duration::from_millis(2);
+/// How long low-traffic clients count as active after their last input.
+const QUIET_CLIENTS_TIME: Duration = Duration::from_millis(20);
 /// Interval between checks for unused spare memory.
 const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 /// Fraction (`1 / n`) of the work budget that a previously idle connection may use ahead of busy
@@ -54,7 +53,13 @@ impl Engine {
     #[inline]
     pub fn used_budget(&self) -> Option<usize> {
         let (budget, total) = (&self.budget, self.budget.total());
-        (budget.spent() >= total / 4 || budget.writes_left() == 0).then_some(total)
+        (budget.is_busy() || budget.writes_left() == 0).then_some(total)
+    }
+
+    /// Returns whether low-traffic clients have sent input recently. They benefit from short turns.
+    #[inline]
+    pub fn has_quiet_clients(&self, now: Time) -> bool {
+        now < self.quiet_clients_until
     }
 
     /// Runs one [`turn`](Self::turn) whose work budget is at most `work_max`.
@@ -76,8 +81,7 @@ impl Engine {
             return self.turn_while_stopping(edge);
         }
         self.apply_interest(edge);
-        let in_bytes = self.serve_tickets(edge);
-        self.serve_ready(edge, in_bytes);
+        self.serve_ready(edge);
         self.part_ends.input = self.budget.spent();
         if !(self.long_fanouts.is_empty() && self.pending_matches.is_empty()) {
             self.continue_long_fanouts(edge);
@@ -149,6 +153,7 @@ impl Engine {
             self.writes.push(ready.key, &mut connection.queued);
         }
         if ready.readable {
+            connection.preload_input();
             self.ready.push_new(ready.key, &mut connection.queued);
         }
     }
@@ -161,31 +166,40 @@ impl Engine {
     }
 
     /// Serves ready connections round-robin until the turn's read or work budget is exhausted.
-    /// `in_bytes` is the number of bytes already read in this turn.
     ///
     /// Previously idle connections go first. Their PONGs are sent immediately, as are their
     /// messages if there are only a few, so PINGs and requests are not held up by busy clients.
-    /// Half of the budget is reserved for the busy clients.
-    fn serve_ready(&mut self, edge: &mut impl Edge, mut in_bytes: usize) {
+    /// Half of the budget is reserved for the busy clients, including those that wait for room in a
+    /// lane.
+    fn serve_ready(&mut self, edge: &mut impl Edge) {
+        let mut in_bytes = 0;
         let turn_work = self.budget.total();
         let backlogged = self.ready.backlogged();
-        let may_flush = backlogged > 0 && self.writes.is_empty();
-        let share = if backlogged == 0 { 1 } else { 2 };
+        let has_busy = backlogged > 0 || !self.crossing.tickets.is_empty();
+        let may_flush = (has_busy || !self.crossing.unread.is_empty()) && self.writes.is_empty();
+        let share = if has_busy { 2 } else { 1 };
         while in_bytes < TURN_IN_BYTES / share
             && self.budget.spent() < turn_work / share
             && let Some(key) = self.ready.pop_new()
         {
-            if !self.ready.is_empty() {
+            if has_busy || !self.ready.is_empty() {
                 self.budget.limit_input(turn_work / NEW_INPUT_DIVISOR);
             }
             in_bytes += self.serve_next(edge, key);
             self.budget.end_input_limit();
         }
+        if (1..=QUIET_BYTES_MAX).contains(&in_bytes) {
+            self.quiet_clients_until = self.now + QUIET_CLIENTS_TIME;
+        }
         if may_flush && self.record_input(in_bytes) {
+            if !self.is_mutant(Mutant::WriteFirst) {
+                self.publish(edge);
+            }
             self.flush_dirty(edge);
         } else {
             self.flush_urgent(edge);
         }
+        in_bytes += self.serve_tickets(edge);
         for _ in 0..backlogged {
             if in_bytes >= TURN_IN_BYTES || self.budget.is_used_up() {
                 return;

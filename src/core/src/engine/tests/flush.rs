@@ -1,7 +1,11 @@
 //! Tests of writing to several connections at once.
 
+use std::time::Duration;
+
 use super::test_shard::TestShard;
+use super::tickets::publish;
 use crate::client::CloseReason;
+use crate::engine::Limits;
 
 #[test]
 fn one_message_reaches_full_broken_and_open_sockets() {
@@ -55,4 +59,42 @@ fn many_large_backlogs_are_written_in_order() {
     for &key in &readers {
         assert!(w.received(key) == expected);
     }
+}
+
+/// Publishes a message of `bytes` bytes to 20 readers in each of 40 busy turns that are `interval`
+/// apart. Returns the number of turns in which the first reader got data.
+fn turns_with_writes(bytes: usize, interval: Duration) -> usize {
+    let mut w = TestShard::with(Limits {
+        turn_work: 400_000,
+        ..Limits::default()
+    });
+    let readers: Vec<_> = (0..20).map(|_| w.connect()).collect();
+    for &key in &readers {
+        w.send(key, "SUB foo 1\r\n");
+    }
+    let publisher = w.connect();
+    let mut writes = Vec::new();
+    for _ in 0..40 {
+        w.now = w.now + interval;
+        // The messages without subscribers keep the turn busy.
+        w.add_input(
+            publisher,
+            publish("foo", bytes) + &publish("bar", 1000).repeat(220),
+        );
+        w.turn();
+        writes.push(w.received(readers[0]));
+    }
+    // The first turn without messages writes the rest.
+    w.turn();
+    let got = writes.concat() + &w.received(readers[0]);
+    assert_eq!(got.matches("MSG").count(), 40);
+    writes.iter().filter(|bytes| !bytes.is_empty()).count()
+}
+
+#[test]
+fn busy_turns_postpone_writes_up_to_a_size_and_a_time() {
+    let micros = Duration::from_micros;
+    assert_eq!(turns_with_writes(4096, micros(10)), 5, "every 32 KiB");
+    assert_eq!(turns_with_writes(4096, micros(1000)), 10, "every 4 ms");
+    assert_eq!(turns_with_writes(100, micros(10)), 40, "small messages");
 }

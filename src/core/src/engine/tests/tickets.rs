@@ -142,3 +142,22 @@ fn pause_is_counted_with_its_duration() {
     assert_eq!(s.test_shard(0).connection(publisher.1).stalls, 1);
     assert_eq!(s.test_shard(0).engine.stats().lane_stalled, millis(7));
 }
+
+#[test]
+fn ping_is_answered_before_waiting_publishers_use_the_budget() {
+    let mut s = with_short_turns(2);
+    let (pinging, busy) = (s.connect(0, ""), s.connect(0, ""));
+    subscriber(&mut s, 1, "foo");
+    send_from_new_clients(&mut s, vec![publish("foo", 0); LONG_LANE]);
+    send_from_new_clients(&mut s, vec![publish("foo", 30_000); PUBLISHERS]);
+    s.test_shard(1).run_until_idle();
+    let shard = s.test_shard(0);
+    shard.add_input(busy.1, publish("bar", 0).repeat(100_000));
+    for _ in 0..2 {
+        shard.turn();
+        shard.add_input(pinging.1, "PING\r\n");
+        shard.turn();
+        assert_eq!(shard.received(pinging.1), "PONG\r\n");
+    }
+    assert!(!shard.engine.crossing.tickets.is_empty());
+}

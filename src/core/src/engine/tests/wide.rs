@@ -259,3 +259,43 @@ fn run_is_recognized_although_its_first_message_exceeds_the_budget() {
         assert!(w.received(key) == input.replace("PUB foo", "MSG foo 1"));
     }
 }
+
+#[test]
+fn ping_waits_for_few_expensive_messages_of_another_shard() {
+    let mut s = Shards::with(2, 8, small_turns());
+    let (publisher, wide, pinging) = (s.connect(0, ""), s.connect(1, ""), s.connect(1, ""));
+    s.send(wide, subs("foo ", 2000));
+    s.send(pinging, "SUB foo 1\r\n");
+    // The first message makes the receiving shard request small batches.
+    s.send(publisher, publish(100));
+    s.received(pinging);
+    s.test_shard(0).send(publisher.1, publish(100).repeat(20));
+    s.send(pinging, "PING\r\n");
+    let got = s.received(pinging);
+    let (before, _) = got.split_once("PONG").unwrap();
+    let count = before.matches("MSG").count();
+    assert!((1..=3).contains(&count), "{count} messages came first");
+    assert_eq!(got.matches("MSG").count(), 20);
+}
+
+#[test]
+fn message_from_another_shard_arrives_while_its_subscriptions_change() {
+    let mut s = Shards::with(2, 8, small_turns());
+    let (publisher, wide) = (s.connect(0, ""), s.connect(1, ""));
+    let ended = s.connect(1, "");
+    s.send(wide, subs("foo ", 20_000));
+    s.send(ended, subs("foo ", 20_000));
+    s.test_shard(0).send(publisher.1, publish(0));
+    let w = s.test_shard(1);
+    w.engine
+        .end_at_once(&mut w.sockets, ended.1, CloseReason::ReadError);
+    while w.engine.stats().crossed_in == 0 {
+        w.turn();
+    }
+    assert!(
+        !w.engine.removals.is_empty(),
+        "the message waited for the end of the changes"
+    );
+    w.run_until_idle();
+    assert_eq!(w.received(wide.1).matches("MSG").count(), 20_000);
+}
