@@ -5,10 +5,15 @@
 /// Size of the write budget as a multiple of the work budget. With a smaller write budget, pending
 /// data would accumulate.
 const WRITES_PER_WORK: usize = 2;
+/// Size in bytes from which copying a message is a step of its own. New memory of this size causes
+/// many page faults.
+const SLOW_COPY_BYTES_MIN: usize = 512 * 1024;
 
 /// Work budget of the current turn, and the amount spent so far.
 #[derive(Debug)]
 pub(super) struct Budget {
+    /// Number of the current turn.
+    turn: u64,
     total: usize,
     spent: usize,
     /// Value of `spent` at which the current connection must yield. Never exceeds `total`.
@@ -22,6 +27,7 @@ impl Budget {
     pub(super) fn new(total: usize) -> Self {
         debug_assert!(total > 0, "a turn without a budget makes no progress");
         Budget {
+            turn: 0,
             total,
             spent: 0,
             input_max: total,
@@ -33,7 +39,22 @@ impl Budget {
     #[inline]
     pub(super) fn begin_turn(&mut self, total: usize) {
         debug_assert_eq!(self.input_max, self.total, "a limit has outlived its turn");
-        *self = Budget::new(total);
+        *self = Budget {
+            turn: self.turn + 1,
+            ..Budget::new(total)
+        };
+    }
+
+    /// Returns the number of the current turn.
+    #[inline]
+    pub(super) fn turn(&self) -> u64 {
+        self.turn
+    }
+
+    /// Returns the number of the first turn that may deliver a message of `bytes` bytes that has
+    /// just been copied.
+    pub(super) fn turn_after_copy(&self, bytes: usize) -> u64 {
+        self.turn + u64::from(bytes >= SLOW_COPY_BYTES_MIN)
     }
 
     /// Returns the total work budget for the current turn.

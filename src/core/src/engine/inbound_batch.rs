@@ -60,6 +60,8 @@ impl InboundBatch {
 pub(super) struct InboundFanout {
     /// Encoded message, including its subject but not its queue groups.
     pub(super) record: Vec<u8>,
+    /// Number of the first turn in which the delivery may continue.
+    pub(super) first_turn: u64,
     pub(super) steps: DeliverySteps,
 }
 

@@ -105,7 +105,11 @@ impl Engine {
         let groups = message.groups.iter().collect();
         let steps =
             self.begin_delivery(found, source, &message.publish(), message.to_plain, groups);
-        Box::new(InboundFanout { record, steps })
+        Box::new(InboundFanout {
+            first_turn: self.budget.turn_after_copy(record.len()),
+            record,
+            steps,
+        })
     }
 
     /// Returns the publisher's connection if the message originated on this shard and was forwarded
@@ -129,6 +133,10 @@ impl Engine {
         mut fanout: Box<InboundFanout>,
         work_max: usize,
     ) -> Option<Box<InboundFanout>> {
+        // Without a work limit, the caller needs the whole delivery now.
+        if self.budget.turn() < fanout.first_turn && work_max < usize::MAX {
+            return Some(fanout);
+        }
         let Some(Record::Message(message)) = Record::read(&mut &fanout.record[..], &[]) else {
             debug_assert!(false, "the message was written as a record");
             self.end_delivery(fanout.steps);

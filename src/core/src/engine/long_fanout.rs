@@ -41,9 +41,6 @@ const WIDE_RECEIVERS_MIN: usize = 32;
 /// Memory limit in bytes for the subscriber lists held by multi-turn deliveries. No new delivery
 /// starts while it is exceeded.
 const RECEIVER_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Size in bytes from which copying a message is a step of its own. New memory of this size causes
-/// many page faults.
-const SLOW_COPY_BYTES_MIN: usize = 512 * 1024;
 
 /// Message delivery that is spread over multiple event loop turns.
 #[derive(Debug)]
@@ -59,8 +56,8 @@ struct LongFanout {
     limits: ParseLimits,
     /// Whether another shard has received the message.
     is_received: bool,
-    /// Whether the delivery skips one turn, because copying its message took long.
-    skips_turn: bool,
+    /// Number of the first turn in which the delivery may continue.
+    first_turn: u64,
     steps: DeliverySteps,
     /// Memory used by the subscriber list when the delivery started, in bytes.
     receiver_bytes: usize,
@@ -183,7 +180,7 @@ impl Engine {
             count: 1,
             limits: *limits,
             is_received,
-            skips_turn: op.len() >= SLOW_COPY_BYTES_MIN,
+            first_turn: self.budget.turn_after_copy(op.len()),
             steps,
         });
         if !self.crossing.full.is_empty() {
@@ -328,7 +325,7 @@ impl Engine {
             count,
             limits: *limits,
             is_received: false,
-            skips_turn: false,
+            first_turn: 0,
             steps,
         });
         self.count_received(key, count as u64, (publish.body.len() * count) as u64);
@@ -385,7 +382,7 @@ impl Engine {
         let turn_work = self.budget.total();
         let work_max = turn_work.max(self.budget.spent() + turn_work / FANOUT_BUDGET_DIVISOR);
         while let Some(mut job) = self.long_fanouts.jobs.pop_front() {
-            if mem::take(&mut job.skips_turn) {
+            if self.budget.turn() < job.first_turn {
                 self.long_fanouts.jobs.push_back(job);
                 break;
             }

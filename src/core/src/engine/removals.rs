@@ -12,7 +12,7 @@ use crate::quote::Printable;
 const REMOVAL_BUDGET_DIVISOR: usize = 4;
 /// Maximum work for removals in a turn. They cause many cache misses, so a budget that has grown
 /// during cheaper work would be too large for them.
-const REMOVAL_WORK_MAX: usize = 128 * 1024;
+const REMOVAL_WORK_MAX: usize = 64 * 1024;
 /// Maximum number of subscriptions to remove from one closed connection before moving on to the
 /// next connection.
 const REMOVALS_AT_ONCE: usize = 64;
