@@ -99,7 +99,7 @@ impl ShardIo {
         }
     }
 
-    /// Tells the shard whether the server has more shards than CPUs. Its turns are then shorter.
+    /// Tells the shard whether the server has more shards than CPUs. See the module `pace`.
     pub fn with_shared_cpu(self, shares_cpu: bool) -> Self {
         let pace = Pace::new(shares_cpu);
         ShardIo { pace, ..self }

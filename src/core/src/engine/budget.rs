@@ -97,6 +97,12 @@ impl Budget {
         self.input_max = self.total.min(self.spent + work);
     }
 
+    /// Returns the value of [`spent`](Self::spent) at which the current connection must yield.
+    #[inline]
+    pub(super) fn input_max(&self) -> usize {
+        self.input_max
+    }
+
     /// Lifts the per-connection cap on the work budget.
     #[inline]
     pub(super) fn end_input_limit(&mut self) {

@@ -66,7 +66,7 @@ struct Checkpoint {
 /// Tracks the connections that are waiting for in-flight messages from other shards.
 #[derive(Debug)]
 pub(super) struct Checkpoints {
-    /// Number of fully delivered batches, indexed by sending shard.
+    /// Number of fully delivered batches, including empty ones, indexed by sending shard.
     delivered: Vec<u64>,
     /// Checkpoints that have not been passed, oldest first.
     open: VecDeque<Checkpoint>,
@@ -237,7 +237,7 @@ impl Engine {
             return true;
         }
         self.apply_interest(edge);
-        let is_done = self.receive_until(edge, self.budget.total());
+        let is_done = self.receive_until(edge, self.budget.input_max());
         // A delivery may have closed the connection.
         let Some(connection) = self.connections.find_mut(key).filter(|c| c.is_open()) else {
             return true;

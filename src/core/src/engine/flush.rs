@@ -117,7 +117,7 @@ impl Engine {
             && connection.last_activity == self.now
             && self.now < connection.last_progress + POSTPONED_TIME_MAX;
         if is_postponed {
-            self.writes.push(key, &mut connection.queued);
+            self.writes.postpone(key, &mut connection.queued);
         }
         is_postponed
     }

@@ -16,9 +16,12 @@ impl Engine {
     /// caller stops delivering once the turn's work reaches `work_max`.
     #[inline]
     fn inbound_search_work_max(&self, work_max: usize) -> usize {
-        // If everything must be delivered at once, the rest is practically unlimited.
-        let rest = work_max.saturating_sub(self.budget.spent());
-        rest.max(self.search_work_max())
+        // Without a work limit, the caller needs the result now.
+        if work_max == usize::MAX {
+            work_max
+        } else {
+            self.search_work_max()
+        }
     }
 
     /// Finds the receivers of a message from shard `from`. If the search takes several turns,
@@ -54,7 +57,9 @@ impl Engine {
             return true;
         };
         let rest = work_max.saturating_sub(self.budget.spent());
-        let result = self.interest.continue_search(search, rest);
+        let result = self
+            .interest
+            .continue_search(search, rest.min(self.inbound_search_work_max(work_max)));
         self.charge_interest();
         match result {
             Ok(hint) => self.peer_hints[usize::from(from)] = hint,

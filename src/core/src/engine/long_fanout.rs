@@ -266,12 +266,9 @@ impl Engine {
         }
         let mut fanout = self.fanout(found, key, None);
         let following = fanout.count_long_run(&LastPublish::of(input.op, publish), input.rest);
-        // The delivery of single messages throttles the publisher for a lagging subscriber.
-        let is_run =
-            following > 0 && !fanout.set.has_short_prefixes() && !fanout.has_lagging_receiver();
         let tally = fanout.tally;
         self.count(&tally);
-        if !is_run {
+        if following == 0 {
             return None;
         }
         self.charge_interest();
@@ -374,7 +371,8 @@ impl Engine {
         Flow::Pause
     }
 
-    /// Advances multi-turn deliveries round-robin until the work budget is exhausted.
+    /// Advances multi-turn deliveries round-robin until the work budget is exhausted, or until the
+    /// next delivery is one whose large message was copied in this turn.
     pub(super) fn continue_long_fanouts(&mut self, edge: &mut impl Edge) {
         if self.long_fanouts.is_empty() {
             return;

@@ -130,6 +130,8 @@ impl KeyList {
 pub(super) struct WriteQueue {
     /// Connections to flush at the end of the turn, oldest first.
     dirty: VecDeque<ConnKey>,
+    /// Connections that return to `dirty` before the next end-of-turn flush.
+    postponed: VecDeque<ConnKey>,
     /// Connections with a pending PONG. They are flushed first, so that a large fan-out does not
     /// delay the PONG.
     pub(super) urgent: KeyList,
@@ -147,6 +149,26 @@ impl WriteQueue {
             marks.is_dirty = true;
             self.dirty.push_back(key);
         }
+    }
+
+    /// Queues a connection that was just popped for the next end-of-turn flush.
+    pub(super) fn postpone(&mut self, key: ConnKey, marks: &mut QueueMarks) {
+        marks.is_dirty = true;
+        self.postponed.push_back(key);
+    }
+
+    /// Makes the postponed connections part of the next flush.
+    #[inline]
+    pub(super) fn resume_postponed(&mut self) {
+        if !self.postponed.is_empty() {
+            self.dirty.append(&mut self.postponed);
+        }
+    }
+
+    /// Returns whether connections other than the postponed ones wait for a write.
+    #[inline]
+    pub(super) fn has_dirty(&self) -> bool {
+        !self.dirty.is_empty()
     }
 
     /// Begins the end-of-turn flush, which supersedes any pending early flushes. Returns the number
@@ -173,7 +195,7 @@ impl WriteQueue {
     /// Returns `true` if no connections are queued for the end-of-turn flush.
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.dirty.is_empty()
+        self.dirty.is_empty() && self.postponed.is_empty()
     }
 }
 
@@ -187,7 +209,7 @@ pub(super) fn check_marks<'a>(
     connections: impl Iterator<Item = (ConnKey, &'a QueueMarks)>,
 ) {
     let ready: BTreeSet<_> = ready.new.iter().chain(&ready.backlogged).collect();
-    let dirty: BTreeSet<_> = writes.dirty.iter().collect();
+    let dirty: BTreeSet<_> = writes.dirty.iter().chain(&writes.postponed).collect();
     for (key, marks) in connections {
         assert!(
             !marks.is_ready || ready.contains(&key),

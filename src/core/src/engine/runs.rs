@@ -18,6 +18,7 @@ use super::fanout::{Fanout, Outgoing};
 use crate::client::ChunkPool;
 use crate::client::outbox::SLICES_MAX;
 use crate::interest::{ConnKey, Target};
+use crate::meter::VISIT_WORK;
 use crate::proto::{Publish, Repeat, Run, count_repeats};
 use crate::time::Time;
 
@@ -134,9 +135,18 @@ impl Fanout<'_> {
         if !self.is_local || receivers * direct_work(bytes_max) <= self.limits.turn_work {
             return 0;
         }
-        let count = count_repeats(last.op, last.line_len(), behind, bytes_max / each);
-        let is_worthwhile = count * each >= DIRECT_BYTES_MIN && self.accepts_runs(last.has_headers);
-        if is_worthwhile { count } else { 0 }
+        // A refused run is examined again at each of its messages, so only its start is counted
+        // before the other checks.
+        let count = |max: usize| count_repeats(last.op, last.line_len(), behind, max);
+        let (count_min, count_max) = (DIRECT_BYTES_MIN.div_ceil(each), bytes_max / each);
+        let first = count(count_min.min(count_max));
+        self.tally.meter.charge(first * VISIT_WORK);
+        // The delivery of single messages throttles the publisher for a lagging subscriber.
+        let is_worthwhile = first == count_min
+            && !self.set.has_short_prefixes()
+            && self.accepts_runs(last.has_headers)
+            && !self.has_lagging_receiver();
+        if is_worthwhile { count(count_max) } else { 0 }
     }
 
     /// Returns whether messages can be delivered in bulk, one subscriber at a time.

@@ -122,6 +122,7 @@ impl Engine {
         self.send_delayed(edge);
         let has_ended = self.exchange_stop_reports(edge) && self.long_fanouts.is_empty();
         self.publish(edge);
+        self.writes.resume_postponed();
         self.flush_dirty(edge);
         let is_over = self.is_stop_overdue();
         let is_sending = (self.stopping.as_ref()).is_some_and(|s| s.sending.is_some());

@@ -122,7 +122,7 @@ impl Engine {
                     let has_room = match lane {
                         Lane::Data => {
                             !self.crossing.congested.contains(shard)
-                                && self.crossing.has_room(edge, shard)
+                                && self.crossing.has_room_for_client(edge, shard)
                         }
                         Lane::Interest => {
                             self.interest.outgoing_len() > 0 || edge.room(shard, lane) > 0

@@ -99,6 +99,7 @@ impl Engine {
         if !self.is_mutant(Mutant::WriteFirst) {
             self.publish(edge);
         }
+        self.writes.resume_postponed();
         self.flush_dirty(edge);
         let has_due_timers = self.run_due_timers(edge);
         if self.is_reconfiguring() {
@@ -176,7 +177,7 @@ impl Engine {
         let turn_work = self.budget.total();
         let backlogged = self.ready.backlogged();
         let has_busy = backlogged > 0 || !self.crossing.tickets.is_empty();
-        let may_flush = (has_busy || !self.crossing.unread.is_empty()) && self.writes.is_empty();
+        let may_flush = (has_busy || !self.crossing.unread.is_empty()) && !self.writes.has_dirty();
         let share = if has_busy { 2 } else { 1 };
         while in_bytes < TURN_IN_BYTES / share
             && self.budget.spent() < turn_work / share

@@ -36,6 +36,8 @@ impl SubList {
 }
 
 /// Backing storage for per-subject subscription lists with two or more elements.
+///
+/// A vector that shrinks to one element stays here until its last cursor is closed.
 #[derive(Debug, Default)]
 pub(super) struct SubLists {
     vecs: Arena<Vec<SubId>>,
@@ -172,7 +174,7 @@ impl SubLists {
         members.len()
     }
 
-    /// Panics if the storage is inconsistent or a list has fewer than two members.
+    /// Panics if the storage is inconsistent or an unused vector has not been freed.
     pub(super) fn check_invariants(&self) {
         self.vecs.check_invariants();
         for (list, vec) in self.vecs.iter() {

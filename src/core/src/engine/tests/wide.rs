@@ -278,6 +278,23 @@ fn ping_waits_for_few_expensive_messages_of_another_shard() {
     assert_eq!(got.matches("MSG").count(), 20);
 }
 
+/// The sender refills each slot as soon as it is free, so padding never fits behind its batch.
+#[test]
+fn lane_that_stays_full_holds_few_expensive_messages() {
+    let mut s = Shards::with(2, 8, small_turns());
+    let (publisher, wide) = (s.connect(0, ""), s.connect(1, ""));
+    s.send(wide, subs("foo ", 50));
+    s.test_shard(0).send(publisher.1, publish(5000).repeat(60));
+    while s.test_shard(1).engine.stats().crossed_in < 30 {
+        s.test_shard(1).turn();
+        s.test_shard(0).run_until_idle();
+    }
+    let sent = s.test_shard(0).engine.stats().crossed_out;
+    assert!(sent <= 32, "{sent} messages were sent");
+    s.run_until_idle();
+    assert_eq!(s.received(wide).matches("MSG").count(), 50 * 60);
+}
+
 #[test]
 fn message_from_another_shard_arrives_while_its_subscriptions_change() {
     let mut s = Shards::with(2, 8, small_turns());
