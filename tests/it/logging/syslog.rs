@@ -11,7 +11,7 @@ use super::{
     LOG_TIMEOUT, REOPEN_IGNORED, assert_serves_and_stops, can_mount, in_mount_namespace,
     publish_numbers,
 };
-use crate::support::{Driver, Server, both_drivers, reserve_port};
+use crate::support::{Driver, Server, both_drivers, reserve_port, wait_until};
 
 /// Shell command that mounts a test directory over `/dev` and `/var/run`, hiding the host's syslog
 /// sockets.
@@ -113,7 +113,13 @@ both_drivers! {
         drop((connection, listener));
         server.signal(Signal::USR1);
         server.raw_client().ping();
-        let listener = TcpListener::bind(address).unwrap();
+        // A process that another test is starting can still have a copy of the old listener.
+        let mut listener = None;
+        wait_until(LOG_TIMEOUT, "a free port", || {
+            listener = TcpListener::bind(address).ok();
+            listener.is_some()
+        });
+        let listener = listener.unwrap();
         let mut connection = accept(&listener);
         find_line(&mut connection, REOPEN_IGNORED);
 
