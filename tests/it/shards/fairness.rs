@@ -27,6 +27,10 @@ const CLIENT_THREADS: usize = 16;
 /// Limit for the 99th percentile of the time from a PING to its PONG.
 const PING_P99_MAX: Duration = Duration::from_millis(3);
 
+/// The same limit for a client with a subscription on a server with several shards. Its PONG
+/// follows all messages that are already in the lanes (rule K3), and one of them can take 5 ms.
+const BARRIER_P99_MAX: Duration = Duration::from_millis(60);
+
 /// Publishers that send messages of 128 bytes at full speed to all subscriptions of the readers.
 #[derive(Clone, Copy, Debug)]
 struct Load {
@@ -170,8 +174,15 @@ fn run_pings(code: &str, driver: Driver, cores: usize, load: Load) {
     }
     if is_soak_run() {
         assert_eq!(varz["slow_consumers"], 0, "the load has lost readers");
-        let is_fast = |times: &Times| times.quantile(0.99) <= PING_P99_MAX;
-        assert!(times.iter().all(is_fast), "p99 is above {PING_P99_MAX:?}");
+        for (index, times) in times.iter().enumerate() {
+            let is_barrier = cores > 1 && index >= cores;
+            let limit = if is_barrier {
+                BARRIER_P99_MAX
+            } else {
+                PING_P99_MAX
+            };
+            assert!(times.quantile(0.99) <= limit, "p99 is above {limit:?}");
+        }
     }
 }
 
