@@ -28,7 +28,7 @@
 //!
 //! ```text
 //!   runtime > shard > run_loop > config, driver, handle, lanes > ring, wake >
-//!   error, memory, placement, probe, send_queue, service, spin, sync
+//!   error, memory, placement, probe, send_queue, service, spin, sync, yielding
 //! ```
 //!
 //! - `runtime.rs`, `shard.rs` and `handle.rs`: starting and stopping the threads, and sending
@@ -38,6 +38,7 @@
 //! - `lanes.rs`: the queues between shards ([`Lanes`]), built on the ring buffer in `ring.rs`.
 //! - `run_loop.rs`: the loop in the picture. Both drivers use the same code.
 //! - `spin.rs`: decides whether to wait without sleeping for a short time.
+//! - `yielding.rs`: lets other threads run between the turns of a busy shard.
 //! - `wake.rs`: the protocol for sleeping and waking.
 //! - `driver/`: socket readiness. Only `executor.rs` imports glommio, and only `kernel_ring.rs`
 //!   exchanges addresses with io_uring.

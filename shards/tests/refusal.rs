@@ -92,8 +92,8 @@ fn falls_back_with(shards: usize, expected: &str) {
 }
 
 /// Tests startup when the io_uring probe succeeds but an executor then runs out of file
-/// descriptors. The limit is enough for four shards with epoll (8 descriptors) but not with
-/// io_uring (24).
+/// descriptors. The limit is enough for four shards with epoll (12 descriptors) but not with
+/// io_uring (28).
 fn too_few_descriptors_for_executors() {
     let before = getrlimit(Resource::Nofile);
     let mut limit = before;

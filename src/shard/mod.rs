@@ -487,7 +487,7 @@ impl Service for ShardIo {
     }
 
     fn yield_interval(&self) -> Option<Duration> {
-        Some(self.pace.yield_interval())
+        self.pace.yield_interval()
     }
 
     fn longest_turn(&mut self, took: Duration) {

@@ -35,7 +35,7 @@ const USUAL: Target = Target {
 };
 
 /// Target for shards that share CPUs while clients wait for responses. A PING is answered in half
-/// the time, and a fan-out over all shards loses about a quarter of its rate.
+/// the time, and a fan-out over all shards loses up to a third of its rate.
 const SHORT: Target = Target {
     turn_time: Duration::from_micros(250),
     work_min: 128 * 1024,
@@ -50,8 +50,8 @@ pub(super) struct Pace {
     until: Time,
     /// Whether the server has more shards than CPUs.
     shares_cpu: bool,
-    /// Whether the current turn has the target [`SHORT`].
-    is_short: bool,
+    /// Whether clients with light traffic were active at the start of the current turn.
+    has_quiet_clients: bool,
 }
 
 impl Pace {
@@ -64,13 +64,17 @@ impl Pace {
 
     #[inline]
     fn target(&self) -> Target {
-        if self.is_short { SHORT } else { USUAL }
+        if self.shares_cpu && self.has_quiet_clients {
+            SHORT
+        } else {
+            USUAL
+        }
     }
 
     /// Returns the work budget for a turn that starts at `now`.
     #[inline]
     pub(super) fn begin_turn(&mut self, now: Time, has_quiet_clients: bool) -> usize {
-        self.is_short = self.shares_cpu && has_quiet_clients;
+        self.has_quiet_clients = has_quiet_clients;
         if now < self.until {
             self.work
         } else {
@@ -79,9 +83,12 @@ impl Pace {
     }
 
     /// Returns how long the shard should work before it offers its CPU to other threads.
+    ///
+    /// Returns `None` if no client with light traffic is active, because yielding costs a flood 6 %
+    /// of its rate if the publisher shares the CPU.
     #[inline]
-    pub(super) fn yield_interval(&self) -> Duration {
-        self.target().yield_interval
+    pub(super) fn yield_interval(&self) -> Option<Duration> {
+        self.has_quiet_clients.then(|| self.target().yield_interval)
     }
 
     /// Records the duration of a busy turn that started at `start` with the budget `work`.
@@ -133,11 +140,11 @@ mod tests {
             took.abs_diff(SHORT.turn_time) < SHORT.turn_time / 100,
             "{took:?}"
         );
-        assert_eq!(pace.yield_interval(), SHORT.yield_interval);
+        assert_eq!(pace.yield_interval(), Some(SHORT.yield_interval));
         let work = pace.begin_turn(now, false);
         pace.record(now, work, took);
         assert!(pace.begin_turn(now, false) > work / 5 * 6);
-        assert_eq!(pace.yield_interval(), USUAL.yield_interval);
+        assert_eq!(pace.yield_interval(), None);
     }
 
     #[test]

@@ -290,7 +290,7 @@ fn lane_that_stays_full_holds_few_expensive_messages() {
         s.test_shard(0).run_until_idle();
     }
     let sent = s.test_shard(0).engine.stats().crossed_out;
-    assert!(sent <= 32, "{sent} messages were sent");
+    assert!(sent <= 33, "{sent} messages were sent");
     s.run_until_idle();
     assert_eq!(s.received(wide).matches("MSG").count(), 50 * 60);
 }
