@@ -27,7 +27,7 @@ const CLIENT_THREADS: usize = 16;
 /// Limit for the 99th percentile of the time from a PING to its PONG.
 const PING_P99_MAX: Duration = Duration::from_millis(3);
 
-/// The same limit for a client with a subscription on a server with several shards. Its PONG
+/// Limit for the 99th percentile of a subscriber's PINGs on a server with several shards. Its PONG
 /// follows all messages that are already in the lanes (rule K3), and one of them can take 5 ms.
 const BARRIER_P99_MAX: Duration = Duration::from_millis(60);
 

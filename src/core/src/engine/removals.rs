@@ -10,8 +10,8 @@ use crate::quote::Printable;
 
 /// Fraction (`1 / n`) of the work budget spent on removing the subscriptions of closed connections.
 const REMOVAL_BUDGET_DIVISOR: usize = 4;
-/// Maximum work for removals in a turn. They cause many cache misses, so a budget that has grown
-/// during cheaper work would be too large for them.
+/// Maximum work for removals in a turn with little input. They cause many cache misses, so a budget
+/// that has grown during cheaper work would be too large for them.
 const REMOVAL_WORK_MAX: usize = 64 * 1024;
 /// Maximum number of subscriptions to remove from one closed connection before moving on to the
 /// next connection.
@@ -97,7 +97,9 @@ impl Engine {
     /// hold up the others.
     pub(super) fn remove_some_subscriptions(&mut self, edge: &mut impl Edge) {
         let end_of_share = self.budget.end_of_share(REMOVAL_BUDGET_DIVISOR);
-        let work_max = end_of_share.min(self.budget.spent() + REMOVAL_WORK_MAX);
+        // Removals must keep up with new subscriptions, or the ended ones would accumulate.
+        let work = REMOVAL_WORK_MAX.max(self.part_ends.input / REMOVAL_BUDGET_DIVISOR);
+        let work_max = end_of_share.min(self.budget.spent() + work);
         while let Some((key, id)) = self.removals.expired.pop_front() {
             self.remove_if_expired(key, id);
             if self.budget.spent() >= work_max {

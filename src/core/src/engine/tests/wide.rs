@@ -316,3 +316,15 @@ fn message_from_another_shard_arrives_while_its_subscriptions_change() {
     w.run_until_idle();
     assert_eq!(w.received(wide.1).matches("MSG").count(), 20_000);
 }
+
+#[test]
+fn removals_keep_up_with_new_subscriptions() {
+    let mut w = TestShard::new();
+    let (ended, joining) = (w.connect(), w.connect());
+    w.send(ended, subs("foo ", 900));
+    w.engine
+        .end_at_once(&mut w.sockets, ended, CloseReason::ReadError);
+    w.add_input(joining, subs("foo ", 900));
+    w.turn();
+    assert!(w.engine.removals.is_empty());
+}
