@@ -229,6 +229,18 @@ impl<T> Lanes<T> {
             })
     }
 
+    /// Returns whether `test` is true for one of the visible entries in a queue from shard `from`.
+    ///
+    /// The entries are tested oldest first, and stay in the queue.
+    pub fn any(&self, from: ShardId, lane: usize, mut test: impl FnMut(&T) -> bool) -> bool {
+        let peer = self.peer(from.index());
+        // Load the epoch before the tail, as in `take`.
+        let epoch = peer.epoch.0.load(Ordering::Acquire);
+        let ring = &peer.inbound[lane].ring;
+        (1..=ring.len())
+            .any(|count| ring.has_at_least(count, |e| e.epoch <= epoch && test(&e.item)))
+    }
+
     fn peer(&self, index: usize) -> &Peer<T> {
         self.peers[index].as_ref().expect("no lane to oneself")
     }

@@ -245,7 +245,13 @@ impl<T> Receiver<T> {
     /// Returns whether at most half of the queue's slots contain published entries.
     #[inline]
     pub(crate) fn is_half_empty(&self) -> bool {
-        self.load_tail().wrapping_sub(self.head) <= self.ring.entries / 2
+        self.len() <= self.ring.entries / 2
+    }
+
+    /// Returns the number of published entries in the queue.
+    #[inline]
+    pub(crate) fn len(&self) -> usize {
+        self.load_tail().wrapping_sub(self.head)
     }
 
     fn load_tail(&self) -> usize {

@@ -62,6 +62,18 @@ impl Mesh {
 }
 
 #[test]
+fn visible_entries_can_be_tested_in_place() {
+    let mut w = Mesh::new(2);
+    (1..=3).for_each(|value| w.push(A, B, HALF, value));
+    w.at(A).publish();
+    w.push(A, B, HALF, 4);
+    assert_eq!(w.take(A, B, HALF), Some(1));
+    let found = [1, 2, 3, 4].map(|value| w.at(B).any(A, HALF, |entry| *entry == value));
+    assert_eq!(found, [false, true, true, false]);
+    assert_eq!(w.take(A, B, HALF), Some(2));
+}
+
+#[test]
 fn nothing_is_seen_before_it_is_published_and_then_all_is() {
     let mut w = Mesh::new(3);
     w.push(A, B, HALF, 1);

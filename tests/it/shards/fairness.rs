@@ -27,10 +27,6 @@ const CLIENT_THREADS: usize = 16;
 /// Limit for the 99th percentile of the time from a PING to its PONG.
 const PING_P99_MAX: Duration = Duration::from_millis(3);
 
-/// Limit for the 99th percentile of a subscriber's PINGs on a server with several shards. Its PONG
-/// follows all messages that are already in the lanes (rule K3), and one of them can take 5 ms.
-const BARRIER_P99_MAX: Duration = Duration::from_millis(60);
-
 /// Publishers that send messages of 128 bytes at full speed to all subscriptions of the readers.
 #[derive(Clone, Copy, Debug)]
 struct Load {
@@ -144,7 +140,7 @@ fn probe_for(time: Duration, probe: &mut RawClient) -> Times {
 
 /// Measures the PINGs of two clients on each shard during the load.
 ///
-/// One of them has a subscription, so that its PONG must wait for the messages of other shards.
+/// One of them has a subscription, so that its shard must check the messages of other shards.
 fn run_pings(code: &str, driver: Driver, cores: usize, load: Load) {
     let _alone = heavy();
     let server = start_server(driver, cores);
@@ -174,14 +170,8 @@ fn run_pings(code: &str, driver: Driver, cores: usize, load: Load) {
     }
     if is_soak_run() {
         assert_eq!(varz["slow_consumers"], 0, "the load has lost readers");
-        for (index, times) in times.iter().enumerate() {
-            let is_barrier = cores > 1 && index >= cores;
-            let limit = if is_barrier {
-                BARRIER_P99_MAX
-            } else {
-                PING_P99_MAX
-            };
-            assert!(times.quantile(0.99) <= limit, "p99 is above {limit:?}");
+        for times in &times {
+            assert!(times.quantile(0.99) <= PING_P99_MAX, "{times}");
         }
     }
 }

@@ -88,11 +88,21 @@ impl Lanes {
     }
 
     fn visible(&self, from: usize, to: usize, kind: usize) -> usize {
+        self.visible_batches(from, to, kind).count()
+    }
+
+    /// Returns the batches that the receiver can see, oldest first.
+    pub(crate) fn visible_batches(
+        &self,
+        from: usize,
+        to: usize,
+        kind: usize,
+    ) -> impl Iterator<Item = &[u8]> {
         let entries = &self.rings[self.at(from, to, kind)].entries;
         entries
             .iter()
-            .take_while(|(epoch, _)| *epoch <= self.epochs[from])
-            .count()
+            .take_while(move |(epoch, _)| *epoch <= self.epochs[from])
+            .map(|(_, batch)| &batch[..])
     }
 
     /// Returns how many more batches fit in a cross-shard queue.

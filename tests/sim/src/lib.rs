@@ -59,6 +59,7 @@ use gnatsd_core::engine::Mutant;
 /// rule.
 pub const MUTANTS: &[Mutant] = &[
     Mutant::HastyCheckpoint,
+    Mutant::ShortPreview,
     Mutant::NoCredits,
     Mutant::NotAllOrNothing,
     Mutant::WriteFirst,

@@ -19,6 +19,8 @@ pub(super) struct Budget {
     /// Value of `spent` at which the current connection must yield. Never exceeds `total`.
     input_max: usize,
     written: usize,
+    /// Part of `spent` that was used to look at undelivered messages from other shards.
+    previewed: usize,
 }
 
 impl Budget {
@@ -32,6 +34,7 @@ impl Budget {
             spent: 0,
             input_max: total,
             written: 0,
+            previewed: 0,
         }
     }
 
@@ -80,6 +83,17 @@ impl Budget {
     #[inline]
     pub(super) fn charge(&mut self, work: usize) {
         self.spent += work;
+    }
+
+    /// Charges `work` for looking at undelivered messages from other shards.
+    pub(super) fn charge_preview(&mut self, work: usize) {
+        self.spent += work;
+        self.previewed += work;
+    }
+
+    /// Returns the work that [`charge_preview`](Self::charge_preview) has charged in this turn.
+    pub(super) fn previewed(&self) -> usize {
+        self.previewed
     }
 
     /// Returns the limit on [`spent`](Self::spent) for a phase that starts now and may use

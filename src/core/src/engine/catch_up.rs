@@ -8,23 +8,19 @@
 //! A lane does not tell how many batches are visible. A checkpoint is therefore passed when each
 //! lane has been empty once, or has delivered as many batches as it can hold.
 //!
-//! A client without subscriptions cannot receive these messages, so its PONG does not wait for a
-//! checkpoint. Its next other operation waits instead. A message that the client publishes after
-//! the PONG therefore still arrives after the earlier messages.
+//! A PING does not wait if none of the messages is for its client, see
+//! [`early_pong`](super::early_pong).
 
 use std::collections::VecDeque;
 
 use super::{Edge, Engine, Mutant};
 use crate::interest::ConnKey;
-use crate::proto::{Op, encode};
+use crate::proto::Op;
 use crate::shard_set::ShardSet;
 
 /// Maximum number of pending checkpoints. Once it is reached, the newest checkpoint is pushed back
 /// and reused, so connections waiting on it wait slightly longer.
 const CHECKPOINTS_MAX: usize = 8;
-/// Fraction (`1 / n`) of the work budget that may go to messages from other shards before answering
-/// a PING from a client with no subscriptions.
-const EARLY_PONG_DIVISOR: usize = 8;
 
 /// Whether a connection must wait for in-flight messages from other shards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -174,52 +170,6 @@ impl Engine {
             || self.crossing.others.is_empty()
             || (is_last && matches!(op, Op::Ping) && self.allow_early_pong(edge, key))
             || self.catch_up(edge, key, CatchUp::Done)
-    }
-
-    /// Returns whether a client's PING can be answered immediately because it has no subscriptions.
-    ///
-    /// If so, only a small share of the budget is spent on in-flight messages from other shards
-    /// first.
-    fn allow_early_pong(&mut self, edge: &mut impl Edge, key: ConnKey) -> bool {
-        if !self
-            .connections
-            .find(key)
-            .is_some_and(|c| c.subs.is_empty())
-        {
-            return false;
-        }
-        self.apply_interest(edge);
-        let is_done = self.receive_until(edge, self.budget.total() / EARLY_PONG_DIVISOR);
-        if let Some(connection) = self.connections.find_mut(key) {
-            connection.had_early_pong = !is_done;
-        }
-        true
-    }
-
-    /// Delivers the messages from other shards that were still in flight when the client's last
-    /// PING was answered.
-    ///
-    /// Returns `true` if `input` can be processed now; otherwise buffers it in the connection.
-    #[cold]
-    pub(super) fn catch_up_after_early_pong(
-        &mut self,
-        edge: &mut impl Edge,
-        key: ConnKey,
-        input: &[u8],
-    ) -> bool {
-        if input == encode::PING {
-            return true;
-        }
-        let is_done = self.catch_up(edge, key, CatchUp::Done);
-        let Some(connection) = self.connections.find_mut(key).filter(|c| c.is_open()) else {
-            return false;
-        };
-        connection.had_early_pong = false;
-        if !is_done {
-            connection.has_backlog = true;
-            self.input.hold(&mut connection.input, input);
-        }
-        is_done
     }
 
     /// Delivers the messages that other shards sent before the connection's last read.

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use super::delivery_progress::DeliverySteps;
+use super::records::{Groups, Message};
 use crate::interest::{ConnKey, SearchId};
 use crate::proto::Run;
 
@@ -58,11 +59,39 @@ impl InboundBatch {
 /// Message from another shard that is delivered over several turns.
 #[derive(Debug)]
 pub(super) struct InboundFanout {
-    /// Encoded message, including its subject but not its queue groups.
-    pub(super) record: Vec<u8>,
-    /// Number of the first turn in which the delivery may continue.
-    pub(super) first_turn: u64,
+    /// The message without its queue groups, subject and tail. The last two stay in the batch.
+    head: Message<'static>,
+    /// Range of the message's tail in its batch.
+    tail: Range<usize>,
     pub(super) steps: DeliverySteps,
+}
+
+impl InboundFanout {
+    /// Stores the position of `message`, which must have been read from `batch`.
+    pub(super) fn new(batch: &[u8], message: &Message<'_>, steps: DeliverySteps) -> Self {
+        let start = message.tail.as_ptr().addr() - batch.as_ptr().addr();
+        InboundFanout {
+            head: Message {
+                is_same_subject: false,
+                groups: Groups::default(),
+                subject: &[],
+                tail: &[],
+                ..*message
+            },
+            tail: start..start + message.tail.len(),
+            steps,
+        }
+    }
+
+    /// Returns the message without its queue groups. `subject` is the range of its subject in
+    /// `batch`.
+    pub(super) fn message<'a>(&self, batch: &'a [u8], subject: &Range<usize>) -> Message<'a> {
+        Message {
+            subject: &batch[subject.clone()],
+            tail: &batch[self.tail.clone()],
+            ..self.head
+        }
+    }
 }
 
 /// Undelivered part of a [`Run`], as offsets into its batch.

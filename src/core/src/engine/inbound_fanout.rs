@@ -7,9 +7,10 @@
 
 use super::delivery_progress::Source;
 use super::inbound_batch::{InboundBatch, InboundFanout};
-use super::records::{Groups, Message, Origin, Record};
+use super::records::{Message, Origin};
 use super::{Edge, Engine};
 use crate::interest::{ConnKey, MatchRef, SearchId};
+use crate::meter::SKIP_WORK;
 
 impl Engine {
     /// Returns the work limit for looking up the subscribers of a message from another shard. The
@@ -83,22 +84,16 @@ impl Engine {
         self.needs_steps(found, receivers, message.tail.len(), work_left)
     }
 
-    /// Starts a multi-turn delivery of a message from another shard.
+    /// Starts a multi-turn delivery of a message in a `batch` from another shard.
     #[cold]
     pub(super) fn start_inbound_fanout(
         &mut self,
         found: MatchRef,
         origin: Origin,
+        batch: &[u8],
         message: &Message<'_>,
     ) -> Box<InboundFanout> {
-        let mut record = Vec::new();
-        Message {
-            is_same_subject: false,
-            groups: Groups::default(),
-            ..*message
-        }
-        .write(&mut record);
-        self.budget.charge(record.len());
+        self.budget.charge(message.groups.iter().len() * SKIP_WORK);
         self.stats.crossed_in += 1;
         let own_publisher = self.own_publisher(message);
         let source = Source {
@@ -110,11 +105,7 @@ impl Engine {
         let groups = message.groups.iter().collect();
         let steps =
             self.begin_delivery(found, source, &message.publish(), message.to_plain, groups);
-        Box::new(InboundFanout {
-            first_turn: self.budget.turn_after_copy(record.len()),
-            record,
-            steps,
-        })
+        Box::new(InboundFanout::new(batch, message, steps))
     }
 
     /// Returns the publisher's connection if the message originated on this shard and was forwarded
@@ -138,15 +129,7 @@ impl Engine {
         mut fanout: Box<InboundFanout>,
         work_max: usize,
     ) -> Option<Box<InboundFanout>> {
-        // Without a work limit, the caller needs the whole delivery now.
-        if self.budget.turn() < fanout.first_turn && work_max < usize::MAX {
-            return Some(fanout);
-        }
-        let Some(Record::Message(message)) = Record::read(&mut &fanout.record[..], &[]) else {
-            debug_assert!(false, "the message was written as a record");
-            self.end_delivery(fanout.steps);
-            return None;
-        };
+        let message = fanout.message(&inbound.bytes, &inbound.subject);
         let steps = &mut fanout.steps;
         let publish = message.publish();
         let is_done = self.continue_delivery(edge, steps, &publish, None, work_max);

@@ -26,6 +26,7 @@ mod delayed;
 mod deliver;
 mod delivery_progress;
 mod delivery_steps;
+mod early_pong;
 mod edge;
 mod fanout;
 mod flow;

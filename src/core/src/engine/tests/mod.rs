@@ -7,6 +7,7 @@ mod announced;
 mod budgets;
 mod conversations;
 mod delivery;
+mod early_pong;
 mod ends;
 mod flush;
 mod forwarding;
