@@ -9,6 +9,9 @@ use std::mem;
 
 use crate::interest::ConnKey;
 
+/// Maximum number of connections with new input that overtake a queue of others in one turn.
+const OVERTAKING_MAX: usize = 4;
+
 /// Per-connection flags that record which queues contain the connection.
 #[derive(Debug, Default)]
 pub(crate) struct QueueMarks {
@@ -44,6 +47,8 @@ pub(super) struct ReadyQueue {
     new: VecDeque<ConnKey>,
     /// Connections that still have input after being served. They are served round-robin.
     backlogged: VecDeque<ConnKey>,
+    /// Number of connections that must leave `new` before any may overtake the others again.
+    pops_until_overtaking: usize,
 }
 
 impl ReadyQueue {
@@ -67,7 +72,23 @@ impl ReadyQueue {
     /// [`QueueMarks::leave_ready`].
     #[inline]
     pub(super) fn pop_new(&mut self) -> Option<ConnKey> {
+        self.pops_until_overtaking = self.pops_until_overtaking.saturating_sub(1);
         self.new.pop_front()
+    }
+
+    /// Lets the last few connections with new input overtake the first `waiting` ones, which are
+    /// left over from earlier turns.
+    ///
+    /// Thousands of clients may send at the same moment, and serving them takes many turns. A
+    /// client that sends a little later does not wait for all of them. The overtaken connections
+    /// keep at least half of the places.
+    #[cold]
+    pub(super) fn overtake(&mut self, waiting: usize) {
+        if self.pops_until_overtaking == 0 {
+            let count = (self.new.len() - waiting).min(OVERTAKING_MAX);
+            self.new.rotate_right(count);
+            self.pops_until_overtaking = 2 * count;
+        }
     }
 
     /// Pops the next connection with an input backlog. The caller must then call
@@ -82,6 +103,12 @@ impl ReadyQueue {
     pub(super) fn take_all(&mut self) -> VecDeque<ConnKey> {
         self.backlogged.append(&mut self.new);
         mem::take(&mut self.backlogged)
+    }
+
+    /// Returns the number of connections with new input.
+    #[inline]
+    pub(super) fn with_new_input(&self) -> usize {
+        self.new.len()
     }
 
     /// Returns the number of connections with a backlog.

@@ -73,8 +73,12 @@ impl Engine {
         self.now = now;
         self.budget
             .begin_turn(work_max.min(self.config.limits.turn_work));
+        let waiting = self.ready.with_new_input();
         for ready in ready {
             self.handle_readiness(*ready);
+        }
+        if waiting > 0 {
+            self.ready.overtake(waiting);
         }
         self.poll_config(edge, self.now);
         if self.is_stopping() {

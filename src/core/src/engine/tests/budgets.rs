@@ -366,6 +366,29 @@ fn pings_of_many_clients_are_answered_over_turns() {
 
 /// A previously idle client is served before clients with an input backlog.
 #[test]
+fn later_client_does_not_wait_for_a_crowd_and_the_crowd_is_served() {
+    let mut w = TestShard::with(Limits {
+        turn_work: 128 * 1024,
+        ..Limits::default()
+    });
+    let crowd: Vec<ConnKey> = (0..500).map(|_| w.connect()).collect();
+    let later: Vec<ConnKey> = (0..20).map(|_| w.connect()).collect();
+    crowd.iter().for_each(|&key| w.add_input(key, "PING\r\n"));
+    w.turn();
+    w.add_input(later[0], "PING\r\n");
+    w.turn();
+    assert_eq!(w.received(later[0]), "PONG\r\n");
+    assert_eq!(w.received(crowd[100]), "");
+
+    // More clients keep arriving than a turn can serve.
+    for _ in 0..150 {
+        later.iter().for_each(|&key| w.add_input(key, "PING\r\n"));
+        w.turn();
+    }
+    assert!(crowd.iter().all(|&key| w.received(key) == "PONG\r\n"));
+}
+
+#[test]
 fn new_input_is_handled_before_backlogs() {
     let mut w = TestShard::new();
     let (other, reader) = (w.connect(), w.connect());
