@@ -14,7 +14,8 @@ use std::mem;
 use bytes::Bytes;
 
 use super::delivery_progress::{DeliverySteps, Source};
-use super::fanout::{Fanout, Outgoing, Reencoded, pick_other_member, write_tail};
+use super::fanout::{Fanout, Outgoing, Reencoded, write_tail};
+use super::group_choice::pick_member;
 use super::{Edge, Engine, Mutant, runs};
 use crate::interest::{MatchHint, MatchRef, Target};
 use crate::meter::{CHOICE_WORK, Meter, SKIP_WORK, count_steps};
@@ -320,18 +321,15 @@ impl Engine {
     }
 
     /// Returns the next member of a queue group to try. The first one is chosen at random. Returns
-    /// `None` if the group has no member on this shard.
+    /// `None` if the group has no member on this shard that may receive the message.
     fn next_member(&mut self, steps: &mut DeliverySteps, name_hash: u64) -> Option<Target> {
         let group = steps.receivers.set().group_with_hash(name_hash)?;
         let count = group.members.len();
         if steps.untried.is_empty() {
             let mut meter = Meter::default();
-            let first = match steps.source.no_echo_to {
-                Some(own) => pick_other_member(group, own, &mut self.rng, &mut meter),
-                None => self.rng.below(count),
-            };
+            let first = pick_member(group, 0, steps.source.no_echo_to, &mut self.rng, &mut meter);
             self.budget.charge(CHOICE_WORK + meter.work());
-            steps.untried = first..first + count;
+            steps.untried = first.map_or(0..0, |first| first..first + count);
         }
         steps.untried.next().map(|at| group.members[at % count])
     }

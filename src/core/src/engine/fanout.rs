@@ -1,6 +1,6 @@
 //! Copies messages into the outboxes of their receivers and into the batches for other shards. This
-//! is step 6 (enqueue) of the PUB path. For each queue group, this module also chooses the member
-//! that receives the message.
+//! is step 6 (enqueue) of the PUB path. [`group_choice`](super::group_choice) chooses the member of
+//! each queue group.
 
 use super::amounts::{RUN_BYTES_MAX, early_flush_bytes};
 use super::connection::{Connection, Connections};
@@ -8,14 +8,13 @@ use super::crossing::ShardTraffic;
 use super::input_buffers::InputBuffers;
 use super::overload::lag_bytes;
 use super::queues::WriteQueue;
-use super::records::Message;
+use super::records::{Groups, Message};
 use super::{Deferred, Engine, Limits, Mutant};
 use crate::client::ChunkPool;
-use crate::interest::{ConnKey, Group, MatchRef, MatchSet, Subs, Target};
-use crate::meter::{CHOICE_WORK, DELIVERY_WORK, Meter, SKIP_WORK, VISIT_WORK, count_steps};
+use crate::interest::{ConnKey, MatchRef, MatchSet, Subs, Target};
+use crate::meter::{CHOICE_WORK, DELIVERY_WORK, Meter, VISIT_WORK};
 use crate::proto::{Publish, encode};
 use crate::rng::Rng;
-use crate::shard_set::ShardSet;
 use crate::time::Time;
 
 /// Form in which a message is delivered to its receivers.
@@ -64,14 +63,14 @@ pub(super) struct Fanout<'a> {
     /// Connection key of the publisher on its own shard.
     pub(super) publisher: ConnKey,
     /// Publisher that must not receive its own messages.
-    no_echo_to: Option<ConnKey>,
+    pub(super) no_echo_to: Option<ConnKey>,
     /// Whether to send the publisher a "no responders" status if the message reaches no subscriber.
     pub(super) wants_no_responders: bool,
     /// Whether the message grants reply permission to subscribers on other shards.
     pub(super) permits_reply: bool,
     /// Whether queue groups ignore the publisher's own subscriptions when its `echo` option is off.
     /// Always true except in simulations.
-    excludes_own_members: bool,
+    pub(super) excludes_own_members: bool,
     /// Whether `max_pending` is ignored for single copies. Always false except in simulations.
     skips_limit: bool,
     pub(super) now: Time,
@@ -245,28 +244,6 @@ impl Fanout<'_> {
         }
     }
 
-    /// Delivers a message to a random local member of a queue group. Members that cannot receive it
-    /// are skipped. Returns `false` if no member can.
-    #[inline(never)]
-    pub(super) fn send_to_member(&mut self, group: &Group, outgoing: &mut Outgoing<'_>) -> bool {
-        let start = match self.no_echo_to {
-            None => self.rng.below(group.members.len()),
-            Some(own) => pick_other_member(group, own, self.rng, &mut self.tally.meter),
-        };
-        let members = &group.members;
-        let mut at = start;
-        self.tally.meter.charge(CHOICE_WORK);
-        for _ in 0..members.len() {
-            if self.enqueue_with_subject(&members[at], outgoing) {
-                return true;
-            }
-            count_steps(1);
-            self.tally.meter.charge(SKIP_WORK);
-            at = if at + 1 < members.len() { at + 1 } else { 0 };
-        }
-        false
-    }
-
     /// Delivers a message to queue groups on all shards and to subscriptions on other shards. Each
     /// other shard gets it at most once. `copies_before` is the number of copies that were
     /// delivered before this message.
@@ -294,11 +271,10 @@ impl Fanout<'_> {
             self.is_batch_full |= !self.crossing.full.is_empty();
             return;
         }
-        self.crossing.group_choices.clear();
         self.tally.meter.charge(set.groups.len() * CHOICE_WORK);
-        for (at, group) in (0..).zip(set.groups.walk(&mut self.tally.meter)) {
+        for group in set.groups.walk(&mut self.tally.meter) {
             if let Some(shard) = self.choose_member(group, outgoing) {
-                self.crossing.group_choices.push((shard, at));
+                self.crossing.choose(shard, group.name_hash);
                 shards.insert(shard);
             }
         }
@@ -309,35 +285,6 @@ impl Fanout<'_> {
         for shard in shards.iter() {
             self.push_to_shard(shard, outgoing, wants_no_responders);
         }
-    }
-
-    /// Chooses a random queue group member on any shard. Delivers the message if the member is
-    /// local, and otherwise returns its shard.
-    fn choose_member(&mut self, group: &Group, outgoing: &mut Outgoing<'_>) -> Option<u16> {
-        let own = match self.no_echo_to {
-            Some(own) if self.excludes_own_members => {
-                let members = group.members.walk(&mut self.tally.meter);
-                members.iter().filter(|m| m.conn == own).count()
-            }
-            _ => 0,
-        };
-        let here = group.members.len() - own;
-        let elsewhere = group.remote_weight as usize;
-        let pick = self.rng.below(here + elsewhere);
-        let pick = if pick < here {
-            if self.deferred.defers_groups {
-                self.deferred.groups.push(group.name_hash);
-                return None;
-            }
-            if self.send_to_member(group, outgoing) {
-                return None;
-            }
-            self.rng.below(elsewhere)
-        } else {
-            pick - here
-        };
-        self.tally.meter.charge(group.remote.len() * VISIT_WORK);
-        group.pick_remote(pick, ShardSet::NONE)
     }
 
     /// Appends a message to the batch for another shard.
@@ -359,15 +306,6 @@ impl Fanout<'_> {
                 }
             }
         };
-        let mut list = std::mem::take(&mut self.crossing.list);
-        list.clear();
-        let meter = &mut self.tally.meter;
-        meter.charge(self.crossing.group_choices.len() * VISIT_WORK);
-        for &(picked, at) in &self.crossing.group_choices {
-            if picked == shard {
-                list.push(self.set.groups[at as usize].name_hash);
-            }
-        }
         let message = Message {
             to_plain: self.set.plain_shards().contains(shard),
             is_same_subject: false,
@@ -376,16 +314,15 @@ impl Fanout<'_> {
             permits_reply: self.permits_reply,
             rechosen: None,
             headers_len,
-            groups: list.groups(),
+            groups: Groups::default(),
             subject: self.set.subject(),
             tail,
             body_len,
         };
-        let work = self.crossing.push_message(shard, self.publisher, &message);
+        let work = self.crossing.push_chosen(shard, self.publisher, &message);
         self.tally.meter.charge(work);
         self.tally.crossed += 1;
         self.is_batch_full |= self.crossing.full.contains(shard);
-        self.crossing.list = list;
     }
 
     /// Calls `send` with a message that must be re-encoded for some receivers. The message is
@@ -554,22 +491,6 @@ impl Reencoded<'_> {
         }
         self.plain
     }
-}
-
-/// Picks a queue group member uniformly at random, excluding those on connection `own`, and returns
-/// its index.
-pub(super) fn pick_other_member(
-    group: &Group,
-    own: ConnKey,
-    rng: &mut Rng,
-    meter: &mut Meter,
-) -> usize {
-    let mut others = (0..)
-        .zip(group.members.walk(meter))
-        .filter(|(_, member)| member.conn != own);
-    let pick = rng.below(others.clone().count());
-    meter.charge(group.members.len() * VISIT_WORK);
-    others.nth(pick).map_or(0, |(at, _)| at)
 }
 
 /// Returns whether the connection has recently accepted data.

@@ -31,6 +31,7 @@ mod edge;
 mod fanout;
 mod flow;
 mod flush;
+mod group_choice;
 #[cfg(feature = "mutants")]
 pub mod held;
 mod inbound;

@@ -6,10 +6,9 @@
 
 use std::sync::Arc;
 
-use hashbrown::HashTable;
-
 use super::filters::Filters;
 use super::hash::{Hashes, fold, spread};
+use super::split_table::{Hashed, SplitTable};
 use super::subs::{ConnKey, Holder, Sub, SubId, Subs};
 use crate::bytes::bytes_equal;
 use crate::meter::{
@@ -36,8 +35,6 @@ const GROUPS_SEARCHED_MAX: usize = 8;
 const SPARE_LISTS_MAX: usize = 64;
 /// Maximum capacity of a queue group member list that is kept for reuse.
 const SPARE_LIST_CAPACITY_MAX: usize = 64;
-/// Maximum capacity of a queue group index that is kept for reuse.
-const SPARE_INDEX_CAPACITY_MAX: usize = 4096;
 
 /// Local subscription to which a message is delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +60,8 @@ pub struct Group {
     pub remote: Vec<RemoteMembers>,
     /// Total number of queue group members on other shards.
     pub remote_weight: u32,
+    /// Shard of all members in `remote`, if there is exactly one such shard.
+    only_remote_shard: Option<u16>,
     /// Keyed hash of the queue group's name. It is the same on all shards of a server.
     pub name_hash: u64,
 }
@@ -81,13 +80,22 @@ impl Group {
         fold(self.name_hash) | 1
     }
 
-    /// Recomputes the total number of members on other shards.
+    /// Returns the other shard with members of the queue group, if there is exactly one. This
+    /// avoids the cache miss of reading `remote`.
+    #[inline]
+    pub(crate) fn only_remote_shard(&self) -> Option<u16> {
+        self.only_remote_shard
+    }
+
+    /// Recomputes the fields that are derived from `remote`.
     ///
     /// # Cost
     /// Linear in the length of `remote`. The caller charges for this.
-    fn update_remote_weight(&mut self) {
+    fn update_remote(&mut self) {
         let weights = self.remote.iter().map(|remote| remote.weight);
         self.remote_weight = weights.fold(0, u32::saturating_add);
+        let first = self.remote.first().map(|remote| remote.shard);
+        self.only_remote_shard = first.filter(|&s| self.remote.iter().all(|r| r.shard == s));
     }
 
     /// Returns the shard (thread) hosting the remote group member at zero-based index `pick`,
@@ -132,7 +140,7 @@ struct GroupKey {
     at: u32,
 }
 
-impl GroupKey {
+impl Hashed for GroupKey {
     fn hash(&self) -> u64 {
         spread(self.queue_hash)
     }
@@ -145,8 +153,8 @@ pub struct MatchSet {
     pub plain: MeteredVec<Target>,
     /// Matching queue groups. Each is non-empty and has a unique name.
     pub groups: MeteredVec<Group>,
-    /// Index of `groups` by name. Empty until there are more than [`GROUPS_SEARCHED_MAX`].
-    group_index: HashTable<GroupKey>,
+    /// Index of `groups` by name. `None` until there are more than [`GROUPS_SEARCHED_MAX`].
+    group_index: Option<Box<SplitTable<GroupKey>>>,
     /// The subscription table's hash functions, or `None` until this result is first built.
     hashes: Option<Hashes>,
     /// Buffer holding each receiver's protocol line prefix.
@@ -212,6 +220,8 @@ impl<'a> Receiver<'a> {
 #[derive(Debug, Default)]
 pub(super) struct BuildBuffers {
     lists: Vec<MeteredVec<Target>>,
+    /// Empty queue group index.
+    index: Option<Box<SplitTable<GroupKey>>>,
 }
 
 impl MatchSet {
@@ -283,11 +293,11 @@ impl MatchSet {
     pub fn group_position(&self, name_hash: u64) -> Option<usize> {
         let queue_hash = fold(name_hash) | 1;
         let is_it = |group: &Group| group.name_hash == name_hash;
-        if self.group_index.is_empty() {
+        let Some(index) = &self.group_index else {
             return (0..self.groups.len()).find(|&at| is_it(&self.groups[at]));
-        }
+        };
         let is_there = |key: &GroupKey| is_it(&self.groups[key.at as usize]);
-        let found = self.group_index.find(spread(queue_hash), is_there);
+        let found = index.find(spread(queue_hash), is_there);
         found.map(|key| key.at as usize)
     }
 
@@ -383,7 +393,7 @@ impl MatchSet {
         (self.plain.capacity() + self.members as usize + self.remote_patterns.capacity())
             * size_of::<Target>()
             + self.groups.capacity() * size_of::<Group>()
-            + self.group_index.allocation_size()
+            + self.group_index.as_ref().map_or(0, |index| index.bytes())
             + self.text.capacity()
     }
 
@@ -413,10 +423,9 @@ impl MatchSet {
             }
         }
         self.groups.clear();
-        if self.group_index.capacity() > SPARE_INDEX_CAPACITY_MAX {
-            self.group_index = HashTable::new();
-        } else if !self.group_index.is_empty() {
-            self.group_index.clear();
+        if let Some(mut index) = self.group_index.take() {
+            index.clear();
+            buffers.index = Some(index);
         }
         if self.hashes.is_none() {
             self.hashes = Some(hashes.clone());
@@ -497,15 +506,15 @@ impl MatchSet {
         self.add_group(receiver, members);
         let added = self.groups.len() - 1;
         let indexed = match self.groups.len() {
-            _ if !self.group_index.is_empty() => added,
+            _ if self.group_index.is_some() => added,
             0..=GROUPS_SEARCHED_MAX => return added,
             _ => 0,
         };
+        let spare = || buffers.index.take().unwrap_or_default();
+        let index = self.group_index.get_or_insert_with(spare);
         for at in indexed as u32..self.groups.len() as u32 {
             let queue_hash = self.groups[at as usize].queue_hash();
-            let key = GroupKey { queue_hash, at };
-            self.group_index
-                .insert_unique(key.hash(), key, GroupKey::hash);
+            index.insert(GroupKey { queue_hash, at });
         }
         added
     }
@@ -514,18 +523,10 @@ impl MatchSet {
     fn remove_group(&mut self, at: usize) {
         let (removed, last) = (at as u32, self.groups.len() as u32 - 1);
         let hash_of = |at: u32| spread(self.groups[at as usize].queue_hash());
-        if !self.group_index.is_empty() {
-            if let Ok(entry) = self
-                .group_index
-                .find_entry(hash_of(removed), |key| key.at == removed)
-            {
-                entry.remove();
-            }
+        if let Some(index) = &mut self.group_index {
+            index.remove(hash_of(removed), |key| key.at == removed);
             // The last group takes the place of the removed one.
-            if let Some(moved) = self
-                .group_index
-                .find_mut(hash_of(last), |key| key.at == last)
-            {
+            if let Some(moved) = index.find_mut(hash_of(last), |key| key.at == last) {
                 moved.at = removed;
             }
         }
@@ -542,6 +543,8 @@ impl MatchSet {
     /// Adds queue group members on another shard (thread) to the group with index `at`.
     fn add_members(&mut self, at: usize, members: RemoteMembers) {
         let group = &mut self.groups[at];
+        let is_only = group.remote.is_empty() || group.only_remote_shard == Some(members.shard);
+        group.only_remote_shard = is_only.then_some(members.shard);
         group.remote.push(members);
         group.remote_weight = group.remote_weight.saturating_add(members.weight);
         self.members += 1;
@@ -564,7 +567,7 @@ impl MatchSet {
             return;
         };
         group.remote.swap_remove(place);
-        group.update_remote_weight();
+        group.update_remote();
         self.members -= 1;
         if group.members.is_empty() && group.remote.is_empty() {
             self.remove_group(at);
@@ -616,7 +619,7 @@ impl MatchSet {
             self.members -= count(group);
             group.members.retain(meter, &mut is_target_kept);
             group.remote.retain(|remote| is_kept(remote.sub));
-            group.update_remote_weight();
+            group.update_remote();
             self.members += count(group);
             if group.members.is_empty() && group.remote.is_empty() {
                 self.remove_group(at);
@@ -668,6 +671,7 @@ impl MatchSet {
             members,
             remote: Vec::new(),
             remote_weight: 0,
+            only_remote_shard: None,
             name_hash: hashes.map_or(0, |hashes| hashes.text(receiver.queue)),
         });
     }
@@ -682,9 +686,6 @@ impl MatchSet {
         }
         if self.groups.capacity() > 2 * self.groups.len() + 4 {
             self.groups.shrink_to_fit();
-        }
-        if self.group_index.capacity() > 4 * self.groups.len() + 16 {
-            self.group_index.shrink_to_fit(GroupKey::hash);
         }
         for group in self.groups.walk_mut(meter) {
             if group.members.capacity() > 2 * group.members.len() + 4 {
@@ -729,8 +730,13 @@ impl MatchSet {
                 Some(std::ptr::from_ref(group)),
                 "a group is not found by its name"
             );
-            let weight: u32 = group.remote.iter().map(|remote| remote.weight).sum();
-            assert_eq!(weight, group.remote_weight, "weight of a group");
+            let mut updated = group.clone();
+            updated.update_remote();
+            assert_eq!(
+                (updated.remote_weight, updated.only_remote_shard),
+                (group.remote_weight, group.only_remote_shard),
+                "remote members of a group"
+            );
             all.extend(
                 group
                     .members

@@ -49,7 +49,7 @@ pub(super) struct Position {
 
 /// Hash table made of many small sub-tables, called *parts*. It grows and shrinks one part at a
 /// time.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct SplitTable<T> {
     parts: Vec<HashTable<T>>,
     /// Mask for the hash bits that select a sub-table. The masked value may refer to a sub-table
@@ -80,6 +80,15 @@ impl<T> SplitTable<T> {
     /// Returns the number of entries in the table.
     pub(super) fn len(&self) -> usize {
         self.len
+    }
+
+    /// Removes all entries. Only a small table keeps its memory.
+    pub(super) fn clear(&mut self) {
+        if self.parts.len() > 1 || self.parts[0].capacity() > CAPACITY_KEPT {
+            *self = Self::default();
+        }
+        self.parts[0].clear();
+        self.len = 0;
     }
 
     /// Iterates over all entries. The order is determined by their hashes and the history of

@@ -107,7 +107,6 @@ impl Engine {
             ShardSet::NONE
         };
         let mut shards = plain;
-        let mut choices: Vec<(u16, u64)> = Vec::new();
         for queue in queues {
             // A group without members on this server is ignored. Passing the message on to another
             // server could deliver it twice.
@@ -117,7 +116,7 @@ impl Engine {
             let pick = self.rng.below(group.remote_weight as usize);
             if let Some(shard) = group.pick_remote(pick, ShardSet::NONE) {
                 shards.insert(shard);
-                choices.push((shard, group.name_hash));
+                self.crossing.choose(shard, group.name_hash);
             }
         }
         let written;
@@ -129,21 +128,14 @@ impl Engine {
             }
         };
         for shard in shards.iter() {
-            let mut list = std::mem::take(&mut self.crossing.list);
-            list.clear();
-            for &(_, name_hash) in choices.iter().filter(|(chosen, _)| *chosen == shard) {
-                list.push(name_hash);
-            }
             let record = Message {
                 to_plain: plain.contains(shard),
                 headers_len: message.headers_len,
-                groups: list.groups(),
                 ..Message::plain(message.subject, tail, message.body.len())
             };
             self.budget
-                .charge(self.crossing.push_message(shard, key, &record));
+                .charge(self.crossing.push_chosen(shard, key, &record));
             self.stats.crossed_out += 1;
-            self.crossing.list = list;
         }
     }
 }
