@@ -17,6 +17,22 @@ pub fn set_mmap_threshold(bytes: usize) {
     let _ = bytes;
 }
 
+/// Makes the allocator merge small blocks with their free neighbours as soon as they are freed.
+///
+/// By default, glibc collects such blocks without a limit and merges all of them in a later call.
+/// That call takes milliseconds if many blocks were freed. The small cache of each thread is not
+/// affected.
+///
+/// Call this before spawning threads. It is a no-op with other C libraries.
+pub fn merge_freed_blocks_early() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: `mallopt` sets a number in the allocator. It takes no pointer, and the parameter is
+    // valid.
+    unsafe {
+        libc::mallopt(libc::M_MXFAST, 0);
+    }
+}
+
 /// Returns the allocator's unused memory to the operating system.
 ///
 /// glibc otherwise holds on to memory freed in small blocks. Releasing a large amount takes a few
@@ -57,6 +73,17 @@ mod tests {
         // memory, too.
         assert!(with_all > before + 8192, "{before} to {with_all}");
         assert!(with_some < with_all - 8192, "{with_all} to {with_some}");
+    }
+
+    #[test]
+    fn small_blocks_do_not_wait_to_be_merged() {
+        merge_freed_blocks_early();
+        let mut blocks: Vec<Vec<u8>> = (0..100_000).map(|_| vec![1; 32]).collect();
+        std::hint::black_box(&mut blocks).clear();
+        // SAFETY: `mallinfo` takes the allocator's own locks and only reads its state.
+        let waiting = unsafe { libc::mallinfo() }.smblks;
+        // Other tests may have freed blocks before the setting was changed.
+        assert!(waiting < 50_000, "{waiting}");
     }
 
     #[test]
