@@ -453,12 +453,12 @@ impl Service for ShardIo {
         for line in self.engine.poll_log() {
             write_log(&line);
         }
-        if let Some(work) = self.engine.used_budget() {
+        if let Some(budget) = self.engine.used_budget() {
             let took = io
                 .now()
                 .elapsed()
                 .saturating_sub(self.turn_cause.time_outside_engine());
-            self.pace.record(now, work, took);
+            self.pace.record(now, budget, took);
         }
         // The log line about the end of a reload follows all others of it.
         if !self.engine.is_reconfiguring() {

@@ -12,10 +12,17 @@
 
 use std::time::Duration;
 
+use gnatsd_core::engine::UsedBudget;
 use gnatsd_core::time::Time;
 
 /// Time without a busy turn after which the work budget resets to its initial value.
 const QUIET_TIME: Duration = Duration::from_millis(20);
+
+/// Largest factor by which the work budget grows in one turn. It is small, so that a few cheap turns
+/// do not undo the effect of an expensive one.
+const GROWTH_MAX: f64 = 1.0625;
+/// Largest multiple of the intended duration that the whole budget may take at the measured speed.
+const FULL_TURN_MAX: f64 = 1.5;
 
 /// Target for the length of busy turns.
 #[derive(Clone, Copy, Debug)]
@@ -91,14 +98,15 @@ impl Pace {
         self.has_quiet_clients.then(|| self.target().yield_interval)
     }
 
-    /// Records the duration of a busy turn that started at `start` with the budget `work`.
+    /// Records the duration of a busy turn that started at `start`.
     ///
-    /// The budget grows by at most a quarter and shrinks by at most a half, so that one unusual
-    /// turn has little effect.
-    pub(super) fn record(&mut self, start: Time, work: usize, took: Duration) {
+    /// The budget shrinks by at most a half, so that one interrupted turn has little effect. A turn
+    /// that was short because it used only a part of its budget does not justify a larger one.
+    pub(super) fn record(&mut self, start: Time, budget: UsedBudget, took: Duration) {
         let target = self.target();
-        let factor = target.turn_time.div_duration_f64(took).clamp(0.5, 1.25);
-        self.work = ((work as f64 * factor) as usize).max(target.work_min);
+        let share = (FULL_TURN_MAX * budget.used as f64 / budget.total as f64).min(1.0);
+        let factor = (share * target.turn_time.div_duration_f64(took)).clamp(0.5, GROWTH_MAX);
+        self.work = ((budget.total as f64 * factor) as usize).max(target.work_min);
         self.until = start + took + QUIET_TIME;
     }
 }
@@ -107,6 +115,10 @@ impl Pace {
 mod tests {
     use super::*;
 
+    fn all_of(total: usize) -> UsedBudget {
+        UsedBudget { total, used: total }
+    }
+
     /// Simulates busy turns at `nanos` nanoseconds per unit of work. Returns the duration of the
     /// last turn.
     fn run(pace: &mut Pace, now: &mut Time, turns: usize, nanos: f64) -> Duration {
@@ -114,7 +126,7 @@ mod tests {
         for _ in 0..turns {
             let work = pace.begin_turn(*now, true);
             took = Duration::from_nanos((work as f64 * nanos) as u64);
-            pace.record(*now, work, took);
+            pace.record(*now, all_of(work), took);
             *now = *now + took;
         }
         took
@@ -124,7 +136,7 @@ mod tests {
     fn turns_reach_the_intended_duration() {
         let (mut pace, mut now) = (Pace::default(), Time::ZERO);
         for nanos in [0.5, 3.0, 1.0] {
-            let took = run(&mut pace, &mut now, 10, nanos);
+            let took = run(&mut pace, &mut now, 30, nanos);
             assert!(
                 took.abs_diff(USUAL.turn_time) < USUAL.turn_time / 100,
                 "{took:?}"
@@ -142,9 +154,25 @@ mod tests {
         );
         assert_eq!(pace.yield_interval(), Some(SHORT.yield_interval));
         let work = pace.begin_turn(now, false);
-        pace.record(now, work, took);
-        assert!(pace.begin_turn(now, false) > work / 5 * 6);
+        pace.record(now, all_of(work), took);
+        assert!(pace.begin_turn(now, false) > work / 20 * 21);
         assert_eq!(pace.yield_interval(), None);
+    }
+
+    #[test]
+    fn partly_used_budget_does_not_grow_beyond_a_safe_size() {
+        let (mut pace, mut now) = (Pace::default(), Time::ZERO);
+        for _ in 0..100 {
+            let total = pace.begin_turn(now, true);
+            let used = total / 4;
+            pace.record(
+                now,
+                UsedBudget { total, used },
+                Duration::from_nanos(2 * used as u64),
+            );
+        }
+        let took = run(&mut pace, &mut now, 1, 2.0).div_duration_f64(USUAL.turn_time);
+        assert!((took - FULL_TURN_MAX).abs() < 0.01, "{took}");
     }
 
     #[test]

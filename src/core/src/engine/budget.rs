@@ -9,6 +9,15 @@ const WRITES_PER_WORK: usize = 2;
 /// many page faults.
 const SLOW_COPY_BYTES_MIN: usize = 512 * 1024;
 
+/// Work budget of a finished turn, and how much of it was used.
+#[derive(Clone, Copy, Debug)]
+pub struct UsedBudget {
+    /// Work that the turn was allowed to do.
+    pub total: usize,
+    /// Work that the turn has done, or the equivalent of its writes if that is more.
+    pub used: usize,
+}
+
 /// Work budget of the current turn, and the amount spent so far.
 #[derive(Debug)]
 pub(super) struct Budget {
@@ -71,6 +80,14 @@ impl Budget {
     #[inline]
     pub(super) fn spent(&self) -> usize {
         self.spent
+    }
+
+    /// Returns the budget and the work of the turn so far.
+    pub(super) fn used(&self) -> UsedBudget {
+        UsedBudget {
+            total: self.total,
+            used: self.spent.max(self.written / WRITES_PER_WORK),
+        }
     }
 
     /// Returns whether the turn has done enough work to use up the share of one of its phases.

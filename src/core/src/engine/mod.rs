@@ -75,6 +75,7 @@ mod turn_cause;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+pub use budget::UsedBudget;
 pub use config::EngineConfig;
 pub use edge::{Edge, Ready, Received, Sent, Transmit};
 pub use lanes::{Lane, Lanes};

@@ -12,6 +12,7 @@ use super::amounts::{
     QUIET_BYTES_MAX, READ_BYTES, READ_BYTES_ALONE, READ_BYTES_BESIDE_QUIET, READ_WORK,
     RECEIVED_BYTES_PER_WORK, TURN_IN_BYTES,
 };
+use super::budget::UsedBudget;
 use super::catch_up::CatchUp;
 use super::connection::ConnectionState;
 use super::{Edge, Engine, Level, Mutant, Ready, Received};
@@ -48,12 +49,12 @@ impl Engine {
         self.turn_within(edge, ready, now, usize::MAX)
     }
 
-    /// Returns the last turn's work budget if the turn, or one of its phases, was limited by it.
+    /// Returns the work of the last turn if the turn, or one of its phases, was limited by its budget.
     /// Callers can time such turns to tune the budget.
     #[inline]
-    pub fn used_budget(&self) -> Option<usize> {
-        let (budget, total) = (&self.budget, self.budget.total());
-        (budget.is_busy() || budget.writes_left() == 0).then_some(total)
+    pub fn used_budget(&self) -> Option<UsedBudget> {
+        let budget = &self.budget;
+        (budget.is_busy() || budget.writes_left() == 0).then(|| budget.used())
     }
 
     /// Returns whether low-traffic clients have sent input recently. They benefit from short turns.
