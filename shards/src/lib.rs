@@ -101,7 +101,7 @@ pub use error::{ShardFailure, StartError};
 #[cfg(not(loom))]
 pub use handle::{Handle, ShardEnded};
 pub use lanes::Lanes;
-pub use memory::{merge_freed_blocks_early, release_free_memory, set_mmap_threshold};
+pub use memory::{avoid_allocator_pauses, release_free_memory, set_mmap_threshold};
 #[cfg(not(loom))]
 pub use runtime::{Runtime, start};
 pub use send_queue::unacknowledged_bytes;

@@ -17,19 +17,20 @@ pub fn set_mmap_threshold(bytes: usize) {
     let _ = bytes;
 }
 
-/// Makes the allocator merge small blocks with their free neighbours as soon as they are freed.
+/// Changes two settings of the allocator that make freeing many blocks take milliseconds.
 ///
-/// By default, glibc collects such blocks without a limit and merges all of them in a later call.
-/// That call takes milliseconds if many blocks were freed. The small cache of each thread is not
-/// affected.
+/// - By default, glibc collects small freed blocks without a limit, and merges all of them in a
+///   later call. They are now merged at once. The small cache of each thread is not affected.
+/// - By default, glibc shrinks a heap if 128 KiB at its end are free, but also keeps 128 KiB. Each
+///   freed page at the end then costs a system call. It now keeps less.
 ///
 /// Call this before spawning threads. It is a no-op with other C libraries.
-pub fn merge_freed_blocks_early() {
+pub fn avoid_allocator_pauses() {
     #[cfg(target_env = "gnu")]
-    // SAFETY: `mallopt` sets a number in the allocator. It takes no pointer, and the parameter is
-    // valid.
-    unsafe {
-        libc::mallopt(libc::M_MXFAST, 0);
+    for (setting, bytes) in [(libc::M_MXFAST, 0), (libc::M_TOP_PAD, 32 * 1024)] {
+        // SAFETY: `mallopt` sets a number in the allocator. It takes no pointer, and the parameters
+        // are valid.
+        unsafe { libc::mallopt(setting, bytes) };
     }
 }
 
@@ -77,7 +78,7 @@ mod tests {
 
     #[test]
     fn small_blocks_do_not_wait_to_be_merged() {
-        merge_freed_blocks_early();
+        avoid_allocator_pauses();
         let mut blocks: Vec<Vec<u8>> = (0..100_000).map(|_| vec![1; 32]).collect();
         std::hint::black_box(&mut blocks).clear();
         // SAFETY: `mallinfo` takes the allocator's own locks and only reads its state.

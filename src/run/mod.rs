@@ -56,7 +56,7 @@ use signals::Signal;
 pub fn run(prepared: &Prepared, source: Arc<ConfigSource>, early_signals: &EarlySignals) -> u8 {
     // Memory of a large backlog must return to the system once the backlog is sent or dropped.
     gnatsd_shards::set_mmap_threshold(BACKLOG_CHUNK_BYTES);
-    gnatsd_shards::merge_freed_blocks_early();
+    gnatsd_shards::avoid_allocator_pauses();
     gnatsd_shards::prepare_process();
     raise_open_files_limit();
     let hidden = arguments::hide_secrets();
