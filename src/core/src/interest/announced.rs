@@ -24,6 +24,9 @@ const LITERAL_ADDED: u8 = 1;
 /// Record type announcing a change to a wildcard subject or queue group. The record carries the
 /// full text rather than a hash.
 const TEXT: u8 = 2;
+/// Number of bytes that a [`TEXT`] record counts in addition to its length. Applying it takes about
+/// ten times as long as applying the 9 bytes for a literal subject.
+const TEXT_EXTRA_BYTES: usize = 80;
 
 /// Subscription change that one shard (thread) sends to the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -167,8 +170,23 @@ pub(super) struct Announced {
     table: SplitTable<TextKey>,
     texts: Arena<Text>,
     pending: ChunkedQueue<PendingChange>,
-    /// Encoded subscription changes that have not been sent yet.
-    outgoing: Vec<u8>,
+    outgoing: Outgoing,
+}
+
+/// Encoded subscription changes that have not been sent yet.
+#[derive(Debug, Default)]
+struct Outgoing {
+    bytes: Vec<u8>,
+    /// Number of changes of wildcard subjects and queue groups in `bytes`.
+    texts: usize,
+}
+
+impl Outgoing {
+    #[inline]
+    fn push(&mut self, change: InterestChange<'_>) {
+        self.texts += usize::from(matches!(change, InterestChange::Text { .. }));
+        change.write(&mut self.bytes);
+    }
 }
 
 /// Lookup key for a subject or queue group in [`Announced`].
@@ -235,11 +253,10 @@ impl Announced {
                 if !literal.is_announced {
                     literal.is_announced = true;
                     let has_subscribers = true;
-                    InterestChange::Literal {
+                    self.outgoing.push(InterestChange::Literal {
                         hash,
                         has_subscribers,
-                    }
-                    .write(&mut self.outgoing);
+                    });
                 }
             }
             InterestKey::Text(subject, queue, hash) => {
@@ -251,12 +268,11 @@ impl Announced {
                 if text.announced_weight == 0 {
                     let weight = text.weight();
                     text.announced_weight = weight;
-                    InterestChange::Text {
+                    self.outgoing.push(InterestChange::Text {
                         subject,
                         queue,
                         weight,
-                    }
-                    .write(&mut self.outgoing);
+                    });
                 } else if text.weight() != text.announced_weight && !text.is_pending {
                     text.is_pending = true;
                     self.pending.push(PendingChange::Text(at));
@@ -306,11 +322,10 @@ impl Announced {
                 if let Some(literal) = literal.filter(|l| l.is_announced && l.count == 0) {
                     literal.is_announced = false;
                     let has_subscribers = false;
-                    InterestChange::Literal {
+                    self.outgoing.push(InterestChange::Literal {
                         hash,
                         has_subscribers,
-                    }
-                    .write(&mut self.outgoing);
+                    });
                 }
             }
             InterestKey::Text(subject, queue, hash) => {
@@ -319,12 +334,11 @@ impl Announced {
                 if let Some(text) = text.filter(|t| t.announced_weight > 0 && t.count == 0) {
                     text.announced_weight = 0;
                     let weight = 0;
-                    InterestChange::Text {
+                    self.outgoing.push(InterestChange::Text {
                         subject,
                         queue,
                         weight,
-                    }
-                    .write(&mut self.outgoing);
+                    });
                 }
             }
         }
@@ -342,7 +356,7 @@ impl Announced {
     /// Linear in `limit`.
     pub(super) fn encode_pending(&mut self, limit: usize, bytes_max: usize) {
         for _ in 0..limit {
-            if self.outgoing.len() >= bytes_max {
+            if self.outgoing_size() >= bytes_max {
                 return;
             }
             let Some(pending) = self.pending.pop() else {
@@ -379,11 +393,10 @@ impl Announced {
         }
         if literal.is_announced {
             let has_subscribers = false;
-            InterestChange::Literal {
+            self.outgoing.push(InterestChange::Literal {
                 hash,
                 has_subscribers,
-            }
-            .write(&mut self.outgoing);
+            });
         }
         self.literals.take(position);
     }
@@ -395,12 +408,11 @@ impl Announced {
         if weight != text.announced_weight {
             text.announced_weight = weight;
             let (subject, queue) = text.parts();
-            InterestChange::Text {
+            self.outgoing.push(InterestChange::Text {
                 subject,
                 queue,
                 weight,
-            }
-            .write(&mut self.outgoing);
+            });
         }
         if weight > 0 {
             return;
@@ -411,13 +423,19 @@ impl Announced {
         self.texts.remove(at, Text::default());
     }
 
-    /// Returns the buffer of encoded subscription changes that have not been sent yet.
+    /// Returns the buffer of encoded subscription changes that have not been sent yet. The caller must
+    /// clear it.
     pub(super) fn outgoing(&mut self) -> &mut Vec<u8> {
-        &mut self.outgoing
+        self.outgoing.texts = 0;
+        &mut self.outgoing.bytes
     }
 
     pub(super) fn outgoing_len(&self) -> usize {
-        self.outgoing.len()
+        self.outgoing.bytes.len()
+    }
+
+    pub(super) fn outgoing_size(&self) -> usize {
+        self.outgoing.bytes.len() + self.outgoing.texts * TEXT_EXTRA_BYTES
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -427,7 +445,7 @@ impl Announced {
             + self.texts.bytes()
             + texts
             + self.pending.bytes()
-            + self.outgoing.capacity()
+            + self.outgoing.bytes.capacity()
     }
 
     fn find(&self, subject: &[u8], queue: &[u8], hash: u32) -> Option<u32> {

@@ -42,7 +42,7 @@ fn every_queue_group_on_another_shard_is_served() {
 
 #[test]
 fn message_is_forwarded_once_for_all_groups() {
-    let mut s = Shards::new(3, 4);
+    let mut s = Shards::new(3, 8);
     let publisher = s.connect(0, "");
     let (gone, left) = (s.connect(1, ""), s.connect(2, ""));
     let subs: String = (0..100).map(|n| format!("SUB foo q{n} {n}\r\n")).collect();
