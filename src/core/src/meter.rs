@@ -18,8 +18,11 @@ pub const VISIT_WORK: usize = 2;
 pub const DELIVERY_WORK: usize = 32;
 /// Work charged for finding a queue group and choosing one of its members.
 pub const CHOICE_WORK: usize = 64;
-/// Work charged for skipping a queue group member that cannot receive a message.
+/// Work charged for skipping a subscription that cannot receive a message.
 pub const SKIP_WORK: usize = 8;
+/// Work charged for a new buffer in an outbox. Its allocation often needs a system call and causes
+/// a page fault.
+pub const ALLOCATION_WORK: usize = 8 * 1024;
 /// Fixed work charged per subscriber search, on top of the per-step cost.
 pub const MATCH_WORK: usize = 512;
 /// Work charged for visiting, adding or removing a wildcard trie node. Assumes a CPU cache miss,
@@ -93,6 +96,17 @@ pub(crate) fn count_steps(steps: usize) {
     STEPS.set(STEPS.get() + steps as u64);
     #[cfg(not(feature = "mutants"))]
     let _ = steps;
+}
+
+/// Frees the last `bytes` bytes of a vector's memory, with the items in them. Returns `false` and
+/// does nothing if the vector is not larger than that.
+pub(crate) fn free_end<T>(items: &mut Vec<T>, bytes: usize) -> bool {
+    let kept = items.capacity().saturating_sub(bytes / size_of::<T>());
+    if kept > 0 {
+        items.truncate(kept);
+        items.shrink_to(kept);
+    }
+    kept > 0
 }
 
 /// A vector that charges a [`Meter`] for iteration, used for lists whose length clients control.
@@ -208,11 +222,9 @@ impl<T> MeteredVec<T> {
         self.items.swap_remove(at)
     }
 
-    /// Retains only the items that satisfy `is_kept`, charging `meter` for each item visited.
-    pub fn retain(&mut self, meter: &mut Meter, is_kept: impl FnMut(&T) -> bool) {
-        count_steps(self.items.len());
-        meter.charge(self.items.len() * VISIT_WORK);
-        self.items.retain(is_kept);
+    /// Frees the end of a large list. See [`free_end`].
+    pub(crate) fn free_end(&mut self, bytes: usize) -> bool {
+        free_end(&mut self.items, bytes)
     }
 
     /// Removes all items, keeping the allocated capacity.

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use gnatsd_core::interest::{ConnKey, ConnSubs, Inserted, Interest, MatchHint, SubId};
+use gnatsd_core::interest::{ConnKey, ConnSubs, Inserted, Interest, MatchHint, SearchId, SubId};
 use gnatsd_core::meter::Meter;
 use gnatsd_core::subject;
 use proptest::collection::vec;
@@ -39,6 +39,12 @@ enum Step {
         shard: u16,
         subject: &'static str,
     },
+    /// Does a little work on the shard's suspended search, or starts one for `subject`.
+    Search {
+        shard: u16,
+        subject: &'static str,
+        work_max: usize,
+    },
 }
 
 /// A live subscription in the reference model of a shard (thread).
@@ -53,6 +59,7 @@ struct Shard {
     table: Interest,
     subs: ConnSubs,
     hint: MatchHint,
+    search: Option<SearchId>,
     expected: Vec<ModelSub>,
 }
 
@@ -71,6 +78,7 @@ impl Server {
                 table,
                 subs: ConnSubs::default(),
                 hint: MatchHint::default(),
+                search: None,
                 expected: Vec::new(),
             }
         };
@@ -146,6 +154,24 @@ impl Server {
                     .encode_changes(limit, usize::MAX);
                 self.publish(shard);
             }
+            Step::Search {
+                shard,
+                subject,
+                work_max,
+            } => {
+                let Shard {
+                    table,
+                    hint,
+                    search,
+                    ..
+                } = &mut self.0[usize::from(shard)];
+                *search = match search.take() {
+                    Some(id) => table.continue_search(id, work_max).err(),
+                    None => table.match_within(subject.as_bytes(), hint, work_max).err(),
+                };
+                // A finished result is compared with a new one.
+                table.check_invariants();
+            }
             Step::Publish { shard, subject } => {
                 let (known, expected) = (self.known(shard, subject), self.expected(shard, subject));
                 for (key, weight) in expected {
@@ -209,6 +235,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         2 => (0..SHARDS, 0..4_usize).prop_map(|(shard, limit)| Step::Encode { shard, limit }),
         5 => (0..SHARDS, prop::sample::select(&SUBJECTS[..]))
             .prop_map(|(shard, subject)| Step::Publish { shard, subject }),
+        6 => (0..SHARDS, prop::sample::select(&SUBJECTS[..]), 1..1200_usize)
+            .prop_map(|(shard, subject, work_max)| Step::Search { shard, subject, work_max }),
     ];
     vec(step, 1..100)
 }

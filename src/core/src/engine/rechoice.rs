@@ -33,7 +33,7 @@ const FORWARDS_MAX: u16 = 100;
 /// Maximum number of queue group members to examine when looking for ended subscriptions.
 const SEARCHED_MEMBERS_MAX: usize = 256;
 /// Work limit for looking up the queue group members to forward a message to.
-const SEARCH_WORK_MAX: usize = 512 * 1024;
+const SEARCH_WORK_MAX: usize = 128 * 1024;
 
 impl Engine {
     /// Finds the receivers of a message to forward. Returns `None` if this takes too long.

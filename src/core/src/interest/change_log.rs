@@ -85,20 +85,6 @@ pub(super) struct WildcardChange {
 }
 
 impl WildcardChange {
-    /// Describes the addition or removal of a subscription to `pattern`.
-    pub(super) fn new(added: bool, pattern: &[u8], receiver: &Receiver<'_>) -> Self {
-        Self {
-            added,
-            sub: receiver.sub,
-            holder: receiver.holder,
-            queue_hash: receiver.queue_hash,
-            subject_len: pattern.len() as u32,
-            sid_len: receiver.sid.len() as u32,
-            filter: receiver.filter.cloned(),
-            text: [pattern, receiver.sid, receiver.queue].concat(),
-        }
-    }
-
     fn pattern(&self) -> &[u8] {
         &self.text[..self.subject_len as usize]
     }

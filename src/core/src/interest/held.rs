@@ -7,9 +7,8 @@
 
 use std::sync::Arc;
 
-use super::hash::spread;
 use super::match_set::MatchSet;
-use super::split_table::{Hashed, SplitTable};
+use super::sub_table::SubTable;
 use super::subs::SubId;
 
 /// Snapshot of a message's receivers that stays valid until released. See
@@ -31,20 +30,6 @@ impl HeldMatch {
     }
 }
 
-/// Records when a subscription ID was last removed.
-#[derive(Debug)]
-struct Removal {
-    sub: SubId,
-    /// Sequence number of this removal, taken from [`Removals::count`].
-    at: u64,
-}
-
-impl Hashed for Removal {
-    fn hash(&self) -> u64 {
-        spread(self.sub.0)
-    }
-}
-
 /// Tracks subscriptions removed while deliveries are in progress, so that those deliveries can skip
 /// them.
 #[derive(Debug, Default)]
@@ -53,8 +38,8 @@ pub(super) struct Removals {
     held: usize,
     /// Number of removals recorded so far.
     count: u64,
-    /// Latest removal for each subscription id. Empty if no match result is held.
-    removals: SplitTable<Removal>,
+    /// Value of `count` after the latest removal of each id. Empty if no match result is held.
+    removals: SubTable<u64>,
 }
 
 impl Removals {
@@ -68,12 +53,13 @@ impl Removals {
         }
     }
 
-    pub(super) fn release(&mut self, held: HeldMatch) {
-        drop(held);
+    /// Ends a snapshot and returns its match result.
+    pub(super) fn release(&mut self, held: HeldMatch) -> Arc<MatchSet> {
         self.held -= 1;
-        if self.held == 0 && self.removals.len() > 0 {
-            self.removals = SplitTable::default();
+        if self.held == 0 {
+            self.removals = SubTable::default();
         }
+        held.set
     }
 
     /// Records the removal of a subscription. Does nothing unless an unfinished delivery holds a
@@ -87,17 +73,13 @@ impl Removals {
 
     #[cold]
     fn insert(&mut self, sub: SubId) {
-        let at = self.count;
-        let fresh = || Removal { sub, at };
-        let is_it = |removal: &Removal| removal.sub == sub;
-        self.removals.find_or_insert(spread(sub.0), is_it, fresh).at = at;
         self.count += 1;
+        self.removals.set(sub, self.count);
     }
 
     /// Returns whether `sub` has been removed since the snapshot `held` was taken.
     #[inline]
     pub(super) fn has_left(&self, held: &HeldMatch, sub: SubId) -> bool {
-        let is_it = |removal: &Removal| removal.sub == sub && removal.at >= held.since;
-        self.count != held.since && self.removals.find(spread(sub.0), is_it).is_some()
+        self.count != held.since && self.removals.get(sub) > held.since
     }
 }

@@ -4,6 +4,8 @@
 //! copied. It is built once and updated when subscriptions are added or removed. Text of removed
 //! receivers stays in the buffer until the set is rebuilt.
 
+mod removal;
+
 use std::sync::Arc;
 
 use super::filters::Filters;
@@ -60,7 +62,7 @@ pub struct Group {
     pub remote: Vec<RemoteMembers>,
     /// Total number of queue group members on other shards.
     pub remote_weight: u32,
-    /// Shard of all members in `remote`, if there is exactly one such shard.
+    /// Shard of all members in `remote`. `None` if there are none, or if there have been several.
     only_remote_shard: Option<u16>,
     /// Keyed hash of the queue group's name. It is the same on all shards of a server.
     pub name_hash: u64,
@@ -80,22 +82,11 @@ impl Group {
         fold(self.name_hash) | 1
     }
 
-    /// Returns the other shard with members of the queue group, if there is exactly one. This
-    /// avoids the cache miss of reading `remote`.
+    /// Returns the shard of all remote members, if they are known to have the same one. This avoids
+    /// the cache miss of reading `remote`.
     #[inline]
     pub(crate) fn only_remote_shard(&self) -> Option<u16> {
         self.only_remote_shard
-    }
-
-    /// Recomputes the fields that are derived from `remote`.
-    ///
-    /// # Cost
-    /// Linear in the length of `remote`. The caller charges for this.
-    fn update_remote(&mut self) {
-        let weights = self.remote.iter().map(|remote| remote.weight);
-        self.remote_weight = weights.fold(0, u32::saturating_add);
-        let first = self.remote.first().map(|remote| remote.shard);
-        self.only_remote_shard = first.filter(|&s| self.remote.iter().all(|r| r.shard == s));
     }
 
     /// Returns the shard (thread) hosting the remote group member at zero-based index `pick`,
@@ -321,9 +312,13 @@ impl MatchSet {
         let before = self.shards;
         let mut visited = 0;
         self.groups.position(meter, |group| {
-            visited += group.remote.len();
-            for remote in &group.remote {
-                shards.insert(remote.shard);
+            if let Some(shard) = group.only_remote_shard {
+                shards.insert(shard);
+            } else {
+                visited += group.remote.len();
+                for remote in &group.remote {
+                    shards.insert(remote.shard);
+                }
             }
             before.without(shards).is_empty()
         });
@@ -447,47 +442,52 @@ impl MatchSet {
         self.shards = ShardSet::NONE;
     }
 
-    /// Adds a receiver to a finished match result.
-    pub(super) fn add(&mut self, receiver: &Receiver<'_>, meter: &mut Meter) {
-        self.add_with(receiver, &mut BuildBuffers::default(), meter);
+    /// Adds a receiver to a finished match result. See [`add_with`](Self::add_with).
+    pub(super) fn add(&mut self, receiver: &Receiver<'_>, meter: &mut Meter) -> Option<usize> {
+        self.add_with(receiver, &mut BuildBuffers::default(), meter)
     }
 
     /// Adds a receiver to a match result. New queue groups take their memory from `buffers`.
+    ///
+    /// Returns the receiver's position for [`remove_at`](Self::remove_at), or `None` if it does not
+    /// receive the subject.
     pub(super) fn add_with(
         &mut self,
         receiver: &Receiver<'_>,
         buffers: &mut BuildBuffers,
         meter: &mut Meter,
-    ) {
+    ) -> Option<usize> {
         meter.charge(RECEIVER_WORK);
         let conn = match receiver.holder {
             Holder::Conn(conn) => conn,
             Holder::Shard { shard, .. } if receiver.queue_hash == 0 => {
-                return self.add_pattern(receiver, shard);
+                self.add_pattern(receiver, shard);
+                return Some(self.remote_patterns.len() - 1);
             }
             Holder::Shard { shard, weight } => {
                 let at = self.find_or_add_group(receiver, buffers, meter);
                 let sub = receiver.sub;
-                return self.add_members(at, RemoteMembers { shard, weight, sub });
+                self.add_members(at, RemoteMembers { shard, weight, sub });
+                return Some(self.groups[at].remote.len() - 1);
             }
         };
         if receiver.filter.is_some() {
             meter.charge(FILTER_WORK + self.subject_len as usize);
         }
         if receiver.is_denied(self.subject()) {
-            return;
+            return None;
         }
-        let Some(target) = self.add_prefix(receiver, conn) else {
-            return;
-        };
+        let target = self.add_prefix(receiver, conn)?;
         meter.charge(target.prefix_len as usize);
-        if receiver.queue_hash == 0 {
-            self.plain.push(target);
-            return;
-        }
-        self.members += 1;
-        let at = self.find_or_add_group(receiver, buffers, meter);
-        self.groups[at].members.push(target);
+        let list = if receiver.queue_hash == 0 {
+            &mut self.plain
+        } else {
+            self.members += 1;
+            let at = self.find_or_add_group(receiver, buffers, meter);
+            &mut self.groups[at].members
+        };
+        list.push(target);
+        Some(list.len() - 1)
     }
 
     /// Returns the index of the receiver's queue group. Adds the group if it is missing.
@@ -519,20 +519,6 @@ impl MatchSet {
         added
     }
 
-    /// Removes a queue group that has lost its last member.
-    fn remove_group(&mut self, at: usize) {
-        let (removed, last) = (at as u32, self.groups.len() as u32 - 1);
-        let hash_of = |at: u32| spread(self.groups[at as usize].queue_hash());
-        if let Some(index) = &mut self.group_index {
-            index.remove(hash_of(removed), |key| key.at == removed);
-            // The last group takes the place of the removed one.
-            if let Some(moved) = index.find_mut(hash_of(last), |key| key.at == last) {
-                moved.at = removed;
-            }
-        }
-        self.groups.swap_remove(at);
-    }
-
     /// Adds a non-queue wildcard subscription from another shard (thread).
     fn add_pattern(&mut self, receiver: &Receiver<'_>, shard: u16) {
         self.remote_patterns.push((receiver.sub, shard));
@@ -549,84 +535,6 @@ impl MatchSet {
         group.remote_weight = group.remote_weight.saturating_add(members.weight);
         self.members += 1;
         self.shards.insert(members.shard);
-    }
-
-    fn remove_remote(&mut self, receiver: &Receiver<'_>, meter: &mut Meter) {
-        let sub = receiver.sub;
-        if receiver.queue_hash == 0 {
-            self.remote_patterns.retain(|&(pattern, _)| pattern != sub);
-            self.update_shards(meter);
-            return;
-        }
-        let Some(at) = self.find_group_of(receiver) else {
-            return;
-        };
-        let group = &mut self.groups[at];
-        meter.charge(group.remote.len() * VISIT_WORK);
-        let Some(place) = group.remote.iter().position(|remote| remote.sub == sub) else {
-            return;
-        };
-        group.remote.swap_remove(place);
-        group.update_remote();
-        self.members -= 1;
-        if group.members.is_empty() && group.remote.is_empty() {
-            self.remove_group(at);
-        }
-        self.update_shards(meter);
-    }
-
-    /// Removes a receiver from the match result, dropping its queue group if that becomes empty.
-    pub(super) fn remove(&mut self, receiver: &Receiver<'_>, meter: &mut Meter) {
-        let is_it = |target: &Target| target.sub == receiver.sub;
-        if let Holder::Shard { .. } = receiver.holder {
-            self.remove_remote(receiver, meter);
-            return;
-        }
-        if receiver.queue_hash == 0 {
-            if let Some(at) = self.plain.position(meter, is_it) {
-                self.garbage += self.plain.swap_remove(at).prefix_len;
-            }
-            return;
-        }
-        let Some(at) = self.find_group_of(receiver) else {
-            return;
-        };
-        let group = &mut self.groups[at];
-        let Some(member) = group.members.position(meter, is_it) else {
-            return;
-        };
-        self.garbage += group.members.swap_remove(member).prefix_len;
-        self.members -= 1;
-        if group.members.is_empty() && group.remote.is_empty() {
-            self.remove_group(at);
-        }
-    }
-
-    /// Retains only the receivers for which `is_kept` returns `true`.
-    pub(super) fn retain(&mut self, is_kept: impl Fn(SubId) -> bool, meter: &mut Meter) {
-        let mut garbage = 0;
-        let mut is_target_kept = |target: &Target| {
-            let is_kept = is_kept(target.sub);
-            garbage += if is_kept { 0 } else { target.prefix_len };
-            is_kept
-        };
-        self.plain.retain(meter, &mut is_target_kept);
-        self.remote_patterns.retain(|&(sub, _)| is_kept(sub));
-        let count = |group: &Group| (group.members.len() + group.remote.len()) as u32;
-        // The last group takes the place of a removed one, so start at the end.
-        for at in (0..self.groups.len()).rev() {
-            let group = &mut self.groups[at];
-            self.members -= count(group);
-            group.members.retain(meter, &mut is_target_kept);
-            group.remote.retain(|remote| is_kept(remote.sub));
-            group.update_remote();
-            self.members += count(group);
-            if group.members.is_empty() && group.remote.is_empty() {
-                self.remove_group(at);
-            }
-        }
-        self.garbage += garbage;
-        self.update_shards(meter);
     }
 
     /// Appends a receiver's protocol line prefix to the text buffer.
@@ -730,13 +638,15 @@ impl MatchSet {
                 Some(std::ptr::from_ref(group)),
                 "a group is not found by its name"
             );
-            let mut updated = group.clone();
-            updated.update_remote();
-            assert_eq!(
-                (updated.remote_weight, updated.only_remote_shard),
-                (group.remote_weight, group.only_remote_shard),
-                "remote members of a group"
-            );
+            let weight: u32 = group.remote.iter().map(|remote| remote.weight).sum();
+            assert_eq!(weight, group.remote_weight, "weight of a group");
+            if let Some(shard) = group.only_remote_shard {
+                let is_there = |remote: &RemoteMembers| remote.shard == shard;
+                assert!(
+                    weight > 0 && group.remote.iter().all(is_there),
+                    "shard of a group"
+                );
+            }
             all.extend(
                 group
                     .members

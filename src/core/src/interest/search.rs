@@ -4,8 +4,8 @@
 //! search that exceeds its work limit is therefore *suspended*, and continues later. Subscriptions
 //! may change in the meantime:
 //!
-//! - Each suspended search records the changed subscriptions that match its subject. It leaves them
-//!   out, and applies their latest state at the end.
+//! - A change of a matching subscription is applied to the unfinished result at once. The search
+//!   skips that subscription if it finds it later.
 //! - The ids of removed trie nodes are not reused while a search is suspended.
 //! - Long lists of subscriptions are read in place, because a copy could take milliseconds.
 //!
@@ -14,11 +14,10 @@
 use std::sync::Arc;
 
 use super::cache::{SLOT_EMPTY, SLOT_LAST};
-use super::change_log::WildcardChange;
-use super::hash::{fold, spread};
+use super::hash::fold;
 use super::lists::{ListCursor, SubList};
 use super::match_set::{MatchSet, Receiver};
-use super::split_table::{Hashed, SplitTable};
+use super::sub_table::SubTable;
 use super::subs::{ConnKey, ConnSubs, SubId};
 use super::trie::WalkBuffers;
 use super::{Interest, MatchHint, MatchRef};
@@ -34,35 +33,25 @@ const SUBS_PER_STEP: usize = 256;
 #[derive(Debug)]
 pub struct SearchId(u32);
 
-/// Live subscription that was added while a search was suspended.
-#[derive(Debug)]
-struct Change {
-    sub: SubId,
-    added: WildcardChange,
-}
-
-impl Hashed for Change {
-    fn hash(&self) -> u64 {
-        spread(self.sub.0)
-    }
-}
-
-/// Bitset of subscription IDs.
+/// Matching subscriptions that a search has dealt with, and their positions in its result.
+///
+/// An entry is 0 for an unknown subscription, 1 for one that is not in the result, and otherwise
+/// the position plus 2.
 #[derive(Debug, Default)]
-struct SubSet {
-    words: Vec<u64>,
-}
+struct Positions(SubTable<u32>);
 
-impl SubSet {
-    fn insert(&mut self, id: SubId) {
-        let at = id.0 as usize / 64;
-        self.words.resize(self.words.len().max(at + 1), 0);
-        self.words[at] |= 1 << (id.0 % 64);
+impl Positions {
+    fn is_known(&self, id: SubId) -> bool {
+        self.0.get(id) != 0
     }
 
-    fn contains(&self, id: SubId) -> bool {
-        let word = self.words.get(id.0 as usize / 64);
-        word.is_some_and(|word| word >> (id.0 % 64) & 1 != 0)
+    fn get(&self, id: SubId) -> Option<usize> {
+        (self.0.get(id) as usize).checked_sub(2)
+    }
+
+    fn set(&mut self, id: SubId, position: Option<usize>) {
+        // There are fewer than 2^31 subscriptions.
+        self.0.set(id, position.map_or(1, |at| at as u32 + 2));
     }
 }
 
@@ -78,12 +67,7 @@ struct Search {
     found: Vec<SubId>,
     /// Long lists of matching subscriptions that have not been read completely.
     lists: Vec<ListCursor>,
-    /// Subscriptions that must not be added again if a cursor returns them twice.
-    seen: SubSet,
-    /// Matching subscriptions that have changed since the search was suspended.
-    changed: SubSet,
-    /// Latest state of the subscriptions that changed during the search, excluding removed ones.
-    changes: SplitTable<Change>,
+    positions: Positions,
 }
 
 /// A shard's suspended subscriber searches.
@@ -100,7 +84,7 @@ impl Searches {
         self.suspended == 0
     }
 
-    /// Records a subscription change in every suspended search whose subject it matches.
+    /// Applies a subscription change to every suspended search whose subject it matches.
     #[cold]
     pub(super) fn record(
         &mut self,
@@ -113,14 +97,13 @@ impl Searches {
         for search in self.slots.iter_mut().flatten() {
             meter.charge(comparison_work(pattern, &search.subject));
             if subject::matches(pattern, &search.subject) {
-                search.changed.insert(sub);
-                search
-                    .changes
-                    .remove(spread(sub.0), |change| change.sub == sub);
-                if is_added {
-                    let added = WildcardChange::new(true, pattern, receiver);
-                    search.changes.insert(Change { sub, added });
+                let (set, positions) = (Arc::make_mut(&mut search.set), &mut search.positions);
+                if let Some(at) = positions.get(sub)
+                    && let Some(moved) = set.remove_at(receiver, at, meter)
+                {
+                    positions.set(moved, Some(at));
                 }
+                positions.set(sub, is_added.then(|| set.add(receiver, meter)).flatten());
             }
         }
     }
@@ -300,7 +283,7 @@ impl Interest {
                     set.add_with(&receiver, buffers, meter);
                 }
             }
-            rest.extend((!left.is_empty()).then_some((list, left.len())));
+            rest.extend((!left.is_empty()).then_some(list));
         }
         if walk.is_unfinished() || !rest.is_empty() {
             return Some(self.suspend(hash, subject, &rest));
@@ -315,27 +298,21 @@ impl Interest {
     }
 
     /// Saves an unfinished subscriber search so that it can be resumed. `rest` holds the long
-    /// lists, each with the number of members at its end that are not in the result yet.
+    /// lists that have not been read completely.
     #[cold]
-    fn suspend(&mut self, hash: u64, subject: &[u8], rest: &[(SubList, usize)]) -> Box<Search> {
-        let (mut lists, mut seen) = (Vec::new(), SubSet::default());
-        for &(list, left) in rest {
-            let members = self.lists.members(&list);
-            let added = &members[..members.len() - left];
-            self.meter.charge(NODE_WORK + added.len() * VISIT_WORK);
-            added.iter().for_each(|&id| seen.insert(id));
-            lists.extend(self.lists.open_cursor(list));
-        }
+    fn suspend(&mut self, hash: u64, subject: &[u8], rest: &[SubList]) -> Box<Search> {
+        let (set, mut positions) = (self.cache.take_last(), Positions::default());
+        set.visit_positions(&mut self.meter, |id, at| positions.set(id, Some(at)));
+        self.meter.charge(rest.len() * NODE_WORK);
+        let cursors = rest.iter().filter_map(|&list| self.lists.open_cursor(list));
         Box::new(Search {
             subject: subject.into(),
             hash,
-            set: self.cache.take_last(),
+            set,
+            lists: cursors.collect(),
             walk: std::mem::take(&mut self.walk),
             found: Vec::new(),
-            lists,
-            seen,
-            changed: SubSet::default(),
-            changes: SplitTable::default(),
+            positions,
         })
     }
 
@@ -372,6 +349,7 @@ impl Interest {
                 self.lists.close_cursor(cursor);
             }
             self.trie.release_nodes();
+            self.cache.retired.push(search.set);
         }
     }
 
@@ -396,10 +374,10 @@ impl Interest {
             count_steps(some.len());
             self.meter.charge(some.len() * VISIT_WORK);
             for id in some {
-                if !search.changed.contains(id) && !search.seen.contains(id) {
-                    search.seen.insert(id);
+                if !search.positions.is_known(id) {
                     let receiver = Receiver::new(id, &self.subs[id], &self.filters);
-                    set.add_with(&receiver, &mut self.buffers, &mut self.meter);
+                    let at = set.add_with(&receiver, &mut self.buffers, &mut self.meter);
+                    search.positions.set(id, at);
                 }
             }
             return true;
@@ -434,18 +412,9 @@ impl Interest {
         self.trie.release_nodes();
         let meter = &mut self.meter;
         let set = Arc::make_mut(&mut search.set);
-        if !search.changed.words.is_empty() {
-            set.retain(|id| !search.changed.contains(id), meter);
-            for change in search.changes.iter() {
-                set.add_with(&change.added.receiver(), &mut self.buffers, meter);
-            }
-        }
         let hash = search.hash;
         set.hash = hash;
-        let shards = self.remotes.literal(hash);
-        if !shards.is_empty() {
-            set.set_literal_shards(shards, meter);
-        }
+        set.set_literal_shards(self.remotes.literal(hash), meter);
         self.cache.set_last(search.set);
         self.cache.built(fold(hash), &self.change_log);
         let slot = match self.cache.find(fold(hash), &search.subject) {

@@ -1,0 +1,171 @@
+//! Removes receivers from a match result, and frees a large result in steps.
+//!
+//! Each receiver is in one list: the local subscriptions or remote patterns of the result, or the
+//! local or remote members of a queue group. Its *position* is its index in that list.
+
+use super::{MatchSet, Receiver, Target};
+use crate::interest::hash::spread;
+use crate::interest::subs::{Holder, SubId};
+use crate::meter::{Meter, MeteredVec, RECEIVER_WORK, VISIT_WORK, free_end};
+
+/// Number of bytes of a match result that are freed in one step.
+const FREED_BYTES_PER_STEP: usize = 1024 * 1024;
+/// Number of bytes that take as long to free as the small lists of one queue group.
+const GROUP_FREED_BYTES: usize = 1024;
+
+impl MatchSet {
+    /// Calls `visit` with the id and the position of each receiver.
+    pub(in crate::interest) fn visit_positions(
+        &self,
+        meter: &mut Meter,
+        mut visit: impl FnMut(SubId, usize),
+    ) {
+        meter.charge(self.targets() * VISIT_WORK);
+        let groups = self.groups.walk(meter);
+        for list in groups
+            .iter()
+            .map(|group| &group.members)
+            .chain([&self.plain])
+        {
+            for (at, target) in list.walk(meter).iter().enumerate() {
+                visit(target.sub, at);
+            }
+        }
+        for (at, remote) in groups
+            .iter()
+            .flat_map(|group| group.remote.iter().enumerate())
+        {
+            visit(remote.sub, at);
+        }
+        for (at, &(sub, _)) in self.remote_patterns.iter().enumerate() {
+            visit(sub, at);
+        }
+    }
+
+    /// Searches for a receiver and removes it from the match result.
+    pub(in crate::interest) fn remove(&mut self, receiver: &Receiver<'_>, meter: &mut Meter) {
+        if let Some(at) = self.position_of(receiver, meter) {
+            self.remove_at(receiver, at, meter);
+            if let Holder::Shard { .. } = receiver.holder {
+                self.update_shards(meter);
+            }
+        }
+    }
+
+    fn position_of(&self, receiver: &Receiver<'_>, meter: &mut Meter) -> Option<usize> {
+        let is_it = |target: &Target| target.sub == receiver.sub;
+        let is_local = matches!(receiver.holder, Holder::Conn(_));
+        if receiver.queue_hash == 0 {
+            if is_local {
+                return self.plain.position(meter, is_it);
+            }
+            meter.charge(self.remote_patterns.len() * VISIT_WORK);
+            return self
+                .remote_patterns
+                .iter()
+                .position(|&(sub, _)| sub == receiver.sub);
+        }
+        let group = &self.groups[self.find_group_of(receiver)?];
+        if is_local {
+            return group.members.position(meter, is_it);
+        }
+        meter.charge(group.remote.len() * VISIT_WORK);
+        group
+            .remote
+            .iter()
+            .position(|remote| remote.sub == receiver.sub)
+    }
+
+    /// Removes the receiver at position `at`, and its queue group if that becomes empty. Returns
+    /// the receiver that has moved to this position.
+    ///
+    /// The sets of other shards may be too large until they are updated by
+    /// [`set_literal_shards`](Self::set_literal_shards).
+    pub(in crate::interest) fn remove_at(
+        &mut self,
+        receiver: &Receiver<'_>,
+        at: usize,
+        meter: &mut Meter,
+    ) -> Option<SubId> {
+        meter.charge(RECEIVER_WORK + receiver.queue.len());
+        let is_local = matches!(receiver.holder, Holder::Conn(_));
+        let group_at = (receiver.queue_hash != 0)
+            .then(|| self.find_group_of(receiver))
+            .flatten();
+        let mut remove_target = |list: &mut MeteredVec<Target>| {
+            let removed = list.swap_remove(at);
+            debug_assert_eq!(removed.sub, receiver.sub, "the position is outdated");
+            self.garbage += removed.prefix_len;
+            list.get(at).map(|target| target.sub)
+        };
+        if receiver.queue_hash == 0 {
+            if is_local {
+                return remove_target(&mut self.plain);
+            }
+            let (removed, _) = self.remote_patterns.swap_remove(at);
+            debug_assert_eq!(removed, receiver.sub, "the position is outdated");
+            return self.remote_patterns.get(at).map(|&(sub, _)| sub);
+        }
+        let group_at = group_at?;
+        let group = &mut self.groups[group_at];
+        let moved = if is_local {
+            remove_target(&mut group.members)
+        } else {
+            let removed = group.remote.swap_remove(at);
+            group.remote_weight = group.remote_weight.saturating_sub(removed.weight);
+            group.only_remote_shard.take_if(|_| group.remote.is_empty());
+            group.remote.get(at).map(|remote| remote.sub)
+        };
+        self.members -= 1;
+        if group.members.is_empty() && group.remote.is_empty() {
+            self.remove_group(group_at);
+        }
+        moved
+    }
+
+    /// Removes a queue group that has lost its last member.
+    fn remove_group(&mut self, at: usize) {
+        let (removed, last) = (at as u32, self.groups.len() as u32 - 1);
+        let hash_of = |at: u32| spread(self.groups[at as usize].queue_hash());
+        if let Some(index) = &mut self.group_index {
+            index.remove(hash_of(removed), |key| key.at == removed);
+            // The last group takes the place of the removed one.
+            if let Some(moved) = index.find_mut(hash_of(last), |key| key.at == last) {
+                moved.at = removed;
+            }
+        }
+        self.groups.swap_remove(at);
+    }
+
+    /// Returns whether freeing the queue groups of the match result takes more than one step.
+    #[inline]
+    pub(in crate::interest) fn has_large_groups(&self) -> bool {
+        self.groups.len() * GROUP_FREED_BYTES + self.members() * size_of::<Target>()
+            > FREED_BYTES_PER_STEP
+    }
+
+    /// Returns whether the match result should be freed with [`free_some`](Self::free_some).
+    pub(in crate::interest) fn is_slow_to_free(&self) -> bool {
+        self.has_large_groups() || self.bytes() > FREED_BYTES_PER_STEP
+    }
+
+    /// Frees a part of the memory. Returns `false` if the rest can be dropped quickly. The match
+    /// result must not be used for anything else afterwards.
+    ///
+    /// # Cost
+    /// Frees about [`FREED_BYTES_PER_STEP`] bytes.
+    pub(in crate::interest) fn free_some(&mut self) -> bool {
+        let mut freed = 0;
+        while let Some(last) = self.groups.len().checked_sub(1) {
+            let members = &mut self.groups[last].members;
+            if freed >= FREED_BYTES_PER_STEP || members.free_end(FREED_BYTES_PER_STEP) {
+                return true;
+            }
+            freed += GROUP_FREED_BYTES + members.capacity() * size_of::<Target>();
+            self.groups.swap_remove(last);
+        }
+        self.groups.free_end(FREED_BYTES_PER_STEP)
+            || self.plain.free_end(FREED_BYTES_PER_STEP)
+            || free_end(&mut self.text, FREED_BYTES_PER_STEP)
+    }
+}
