@@ -22,6 +22,7 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 
+use crate::meter::ALLOCATION_WORK;
 use crate::proto::Run;
 
 /// Size in bytes of the first output buffer on a low-traffic connection.
@@ -81,7 +82,6 @@ impl Deref for Chunk {
 /// Free list of equally sized buffers.
 #[derive(Debug)]
 struct SizeClass {
-    chunk_bytes: usize,
     chunks_max: usize,
     chunks: Vec<Vec<u8>>,
     /// Number of spare chunks that have not been needed since the last [`ChunkPool::trim`].
@@ -89,19 +89,18 @@ struct SizeClass {
 }
 
 impl SizeClass {
-    fn new(chunk_bytes: usize, chunks_max: usize) -> Self {
+    fn new(chunks_max: usize) -> Self {
         SizeClass {
-            chunk_bytes,
             chunks_max,
             chunks: Vec::new(),
             idle: 0,
         }
     }
 
-    fn take(&mut self) -> Vec<u8> {
+    fn take(&mut self) -> Option<Vec<u8>> {
         let chunk = self.chunks.pop();
         self.idle = self.idle.min(self.chunks.len());
-        chunk.unwrap_or_else(|| Vec::with_capacity(self.chunk_bytes))
+        chunk
     }
 }
 
@@ -117,18 +116,21 @@ pub struct ChunkPool {
     retired: Vec<Vec<u8>>,
     /// Bytes freed in small buffers, which the allocator may not have returned to the OS.
     freed: usize,
+    /// Next result of [`take_work`](Self::take_work).
+    allocation_work: usize,
 }
 
 impl Default for ChunkPool {
     fn default() -> Self {
         // A fan-out needs one chunk for each connection. Small messages often go to a thousand.
         ChunkPool {
-            small: SizeClass::new(SMALL_CHUNK_BYTES, 1024),
-            large: SizeClass::new(LARGE_CHUNK_BYTES, 128),
-            backlog: SizeClass::new(BACKLOG_CHUNK_BYTES, 16),
+            small: SizeClass::new(1024),
+            large: SizeClass::new(128),
+            backlog: SizeClass::new(16),
             lent_bytes: 0,
             retired: Vec::new(),
             freed: 0,
+            allocation_work: 0,
         }
     }
 }
@@ -144,9 +146,23 @@ impl ChunkPool {
 
     #[inline]
     fn take(&mut self, chunk_bytes: usize) -> Vec<u8> {
-        let chunk = self.size_class(chunk_bytes).take();
+        let chunk = self.size_class(chunk_bytes).take().unwrap_or_else(|| {
+            self.allocation_work = ALLOCATION_WORK;
+            Vec::with_capacity(chunk_bytes)
+        });
         self.lent_bytes += chunk.capacity();
         chunk
+    }
+
+    /// Returns [`ALLOCATION_WORK`] if a buffer was allocated since the last call, and otherwise 0.
+    #[inline]
+    pub fn take_work(&mut self) -> usize {
+        std::mem::take(&mut self.allocation_work)
+    }
+
+    /// Returns the number of buffers that are available without an allocation.
+    pub fn spares(&self) -> usize {
+        self.small.chunks.len() + self.large.chunks.len()
     }
 
     /// Returns the total size in bytes of the output buffers currently in use.

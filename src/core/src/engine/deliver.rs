@@ -154,7 +154,9 @@ impl Engine {
         connection.traffic.out_msgs += 1;
         connection.traffic.out_bytes += payload_len as u64;
         connection.last_activity = self.now;
-        self.writes.push(target.conn, &mut connection.queued);
+        if self.writes.push(target.conn, &mut connection.queued) {
+            self.budget.charge(self.pool.take_work());
+        }
         self.stats.out_msgs += 1;
         self.stats.out_bytes += payload_len as u64;
         self.budget.charge(len + DELIVERY_WORK);

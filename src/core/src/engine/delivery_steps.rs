@@ -18,11 +18,16 @@ use super::fanout::{Fanout, Outgoing, Reencoded, write_tail};
 use super::group_choice::pick_member;
 use super::{Edge, Engine, Mutant, runs};
 use crate::interest::{MatchHint, MatchRef, Target};
-use crate::meter::{CHOICE_WORK, Meter, SKIP_WORK, count_steps};
+use crate::meter::{ALLOCATION_WORK, CHOICE_WORK, Meter, SKIP_WORK, count_steps};
 use crate::proto::{Publish, Run};
 
 /// Maximum number of subscribers to deliver to between work budget checks.
 const RECEIVERS_PER_STEP: usize = 64;
+/// Maximum number of subscribers in the first step of a turn. That step shows how much work each
+/// one really takes, for example because its outbox needs a new buffer.
+const RECEIVERS_PER_FIRST_STEP: usize = 8;
+/// Number of new outbox buffers that do not count when the work of a delivery is estimated.
+const ALLOCATIONS_AT_ONCE_MAX: usize = 100;
 /// Minimum message size in bytes for sharing one buffer among subscribers. Below this size,
 /// reference counting is no faster than copying.
 const SHARED_BYTES_MIN: usize = 64 * 1024;
@@ -45,6 +50,11 @@ impl Engine {
         let mut work = 0;
         if plain + groups > 1 {
             work = set.delivery_work(plain, groups, len);
+            if plain + groups > ALLOCATIONS_AT_ONCE_MAX {
+                let buffers = (plain + groups).min(self.connections.len_max());
+                let available = self.pool.spares() + self.writes.len() + ALLOCATIONS_AT_ONCE_MAX;
+                work += buffers.saturating_sub(available) * ALLOCATION_WORK;
+            }
         }
         if groups > 0 && !self.removals.is_empty() {
             // All members may have ended, and must then be skipped.
@@ -116,7 +126,7 @@ impl Engine {
         run: Option<&Run<'_>>,
         work_max: usize,
     ) -> bool {
-        let each = match run {
+        let estimate = match run {
             Some(run) => runs::direct_work(run.count() * run.tail_len()),
             None => {
                 let len = publish.reply.map_or(0, <[u8]>::len) + publish.body.len();
@@ -124,9 +134,10 @@ impl Engine {
             }
         };
         let mut targets = Vec::new();
+        let (mut each, mut count_max) = (estimate, RECEIVERS_PER_FIRST_STEP);
         loop {
-            let fitting = work_max.saturating_sub(self.budget.spent()) / each;
-            let count = fitting.clamp(1, RECEIVERS_PER_STEP);
+            let spent = self.budget.spent();
+            let count = (work_max.saturating_sub(spent) / each).clamp(1, count_max);
             if steps.next_plain < steps.plain_count {
                 self.find_next_receivers(edge, steps, count, &mut targets);
                 match run {
@@ -151,6 +162,8 @@ impl Engine {
             if self.budget.spent() >= work_max {
                 break;
             }
+            each = estimate.max((self.budget.spent() - spent) / count);
+            count_max = RECEIVERS_PER_STEP;
         }
         if self.is_mutant(Mutant::SkipsReceiver) {
             steps.next_plain += 1;

@@ -12,7 +12,7 @@ use super::records::{Groups, Message};
 use super::{Deferred, Engine, Limits, Mutant};
 use crate::client::ChunkPool;
 use crate::interest::{ConnKey, MatchRef, MatchSet, Subs, Target};
-use crate::meter::{CHOICE_WORK, DELIVERY_WORK, Meter, VISIT_WORK};
+use crate::meter::{CHOICE_WORK, DELIVERY_WORK, Meter, SKIP_WORK, VISIT_WORK};
 use crate::proto::{Publish, encode};
 use crate::rng::Rng;
 use crate::time::Time;
@@ -404,6 +404,7 @@ impl Fanout<'_> {
             return false;
         };
         if !connection.is_open() || self.no_echo_to == Some(target.conn) {
+            self.tally.meter.charge(SKIP_WORK);
             return false;
         }
         let before = connection.outbox.pending_bytes();
@@ -434,8 +435,8 @@ impl Fanout<'_> {
         let pending = connection.outbox.pending_bytes();
         let meter = &mut self.tally.meter;
         meter.charge(pending.saturating_sub(before) + DELIVERY_WORK);
-        if pending > 0 {
-            self.writes.push(target.conn, &mut connection.queued);
+        if pending > 0 && self.writes.push(target.conn, &mut connection.queued) {
+            meter.charge(self.pool.take_work());
         }
         if connection.is_watched {
             self.deferred.watched.push(target.sub);

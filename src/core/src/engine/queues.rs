@@ -169,13 +169,21 @@ pub(super) struct WriteQueue {
 }
 
 impl WriteQueue {
-    /// Queues a connection for a write at the end of the turn, unless it is already queued.
+    /// Queues a connection for a write at the end of the turn. Returns `false` and does nothing if
+    /// it is already queued.
     #[inline]
-    pub(super) fn push(&mut self, key: ConnKey, marks: &mut QueueMarks) {
-        if !marks.is_dirty {
-            marks.is_dirty = true;
-            self.dirty.push_back(key);
+    pub(super) fn push(&mut self, key: ConnKey, marks: &mut QueueMarks) -> bool {
+        if marks.is_dirty {
+            return false;
         }
+        marks.is_dirty = true;
+        self.dirty.push_back(key);
+        true
+    }
+
+    /// Returns the number of connections that are queued for a write.
+    pub(super) fn len(&self) -> usize {
+        self.dirty.len() + self.postponed.len()
     }
 
     /// Queues a connection that was just popped for the next end-of-turn flush.

@@ -328,3 +328,43 @@ fn removals_keep_up_with_new_subscriptions() {
     w.turn();
     assert!(w.engine.removals.is_empty());
 }
+
+#[test]
+fn new_buffers_of_many_connections_are_allocated_over_several_turns() {
+    const READERS: usize = 2000;
+    for subjects in [1, READERS] {
+        let mut w = TestShard::with(small_turns());
+        let readers: Vec<ConnKey> = (0..READERS).map(|_| w.connect()).collect();
+        for (n, &key) in readers.iter().enumerate() {
+            w.send(key, format!("SUB s{} 1\r\n", n % subjects));
+        }
+        let publisher = w.connect();
+        let lines = (0..subjects).map(|n| format!("PUB s{n} 0\r\n\r\n"));
+        w.add_input(publisher, lines.collect::<String>());
+        while w.engine.stats.out_msgs == 0 {
+            w.turn();
+        }
+        let first = w.engine.stats.out_msgs;
+        assert!(first < 50, "{first} with {subjects} subjects");
+        w.run_until_idle();
+        assert!(
+            readers
+                .iter()
+                .all(|&key| w.received(key).matches("MSG").count() == 1)
+        );
+    }
+}
+
+#[test]
+fn lane_holds_few_new_patterns() {
+    let mut s = Shards::with(2, 8, Limits::default());
+    let client = s.connect(0, "");
+    let shard = s.test_shard(0);
+    let lines = (0..1000).map(|n| format!("SUB *.{n} {n}\r\n"));
+    shard.add_input(client.1, lines.collect::<String>());
+    shard.run_until_idle();
+    let subscribed = shard.connection(client.1).subs.len();
+    assert!((100..200).contains(&subscribed), "{subscribed}");
+    s.run_until_idle();
+    assert_eq!(s.test_shard(0).connection(client.1).subs.len(), 1000);
+}
