@@ -18,8 +18,8 @@ use gnatsd_core::time::Time;
 /// Time without a busy turn after which the work budget resets to its initial value.
 const QUIET_TIME: Duration = Duration::from_millis(20);
 
-/// Largest factor by which the work budget grows in one turn. It is small, so that a few cheap turns
-/// do not undo the effect of an expensive one.
+/// Largest factor by which the work budget grows in one turn. It is small, so that a few cheap
+/// turns do not undo the effect of an expensive one.
 const GROWTH_MAX: f64 = 1.0625;
 /// Largest multiple of the intended duration that the whole budget may take at the measured speed.
 const FULL_TURN_MAX: f64 = 1.5;

@@ -158,27 +158,32 @@ impl Server {
                 shard,
                 subject,
                 work_max,
-            } => {
-                let Shard {
-                    table,
-                    hint,
-                    search,
-                    ..
-                } = &mut self.0[usize::from(shard)];
-                *search = match search.take() {
-                    Some(id) => table.continue_search(id, work_max).err(),
-                    None => table.match_within(subject.as_bytes(), hint, work_max).err(),
-                };
-                // A finished result is compared with a new one.
-                table.check_invariants();
-            }
-            Step::Publish { shard, subject } => {
-                let (known, expected) = (self.known(shard, subject), self.expected(shard, subject));
-                for (key, weight) in expected {
-                    let told = known.get(&key).copied().unwrap_or_default();
-                    assert!(told > 0, "{key:?} of weight {weight} is unknown to {shard}");
-                }
-            }
+            } => self.search(shard, subject, work_max),
+            Step::Publish { shard, subject } => self.check_known(shard, subject),
+        }
+    }
+
+    fn search(&mut self, shard: u16, subject: &str, work_max: usize) {
+        let Shard {
+            table,
+            hint,
+            search,
+            ..
+        } = &mut self.0[usize::from(shard)];
+        *search = match search.take() {
+            Some(id) => table.continue_search(id, work_max).err(),
+            None => table.match_within(subject.as_bytes(), hint, work_max).err(),
+        };
+        // This compares a finished result with a new one.
+        table.check_invariants();
+    }
+
+    /// Panics if `shard` does not know of a subscriber of `subject` on another shard.
+    fn check_known(&mut self, shard: u16, subject: &str) {
+        let (known, expected) = (self.known(shard, subject), self.expected(shard, subject));
+        for (key, weight) in expected {
+            let told = known.get(&key).copied().unwrap_or_default();
+            assert!(told > 0, "{key:?} of weight {weight} is unknown to {shard}");
         }
     }
 

@@ -49,8 +49,8 @@ impl Engine {
         self.turn_within(edge, ready, now, usize::MAX)
     }
 
-    /// Returns the work of the last turn if the turn, or one of its phases, was limited by its budget.
-    /// Callers can time such turns to tune the budget.
+    /// Returns the work of the last turn if the turn, or one of its phases, was limited by its
+    /// budget. Callers can time such turns to tune the budget.
     #[inline]
     pub fn used_budget(&self) -> Option<UsedBudget> {
         let budget = &self.budget;

@@ -423,8 +423,8 @@ impl Announced {
         self.texts.remove(at, Text::default());
     }
 
-    /// Returns the buffer of encoded subscription changes that have not been sent yet. The caller must
-    /// clear it.
+    /// Returns the buffer of encoded subscription changes that have not been sent yet. The caller
+    /// must clear it.
     pub(super) fn outgoing(&mut self) -> &mut Vec<u8> {
         self.outgoing.texts = 0;
         &mut self.outgoing.bytes
