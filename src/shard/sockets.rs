@@ -517,6 +517,10 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
         self.sockets.memory.report(self.sockets.shard, bytes)
     }
 
+    fn is_allocator_busy(&self) -> bool {
+        self.sockets.memory.is_releasing()
+    }
+
     fn dial(&mut self, dial: Dial) {
         if let Some(services) = &self.sockets.route_services {
             services.dial(dial);

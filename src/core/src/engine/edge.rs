@@ -149,6 +149,13 @@ pub trait Edge: Lanes {
     fn report_client_memory(&mut self, bytes: usize) -> usize {
         bytes
     }
+
+    /// Returns whether another thread has locked the memory allocator for some milliseconds. The
+    /// engine then postpones work that frees memory.
+    fn is_allocator_busy(&self) -> bool {
+        false
+    }
+
     /// Opens a connection to another server. The result must be passed to `Engine::open`, or to
     /// `Engine::handle_failed_dial`.
     ///

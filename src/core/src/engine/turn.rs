@@ -110,7 +110,7 @@ impl Engine {
         if self.is_reconfiguring() {
             self.update_some_connections(edge);
         }
-        if !self.removals.is_empty() {
+        if !self.removals.is_empty() && !edge.is_allocator_busy() {
             self.remove_some_subscriptions(edge);
         }
         self.limit_memory(edge);

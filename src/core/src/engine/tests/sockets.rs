@@ -91,6 +91,8 @@ impl MockSocket {
 /// Simulated sockets of one shard, indexed by connection key.
 #[derive(Debug)]
 pub(super) struct MockSockets {
+    /// Result of [`Edge::is_allocator_busy`].
+    pub(super) is_allocator_busy: bool,
     sockets: Vec<MockSocket>,
     /// Result to return for every login attempt.
     pub(super) login: Login,
@@ -113,6 +115,7 @@ pub(super) struct MockSockets {
 impl Default for MockSockets {
     fn default() -> Self {
         MockSockets {
+            is_allocator_busy: false,
             sockets: Vec::new(),
             login: Login::Refused(Refusal::default()),
             logins: Vec::new(),
@@ -285,6 +288,10 @@ impl Lanes for MockSockets {
 }
 
 impl Edge for MockSockets {
+    fn is_allocator_busy(&self) -> bool {
+        self.is_allocator_busy
+    }
+
     fn report_client_memory(&mut self, bytes: usize) -> usize {
         bytes + self.memory_elsewhere
     }
