@@ -96,12 +96,8 @@ pub(super) struct Clients<'a> {
 impl<'a> Clients<'a> {
     /// Connects the publishers. If the server has no other clients, each shard gets one of them.
     pub(super) fn new(server: &'a Server, short_divisor: usize) -> Self {
-        let publishers = server.shards().into_iter().map(|_| {
-            let mut publisher = server.login(&credentials("any"));
-            // Only the PONG of a subscriber must wait for the messages of other shards.
-            publisher.send("SUB unused unused\r\n");
-            publisher
-        });
+        let connect = |_| server.login(&credentials("any"));
+        let publishers = server.shards().into_iter().map(connect);
         Self {
             server,
             publishers: publishers.collect(),
@@ -124,7 +120,11 @@ impl<'a> Clients<'a> {
     /// Waits until each shard has handled its publisher's input and the batches of other shards.
     fn confirm(&mut self) {
         for _ in 0..2 {
-            self.publishers.iter_mut().for_each(RawClient::ping);
+            for publisher in &mut self.publishers {
+                // An UNSUB waits for all messages of other shards, but a PING alone does not.
+                publisher.send("UNSUB unused\r\n");
+                publisher.ping();
+            }
         }
     }
 
