@@ -140,7 +140,7 @@ fn probe_for(time: Duration, probe: &mut RawClient) -> Times {
 
 /// Measures the PINGs of two clients on each shard during the load.
 ///
-/// One of them has a subscription, so that its shard must check the messages of other shards.
+/// The second client has a subscription, so its shard must check the messages of other shards.
 fn run_pings(code: &str, driver: Driver, cores: usize, load: Load) {
     let _alone = heavy();
     let server = start_server(driver, cores);

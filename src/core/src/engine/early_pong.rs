@@ -18,7 +18,7 @@ use crate::proto::encode;
 use crate::subject;
 
 /// Fraction (`1 / n`) of the work budget for delivering messages from other shards before a PING.
-/// The same fraction is available for all previews of a turn together.
+/// Reading the subjects of undelivered messages may use another such fraction in each turn.
 const WORK_DIVISOR: usize = 8;
 /// Work charged for reading a record without delivering it.
 const RECORD_WORK: usize = 16;
