@@ -439,6 +439,7 @@ impl Service for ShardIo {
         };
         let now = self.clock.time_at(io.now());
         let has_more = self.recheck_certificates(io, now) || has_more;
+        self.sockets.time_outside_engine = self.turn_cause.time_outside_engine();
         let mut edge = SocketEdge {
             io,
             sockets: &mut self.sockets,
@@ -457,7 +458,7 @@ impl Service for ShardIo {
             let took = io
                 .now()
                 .elapsed()
-                .saturating_sub(self.turn_cause.time_outside_engine());
+                .saturating_sub(self.sockets.time_outside_engine);
             self.pace.record(now, budget, took);
         }
         // The log line about the end of a reload follows all others of it.

@@ -5,7 +5,8 @@
 //! changes the budget so that they take about 1 ms.
 //!
 //! A measurement only helps the following turns. After a quiet period, the budget therefore starts
-//! with a value that is safe for the slowest kind of work.
+//! with a value that is safe for most kinds of work. A turn that still takes more than
+//! [`LATE_TIME`] is ended early.
 //!
 //! If there are more shards than CPUs, a client also waits for the turns of other shards. Turns are
 //! then shorter while clients with light traffic are active.
@@ -14,6 +15,9 @@ use std::time::Duration;
 
 use gnatsd_core::engine::UsedBudget;
 use gnatsd_core::time::Time;
+
+/// Time in the engine after which a turn is late. The rest of a late turn takes about 0.3 ms.
+pub(super) const LATE_TIME: Duration = Duration::from_micros(1400);
 
 /// Time without a busy turn after which the work budget resets to its initial value.
 const QUIET_TIME: Duration = Duration::from_millis(20);

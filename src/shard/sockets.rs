@@ -5,6 +5,7 @@ use std::mem;
 use std::net::{Shutdown, TcpStream};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use gnatsd_core::auth::{Credentials, Login, Nonce, User};
 use gnatsd_core::client::CloseReason;
@@ -22,6 +23,7 @@ use super::handshakes::Handshake;
 use super::lanes::ShardLanes;
 use super::logins::{LoginRequest, LoginService};
 use super::memory::ClientMemory;
+use super::pace::LATE_TIME;
 use super::recheck::CertificateRecheck;
 use super::rollout::LiveConfig;
 use super::routes::RouteServices;
@@ -54,6 +56,8 @@ pub(super) struct Sockets {
     /// copied bytes.
     hidden_work: usize,
     pub(super) recheck: CertificateRecheck,
+    /// Time that the current turn has spent before it called the engine.
+    pub(super) time_outside_engine: Duration,
 }
 
 /// Client socket.
@@ -100,6 +104,7 @@ impl Sockets {
             writes: Vec::new(),
             hidden_work: 0,
             recheck: CertificateRecheck::default(),
+            time_outside_engine: Duration::ZERO,
         }
     }
 
@@ -515,6 +520,10 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
 
     fn report_client_memory(&mut self, bytes: usize) -> usize {
         self.sockets.memory.report(self.sockets.shard, bytes)
+    }
+
+    fn is_turn_late(&self) -> bool {
+        self.io.now().elapsed() > LATE_TIME + self.sockets.time_outside_engine
     }
 
     fn is_allocator_busy(&self) -> bool {

@@ -13,7 +13,7 @@ use corosensei::{Coroutine, CoroutineResult, Yielder};
 use gnatsd_core::auth::{Credentials, Login, Nonce, Refusal, User};
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{
-    Edge, Engine, EngineConfig, Lane, Lanes, Mutant, Next, Received, Sent, Setup,
+    Edge, Engine, EngineConfig, Lane, Lanes, Limits, Mutant, Next, Received, Sent, Setup,
 };
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::meter::take_steps;
@@ -88,6 +88,9 @@ fn run_loop(
     let shard = usize::from(setup.shard);
     let now = shared.borrow().now;
     let temporary_user = setup.config.auth.anonymous.clone();
+    // A late turn divides deliveries, which the oracle only expects of shards with a small budget.
+    let is_slow =
+        setup.config.limits.turn_work < Limits::default().turn_work && setup.seed.is_multiple_of(3);
     let mut engine = Box::new(Engine::new(setup, now));
     if let Some(mutant) = mutant {
         engine.set_mutant(mutant);
@@ -98,6 +101,7 @@ fn run_loop(
         yielder,
         temporary_user,
         socket_steps: SOCKET_STEPS,
+        is_slow,
     };
     let mut ready = Vec::new();
     loop {
@@ -157,6 +161,8 @@ struct ShardEdge<'a> {
     temporary_user: Option<Arc<User>>,
     /// Number of steps that are counted for each read or write of a socket.
     socket_steps: u64,
+    /// Whether some turns are late.
+    is_slow: bool,
 }
 
 impl ShardEdge<'_> {
@@ -292,6 +298,10 @@ impl Lanes for ShardEdge<'_> {
 }
 
 impl Edge for ShardEdge<'_> {
+    fn is_turn_late(&self) -> bool {
+        self.is_slow && self.shared().steps.is_multiple_of(5)
+    }
+
     fn receive(&mut self, key: ConnKey, into: &mut [u8]) -> Received {
         self.step(Step::Receive(key.0));
         let mut shared = self.shared_mut();

@@ -45,7 +45,7 @@ const FREED_BYTES_PER_TURN: usize = 4 * 1024 * 1024;
 pub const SLICES_MAX: usize = 16;
 /// Maximum size of one socket write, in bytes. A socket may accept several MiB, but copying that
 /// much would stall the event loop.
-const TRANSMIT_BYTES_MAX: usize = 512 * 1024;
+const TRANSMIT_BYTES_MAX: usize = 256 * 1024;
 
 /// Completed buffer of outgoing data, to which nothing more is appended.
 #[derive(Debug)]

@@ -1,6 +1,12 @@
 //! Budgets of a turn, for work and for writes to sockets.
 //!
 //! The unit of work is about one copied byte, see `Limits::turn_work`.
+//!
+//! The same work can take ten times as long as usual, for example if it touches new memory. A busy
+//! turn therefore asks the edge from time to time whether it is *late*. A late turn continues with
+//! very small budgets. The next turn does less work, and makes up for the omitted writes.
+
+use super::Edge;
 
 /// Size of the write budget as a multiple of the work budget. With a smaller write budget, pending
 /// data would accumulate.
@@ -8,6 +14,15 @@ const WRITES_PER_WORK: usize = 2;
 /// Size in bytes from which copying a message is a step of its own. New memory of this size causes
 /// many page faults.
 const SLOW_COPY_BYTES_MIN: usize = 512 * 1024;
+/// Fraction (`1 / n`) of the work budget after which the edge is asked whether the turn is late.
+/// Half of this work is the budget of a late turn, from which each remaining phase takes its share.
+const TIME_CHECK_DIVISOR: usize = 8;
+/// Maximum work between two questions whether the turn is late.
+const TIME_CHECK_WORK_MAX: usize = 64 * 1024;
+/// Fraction (`1 / n`) of the work budget that the turn after a late one may use.
+const AFTER_LATE_DIVISOR: usize = 4;
+/// Smallest work budget that results from a late turn. Some phases get an eighth of it.
+const REDUCED_WORK_MIN: usize = 8;
 
 /// Work budget of a finished turn, and how much of it was used.
 #[derive(Clone, Copy, Debug)]
@@ -23,11 +38,20 @@ pub struct UsedBudget {
 pub(super) struct Budget {
     /// Number of the current turn.
     turn: u64,
+    /// Work budget that the caller has chosen for the turn.
+    planned: usize,
+    /// Work budget in effect. It is less than `planned` if this turn or the previous one is late.
     total: usize,
     spent: usize,
     /// Value of `spent` at which the current connection must yield. Never exceeds `total`.
     input_max: usize,
     written: usize,
+    /// Value of `written` at which writes end. See [`writes_left`](Self::writes_left).
+    written_max: usize,
+    /// Value of `spent + written` at which the edge is asked next whether the turn is late.
+    time_check_at: usize,
+    /// Write budget that was left when the turn became late. `None` if the turn is not late.
+    omitted_writes: Option<usize>,
     /// Part of `spent` that was used to look at undelivered messages from other shards.
     previewed: usize,
 }
@@ -39,10 +63,14 @@ impl Budget {
         debug_assert!(total > 0, "a turn without a budget makes no progress");
         Budget {
             turn: 0,
+            planned: total,
             total,
             spent: 0,
             input_max: total,
             written: 0,
+            written_max: total * WRITES_PER_WORK,
+            time_check_at: time_check_work(total),
+            omitted_writes: None,
             previewed: 0,
         }
     }
@@ -51,10 +79,67 @@ impl Budget {
     #[inline]
     pub(super) fn begin_turn(&mut self, total: usize) {
         debug_assert_eq!(self.input_max, self.total, "a limit has outlived its turn");
+        let omitted_writes = self.omitted_writes;
         *self = Budget {
             turn: self.turn + 1,
             ..Budget::new(total)
         };
+        if let Some(omitted_writes) = omitted_writes {
+            self.reduce(total / AFTER_LATE_DIVISOR);
+            self.written_max += omitted_writes.min(total * WRITES_PER_WORK);
+        }
+    }
+
+    /// Lowers the work budget to `total`, and the remaining write budget to match it.
+    #[cold]
+    fn reduce(&mut self, total: usize) {
+        self.total = self.total.min(total.max(REDUCED_WORK_MIN));
+        self.input_max = self.input_max.min(self.total);
+        self.written_max = self.written + self.total * WRITES_PER_WORK;
+    }
+
+    /// Asks the edge whether the turn is late, if enough work was done since the last question.
+    #[inline]
+    pub(super) fn check_time(&mut self, edge: &impl Edge) {
+        if self.spent + self.written >= self.time_check_at {
+            self.record_time_check(edge.is_turn_late());
+        }
+    }
+
+    #[cold]
+    fn record_time_check(&mut self, is_late: bool) {
+        let work = time_check_work(self.planned);
+        if is_late {
+            self.omitted_writes = Some(self.writes_left());
+            self.time_check_at = usize::MAX;
+            self.reduce(work / 2);
+        } else {
+            self.time_check_at = self.spent + self.written + work;
+        }
+    }
+
+    /// Returns whether [`check_time`](Self::check_time) has found that the turn is late.
+    #[inline]
+    pub(super) fn is_late(&self) -> bool {
+        self.omitted_writes.is_some()
+    }
+
+    /// Returns whether a phase must end, because the work has reached `work_max` or the turn is
+    /// late. Call this after a step, so that the phase also makes progress in a late turn.
+    ///
+    /// A phase whose `work_max` is `usize::MAX` has no limit.
+    #[inline]
+    pub(super) fn must_stop(&mut self, edge: &impl Edge, work_max: usize) -> bool {
+        self.check_time(edge);
+        self.spent >= work_max || (self.is_late() && work_max != usize::MAX)
+    }
+
+    /// Returns the value of [`spent`](Self::spent) from which the current connection must call
+    /// [`must_stop`](Self::must_stop).
+    #[inline]
+    pub(super) fn next_input_check(&self) -> usize {
+        let time_check_at = self.time_check_at.saturating_sub(self.written);
+        self.input_max.min(time_check_at)
     }
 
     /// Returns the number of the current turn.
@@ -75,6 +160,12 @@ impl Budget {
         self.total
     }
 
+    /// Returns the work budget without the reduction for a late turn.
+    #[inline]
+    pub(super) fn planned(&self) -> usize {
+        self.planned
+    }
+
     /// Returns the work done so far in this turn. This can exceed [`total`](Self::total), because
     /// some phases of a turn have their own allowance.
     #[inline]
@@ -85,7 +176,7 @@ impl Budget {
     /// Returns the budget and the work of the turn so far.
     pub(super) fn used(&self) -> UsedBudget {
         UsedBudget {
-            total: self.total,
+            total: self.planned,
             used: self.spent.max(self.written / WRITES_PER_WORK),
         }
     }
@@ -93,7 +184,7 @@ impl Budget {
     /// Returns whether the turn has done enough work to use up the share of one of its phases.
     #[inline]
     pub(super) fn is_busy(&self) -> bool {
-        self.spent >= self.total / 4
+        self.spent >= self.planned / 4
     }
 
     /// Charges `work` to the current turn's budget.
@@ -147,11 +238,12 @@ impl Budget {
         self.spent >= self.input_max
     }
 
-    /// Returns the remaining socket write budget. It grows if a large message exceeds the work
-    /// budget, so that writes keep up with deliveries.
+    /// Returns the remaining socket write budget. Unless the turn is late, it grows if a large
+    /// message exceeds the work budget, so that writes keep up with deliveries.
     #[inline]
     pub(super) fn writes_left(&self) -> usize {
-        (self.total.max(self.spent) * WRITES_PER_WORK).saturating_sub(self.written)
+        let delivered = if self.is_late() { 0 } else { self.spent };
+        (self.written_max.max(delivered * WRITES_PER_WORK)).saturating_sub(self.written)
     }
 
     /// Returns how much of the socket write budget has been spent.
@@ -164,6 +256,12 @@ impl Budget {
     pub(super) fn charge_write(&mut self, work: usize) {
         self.written += work;
     }
+}
+
+/// Returns the work between two questions whether a turn with a budget of `planned` is late.
+#[inline]
+fn time_check_work(planned: usize) -> usize {
+    (planned / TIME_CHECK_DIVISOR + 1).min(TIME_CHECK_WORK_MAX)
 }
 
 #[cfg(test)]

@@ -159,7 +159,7 @@ impl Engine {
             if steps.is_at_end() && !self.try_current_members(steps, publish.subject, work_max) {
                 return true;
             }
-            if self.budget.spent() >= work_max {
+            if self.budget.must_stop(edge, work_max) {
                 break;
             }
             each = estimate.max((self.budget.spent() - spent) / count);

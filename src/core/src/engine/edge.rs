@@ -150,6 +150,12 @@ pub trait Edge: Lanes {
         bytes
     }
 
+    /// Returns whether the current turn has taken much longer than intended. The engine then ends
+    /// it as soon as possible. Only busy turns call this, several times each.
+    fn is_turn_late(&self) -> bool {
+        false
+    }
+
     /// Returns whether another thread has locked the memory allocator for some milliseconds. The
     /// engine then postpones work that frees memory.
     fn is_allocator_busy(&self) -> bool {

@@ -18,7 +18,7 @@ use std::time::Duration;
 use super::amounts::{FLUSH_WORK, QUIET_BYTES_MAX, early_flush_bytes};
 use super::connection::{Connection, ConnectionState, Pause, WaitingPublisher};
 use super::overload::lag_bytes;
-use super::{Edge, Engine, Mutant, Sent, Transmit};
+use super::{Edge, Engine, Limits, Mutant, Sent, Transmit};
 use crate::client::CloseReason;
 use crate::client::outbox::SLICES_MAX;
 use crate::interest::ConnKey;
@@ -27,7 +27,9 @@ use crate::meter::RECEIVER_WORK;
 /// Maximum number of bytes to write to one connection before moving on to others.
 const FLUSH_BYTES_MAX: usize = 512 * 1024;
 /// Maximum number of connections to flush in one batch.
-const BATCH_MAX: usize = 64;
+const BATCH_MAX: usize = BATCH_WORK_MAX / FLUSH_WORK;
+/// Maximum write budget for one batch. A turn cannot end in the middle of a batch.
+const BATCH_WORK_MAX: usize = 256 * 1024;
 /// Number of connections with pending data from which writes are postponed.
 const POSTPONING_CONNECTIONS_MIN: usize = 8;
 /// Time after the previous write to a connection at which its next write is no longer postponed.
@@ -82,7 +84,8 @@ impl Engine {
         let mut keys = [ConnKey(0); BATCH_MAX];
         let mut len = 0;
         let mut work = 0;
-        while *count > 0 && len < BATCH_MAX && work < self.budget.writes_left() {
+        let work_max = self.budget.writes_left().min(BATCH_WORK_MAX);
+        while *count > 0 && len < BATCH_MAX && work < work_max {
             *count -= 1;
             if let Some((key, pending)) = self.pop_dirty()
                 && !(may_postpone && self.postpone_write(key))
@@ -218,20 +221,17 @@ impl Engine {
         while let Some(key) = self.writes.large.pop() {
             // Without a write budget, write only to connections that could otherwise be closed as
             // slow consumers before their socket was tried.
-            let is_near_limit = |key| {
-                let connection = self.connections.find(key);
-                connection.is_some_and(|c| {
-                    c.outbox.pending_bytes() >= self.config.limits.pending_bytes_max / 2
-                })
-            };
-            if self.budget.writes_left() > 0 || is_near_limit(key) {
+            let is_near_limit = |c| is_near_limit(c, &self.config.limits);
+            if self.budget.writes_left() > 0
+                || self.connections.find(key).is_some_and(is_near_limit)
+            {
                 self.flush(edge, key);
             }
         }
     }
 
-    /// Writes the pending data of a connection until nothing is left, the socket is full or
-    /// [`FLUSH_BYTES_MAX`] is reached.
+    /// Writes the pending data of a connection until nothing is left, the socket is full,
+    /// [`FLUSH_BYTES_MAX`] is reached or the turn is late.
     ///
     /// Messages and subscription changes for other shards are sent first (ordering rule K2),
     /// because the client may react through a connection on another shard.
@@ -252,7 +252,10 @@ impl Engine {
                 break;
             }
             // A connection must be able to write as much as this turn has delivered to it.
-            if written >= FLUSH_BYTES_MAX.max(self.budget.spent()) {
+            if written > 0
+                && (written >= FLUSH_BYTES_MAX.max(self.budget.spent())
+                    || self.budget.is_late() && !is_near_limit(connection, &self.config.limits))
+            {
                 self.writes.push(key, &mut connection.queued);
                 break;
             }
@@ -300,6 +303,7 @@ impl Engine {
             .outbox
             .handle_transmitted(&mut self.pool, accepted);
         self.budget.charge_write(accepted + FLUSH_WORK);
+        self.budget.check_time(edge);
         if accepted > 0 || !connection.is_stuck {
             connection.last_progress = self.now;
         }
@@ -378,6 +382,11 @@ impl Engine {
             self.close_socket(edge, key);
         }
     }
+}
+
+/// Returns whether a connection has so much pending data that a further delivery may close it.
+fn is_near_limit(connection: &Connection, limits: &Limits) -> bool {
+    connection.outbox.pending_bytes() >= limits.pending_bytes_max / 2
 }
 
 /// Returns whether a connection's socket is still open for writing.

@@ -106,6 +106,7 @@ impl Engine {
     ) -> Option<Rest> {
         let (mut at, mut needed, mut has_backlog) = (0, 0, false);
         let mut limits = self.parse_limits(key);
+        let mut check_at = self.budget.next_input_check();
         while at < input.len() {
             if needs_admission {
                 match self.admit_operation(edge, key, &input[at..], &limits) {
@@ -150,9 +151,12 @@ impl Engine {
             if flow == Flow::Closed || (may_have_ended && !self.is_open(key)) {
                 return None;
             }
-            if flow == Flow::Pause || self.budget.is_used_up() {
-                has_backlog = at < input.len();
-                break;
+            if flow == Flow::Pause || self.budget.spent() >= check_at {
+                if flow == Flow::Pause || self.budget.must_stop(edge, self.budget.input_max()) {
+                    has_backlog = at < input.len();
+                    break;
+                }
+                check_at = self.budget.next_input_check();
             }
         }
         Some(Rest {

@@ -397,7 +397,7 @@ impl Engine {
             } else {
                 self.long_fanouts.jobs.push_back(job);
             }
-            if self.budget.spent() >= work_max {
+            if self.budget.must_stop(edge, work_max) {
                 break;
             }
         }

@@ -96,10 +96,11 @@ impl Engine {
     /// Connections are processed round-robin, so that one with a million subscriptions does not
     /// hold up the others.
     pub(super) fn remove_some_subscriptions(&mut self, edge: &mut impl Edge) {
-        let end_of_share = self.budget.end_of_share(REMOVAL_BUDGET_DIVISOR);
-        // Removals must keep up with new subscriptions, or the ended ones would accumulate.
+        // Removals must keep up with new subscriptions, even in late turns. Otherwise the ended
+        // ones would accumulate.
+        let share = self.budget.planned() / REMOVAL_BUDGET_DIVISOR;
         let work = REMOVAL_WORK_MAX.max(self.part_ends.input / REMOVAL_BUDGET_DIVISOR);
-        let work_max = end_of_share.min(self.budget.spent() + work);
+        let work_max = self.budget.spent() + work.min(share);
         while let Some((key, id)) = self.removals.expired.pop_front() {
             self.remove_if_expired(key, id);
             if self.budget.spent() >= work_max {

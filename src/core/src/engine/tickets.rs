@@ -118,7 +118,7 @@ impl Engine {
             // Start with a different shard each time, so that no shard always comes last.
             let (before, from) = waiting.split_at(first);
             for shard in from.iter().chain(before.iter()) {
-                while in_bytes < TURN_IN_BYTES / 2 && self.budget.spent() < work_max {
+                while in_bytes < TURN_IN_BYTES / 2 {
                     let has_room = match lane {
                         Lane::Data => {
                             !self.crossing.congested.contains(shard)
@@ -135,6 +135,9 @@ impl Engine {
                         break;
                     };
                     in_bytes += self.serve_ticket(edge, ticket, key);
+                    if self.budget.must_stop(edge, work_max) {
+                        return in_bytes;
+                    }
                 }
             }
         }

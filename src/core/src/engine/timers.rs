@@ -108,7 +108,7 @@ impl Engine {
                 self.run_ping_timer(edge, key, at);
             }
             let has_more = self.has_due_timers();
-            if !has_more || self.budget.spent() >= work_max {
+            if !has_more || self.budget.must_stop(edge, work_max) {
                 return has_more;
             }
         }

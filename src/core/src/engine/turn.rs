@@ -185,7 +185,7 @@ impl Engine {
         let may_flush = (has_busy || !self.crossing.unread.is_empty()) && !self.writes.has_dirty();
         let share = if has_busy { 2 } else { 1 };
         while in_bytes < TURN_IN_BYTES / share
-            && self.budget.spent() < turn_work / share
+            && !self.budget.must_stop(edge, turn_work / share)
             && let Some(key) = self.ready.pop_new()
         {
             if has_busy || !self.ready.is_empty() {
@@ -207,11 +207,14 @@ impl Engine {
         }
         in_bytes += self.serve_tickets(edge);
         for _ in 0..backlogged {
-            if in_bytes >= TURN_IN_BYTES || self.budget.is_used_up() {
+            if in_bytes >= TURN_IN_BYTES || self.budget.spent() >= turn_work {
                 return;
             }
             if let Some(key) = self.ready.pop_backlogged() {
                 in_bytes += self.serve_next(edge, key);
+            }
+            if self.budget.must_stop(edge, turn_work) {
+                return;
             }
         }
     }

@@ -16,6 +16,7 @@ mod inbound;
 mod input;
 mod input_buffers;
 mod lanes;
+mod late_turns;
 mod login;
 mod long_fanout;
 mod memory;

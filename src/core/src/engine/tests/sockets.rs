@@ -93,6 +93,8 @@ impl MockSocket {
 pub(super) struct MockSockets {
     /// Result of [`Edge::is_allocator_busy`].
     pub(super) is_allocator_busy: bool,
+    /// Whether each turn is late as soon as the engine asks.
+    pub(super) is_turn_late: bool,
     sockets: Vec<MockSocket>,
     /// Result to return for every login attempt.
     pub(super) login: Login,
@@ -116,6 +118,7 @@ impl Default for MockSockets {
     fn default() -> Self {
         MockSockets {
             is_allocator_busy: false,
+            is_turn_late: false,
             sockets: Vec::new(),
             login: Login::Refused(Refusal::default()),
             logins: Vec::new(),
@@ -288,6 +291,10 @@ impl Lanes for MockSockets {
 }
 
 impl Edge for MockSockets {
+    fn is_turn_late(&self) -> bool {
+        self.is_turn_late
+    }
+
     fn is_allocator_busy(&self) -> bool {
         self.is_allocator_busy
     }
