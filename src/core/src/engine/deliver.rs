@@ -428,7 +428,7 @@ impl Fanout<'_> {
         run: &mut Delivered<'_>,
     ) -> bool {
         if !self.wants_no_responders {
-            run.long_run = self.count_long_run(last, behind);
+            run.long_run = self.count_long_run(last, behind, self.limits.turn_work);
         }
         run.is_plain &= run.long_run == 0;
         run.long_run > 0

@@ -25,7 +25,7 @@ use super::fanout::{Outgoing, write_tail};
 use super::flow::{Flow, Wait};
 use super::input_buffers::HeldInput;
 use super::records::{Message, Origin};
-use super::runs::LastPublish;
+use super::runs::{LONG_RUN_RECEIVERS_MIN, LastPublish};
 use super::{Edge, Engine, Mutant};
 use crate::interest::{ConnKey, MatchRef, Target};
 use crate::meter::Meter;
@@ -36,8 +36,6 @@ use crate::proto::{Op, ParseLimits, Parsed, Publish, Run, encode, parse};
 const FANOUT_BUDGET_DIVISOR: usize = 4;
 /// Maximum number of concurrent multi-turn deliveries that carry more than one message.
 const RUNS_MAX: usize = 4;
-/// Number of receivers from which a run is recognized before its first message is delivered.
-const WIDE_RECEIVERS_MIN: usize = 32;
 /// Memory limit in bytes for the subscriber lists held by multi-turn deliveries. No new delivery
 /// starts while it is exceeded.
 const RECEIVER_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -240,7 +238,7 @@ impl Engine {
     /// [`try_long_run`](Self::try_long_run).
     #[inline]
     pub(super) fn is_wide(&mut self, found: MatchRef) -> bool {
-        self.interest.matched(found).0.plain.len() >= WIDE_RECEIVERS_MIN
+        self.interest.matched(found).0.plain.len() >= LONG_RUN_RECEIVERS_MIN
     }
 
     /// Starts a multi-turn delivery if `publish` is the first message of a long run. Returns the
@@ -257,6 +255,9 @@ impl Engine {
         input: Input<'_>,
         limits: &ParseLimits,
     ) -> Option<(usize, Flow)> {
+        if !input.next_has_same_subject(publish) {
+            return None;
+        }
         let publisher = self.connections.find(key)?;
         let needs_status = publisher.client.no_responders && publish.reply.is_some();
         let is_verbatim =
@@ -264,8 +265,9 @@ impl Engine {
         if needs_status || !is_verbatim || publisher.lagging_until > self.now {
             return None;
         }
+        let (first, turn_work) = (LastPublish::of(input.op, publish), self.budget.planned());
         let mut fanout = self.fanout(found, key, None);
-        let following = fanout.count_long_run(&LastPublish::of(input.op, publish), input.rest);
+        let following = fanout.count_long_run(&first, input.rest, turn_work);
         let tally = fanout.tally;
         self.count(&tally);
         if following == 0 {

@@ -29,6 +29,8 @@ use crate::time::Time;
 const DIRECT_BYTES_MAX: usize = 256 * 1024;
 /// Minimum number of bytes per receiver that justify a direct write to its socket.
 const DIRECT_BYTES_MIN: usize = 8 * 1024;
+/// Minimum number of receivers for delivering a run over several turns, which copies it once more.
+pub(super) const LONG_RUN_RECEIVERS_MIN: usize = 8;
 /// Fixed work charged per direct socket write, on top of the per-byte cost. One unit is about 1 ns.
 const DIRECT_WORK: usize = 2 * 1024;
 /// Number of bytes per unit of work budget when writing directly to a socket.
@@ -127,12 +129,21 @@ impl Fanout<'_> {
     /// unless they are worth delivering over multiple turns.
     ///
     /// That pays off when there are so many subscribers that each would get little data in a single
-    /// turn, since many small writes cost more than a few large ones.
-    pub(super) fn count_long_run(&mut self, last: &LastPublish<'_>, behind: &[u8]) -> usize {
+    /// turn, since many small writes cost more than a few large ones. With fewer subscribers, it
+    /// pays off if `behind` has more data for them than a turn with the budget `turn_work` writes.
+    pub(super) fn count_long_run(
+        &mut self,
+        last: &LastPublish<'_>,
+        behind: &[u8],
+        turn_work: usize,
+    ) -> usize {
         let receivers = self.set.plain.len();
         let each = self.set.prefix_len() + last.tail_len;
         let bytes_max = DIRECT_BYTES_MAX.min(self.limits.pending_bytes_max / 4);
-        if !self.is_local || receivers * direct_work(bytes_max) <= self.limits.turn_work {
+        let is_wide = receivers * direct_work(bytes_max) > self.limits.turn_work;
+        let is_large = receivers >= LONG_RUN_RECEIVERS_MIN
+            && receivers * direct_work(bytes_max.min(behind.len())) > turn_work;
+        if !self.is_local || !(is_wide || is_large) {
             return 0;
         }
         // A refused run is examined again at each of its messages, so only its start is counted
