@@ -64,6 +64,15 @@ fn pick_other_member(
     })
 }
 
+/// Returns the shard of the member with the index `pick` among the members on other shards.
+#[inline]
+pub(super) fn remote_shard(group: &Group, pick: usize, meter: &mut Meter) -> Option<u16> {
+    group.only_remote_shard().or_else(|| {
+        meter.charge(group.remote.len() * VISIT_WORK);
+        group.pick_remote(pick, ShardSet::NONE)
+    })
+}
+
 impl Fanout<'_> {
     /// Delivers a message to a random local member of a queue group. Members that cannot receive it
     /// are skipped. Returns `false` if no member can.
@@ -106,10 +115,7 @@ impl Fanout<'_> {
             None if self.send_to_member(group, outgoing) => return None,
             None => self.rng.below(remote),
         };
-        group.only_remote_shard().or_else(|| {
-            self.tally.meter.charge(group.remote.len() * VISIT_WORK);
-            group.pick_remote(pick, ShardSet::NONE)
-        })
+        remote_shard(group, pick, &mut self.tally.meter)
     }
 }
 

@@ -154,6 +154,11 @@ impl InputBuffers {
         };
         buffer.extend_from_slice(parts[0]);
         buffer.extend_from_slice(parts[1]);
+        self.hold_buffer(buffer)
+    }
+
+    /// Counts `buffer` as unhandled input.
+    pub(super) fn hold_buffer(&mut self, buffer: Vec<u8>) -> HeldInput {
         self.held_bytes += buffer.capacity();
         self.held_count += usize::from(buffer.capacity() > 0);
         HeldInput(buffer)

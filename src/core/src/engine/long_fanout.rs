@@ -10,7 +10,8 @@
 //!   response confirms the message too early. No order is promised between different publishers.
 //! - **Other shards.** They get the message before the first step, because the lanes have room at
 //!   that time (rule K1). The shard of the member that gets the message is chosen for each queue
-//!   group at the same time.
+//!   group at the same time. Thousands of queue groups follow in parts instead, see
+//!   [`group_parts`](super::group_parts).
 //! - **Memory.** A delivery keeps its match result, and a run cannot stop when a subscriber begins
 //!   to lag. Only a limited number of both are therefore in progress. Further publishers wait in a
 //!   queue in front of their message.
@@ -21,15 +22,17 @@ use std::mem;
 use super::connection::Connection;
 use super::deliver::Input;
 use super::delivery_progress::{DeliverySteps, Source};
-use super::fanout::{Outgoing, write_tail};
+use super::fanout::Outgoing;
 use super::flow::{Flow, Wait};
+use super::group_parts::{GroupParts, groups_per_part};
 use super::input_buffers::HeldInput;
-use super::records::{Message, Origin};
+use super::records::Origin;
 use super::runs::{LONG_RUN_RECEIVERS_MIN, LastPublish};
 use super::{Edge, Engine, Mutant};
 use crate::interest::{ConnKey, MatchRef, Target};
 use crate::meter::Meter;
 use crate::proto::{Op, ParseLimits, Parsed, Publish, Run, encode, parse};
+use crate::shard_set::ShardSet;
 
 /// Fraction (`1 / n`) of the work budget guaranteed to multi-turn deliveries. They also use any
 /// budget left over by other connections.
@@ -57,8 +60,18 @@ struct LongFanout {
     /// Number of the first turn in which the delivery may continue.
     first_turn: u64,
     steps: DeliverySteps,
+    /// Queue groups that follow `steps`, if the message has too many for one part.
+    parts: Option<Box<GroupParts>>,
     /// Memory used by the subscriber list when the delivery started, in bytes.
     receiver_bytes: usize,
+}
+
+impl LongFanout {
+    /// Returns whether the delivery can only continue when a lane has room.
+    fn is_blocked(&self) -> bool {
+        let parts = self.parts.as_ref();
+        parts.is_some_and(|parts| parts.is_blocked())
+    }
 }
 
 /// Multi-turn deliveries in progress, served round-robin.
@@ -74,12 +87,32 @@ pub(super) struct LongFanouts {
     receiver_bytes: usize,
     /// Key and connection id of each publisher waiting to start a delivery.
     waiting: VecDeque<(ConnKey, u64)>,
+    /// Deliveries that wait for room in a lane, oldest first. See [`GroupParts`].
+    blocked: VecDeque<LongFanout>,
+    /// Length of the operation that is being handled, if a delivery may take over its buffer.
+    offered_len: Option<usize>,
 }
 
 impl LongFanouts {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.jobs.is_empty() && self.waiting.is_empty()
+        self.jobs.is_empty() && self.waiting.is_empty() && self.blocked.is_empty()
+    }
+
+    /// Returns whether a delivery can continue or start without waiting for another shard.
+    #[inline]
+    pub(super) fn has_work(&self) -> bool {
+        !self.jobs.is_empty() || (!self.waiting.is_empty() && self.room() > 0)
+    }
+
+    /// Returns the shards for which deliveries need room in a lane.
+    ///
+    /// # Cost
+    /// Visits the blocked deliveries, whose number is limited by [`RECEIVER_BYTES_MAX`].
+    #[inline]
+    pub(super) fn awaited_shards(&self) -> ShardSet {
+        let parts = self.blocked.iter().filter_map(|job| job.parts.as_ref());
+        parts.fold(ShardSet::NONE, |all, parts| all | parts.unsent_shards())
     }
 
     /// Returns whether the subscriber lists of the ongoing deliveries exceed their memory limit.
@@ -112,7 +145,7 @@ impl LongFanouts {
     /// Returns the progress of each delivery.
     #[cfg(feature = "mutants")]
     pub(super) fn deliveries(&self) -> impl Iterator<Item = &DeliverySteps> {
-        self.jobs.iter().map(|job| &job.steps)
+        self.jobs.iter().chain(&self.blocked).map(|job| &job.steps)
     }
 
     /// Returns the size of the operations that are kept for the deliveries, in bytes.
@@ -120,7 +153,8 @@ impl LongFanouts {
     /// # Cost
     /// Visits all deliveries, so use it only for consistency checks.
     pub(super) fn held_bytes(&self) -> usize {
-        self.jobs.iter().map(|job| job.ops.capacity()).sum()
+        let jobs = self.jobs.iter().chain(&self.blocked);
+        jobs.map(|job| job.ops.capacity()).sum()
     }
 }
 
@@ -131,7 +165,8 @@ impl Engine {
         let work_left = self.budget.total().saturating_sub(self.budget.spent());
         let (set, _) = self.interest.matched(found);
         let receivers = (set.plain.len(), set.groups.len());
-        self.needs_steps(found, receivers, op_len, work_left)
+        receivers.1 > groups_per_part(&self.config.limits)
+            || self.needs_steps(found, receivers, op_len, work_left)
     }
 
     /// Starts a multi-turn delivery of a message. `op` holds the complete publish operation.
@@ -157,19 +192,26 @@ impl Engine {
         let cid = publisher.peer.cid;
         let source = self.source(key, publish);
         let (set, _) = self.interest.matched(found);
-        let mut groups = Vec::new();
-        if set.shards().is_empty() {
+        let (mut is_received, mut groups, mut parts) = (false, Vec::new(), None);
+        if set.groups.len() > groups_per_part(&self.config.limits) {
+            parts = Some(self.begin_group_parts(found, source, publish));
+        } else if set.shards().is_empty() {
             let mut meter = Meter::default();
             let names = set.groups.walk(&mut meter).iter();
             groups = names.map(|group| group.name_hash).collect();
             self.budget.charge(meter.work());
-        }
-        let mut is_received = false;
-        if !self.interest.shards(found).is_empty() {
+        } else {
             (is_received, groups) = self.send_to_shards(found, source, publish);
         }
         let steps = self.begin_delivery(found, source, publish, true, groups);
-        let ops = self.input.hold_parts([op, &[]]);
+        let ops = match self
+            .long_fanouts
+            .offered_len
+            .take_if(|len| *len == op.len())
+        {
+            Some(_) => HeldInput::default(),
+            None => self.input.hold_parts([op, &[]]),
+        };
         self.long_fanouts.start(LongFanout {
             receiver_bytes: steps.receivers.set().bytes(),
             publisher: key,
@@ -180,11 +222,31 @@ impl Engine {
             is_received,
             first_turn: self.budget.turn_after_copy(op.len()),
             steps,
+            parts,
         });
         if !self.crossing.full.is_empty() {
             self.publish(edge);
         }
         (0, self.pause_for_delivery(key))
+    }
+
+    /// Handles a large operation in its own buffer, of which `needed` bytes were expected. If the
+    /// operation starts a multi-turn delivery, the delivery takes over the buffer without a copy.
+    pub(super) fn handle_large_input(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        input: Vec<u8>,
+        needed: usize,
+    ) {
+        let is_offered = input.len() == needed;
+        self.long_fanouts.offered_len = is_offered.then_some(needed);
+        self.handle_input(edge, key, &input);
+        let is_taken = is_offered && self.long_fanouts.offered_len.take().is_none();
+        match self.long_fanouts.jobs.back_mut().filter(|_| is_taken) {
+            Some(job) => job.ops = self.input.hold_buffer(input),
+            None => self.input.recycle_large(input),
+        }
     }
 
     /// Collects the publisher details needed to deliver a message.
@@ -326,6 +388,7 @@ impl Engine {
             is_received: false,
             first_turn: 0,
             steps,
+            parts: None,
         });
         self.count_received(key, count as u64, (publish.body.len() * count) as u64);
         (len * count, self.pause_for_delivery(key))
@@ -379,6 +442,7 @@ impl Engine {
         if self.long_fanouts.is_empty() {
             return;
         }
+        self.unblock_long_fanouts(edge);
         let turn_work = self.budget.total();
         let work_max = turn_work.max(self.budget.spent() + turn_work / FANOUT_BUDGET_DIVISOR);
         while let Some(mut job) = self.long_fanouts.jobs.pop_front() {
@@ -396,6 +460,8 @@ impl Engine {
             if is_done {
                 self.long_fanouts.end(&job);
                 self.finish_long_fanout(edge, job);
+            } else if job.is_blocked() {
+                self.long_fanouts.blocked.push_back(job);
             } else {
                 self.long_fanouts.jobs.push_back(job);
             }
@@ -404,6 +470,28 @@ impl Engine {
             }
         }
         self.resume_waiting_publishers();
+    }
+
+    /// Sends the parts for which lanes have room again, and lets their deliveries continue.
+    ///
+    /// # Cost
+    /// Visits the blocked deliveries, whose number is limited by [`RECEIVER_BYTES_MAX`].
+    pub(super) fn unblock_long_fanouts(&mut self, edge: &mut impl Edge) {
+        for _ in 0..self.long_fanouts.blocked.len() {
+            let Some(mut job) = self.long_fanouts.blocked.pop_front() else {
+                return;
+            };
+            if let Ok(Parsed::Op(Op::Publish(publish), _)) = parse(&job.ops, &job.limits)
+                && let Some(parts) = &mut job.parts
+            {
+                self.send_group_part(edge, parts, job.steps.source(), &publish);
+            }
+            if job.is_blocked() {
+                self.long_fanouts.blocked.push_back(job);
+            } else {
+                self.long_fanouts.jobs.push_back(job);
+            }
+        }
     }
 
     /// Advances one multi-turn delivery until the turn's work reaches `work_max`. Returns `true`
@@ -418,6 +506,9 @@ impl Engine {
             debug_assert!(false, "the operation was parsed before");
             return true;
         };
+        if let Some(parts) = &mut job.parts {
+            return self.continue_group_parts(edge, parts, &mut job.steps, &publish, work_max);
+        }
         let tail_len = publish.tail.map_or(0, <[u8]>::len);
         let tails = &job.ops[len - tail_len..];
         let run = Run::new(tails, len, tail_len, publish.body.len(), job.count);
@@ -439,6 +530,9 @@ impl Engine {
         }
         if is_verbose {
             self.enqueue(key, encode::OK);
+        }
+        if let Some(parts) = job.parts.take() {
+            job.is_received = self.end_group_parts(*parts);
         }
         let lagging_subscriber = job.steps.lagging_subscriber();
         if let Ok(Parsed::Op(Op::Publish(publish), _)) = parse(&job.ops, &job.limits) {
@@ -463,36 +557,25 @@ impl Engine {
 
     /// Forwards a message to other shards for queue groups with no local members left. If there are
     /// none elsewhere and `is_unanswered` is set, sends the publisher a "no responders" status.
-    fn forward_unserved(
+    ///
+    /// Returns whether the message was forwarded.
+    pub(super) fn forward_unserved(
         &mut self,
         edge: &mut impl Edge,
         steps: &DeliverySteps,
         publish: &Publish<'_>,
         is_unanswered: bool,
-    ) {
-        let Source {
-            origin,
-            no_echo_to,
-            permits_reply,
-            ..
-        } = steps.source();
+    ) -> bool {
+        let origin = steps.source().origin;
         let unserved = steps.unserved();
         if unserved.len() == 0 || self.crossing.others.is_empty() {
             if let Some(reply) = publish.reply.filter(|_| is_unanswered) {
                 self.send_no_responders(origin.key, publish.subject, reply);
             }
-            return;
+            return false;
         }
-        let mut tail = Vec::new();
-        write_tail(&mut tail, publish, publish.has_headers());
-        let headers_len = publish.headers.map(|headers| headers.len);
-        let message = Message {
-            to_plain: false,
-            is_no_echo: no_echo_to.is_some(),
-            permits_reply,
-            headers_len: headers_len.filter(|_| publish.has_headers()),
-            ..Message::plain(publish.subject, &tail, publish.body.len())
-        };
-        self.handle_unserved(edge, origin, &message, &unserved, is_unanswered);
+        let mut buffer = Vec::new();
+        let message = steps.source().message(publish, &mut buffer);
+        self.handle_unserved(edge, origin, &message, &unserved, is_unanswered)
     }
 }

@@ -32,6 +32,7 @@ mod fanout;
 mod flow;
 mod flush;
 mod group_choice;
+mod group_parts;
 #[cfg(feature = "mutants")]
 pub mod held;
 mod inbound;

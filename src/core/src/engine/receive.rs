@@ -61,8 +61,7 @@ impl Engine {
         if may_be_complete(connection.input.len(), needed) {
             let input = self.input.take(&mut connection.input);
             self.catch_up_before_input(edge);
-            self.handle_input(edge, key, &input);
-            self.input.recycle_large(input);
+            self.handle_large_input(edge, key, input, needed);
         }
         (received, asked)
     }

@@ -120,7 +120,7 @@ impl Engine {
         self.trim_pool();
         let more_to_free = self.pool.free_retired() | self.interest.free_retired();
         let is_idle = self.ready.is_empty()
-            && self.long_fanouts.is_empty()
+            && !self.long_fanouts.has_work()
             && self.pending_matches.is_empty()
             && !has_due_timers
             && self.removals.is_empty()
