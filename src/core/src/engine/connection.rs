@@ -44,6 +44,39 @@ pub(crate) enum ConnectionState {
     Gone,
 }
 
+/// Kind of operation of a publisher that continues over multiple turns.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Job {
+    /// A message is being matched or delivered.
+    Delivery = 1,
+    /// The subscription for a status 503 is being searched.
+    Status = 2,
+}
+
+/// Set of [`Job`]s, in one byte.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Jobs(u8);
+
+impl Jobs {
+    #[inline]
+    pub(crate) fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    #[inline]
+    pub(crate) fn contains(self, job: Job) -> bool {
+        self.0 & job as u8 != 0
+    }
+
+    pub(crate) fn insert(&mut self, job: Job) {
+        self.0 |= job as u8;
+    }
+
+    pub(crate) fn remove(&mut self, job: Job) {
+        self.0 &= !(job as u8);
+    }
+}
+
 /// Reason a connection's input is paused. A paused connection is neither read from nor closed as
 /// stale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,9 +193,9 @@ pub(crate) struct Connection {
     /// Whether the subject of the incomplete publish at the start of `input` has been checked.
     pub(crate) is_subject_checked: bool,
 
-    /// Whether a message from this publisher is still being matched or delivered over multiple
-    /// turns. While set, input is paused regardless of `pause`.
-    pub(crate) is_delivering: bool,
+    /// Operations of this publisher that continue over multiple turns. While there are any, input
+    /// is paused regardless of `pause`.
+    pub(crate) jobs: Jobs,
     /// Whether the next operation must wait for in-flight messages from other shards. Waiting
     /// pauses input independently of `pause`.
     pub(crate) catch_up: CatchUp,
@@ -247,7 +280,7 @@ impl Connection {
             has_backlog: false,
             is_subject_checked: false,
             pause: None,
-            is_delivering: false,
+            jobs: Jobs::default(),
             catch_up: CatchUp::Behind,
             had_early_pong: false,
             throttle_credit_bytes: 0,
@@ -306,7 +339,7 @@ impl Connection {
     /// Returns whether the input of the connection is paused for any reason.
     #[inline]
     pub(crate) fn is_paused(&self) -> bool {
-        self.pause.is_some() | self.is_delivering | (self.catch_up == CatchUp::Waiting)
+        self.pause.is_some() | !self.jobs.is_empty() | (self.catch_up == CatchUp::Waiting)
     }
 
     #[inline]

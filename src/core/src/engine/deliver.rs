@@ -8,6 +8,7 @@
 use super::amounts::{PERMIT_WORK, QUOTED_BYTE_WORK, TRACE_WORK, early_flush_bytes};
 #[cfg(doc)]
 use super::connection::Connection;
+use super::connection::Job;
 use super::fanout::{Fanout, Outgoing};
 use super::flow::Flow;
 use super::log::Level;
@@ -18,7 +19,7 @@ use crate::client::CloseReason;
 use crate::interest::{ConnKey, MatchRef};
 use crate::meter::DELIVERY_WORK;
 use crate::permissions::ReplySubject;
-use crate::proto::{ParseLimits, Publish, encode, parse_repeat};
+use crate::proto::{ParseLimits, Publish, parse_repeat};
 use crate::quote::Printable;
 
 /// Result of delivering one or more messages with the same subject.
@@ -236,8 +237,11 @@ impl Engine {
         if let Some(reply) = run.unanswered {
             self.send_no_responders(key, publish.subject, reply);
         }
-        if !self.is_open(key) {
+        let Some(publisher) = self.connections.find(key).filter(|c| c.is_open()) else {
             return Flow::Closed;
+        };
+        if publisher.jobs.contains(Job::Status) {
+            return Flow::Pause;
         }
         self.throttle(key, publish.subject, run.last_len, run.lagging_subscriber)
     }
@@ -370,28 +374,6 @@ impl Engine {
             self.log.add(Level::Info, &connection.peer, text);
             self.end_at_once(edge, key, CloseReason::SlowConsumerPending);
         }
-    }
-
-    /// Sends a 503 status to the publisher of a request to `subject` that nobody received.
-    ///
-    /// Does nothing if the publisher has no subscription for the reply subject. The status does not
-    /// count towards the maximum of that subscription, as in nats-server 2.9 to 2.15.
-    #[cold]
-    pub(super) fn send_no_responders(&mut self, key: ConnKey, subject: &[u8], reply: &[u8]) {
-        let Some(connection) = self.connections.find(key) else {
-            return;
-        };
-        let work_max = self.search_work_max();
-        let own = self
-            .interest
-            .find_own(key, &connection.subs, reply, work_max);
-        self.charge_interest();
-        let Some(own) = own else {
-            return;
-        };
-        let mut line = [b"HMSG ", reply, b" ", self.interest.sub(own).sid(), b" "].concat();
-        encode::push_no_responders(&mut line, subject);
-        self.enqueue(key, &line);
     }
 }
 

@@ -19,7 +19,7 @@
 use std::collections::VecDeque;
 use std::mem;
 
-use super::connection::Connection;
+use super::connection::{Connection, Job};
 use super::deliver::Input;
 use super::delivery_progress::{DeliverySteps, Source};
 use super::fanout::Outgoing;
@@ -188,7 +188,7 @@ impl Engine {
         let Some(publisher) = self.connections.find_mut(key) else {
             return (0, Flow::Closed);
         };
-        publisher.is_delivering = true;
+        publisher.jobs.insert(Job::Delivery);
         let cid = publisher.peer.cid;
         let source = self.source(key, publish);
         let (set, _) = self.interest.matched(found);
@@ -372,7 +372,7 @@ impl Engine {
         let Some(publisher) = self.connections.find_mut(key) else {
             return (0, Flow::Closed);
         };
-        publisher.is_delivering = true;
+        publisher.jobs.insert(Job::Delivery);
         let cid = publisher.peer.cid;
         let steps = self.begin_delivery(found, source, &publish, true, Vec::new());
         let ops = self
@@ -398,7 +398,7 @@ impl Engine {
     #[cold]
     pub(super) fn wait_for_other_deliveries(&mut self, key: ConnKey) {
         if let Some(publisher) = self.connections.find_mut(key) {
-            publisher.is_delivering = true;
+            publisher.jobs.insert(Job::Delivery);
             publisher.stalls += 1;
             self.long_fanouts
                 .waiting
@@ -418,7 +418,7 @@ impl Engine {
             };
             let publisher = self.connections.find_mut(key);
             if let Some(publisher) = publisher.filter(|c| c.peer.cid == cid && c.is_open()) {
-                publisher.is_delivering = false;
+                publisher.jobs.remove(Job::Delivery);
                 self.ready.push_new(key, &mut publisher.queued);
             }
         }
@@ -430,7 +430,7 @@ impl Engine {
         if self.is_mutant(Mutant::HastyPublisher)
             && let Some(publisher) = self.connections.find_mut(key)
         {
-            publisher.is_delivering = false;
+            publisher.jobs.remove(Job::Delivery);
             return Flow::Continue;
         }
         Flow::Pause
@@ -524,7 +524,7 @@ impl Engine {
         let publisher = self.connections.find_mut(key);
         let (mut is_verbose, mut wants_no_responders) = (false, false);
         if let Some(publisher) = publisher.filter(|c| is_publisher(c)) {
-            publisher.is_delivering = false;
+            publisher.jobs.remove(Job::Delivery);
             is_verbose = publisher.client.verbose;
             wants_no_responders = publisher.client.no_responders && job.count == 1;
         }

@@ -48,6 +48,7 @@ mod long_fanout;
 mod long_subject;
 mod memory;
 mod mutant;
+mod no_responders;
 mod operations;
 mod overload;
 mod pending_matches;
@@ -105,6 +106,7 @@ use input_buffers::InputBuffers;
 use log::Log;
 use long_fanout::LongFanouts;
 use memory::MemoryCheck;
+use no_responders::PendingStatuses;
 use pending_matches::PendingMatches;
 use queues::{ReadyQueue, WriteQueue};
 use reconfigure::Updates;
@@ -224,6 +226,7 @@ pub struct Engine {
     deferred: Deferred,
     long_fanouts: LongFanouts,
     pending_matches: PendingMatches,
+    pending_statuses: PendingStatuses,
     crossing: ShardTraffic,
     /// Routes to other servers. `None` on shards that serve clients.
     routes: Option<Box<Routes>>,
@@ -345,6 +348,7 @@ impl Engine {
             deferred: Deferred::default(),
             long_fanouts: LongFanouts::default(),
             pending_matches: PendingMatches::default(),
+            pending_statuses: PendingStatuses::default(),
             crossing: ShardTraffic::new(setup.shards, setup.shard, setup.cluster_shard),
             routes,
             peer_hints: vec![MatchHint::default(); usize::from(setup.shards)],

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use crate::interest::Interest;
 
 use super::amounts::READ_BYTES;
-use super::connection::Connection;
+use super::connection::{Connection, Job};
 use super::flow::{Flow, Wait};
 use super::{Edge, Engine};
 use crate::interest::{ConnKey, MatchHint, MatchRef, SearchId};
@@ -111,7 +111,7 @@ impl Engine {
             self.interest.cancel_search(search);
             return Flow::Closed;
         };
-        publisher.is_delivering = true;
+        publisher.jobs.insert(Job::Delivery);
         let cid = publisher.peer.cid;
         let search = if self.pending_matches.may_suspend() {
             Some(search)
@@ -161,7 +161,7 @@ impl Engine {
             }
             if is_there && let Some(publisher) = self.connections.find_mut(key) {
                 publisher.hint = hint;
-                publisher.is_delivering = false;
+                publisher.jobs.remove(Job::Delivery);
                 let (_, stays_ready) = self.serve(edge, key, READ_BYTES);
                 if stays_ready {
                     self.mark_ready(key);

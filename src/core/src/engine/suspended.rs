@@ -29,7 +29,7 @@ impl Engine {
             waits: Lane::ALL.into_iter().any(has_waiting),
             deliveries: !self.long_fanouts.is_empty(),
             batches: self.crossing.parked.iter().any(Option::is_some),
-            searches: !self.pending_matches.is_empty(),
+            searches: self.has_searches(),
             removals: !self.removals.is_empty(),
             changes: self.interest.pending_changes() > 0,
             records: !self.crossing.delayed.is_empty(),

@@ -88,9 +88,10 @@ impl Engine {
         self.apply_interest(edge);
         self.serve_ready(edge);
         self.part_ends.input = self.budget.spent();
-        if !(self.long_fanouts.is_empty() && self.pending_matches.is_empty()) {
+        if !self.long_fanouts.is_empty() || self.has_searches() {
             self.continue_long_fanouts(edge);
             self.continue_pending_matches(edge);
+            self.continue_pending_statuses();
         }
         self.part_ends.long_operations = self.budget.spent();
         if !self.crossing.others.is_empty() {
@@ -121,7 +122,7 @@ impl Engine {
         let more_to_free = self.pool.free_retired() | self.interest.free_retired();
         let is_idle = self.ready.is_empty()
             && !self.long_fanouts.has_work()
-            && self.pending_matches.is_empty()
+            && !self.has_searches()
             && !has_due_timers
             && self.removals.is_empty()
             && self.writes.is_empty()
@@ -133,6 +134,12 @@ impl Engine {
         } else {
             Next::Again
         }
+    }
+
+    /// Returns whether a client waits for a search in the subscriptions.
+    #[inline]
+    pub(super) fn has_searches(&self) -> bool {
+        !(self.pending_matches.is_empty() && self.pending_statuses.is_empty())
     }
 
     /// Gradually frees spare memory that is no longer needed.

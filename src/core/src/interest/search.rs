@@ -70,6 +70,10 @@ struct Search {
     positions: Positions,
 }
 
+/// Error of a search that was given up because it exceeded its work limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TooMuchWork;
+
 /// A shard's suspended subscriber searches.
 #[derive(Debug, Default)]
 pub(super) struct Searches {
@@ -162,25 +166,43 @@ impl Interest {
     ///
     /// If searching the whole table exceeds `work_max`, this falls back to scanning the
     /// connection's own list, `conn_subs`, so other clients cannot make the call expensive.
+    ///
+    /// # Errors
+    /// Fails if the scan exceeds `work_max`, too. The caller must then search in steps, and pass the
+    /// result to [`own_receiver`](Self::own_receiver).
     pub fn find_own(
         &mut self,
         conn: ConnKey,
         conn_subs: &ConnSubs,
         subject: &[u8],
         work_max: usize,
-    ) -> Option<SubId> {
+    ) -> Result<Option<SubId>, TooMuchWork> {
         if let Some(found) = self.try_match(subject, work_max) {
-            let plain = &self.cache.set(found.slot).plain;
-            let at = plain.position(&mut self.meter, |target| target.conn == conn)?;
-            return Some(plain[at].sub);
+            return Ok(self.own_receiver(found, conn));
         }
-        self.subs.of_conn(conn_subs).find(|&id| {
+        let end = self.meter.work() + work_max;
+        for id in self.subs.of_conn(conn_subs) {
+            if self.meter.work() >= end {
+                return Err(TooMuchWork);
+            }
             let sub = &self.subs[id];
+            count_steps(1);
             self.meter.charge(comparison_work(sub.subject(), subject));
-            sub.queue().is_none()
+            if sub.queue().is_none()
                 && subject::matches(sub.subject(), subject)
                 && !Receiver::new(id, sub, &self.filters).is_denied(subject)
-        })
+            {
+                return Ok(Some(id));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns a non-queue subscription on `conn` among the receivers in `found`.
+    pub fn own_receiver(&mut self, found: MatchRef, conn: ConnKey) -> Option<SubId> {
+        let plain = &self.cache.set(found.slot).plain;
+        let at = plain.position(&mut self.meter, |target| target.conn == conn)?;
+        Some(plain[at].sub)
     }
 
     /// Returns the cache slot of the match result for `subject`. Builds the result if the cache has

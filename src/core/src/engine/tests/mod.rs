@@ -12,6 +12,7 @@ mod ends;
 mod flush;
 mod forwarding;
 mod full_lanes;
+mod group_parts;
 mod inbound;
 mod input;
 mod input_buffers;

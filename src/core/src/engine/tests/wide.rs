@@ -3,6 +3,7 @@
 use super::lanes::Shards;
 use super::test_shard::{TestShard, millis};
 use crate::client::CloseReason;
+use crate::engine::connection::Job;
 use crate::engine::{Limits, Next};
 use crate::interest::ConnKey;
 
@@ -134,6 +135,44 @@ fn status_503_is_cheap_although_many_others_subscribe_to_the_reply() {
         got.starts_with("HMSG inbox.1 3 ") && got.contains(" 503"),
         "{got}"
     );
+}
+
+#[test]
+fn status_503_is_found_in_steps_among_many_own_subscriptions() {
+    let mut w = TestShard::with(small_turns());
+    let other = w.connect();
+    let requester = w.connect_with("\"headers\":true,\"no_responders\":true");
+    w.send(other, subs("inbox.* ", 10_000));
+    w.send(requester, subs("x a", 10_000));
+    w.send(requester, "SUB inbox.> own\r\n");
+    w.send(requester, subs("x b", 10_000));
+    let request = |n| format!("PUB foo inbox.{n} 0\r\n\r\n");
+    w.add_input(requester, request(1) + &request(2) + "PING\r\n");
+    let work = longest_turn(&mut w);
+    assert!(work < 2 * TURN_WORK, "{work}");
+    let got = w.received(requester);
+    let is_operation = |line: &&str| line.starts_with("HMSG") || *line == "PONG";
+    let starts: Vec<&str> = (got.lines().filter(is_operation))
+        .map(|line| line.get(..16).unwrap_or(line))
+        .collect();
+    assert_eq!(starts, ["HMSG inbox.1 own", "HMSG inbox.2 own", "PONG"]);
+}
+
+#[test]
+fn requester_may_leave_while_its_status_is_searched() {
+    let mut w = TestShard::with(small_turns());
+    let requester = w.connect_with("\"headers\":true,\"no_responders\":true");
+    w.send(requester, subs("inbox.* a", 10_000));
+    w.send(requester, subs("x b", 10_000));
+    let other = w.connect();
+    w.send(other, subs("other.* ", 10_000));
+    w.add_input(requester, "PUB foo other.1 0\r\n\r\n");
+    w.turn();
+    assert!(w.connection(requester).jobs.contains(Job::Status));
+    let cid = w.connection(requester).peer.cid;
+    w.engine.close_clients(&mut w.sockets, &[cid], w.now);
+    w.run_until_idle();
+    assert!(!w.engine.has_searches());
 }
 
 #[test]
