@@ -11,7 +11,7 @@
 use std::io::IoSlice;
 
 use super::Edge;
-use super::amounts::RUN_BYTES_MAX;
+use super::amounts::{RECEIVED_BYTES_PER_WORK, RUN_BYTES_MAX};
 use super::connection::Connection;
 use super::edge::Sent;
 use super::fanout::{Fanout, Outgoing};
@@ -141,8 +141,9 @@ impl Fanout<'_> {
         let each = self.set.prefix_len() + last.tail_len;
         let bytes_max = DIRECT_BYTES_MAX.min(self.limits.pending_bytes_max / 4);
         let is_wide = receivers * direct_work(bytes_max) > self.limits.turn_work;
+        let len = bytes_max.min(behind.len());
         let is_large = receivers >= LONG_RUN_RECEIVERS_MIN
-            && receivers * direct_work(bytes_max.min(behind.len())) > turn_work;
+            && receivers * direct_work(len) + len / RECEIVED_BYTES_PER_WORK > turn_work;
         if !self.is_local || !(is_wide || is_large) {
             return 0;
         }

@@ -292,6 +292,9 @@ impl TestShard {
                         // The lane ends a pause for room, and the edge ends a pause for a login.
                         let is_told = matches!(pause, Pause::Room { .. } | Pause::Login);
                         assert!(is_told || is_looked_at, "nothing ends the pause of {key:?}");
+                    } else if !connection.jobs.is_empty() {
+                        let awaited = self.engine.long_fanouts.awaited_shards();
+                        assert!(!awaited.is_empty(), "nothing ends the job of {key:?}");
                     } else {
                         assert!(!connection.has_backlog, "{key:?} has unprocessed input");
                         assert!(
