@@ -21,7 +21,7 @@ const TIME_CHECK_DIVISOR: usize = 8;
 const TIME_CHECK_WORK_MAX: usize = 64 * 1024;
 /// Fraction (`1 / n`) of the work budget that the turn after a late one may use.
 const AFTER_LATE_DIVISOR: usize = 4;
-/// Smallest work budget that results from a late turn. Some phases get an eighth of it.
+/// Smallest work budget after a reduction. Some phases get an eighth of it.
 const REDUCED_WORK_MIN: usize = 8;
 
 /// Work budget of a finished turn, and how much of it was used.
@@ -40,7 +40,7 @@ pub(super) struct Budget {
     turn: u64,
     /// Work budget that the caller has chosen for the turn.
     planned: usize,
-    /// Work budget in effect. It is less than `planned` if this turn or the previous one is late.
+    /// Work budget in effect. It is less than `planned` after [`reduce`](Self::reduce).
     total: usize,
     spent: usize,
     /// Value of `spent` at which the current connection must yield. Never exceeds `total`.
@@ -92,7 +92,7 @@ impl Budget {
 
     /// Lowers the work budget to `total`, and the remaining write budget to match it.
     #[cold]
-    fn reduce(&mut self, total: usize) {
+    pub(super) fn reduce(&mut self, total: usize) {
         self.total = self.total.min(total.max(REDUCED_WORK_MIN));
         self.input_max = self.input_max.min(self.total);
         self.written_max = self.written + self.total * WRITES_PER_WORK;
@@ -160,7 +160,7 @@ impl Budget {
         self.total
     }
 
-    /// Returns the work budget without the reduction for a late turn.
+    /// Returns the work budget without any reduction.
     #[inline]
     pub(super) fn planned(&self) -> usize {
         self.planned

@@ -49,6 +49,8 @@ pub(super) struct ReadyQueue {
     backlogged: VecDeque<ConnKey>,
     /// Number of connections that must leave `new` before any may overtake the others again.
     pops_until_overtaking: usize,
+    /// Whether the last connections in `new` have not had their chance to overtake yet.
+    is_overtaking_postponed: bool,
 }
 
 impl ReadyQueue {
@@ -84,11 +86,18 @@ impl ReadyQueue {
     /// keep at least half of the places.
     #[cold]
     pub(super) fn overtake(&mut self, waiting: usize) {
+        let is_postponed = mem::take(&mut self.is_overtaking_postponed);
         if self.pops_until_overtaking == 0 {
-            let count = (self.new.len() - waiting).min(OVERTAKING_MAX);
+            let candidates = self.new.len() - if is_postponed { 0 } else { waiting };
+            let count = candidates.min(OVERTAKING_MAX);
             self.new.rotate_right(count);
             self.pops_until_overtaking = 2 * count;
         }
+    }
+
+    /// Leaves the overtaking of this turn to the next one, in which later connections may arrive.
+    pub(super) fn postpone_overtaking(&mut self) {
+        self.is_overtaking_postponed = true;
     }
 
     /// Pops the next connection with an input backlog. The caller must then call

@@ -29,6 +29,11 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 /// Fraction (`1 / n`) of the work budget that a previously idle connection may use ahead of busy
 /// ones. If it has input left after that, it is treated as busy.
 const NEW_INPUT_DIVISOR: usize = 8;
+/// Number of readiness events in one turn from which more of them are likely to wait in the kernel.
+/// Such a turn does little else, so that the latest events arrive soon and can overtake the others.
+const READY_BURST_MIN: usize = 1024;
+/// Fraction (`1 / n`) of the work budget that a turn with [`READY_BURST_MIN`] events may use.
+const READY_BURST_DIVISOR: usize = 32;
 
 /// What the caller must do after a turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +83,11 @@ impl Engine {
         for ready in ready {
             self.handle_readiness(*ready);
         }
-        if waiting > 0 {
+        if ready.len() >= READY_BURST_MIN {
+            self.budget
+                .reduce(self.budget.planned() / READY_BURST_DIVISOR);
+            self.ready.postpone_overtaking();
+        } else if waiting > 0 {
             self.ready.overtake(waiting);
         }
         self.poll_config(edge, self.now);

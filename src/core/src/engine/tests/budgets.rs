@@ -446,3 +446,25 @@ fn flood_is_read_in_small_pieces_beside_requests() {
     w.now = w.now + millis(2);
     assert_eq!(read_in_a_turn(&mut w), READ_BYTES_ALONE);
 }
+
+#[test]
+fn burst_of_events_is_fetched_before_it_is_served() {
+    let mut w = TestShard::new();
+    let clients: Vec<ConnKey> = (0..2048).map(|_| w.connect()).collect();
+    for burst in clients.chunks(1024) {
+        for &key in burst {
+            w.add_input(key, "PING\r\n");
+        }
+        w.turn();
+    }
+    let served = |w: &mut TestShard| {
+        let has_pong = |key: &&ConnKey| !w.socket(**key).outgoing.is_empty();
+        clients.iter().filter(has_pong).count()
+    };
+    assert!((2..20).contains(&served(&mut w)));
+    w.turn();
+    assert!(!w.socket(clients[2047]).outgoing.is_empty());
+    assert!(served(&mut w) < 500);
+    w.run_until_idle();
+    assert_eq!(served(&mut w), 2048);
+}

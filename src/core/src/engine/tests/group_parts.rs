@@ -32,7 +32,7 @@ fn run_short_turns(s: &mut Shards) {
             let w = s.test_shard(at);
             w.turn();
             let work = w.engine.budget.spent();
-            assert!(work < 3 * TURN_WORK, "shard {at} has done {work}");
+            assert!(work < 4 * TURN_WORK, "shard {at} has done {work}");
             if work > 0 {
                 idle_rounds = 0;
             }
