@@ -151,7 +151,7 @@ impl Budget {
     /// Returns the number of the first turn that may deliver a message of `bytes` bytes that has
     /// just been copied.
     pub(super) fn turn_after_copy(&self, bytes: usize) -> u64 {
-        self.turn + u64::from(bytes >= SLOW_COPY_BYTES_MIN)
+        self.turn + u64::from(is_slow_copy(bytes))
     }
 
     /// Returns the total work budget for the current turn.
@@ -256,6 +256,11 @@ impl Budget {
     pub(super) fn charge_write(&mut self, work: usize) {
         self.written += work;
     }
+}
+
+/// Returns whether copying `bytes` bytes into new memory can take as long as a whole turn.
+pub(super) fn is_slow_copy(bytes: usize) -> bool {
+    bytes >= SLOW_COPY_BYTES_MIN
 }
 
 /// Returns the work between two questions whether a turn with a budget of `planned` is late.

@@ -64,6 +64,8 @@ pub(super) struct InboundFanout {
     /// Range of the message's tail in its batch.
     tail: Range<usize>,
     pub(super) steps: DeliverySteps,
+    /// Whether the delivery has left the forwarding of its message to the next turn.
+    pub(super) has_yielded: bool,
 }
 
 impl InboundFanout {
@@ -80,6 +82,7 @@ impl InboundFanout {
             },
             tail: start..start + message.tail.len(),
             steps,
+            has_yielded: false,
         }
     }
 

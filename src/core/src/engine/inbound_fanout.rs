@@ -5,6 +5,9 @@
 //! client whose operation needs all earlier messages (rule K3) waits for a checkpoint behind the
 //! batch, see [`catch_up`](super::catch_up).
 
+use std::mem;
+
+use super::budget::is_slow_copy;
 use super::delivery_progress::Source;
 use super::inbound_batch::{InboundBatch, InboundFanout};
 use super::records::{Message, Origin};
@@ -142,6 +145,11 @@ impl Engine {
             self.slow_down(edge, origin, lagging_subscriber, &mut inbound.slowed);
         }
         if !is_done {
+            return Some(fanout);
+        }
+        // Forwarding copies the message, which gets a turn of its own if it is large.
+        let is_slow = !steps.unserved.is_empty() && is_slow_copy(message.tail.len());
+        if is_slow && work_max != usize::MAX && !mem::replace(&mut fanout.has_yielded, true) {
             return Some(fanout);
         }
         let is_unanswered = message.wants_no_responders && steps.copies() == 0;

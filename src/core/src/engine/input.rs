@@ -6,6 +6,7 @@ use super::amounts::{OPERATION_BYTE_WORK, STORED_BYTES_PER_WORK};
 use super::connection::{LoginGate, Pause};
 use super::deliver::Input;
 use super::flow::{Flow, Wait};
+use super::input_buffers::Claimant;
 use super::login::Admission;
 use super::{Edge, Engine, Mutant};
 use crate::interest::ConnKey;
@@ -70,6 +71,29 @@ impl Engine {
         self.keep_rest(key, input, &rest);
     }
 
+    /// Like [`handle_input`](Self::handle_input), for input in a buffer of its own. Returns the
+    /// buffer unless all of its content is still needed, in which case it is kept without a copy.
+    pub(super) fn handle_owned_input(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        input: Vec<u8>,
+    ) -> Option<Vec<u8>> {
+        self.input.offer_buffer(input.len());
+        self.handle_input(edge, key, &input);
+        match self.input.end_offer() {
+            None => return Some(input),
+            Some(Claimant::Delivery) => {
+                self.long_fanouts.fill_newest(self.input.hold_buffer(input))
+            }
+            Some(Claimant::Connection) => {
+                let connection = self.connections.find_mut(key).filter(|c| c.is_open())?;
+                connection.input = self.input.hold_buffer(input);
+            }
+        }
+        None
+    }
+
     /// Saves the unhandled part of `input` in the connection's buffer.
     #[inline]
     pub(super) fn keep_rest(&mut self, key: ConnKey, input: &[u8], rest: &Rest) {
@@ -87,9 +111,9 @@ impl Engine {
             // The connection has been served, so its next pause starts at the end of the queue.
             connection.ticket = 0;
         }
-        if rest.at < input.len() {
-            self.budget
-                .charge((input.len() - rest.at) / STORED_BYTES_PER_WORK);
+        let len = input.len() - rest.at;
+        if len > 0 && !self.input.claim_buffer(len, Claimant::Connection) {
+            self.budget.charge(len / STORED_BYTES_PER_WORK);
             self.input.hold(&mut connection.input, &input[rest.at..]);
         }
     }

@@ -53,6 +53,15 @@ impl Deref for HeldInput {
     }
 }
 
+/// Future owner of a buffer whose whole content is still needed after it has been handled.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Claimant {
+    /// The connection, whose first operation has to wait.
+    Connection,
+    /// The multi-turn delivery that the operation in the buffer has started.
+    Delivery,
+}
+
 /// Buffers for the input of all connections of a shard.
 #[derive(Debug)]
 pub(super) struct InputBuffers {
@@ -71,6 +80,9 @@ pub(super) struct InputBuffers {
     spare_large: Vec<u8>,
     /// Whether a large operation has been received since the last call of [`Self::trim`].
     was_large_used: bool,
+    /// Length of the input that is being handled, if its buffer may be claimed. Otherwise 0.
+    offered_len: usize,
+    claimant: Option<Claimant>,
 }
 
 impl InputBuffers {
@@ -84,6 +96,8 @@ impl InputBuffers {
             spare_small: Vec::new(),
             spare_large: Vec::new(),
             was_large_used: false,
+            offered_len: 0,
+            claimant: None,
         }
     }
 
@@ -155,6 +169,29 @@ impl InputBuffers {
         buffer.extend_from_slice(parts[0]);
         buffer.extend_from_slice(parts[1]);
         self.hold_buffer(buffer)
+    }
+
+    /// Allows the buffer of the `len` bytes that are handled next to be claimed, until
+    /// [`end_offer`](Self::end_offer) is called.
+    pub(super) fn offer_buffer(&mut self, len: usize) {
+        self.offered_len = len;
+    }
+
+    /// Claims the offered buffer if the `len` bytes that are still needed are its whole content.
+    /// Returns `false` if the caller must copy them.
+    #[inline]
+    pub(super) fn claim_buffer(&mut self, len: usize, claimant: Claimant) -> bool {
+        let is_whole = len == self.offered_len;
+        if is_whole {
+            (self.offered_len, self.claimant) = (0, Some(claimant));
+        }
+        is_whole
+    }
+
+    /// Ends the offer of a buffer, and returns who has claimed it.
+    pub(super) fn end_offer(&mut self) -> Option<Claimant> {
+        self.offered_len = 0;
+        self.claimant.take()
     }
 
     /// Counts `buffer` as unhandled input.

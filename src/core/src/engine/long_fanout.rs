@@ -25,7 +25,7 @@ use super::delivery_progress::{DeliverySteps, Source};
 use super::fanout::Outgoing;
 use super::flow::{Flow, Wait};
 use super::group_parts::{GroupParts, groups_per_part};
-use super::input_buffers::HeldInput;
+use super::input_buffers::{Claimant, HeldInput};
 use super::records::Origin;
 use super::runs::{LONG_RUN_RECEIVERS_MIN, LastPublish};
 use super::{Edge, Engine, Mutant};
@@ -89,8 +89,6 @@ pub(super) struct LongFanouts {
     waiting: VecDeque<(ConnKey, u64)>,
     /// Deliveries that wait for room in a lane, oldest first. See [`GroupParts`].
     blocked: VecDeque<LongFanout>,
-    /// Length of the operation that is being handled, if a delivery may take over its buffer.
-    offered_len: Option<usize>,
 }
 
 impl LongFanouts {
@@ -134,6 +132,15 @@ impl LongFanouts {
         self.runs += usize::from(job.count > 1);
         self.receiver_bytes += job.receiver_bytes;
         self.jobs.push_back(job);
+    }
+
+    /// Gives the newest delivery the buffer that it has claimed for its operation.
+    pub(super) fn fill_newest(&mut self, ops: HeldInput) {
+        let newest = self.jobs.back_mut();
+        debug_assert!(newest.as_ref().is_some_and(|job| job.ops.is_empty()));
+        if let Some(job) = newest {
+            job.ops = ops;
+        }
     }
 
     /// Updates the counters for a finished job that has been removed from the queue.
@@ -204,13 +211,10 @@ impl Engine {
             (is_received, groups) = self.send_to_shards(found, source, publish);
         }
         let steps = self.begin_delivery(found, source, publish, true, groups);
-        let ops = match self
-            .long_fanouts
-            .offered_len
-            .take_if(|len| *len == op.len())
-        {
-            Some(_) => HeldInput::default(),
-            None => self.input.hold_parts([op, &[]]),
+        let ops = if self.input.claim_buffer(op.len(), Claimant::Delivery) {
+            HeldInput::default()
+        } else {
+            self.input.hold_parts([op, &[]])
         };
         self.long_fanouts.start(LongFanout {
             receiver_bytes: steps.receivers.set().bytes(),
@@ -228,25 +232,6 @@ impl Engine {
             self.publish(edge);
         }
         (0, self.pause_for_delivery(key))
-    }
-
-    /// Handles a large operation in its own buffer, of which `needed` bytes were expected. If the
-    /// operation starts a multi-turn delivery, the delivery takes over the buffer without a copy.
-    pub(super) fn handle_large_input(
-        &mut self,
-        edge: &mut impl Edge,
-        key: ConnKey,
-        input: Vec<u8>,
-        needed: usize,
-    ) {
-        let is_offered = input.len() == needed;
-        self.long_fanouts.offered_len = is_offered.then_some(needed);
-        self.handle_input(edge, key, &input);
-        let is_taken = is_offered && self.long_fanouts.offered_len.take().is_none();
-        match self.long_fanouts.jobs.back_mut().filter(|_| is_taken) {
-            Some(job) => job.ops = self.input.hold_buffer(input),
-            None => self.input.recycle_large(input),
-        }
     }
 
     /// Collects the publisher details needed to deliver a message.

@@ -61,7 +61,9 @@ impl Engine {
         if may_be_complete(connection.input.len(), needed) {
             let input = self.input.take(&mut connection.input);
             self.catch_up_before_input(edge);
-            self.handle_large_input(edge, key, input, needed);
+            if let Some(buffer) = self.handle_owned_input(edge, key, input) {
+                self.input.recycle_large(buffer);
+            }
         }
         (received, asked)
     }

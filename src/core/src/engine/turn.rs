@@ -294,7 +294,7 @@ impl Engine {
         }
         if connection.has_backlog {
             let input = self.input.take(&mut connection.input);
-            self.handle_input(edge, key, &input);
+            self.handle_owned_input(edge, key, input);
             let Some(connection) = self.connections.find_mut(key) else {
                 return (0, false);
             };
