@@ -157,7 +157,7 @@ pub trait Edge: Lanes {
     }
 
     /// Returns whether another thread has locked the memory allocator for some milliseconds. The
-    /// engine then postpones work that frees memory.
+    /// engine then postpones removals and long searches, which free and allocate much memory.
     fn is_allocator_busy(&self) -> bool {
         false
     }

@@ -99,8 +99,10 @@ impl Engine {
         self.part_ends.input = self.budget.spent();
         if !self.long_fanouts.is_empty() || self.has_searches() {
             self.continue_long_fanouts(edge);
-            self.continue_pending_matches(edge);
-            self.continue_pending_statuses();
+            if !edge.is_allocator_busy() {
+                self.continue_pending_matches(edge);
+                self.continue_pending_statuses();
+            }
         }
         self.part_ends.long_operations = self.budget.spent();
         if !self.crossing.others.is_empty() {

@@ -318,7 +318,6 @@ fn closed_connections_are_released_together() {
     assert!(w.socket(large).is_released);
 }
 
-/// When one message expires many subscriptions, their removal is spread over several turns.
 #[test]
 fn removals_wait_while_the_allocator_is_busy() {
     let mut w = TestShard::new();
@@ -337,6 +336,7 @@ fn removals_wait_while_the_allocator_is_busy() {
     assert!(w.engine.removals.is_empty());
 }
 
+/// When one message expires many subscriptions, their removal is spread over several turns.
 #[test]
 fn expired_subscriptions_are_removed_over_turns() {
     const SUBSCRIPTIONS: usize = 20_000;
