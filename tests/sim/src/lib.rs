@@ -78,6 +78,7 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant::SkipsReceiver,
     Mutant::ServesTwice,
     Mutant::HastyPublisher,
+    Mutant::ForgottenPart,
     Mutant::FreeVisits,
     Mutant::EarlySwitch,
     Mutant::OldGreeting,

@@ -16,7 +16,7 @@ use std::mem;
 use super::delivery_progress::{DeliverySteps, Source};
 use super::group_choice::{pick_member, remote_shard};
 use super::records::{GroupList, Message};
-use super::{Edge, Engine, Limits};
+use super::{Edge, Engine, Limits, Mutant};
 use crate::interest::{HeldMatch, MatchRef};
 use crate::meter::{CHOICE_WORK, Meter};
 use crate::proto::Publish;
@@ -176,6 +176,9 @@ impl Engine {
                 self.publish(edge);
             }
             if !self.crossing.has_room_for_client(edge, shard) {
+                if self.is_mutant(Mutant::ForgottenPart) {
+                    parts.unsent_shards.remove(shard);
+                }
                 continue;
             }
             let list = &mut parts.unsent[usize::from(shard)];

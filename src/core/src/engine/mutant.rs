@@ -58,6 +58,8 @@ pub enum Mutant {
     ServesTwice,
     /// A publisher continues before its last message has been delivered to all receivers.
     HastyPublisher,
+    /// A part of a message's queue groups does not wait for room in a lane (breaks rule K1).
+    ForgottenPart,
     /// No work is charged for subscriptions that are visited but receive no message.
     FreeVisits,
     /// A shard switches to a new configuration on receipt, without waiting for the other shards.
