@@ -1,7 +1,7 @@
 //! Cases for whole turns of an engine. Data is received, parsed, matched, delivered and written as
 //! in the server. Only sockets and the clock are simulated.
 //!
-//! In most cases, a publisher sends 256 KiB in each turn, which is the most that a shard reads from
+//! In most cases, a publisher sends 232 KiB in each turn, which is the most that a shard reads from
 //! one connection. All messages are equal. In the cases named `varied`, each message has another
 //! length than the one before. In the cases named `single`, one message arrives in each turn.
 
@@ -9,7 +9,7 @@ use crate::frame::{Case, Measured, measure};
 use crate::test_server::{Client, TestServer};
 
 /// Number of bytes that a busy publisher sends per event loop iteration.
-const FLOOD_BYTES: usize = 256 * 1024;
+const FLOOD_BYTES: usize = 232 * 1024;
 /// Number of warm-up iterations run before measuring, to fill tables, pools and caches.
 const WARM_UP: u32 = 20;
 /// Number of event loop iterations measured in the busy-publisher benchmarks.

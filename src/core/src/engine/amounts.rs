@@ -8,7 +8,10 @@ use super::Limits;
 /// the cost per message.
 pub(super) const READ_BYTES: usize = 64 * 1024;
 /// Maximum number of bytes to read at a time if only one connection is ready.
-pub(super) const READ_BYTES_ALONE: usize = 256 * 1024;
+///
+/// The kernel sends almost 64 KiB at a time, and a short rest costs nearly as much. The output from
+/// one read fits into four such pieces, even though MSG lines are longer than PUB lines.
+pub(super) const READ_BYTES_ALONE: usize = 232 * 1024;
 /// Maximum read size in bytes while low-traffic clients are waiting for responses.
 ///
 /// At this size, the output from one read stays below [`EARLY_FLUSH_BYTES`] and needs only one

@@ -102,7 +102,7 @@ fn single_busy_connection_reads_more_per_turn() {
     let before = w.socket(a).read_bytes;
     w.add_input(a, "PING\r\n".repeat(100_000));
     w.turn();
-    assert_eq!(w.socket(a).read_bytes - before, 256 * 1024);
+    assert_eq!(w.socket(a).read_bytes - before, 232 * 1024);
     w.run_until_idle();
     assert_eq!(w.received(a).matches("PONG").count(), 100_000);
 }
