@@ -16,7 +16,6 @@
 //!   to lag. Only a limited number of both are therefore in progress. Further publishers wait in a
 //!   queue in front of their message.
 
-use std::collections::VecDeque;
 use std::mem;
 
 use super::connection::{Connection, Job};
@@ -24,146 +23,19 @@ use super::deliver::Input;
 use super::delivery_progress::{DeliverySteps, Source};
 use super::fanout::Outgoing;
 use super::flow::{Flow, Wait};
-use super::group_parts::{GroupParts, groups_per_part};
+use super::group_parts::groups_per_part;
 use super::input_buffers::{Claimant, HeldInput};
+use super::long_fanout_queue::LongFanout;
 use super::records::Origin;
 use super::runs::{LONG_RUN_RECEIVERS_MIN, LastPublish};
 use super::{Edge, Engine, Mutant};
 use crate::interest::{ConnKey, MatchRef, Target};
 use crate::meter::Meter;
 use crate::proto::{Op, ParseLimits, Parsed, Publish, Run, encode, parse};
-use crate::shard_set::ShardSet;
 
 /// Fraction (`1 / n`) of the work budget guaranteed to multi-turn deliveries. They also use any
 /// budget left over by other connections.
 const FANOUT_BUDGET_DIVISOR: usize = 4;
-/// Maximum number of concurrent multi-turn deliveries that carry more than one message.
-const RUNS_MAX: usize = 4;
-/// Memory limit in bytes for the subscriber lists held by multi-turn deliveries. No new delivery
-/// starts while it is exceeded.
-const RECEIVER_BYTES_MAX: usize = 8 * 1024 * 1024;
-
-/// Message delivery that is spread over multiple event loop turns.
-#[derive(Debug)]
-struct LongFanout {
-    publisher: ConnKey,
-    /// Connection id of the publisher. The key is not enough, because it can be reused after the
-    /// connection closes.
-    cid: u64,
-    /// The complete publish operation, or several that differ only in their payloads.
-    ops: HeldInput,
-    /// Number of operations in `ops`.
-    count: usize,
-    limits: ParseLimits,
-    /// Whether another shard has received the message.
-    is_received: bool,
-    /// Number of the first turn in which the delivery may continue.
-    first_turn: u64,
-    steps: DeliverySteps,
-    /// Queue groups that follow `steps`, if the message has too many for one part.
-    parts: Option<Box<GroupParts>>,
-    /// Memory used by the subscriber list when the delivery started, in bytes.
-    receiver_bytes: usize,
-}
-
-impl LongFanout {
-    /// Returns whether the delivery can only continue when a lane has room.
-    fn is_blocked(&self) -> bool {
-        let parts = self.parts.as_ref();
-        parts.is_some_and(|parts| parts.is_blocked())
-    }
-}
-
-/// Multi-turn deliveries in progress, served round-robin.
-#[derive(Debug, Default)]
-pub(super) struct LongFanouts {
-    jobs: VecDeque<LongFanout>,
-    /// Buffer that is lent to the active delivery as its [`DeliverySteps::block`], so that all
-    /// deliveries share one allocation.
-    block: Vec<u8>,
-    /// Number of jobs that deliver more than one message.
-    runs: usize,
-    /// Sum of [`LongFanout::receiver_bytes`] over all jobs.
-    receiver_bytes: usize,
-    /// Key and connection id of each publisher waiting to start a delivery.
-    waiting: VecDeque<(ConnKey, u64)>,
-    /// Deliveries that wait for room in a lane, oldest first. See [`GroupParts`].
-    blocked: VecDeque<LongFanout>,
-}
-
-impl LongFanouts {
-    #[inline]
-    pub(super) fn is_empty(&self) -> bool {
-        self.jobs.is_empty() && self.waiting.is_empty() && self.blocked.is_empty()
-    }
-
-    /// Returns whether a delivery can continue or start without waiting for another shard.
-    #[inline]
-    pub(super) fn has_work(&self) -> bool {
-        !self.jobs.is_empty() || (!self.waiting.is_empty() && self.room() > 0)
-    }
-
-    /// Returns the shards for which deliveries need room in a lane.
-    ///
-    /// # Cost
-    /// Visits the blocked deliveries, whose number is limited by [`RECEIVER_BYTES_MAX`].
-    #[inline]
-    pub(super) fn awaited_shards(&self) -> ShardSet {
-        let parts = self.blocked.iter().filter_map(|job| job.parts.as_ref());
-        parts.fold(ShardSet::NONE, |all, parts| all | parts.unsent_shards())
-    }
-
-    /// Returns whether the subscriber lists of the ongoing deliveries exceed their memory limit.
-    #[inline]
-    pub(super) fn is_full(&self) -> bool {
-        self.receiver_bytes > RECEIVER_BYTES_MAX
-    }
-
-    /// Returns how many more multi-message deliveries may start.
-    fn room(&self) -> usize {
-        if self.is_full() {
-            0
-        } else {
-            RUNS_MAX - self.runs
-        }
-    }
-
-    fn start(&mut self, job: LongFanout) {
-        self.runs += usize::from(job.count > 1);
-        self.receiver_bytes += job.receiver_bytes;
-        self.jobs.push_back(job);
-    }
-
-    /// Gives the newest delivery the buffer that it has claimed for its operation.
-    pub(super) fn fill_newest(&mut self, ops: HeldInput) {
-        let newest = self.jobs.back_mut();
-        debug_assert!(newest.as_ref().is_some_and(|job| job.ops.is_empty()));
-        if let Some(job) = newest {
-            job.ops = ops;
-        }
-    }
-
-    /// Updates the counters for a finished job that has been removed from the queue.
-    fn end(&mut self, job: &LongFanout) {
-        self.runs -= usize::from(job.count > 1);
-        self.receiver_bytes -= job.receiver_bytes;
-    }
-
-    /// Returns the progress of each delivery.
-    #[cfg(feature = "mutants")]
-    pub(super) fn deliveries(&self) -> impl Iterator<Item = &DeliverySteps> {
-        self.jobs.iter().chain(&self.blocked).map(|job| &job.steps)
-    }
-
-    /// Returns the size of the operations that are kept for the deliveries, in bytes.
-    ///
-    /// # Cost
-    /// Visits all deliveries, so use it only for consistency checks.
-    pub(super) fn held_bytes(&self) -> usize {
-        let jobs = self.jobs.iter().chain(&self.blocked);
-        jobs.map(|job| job.ops.capacity()).sum()
-    }
-}
 
 impl Engine {
     /// Returns whether delivering a message would far exceed the turn's remaining work budget.
@@ -395,7 +267,7 @@ impl Engine {
     /// scheduled as if they had new input, so that busy publishers cannot jump ahead of them.
     ///
     /// # Cost
-    /// Resumes at most [`RUNS_MAX`] publishers.
+    /// Resumes only as many publishers as runs may start.
     fn resume_waiting_publishers(&mut self) {
         for _ in 0..self.long_fanouts.room() {
             let Some((key, cid)) = self.long_fanouts.waiting.pop_front() else {
@@ -460,7 +332,7 @@ impl Engine {
     /// Sends the parts for which lanes have room again, and lets their deliveries continue.
     ///
     /// # Cost
-    /// Visits the blocked deliveries, whose number is limited by [`RECEIVER_BYTES_MAX`].
+    /// Visits the blocked deliveries, whose match results have a common memory limit.
     pub(super) fn unblock_long_fanouts(&mut self, edge: &mut impl Edge) {
         for _ in 0..self.long_fanouts.blocked.len() {
             let Some(mut job) = self.long_fanouts.blocked.pop_front() else {
