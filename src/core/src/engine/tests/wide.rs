@@ -407,3 +407,47 @@ fn lane_holds_few_new_patterns() {
     s.run_until_idle();
     assert_eq!(s.test_shard(0).connection(client.1).subs.len(), 1000);
 }
+
+#[test]
+fn large_run_for_ten_receivers_is_written_in_one_piece_to_each() {
+    let mut w = TestShard::with(Limits {
+        turn_work: 700_000,
+        ..Limits::default()
+    });
+    let readers = subscribers(&mut w, 10);
+    let publisher = w.connect();
+    let (count, message) = (1600, format!("MSG foo 1 128\r\n{}\r\n", "x".repeat(128)));
+    w.add_input(publisher, publish(128).repeat(count));
+    while w.turn() == Next::Again {
+        for &key in &readers {
+            let len = w.socket(key).outgoing.len();
+            assert!(len == 0 || len == count * message.len(), "{len}");
+        }
+    }
+    assert!(
+        readers
+            .iter()
+            .all(|&key| w.received(key) == message.repeat(count))
+    );
+}
+
+#[test]
+fn large_message_is_not_copied_for_a_wait_or_a_long_delivery() {
+    const LEN: usize = 1 << 20;
+    let mut w = TestShard::with(small_turns());
+    let (reader, publisher) = (w.connect(), w.connect());
+    // The search for these receivers takes several turns.
+    w.send(reader, subs("foo q ", 10_000) + "SUB foo last\r\n");
+    w.add_input(publisher, publish(LEN));
+    let mut addresses = Vec::new();
+    while w.turn() == Next::Again {
+        let input = &w.connection(publisher).input;
+        let job = w.engine.long_fanouts.jobs.front();
+        let held = job.map_or(input, |job| &job.ops);
+        addresses.extend((held.len() > LEN).then(|| (job.is_some(), held.as_ptr())));
+    }
+    addresses.dedup();
+    let address = addresses[0].1;
+    assert_eq!(addresses, [(false, address), (true, address)]);
+    assert_eq!(w.received(reader).matches("MSG foo").count(), 2);
+}
