@@ -44,8 +44,11 @@ impl Engine {
         let work_left = self.budget.total().saturating_sub(self.budget.spent());
         let (set, _) = self.interest.matched(found);
         let receivers = (set.plain.len(), set.groups.len());
-        receivers.1 > groups_per_part(&self.config.limits)
-            || self.needs_steps(found, receivers, op_len, work_left)
+        match receivers {
+            (0 | 1, 0) => set.has_short_prefixes(),
+            (_, groups) if groups > groups_per_part(&self.config.limits) => true,
+            _ => self.needs_steps(found, receivers, op_len, work_left),
+        }
     }
 
     /// Starts a multi-turn delivery of a message. `op` holds the complete publish operation.

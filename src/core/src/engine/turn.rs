@@ -98,11 +98,7 @@ impl Engine {
         self.serve_ready(edge);
         self.part_ends.input = self.budget.spent();
         if !self.long_fanouts.is_empty() || self.has_searches() {
-            self.continue_long_fanouts(edge);
-            if !edge.is_allocator_busy() {
-                self.continue_pending_matches(edge);
-                self.continue_pending_statuses();
-            }
+            self.continue_long_operations(edge);
         }
         self.part_ends.long_operations = self.budget.spent();
         if !self.crossing.others.is_empty() {
@@ -144,6 +140,15 @@ impl Engine {
             Next::Park(self.next_deadline())
         } else {
             Next::Again
+        }
+    }
+
+    #[inline(never)]
+    fn continue_long_operations(&mut self, edge: &mut impl Edge) {
+        self.continue_long_fanouts(edge);
+        if !edge.is_allocator_busy() {
+            self.continue_pending_matches(edge);
+            self.continue_pending_statuses();
         }
     }
 
@@ -203,7 +208,7 @@ impl Engine {
         let may_flush = (has_busy || !self.crossing.unread.is_empty()) && !self.writes.has_dirty();
         let share = if has_busy { 2 } else { 1 };
         while in_bytes < TURN_IN_BYTES / share
-            && !self.budget.must_stop(edge, turn_work / share)
+            && self.budget.spent() < turn_work / share
             && let Some(key) = self.ready.pop_new()
         {
             if has_busy || !self.ready.is_empty() {
@@ -211,6 +216,9 @@ impl Engine {
             }
             in_bytes += self.serve_next(edge, key);
             self.budget.end_input_limit();
+            if self.ready.with_new_input() > 0 && self.budget.must_stop(edge, turn_work) {
+                break;
+            }
         }
         if (1..=QUIET_BYTES_MAX).contains(&in_bytes) {
             self.quiet_clients_until = self.now + QUIET_CLIENTS_TIME;
