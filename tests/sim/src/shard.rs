@@ -77,6 +77,12 @@ pub(crate) fn new_stack() -> DefaultStack {
     DefaultStack::new(STACK_BYTES).expect("memory for a stack")
 }
 
+/// Returns whether some turns of a shard are late. A late turn divides deliveries, which the oracle
+/// only expects of shards with a small budget.
+fn is_slow(setup: &Setup) -> bool {
+    setup.config.limits.turn_work < Limits::default().turn_work && setup.seed.is_multiple_of(3)
+}
+
 /// Runs the loop of a simulated shard (thread). It has the same steps as the loop in
 /// `gnatsd-shards`.
 fn run_loop(
@@ -88,9 +94,7 @@ fn run_loop(
     let shard = usize::from(setup.shard);
     let now = shared.borrow().now;
     let temporary_user = setup.config.auth.anonymous.clone();
-    // A late turn divides deliveries, which the oracle only expects of shards with a small budget.
-    let is_slow =
-        setup.config.limits.turn_work < Limits::default().turn_work && setup.seed.is_multiple_of(3);
+    let is_slow = is_slow(&setup);
     let mut engine = Box::new(Engine::new(setup, now));
     if let Some(mutant) = mutant {
         engine.set_mutant(mutant);

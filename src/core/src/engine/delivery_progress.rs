@@ -5,10 +5,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::fanout::write_tail;
-use super::records::{GroupList, Message, Origin};
+use super::records::{GroupList, Origin};
 use crate::interest::{ConnKey, HeldMatch, SearchId};
-use crate::proto::Publish;
 
 /// Progress of an incremental delivery of one or more messages to this shard's subscribers.
 #[derive(Debug)]
@@ -64,26 +62,6 @@ pub(super) struct Source {
     pub(super) own_publisher: Option<ConnKey>,
     /// Whether receivers with `allow_responses` may publish to the reply subject.
     pub(super) permits_reply: bool,
-}
-
-impl Source {
-    /// Returns `publish` as a message for another shard that has no receivers yet. `buffer` is only
-    /// used if the message must be re-encoded.
-    pub(super) fn message<'a>(self, publish: &Publish<'a>, buffer: &'a mut Vec<u8>) -> Message<'a> {
-        let is_verbatim = publish.headers.is_some() == publish.has_headers();
-        let tail = publish.tail.filter(|_| is_verbatim).unwrap_or_else(|| {
-            write_tail(buffer, publish, publish.has_headers());
-            buffer
-        });
-        let headers_len = publish.headers.map(|headers| headers.len);
-        Message {
-            to_plain: false,
-            is_no_echo: self.no_echo_to.is_some(),
-            permits_reply: self.permits_reply,
-            headers_len: headers_len.filter(|_| publish.has_headers()),
-            ..Message::plain(publish.subject, tail, publish.body.len())
-        }
-    }
 }
 
 impl DeliverySteps {

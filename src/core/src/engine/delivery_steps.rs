@@ -16,6 +16,7 @@ use bytes::Bytes;
 use super::delivery_progress::{DeliverySteps, Source};
 use super::fanout::{Fanout, Outgoing, Reencoded, write_tail};
 use super::group_choice::pick_member;
+use super::records::Message;
 use super::{Edge, Engine, Mutant, runs};
 use crate::interest::{MatchHint, MatchRef, Target};
 use crate::meter::{ALLOCATION_WORK, CHOICE_WORK, Meter, SKIP_WORK, count_steps};
@@ -383,6 +384,26 @@ impl Engine {
             }
         }
         true
+    }
+}
+
+impl Source {
+    /// Returns `publish` as a message for another shard that has no receivers yet. `buffer` is only
+    /// used if the message must be re-encoded.
+    pub(super) fn message<'a>(self, publish: &Publish<'a>, buffer: &'a mut Vec<u8>) -> Message<'a> {
+        let is_verbatim = publish.headers.is_some() == publish.has_headers();
+        let tail = publish.tail.filter(|_| is_verbatim).unwrap_or_else(|| {
+            write_tail(buffer, publish, publish.has_headers());
+            buffer
+        });
+        let headers_len = publish.headers.map(|headers| headers.len);
+        Message {
+            to_plain: false,
+            is_no_echo: self.no_echo_to.is_some(),
+            permits_reply: self.permits_reply,
+            headers_len: headers_len.filter(|_| publish.has_headers()),
+            ..Message::plain(publish.subject, tail, publish.body.len())
+        }
     }
 }
 

@@ -79,17 +79,7 @@ impl Engine {
         self.now = now;
         self.budget
             .begin_turn(work_max.min(self.config.limits.turn_work));
-        let waiting = self.ready.with_new_input();
-        for ready in ready {
-            self.handle_readiness(*ready);
-        }
-        if ready.len() >= READY_BURST_MIN {
-            self.budget
-                .reduce(self.budget.planned() / READY_BURST_DIVISOR);
-            self.ready.postpone_overtaking();
-        } else if waiting > 0 {
-            self.ready.overtake(waiting);
-        }
+        self.queue_ready(ready);
         self.poll_config(edge, self.now);
         if self.is_stopping() {
             return self.turn_while_stopping(edge);
@@ -171,6 +161,25 @@ impl Engine {
             None => self.pool.has_spares() || self.input.has_spare(),
         };
         self.trim_at = is_wanted.then(|| self.now + TRIM_INTERVAL);
+    }
+
+    /// Queues the connections that have become ready.
+    ///
+    /// # Cost
+    /// Linear in the number of events, which the caller of the turn limits.
+    #[inline(always)]
+    fn queue_ready(&mut self, ready: &[Ready]) {
+        let waiting = self.ready.with_new_input();
+        for ready in ready {
+            self.handle_readiness(*ready);
+        }
+        if ready.len() >= READY_BURST_MIN {
+            self.budget
+                .reduce(self.budget.planned() / READY_BURST_DIVISOR);
+            self.ready.postpone_overtaking();
+        } else if waiting > 0 {
+            self.ready.overtake(waiting);
+        }
     }
 
     fn handle_readiness(&mut self, ready: Ready) {

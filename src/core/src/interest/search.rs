@@ -168,8 +168,8 @@ impl Interest {
     /// connection's own list, `conn_subs`, so other clients cannot make the call expensive.
     ///
     /// # Errors
-    /// Fails if the scan exceeds `work_max`, too. The caller must then search in steps, and pass the
-    /// result to [`own_receiver`](Self::own_receiver).
+    /// Fails if the scan exceeds `work_max`, too. The caller must then search in steps, and pass
+    /// the result to [`own_receiver`](Self::own_receiver).
     pub fn find_own(
         &mut self,
         conn: ConnKey,
