@@ -8,6 +8,9 @@
 //! waits for room itself. The publisher is paused until all parts are sent, so that its messages
 //! stay in order and no PONG confirms the message too early.
 //!
+//! The shard that owns the routes gets a single record after the last part. A nats-server 2.x would
+//! deliver each copy to its subscriptions outside of queue groups.
+//!
 //! No shard knows whether another one has delivered its part. A request therefore gets no status
 //! 503 if one of its parts has left this shard.
 
@@ -39,9 +42,11 @@ pub(super) struct GroupParts {
     receivers: HeldMatch,
     /// Index of the first queue group of the next part.
     next_group: usize,
-    /// Queue groups of the current part that have not been sent yet, indexed by the chosen shard.
-    unsent: Vec<GroupList>,
-    /// Shards whose list in `unsent` is not empty.
+    /// Queue groups that have not been sent yet, indexed by the chosen shard.
+    chosen: Vec<GroupList>,
+    /// Shards whose list in `chosen` is not empty.
+    chosen_shards: ShardSet,
+    /// Shards that must get a record before the next part begins.
     unsent_shards: ShardSet,
     /// Whether the receivers of the current part on this shard have been served.
     is_served_here: bool,
@@ -71,7 +76,7 @@ impl Engine {
         publish: &Publish<'_>,
     ) -> Box<GroupParts> {
         let receivers = self.interest.hold(found);
-        let shards = receivers.set().plain_shards();
+        let shards = receivers.set().plain_shards().without(self.route_shards());
         let mut buffer = Vec::new();
         let message = Message {
             to_plain: true,
@@ -87,7 +92,10 @@ impl Engine {
         Box::new(GroupParts {
             receivers,
             next_group: 0,
-            unsent: Vec::new(),
+            chosen: (0..=self.crossing.others.iter().count())
+                .map(|_| GroupList::default())
+                .collect(),
+            chosen_shards: ShardSet::NONE,
             unsent_shards: ShardSet::NONE,
             is_served_here: false,
             has_crossed: !shards.is_empty(),
@@ -126,6 +134,12 @@ impl Engine {
         }
     }
 
+    /// Returns the shard that owns the routes as a set, which is empty without a cluster.
+    fn route_shards(&self) -> ShardSet {
+        let shard = self.crossing.cluster_shard;
+        shard.map_or(ShardSet::NONE, ShardSet::one)
+    }
+
     /// Chooses a shard for each queue group of the next part. `steps` gets those of this shard.
     fn choose_next_part(&mut self, parts: &mut GroupParts, steps: &mut DeliverySteps) {
         // The previous part may have looked up newer members.
@@ -151,13 +165,17 @@ impl Engine {
                 continue;
             };
             if let Some(shard) = remote_shard(group, pick, &mut meter) {
-                let len = parts.unsent.len().max(usize::from(shard) + 1);
-                parts.unsent.resize_with(len, GroupList::default);
-                parts.unsent[usize::from(shard)].push(group.name_hash);
-                parts.unsent_shards.insert(shard);
+                parts.chosen[usize::from(shard)].push(group.name_hash);
+                parts.chosen_shards.insert(shard);
             }
         }
         parts.next_group += groups.len();
+        if parts.next_group < all.len() {
+            parts.unsent_shards = parts.chosen_shards.without(self.route_shards());
+        } else {
+            let with_plain = parts.receivers.set().plain_shards() & self.route_shards();
+            parts.unsent_shards = parts.chosen_shards | with_plain;
+        }
         parts.is_served_here = false;
         self.budget.charge(meter.work());
     }
@@ -181,8 +199,10 @@ impl Engine {
                 }
                 continue;
             }
-            let list = &mut parts.unsent[usize::from(shard)];
+            let list = &mut parts.chosen[usize::from(shard)];
+            let with_plain = parts.receivers.set().plain_shards() & self.route_shards();
             let message = Message {
+                to_plain: with_plain.contains(shard),
                 groups: list.groups(),
                 ..source.message(publish, &mut buffer)
             };
@@ -192,6 +212,7 @@ impl Engine {
             self.budget.charge(work);
             self.stats.crossed_out += 1;
             list.clear();
+            parts.chosen_shards.remove(shard);
             parts.unsent_shards.remove(shard);
             parts.has_crossed = true;
         }

@@ -401,3 +401,25 @@ fn protocol_between_servers_is_logged_without_passwords() {
     }
     assert!(!logs.concat().contains("hidden"));
 }
+
+#[test]
+fn other_server_gets_a_message_once_although_its_groups_are_chosen_in_parts() {
+    // A part has 10 queue groups.
+    let mut small_parts = config();
+    small_parts.limits.turn_work = 5120;
+    for groups_at in 0..2 {
+        let mut cluster = Cluster {
+            servers: vec![server_with(0, &[], small_parts.clone()), server(1, &[0])],
+            links: Vec::new(),
+        };
+        cluster.advance(millis(300));
+        let (publisher, plain) = (cluster.connect(0, 0), cluster.connect(1, 0));
+        let member = cluster.connect(groups_at, 1);
+        let lines: String = (0..35).map(|n| format!("SUB a q{n} {n}\r\n")).collect();
+        cluster.send(member, &lines);
+        cluster.send(plain, "SUB a 1\r\n");
+        cluster.send(publisher, "PUB a 2\r\nhi\r\n");
+        assert_eq!(cluster.received(plain), "MSG a 1 2\r\nhi\r\n");
+        assert_eq!(cluster.received(member).matches("hi").count(), 35);
+    }
+}
