@@ -1,12 +1,14 @@
-//! Divides the queue groups of a message into parts if there are thousands of them.
+//! Sends a message to the other shards in parts, if it has thousands of queue groups or if its
+//! copies for several shards are large.
 //!
 //! A record in a lane names the groups for which the other shard must deliver a message. Choosing
 //! these groups, writing the record and forwarding it to a third shard cannot be interrupted. Each
-//! part of the groups is therefore handled like a message of its own, with its own records.
+//! part of the groups is therefore handled like a message of its own, with its own records. The
+//! records of the first part also address the subscriptions outside of queue groups.
 //!
-//! Rule K1 only reserves room for the records of the subscriptions outside of queue groups. A part
-//! waits for room itself. The publisher is paused until all parts are sent, so that its messages
-//! stay in order and no PONG confirms the message too early.
+//! Each record waits for room in its lane (rule K1), and large records get separate turns. The
+//! publisher is paused until all are sent, so that its messages stay in order and no PONG confirms
+//! the message too early.
 //!
 //! The shard that owns the routes gets a single record after the last part. A nats-server 2.x would
 //! deliver each copy to its subscriptions outside of queue groups.
@@ -16,11 +18,12 @@
 
 use std::mem;
 
+use super::budget::is_slow_copy;
 use super::delivery_progress::{DeliverySteps, Source};
 use super::group_choice::{pick_member, remote_shard};
 use super::records::{GroupList, Message};
 use super::{Edge, Engine, Limits, Mutant};
-use crate::interest::{HeldMatch, MatchRef};
+use crate::interest::{HeldMatch, MatchRef, MatchSet};
 use crate::meter::{CHOICE_WORK, Meter};
 use crate::proto::Publish;
 use crate::shard_set::ShardSet;
@@ -28,14 +31,31 @@ use crate::shard_set::ShardSet;
 /// Units of the largest work budget for each queue group of a part. Forwarding a message causes
 /// several cache misses for each group.
 const WORK_PER_GROUP: usize = 512;
+/// Size in bytes below which a message is sent to all shards at once. Its batches reuse memory.
+const LARGE_MESSAGE_BYTES_MIN: usize = 128 * 1024;
 
 /// Returns the maximum number of queue groups in a part. It is 4096 with the default limits.
 #[inline]
-pub(super) fn groups_per_part(limits: &Limits) -> usize {
+fn groups_per_part(limits: &Limits) -> usize {
     (limits.turn_work / WORK_PER_GROUP).max(1)
 }
 
-/// Progress of a message whose queue groups are handled in parts.
+/// Returns whether a message of `len` bytes for the receivers in `set` must be sent in parts.
+#[inline]
+pub(super) fn needs_parts(set: &MatchSet, len: usize, limits: &Limits) -> bool {
+    let groups = set.groups.len();
+    (groups > 1 && groups > groups_per_part(limits))
+        || (len >= LARGE_MESSAGE_BYTES_MIN && has_slow_copies(set, len))
+}
+
+/// Returns whether the copies of a message for other shards are too large for a single step.
+fn has_slow_copies(set: &MatchSet, len: usize) -> bool {
+    let most = set.plain_shards().iter().count() + set.groups.len();
+    let copies = set.shards().iter().count().min(most);
+    is_slow_copy(copies.saturating_sub(1) * len)
+}
+
+/// Progress of a message that is sent in parts.
 #[derive(Debug)]
 pub(super) struct GroupParts {
     /// Receivers at the start of the delivery.
@@ -46,6 +66,10 @@ pub(super) struct GroupParts {
     chosen: Vec<GroupList>,
     /// Shards whose list in `chosen` is not empty.
     chosen_shards: ShardSet,
+    /// Shards whose subscriptions outside of queue groups have not been addressed yet.
+    plain_shards: ShardSet,
+    /// Number of the first turn in which the next record may be sent.
+    next_turn: u64,
     /// Shards that must get a record before the next part begins.
     unsent_shards: ShardSet,
     /// Whether the receivers of the current part on this shard have been served.
@@ -55,51 +79,47 @@ pub(super) struct GroupParts {
 }
 
 impl GroupParts {
-    /// Returns the shards that have not received the current part because their lanes were full.
+    /// Returns the shards that have not received the current part yet.
     pub(super) fn unsent_shards(&self) -> ShardSet {
         self.unsent_shards
     }
 
-    /// Returns whether the current part only waits for room in a lane.
+    /// Returns whether the current part only waits until its records can be sent.
     pub(super) fn is_blocked(&self) -> bool {
         self.is_served_here && !self.unsent_shards.is_empty()
+    }
+
+    /// Returns the number of the first turn in which the delivery may continue.
+    pub(super) fn next_turn(&self) -> u64 {
+        self.next_turn
     }
 }
 
 impl Engine {
-    /// Starts a delivery in parts, and sends the message to the subscriptions on other shards that
-    /// are not in a queue group. The lanes to these shards must have room.
+    /// Starts a delivery in parts. `steps` is the delivery on this shard, which gets the queue
+    /// groups of the first part.
     pub(super) fn begin_group_parts(
         &mut self,
         found: MatchRef,
-        source: Source,
-        publish: &Publish<'_>,
+        steps: &mut DeliverySteps,
     ) -> Box<GroupParts> {
         let receivers = self.interest.hold(found);
-        let shards = receivers.set().plain_shards().without(self.route_shards());
-        let mut buffer = Vec::new();
-        let message = Message {
-            to_plain: true,
-            ..source.message(publish, &mut buffer)
-        };
-        for shard in shards.iter() {
-            let work = self
-                .crossing
-                .push_message(shard, source.origin.key, &message);
-            self.budget.charge(work);
-            self.stats.crossed_out += 1;
-        }
-        Box::new(GroupParts {
+        let shards = self.crossing.others.iter().count() + 1;
+        let mut parts = Box::new(GroupParts {
+            plain_shards: receivers.set().plain_shards(),
             receivers,
             next_group: 0,
-            chosen: (0..=self.crossing.others.iter().count())
-                .map(|_| GroupList::default())
+            chosen: std::iter::repeat_with(GroupList::default)
+                .take(shards)
                 .collect(),
             chosen_shards: ShardSet::NONE,
+            next_turn: 0,
             unsent_shards: ShardSet::NONE,
             is_served_here: false,
-            has_crossed: !shards.is_empty(),
-        })
+            has_crossed: false,
+        });
+        self.choose_next_part(&mut parts, steps);
+        parts
     }
 
     /// Continues a delivery in parts until the turn's work reaches `work_max` or a lane is full.
@@ -117,7 +137,8 @@ impl Engine {
     ) -> bool {
         loop {
             self.send_group_part(edge, parts, steps.source(), publish);
-            if !parts.is_served_here {
+            // Delivering a large message here copies it, too.
+            if !parts.is_served_here && self.budget.turn() >= parts.next_turn {
                 parts.is_served_here = self.continue_delivery(edge, steps, publish, None, work_max);
             }
             if !parts.is_served_here || parts.is_blocked() {
@@ -132,12 +153,6 @@ impl Engine {
                 return false;
             }
         }
-    }
-
-    /// Returns the shard that owns the routes as a set, which is empty without a cluster.
-    fn route_shards(&self) -> ShardSet {
-        let shard = self.crossing.cluster_shard;
-        shard.map_or(ShardSet::NONE, ShardSet::one)
     }
 
     /// Chooses a shard for each queue group of the next part. `steps` gets those of this shard.
@@ -170,17 +185,18 @@ impl Engine {
             }
         }
         parts.next_group += groups.len();
-        if parts.next_group < all.len() {
-            parts.unsent_shards = parts.chosen_shards.without(self.route_shards());
-        } else {
-            let with_plain = parts.receivers.set().plain_shards() & self.route_shards();
-            parts.unsent_shards = parts.chosen_shards | with_plain;
+        parts.unsent_shards = parts.chosen_shards | parts.plain_shards;
+        if parts.next_group < all.len()
+            && let Some(shard) = self.crossing.cluster_shard
+        {
+            parts.unsent_shards.remove(shard);
         }
         parts.is_served_here = false;
         self.budget.charge(meter.work());
     }
 
-    /// Sends the current part to those of its shards whose lanes have room.
+    /// Sends the current part to those of its shards whose lanes have room, until it has
+    /// copied as much as one turn may.
     pub(super) fn send_group_part(
         &mut self,
         edge: &mut impl Edge,
@@ -188,8 +204,11 @@ impl Engine {
         source: Source,
         publish: &Publish<'_>,
     ) {
-        let mut buffer = Vec::new();
+        let (mut buffer, mut copied) = (Vec::new(), 0);
         for shard in parts.unsent_shards.without(self.crossing.congested).iter() {
+            if self.budget.turn() < parts.next_turn {
+                return;
+            }
             if self.crossing.full.contains(shard) {
                 self.publish(edge);
             }
@@ -200,9 +219,8 @@ impl Engine {
                 continue;
             }
             let list = &mut parts.chosen[usize::from(shard)];
-            let with_plain = parts.receivers.set().plain_shards() & self.route_shards();
             let message = Message {
-                to_plain: with_plain.contains(shard),
+                to_plain: parts.plain_shards.contains(shard),
                 groups: list.groups(),
                 ..source.message(publish, &mut buffer)
             };
@@ -212,6 +230,9 @@ impl Engine {
             self.budget.charge(work);
             self.stats.crossed_out += 1;
             list.clear();
+            copied += work;
+            parts.next_turn = self.budget.turn_after_copy(copied);
+            parts.plain_shards.remove(shard);
             parts.chosen_shards.remove(shard);
             parts.unsent_shards.remove(shard);
             parts.has_crossed = true;

@@ -10,8 +10,8 @@
 //!   response confirms the message too early. No order is promised between different publishers.
 //! - **Other shards.** They get the message before the first step, because the lanes have room at
 //!   that time (rule K1). The shard of the member that gets the message is chosen for each queue
-//!   group at the same time. Thousands of queue groups follow in parts instead, see
-//!   [`group_parts`](super::group_parts).
+//!   group at the same time. Thousands of queue groups and several large copies are sent in steps
+//!   instead, see [`group_parts`](super::group_parts).
 //! - **Memory.** A delivery keeps its match result, and a run cannot stop when a subscriber begins
 //!   to lag. Only a limited number of both are therefore in progress. Further publishers wait in a
 //!   queue in front of their message.
@@ -23,7 +23,7 @@ use super::deliver::Input;
 use super::delivery_progress::{DeliverySteps, Source};
 use super::fanout::Outgoing;
 use super::flow::{Flow, Wait};
-use super::group_parts::groups_per_part;
+use super::group_parts::needs_parts;
 use super::input_buffers::{Claimant, HeldInput};
 use super::long_fanout_queue::LongFanout;
 use super::records::Origin;
@@ -44,17 +44,19 @@ impl Engine {
         let work_left = self.budget.total().saturating_sub(self.budget.spent());
         let (set, _) = self.interest.matched(found);
         let receivers = (set.plain.len(), set.groups.len());
+        if needs_parts(set, op_len, &self.config.limits) {
+            return true;
+        }
         match receivers {
             (0 | 1, 0) => set.has_short_prefixes(),
-            (_, groups) if groups > groups_per_part(&self.config.limits) => true,
             _ => self.needs_steps(found, receivers, op_len, work_left),
         }
     }
 
     /// Starts a multi-turn delivery of a message. `op` holds the complete publish operation.
     ///
-    /// Other shards receive the message immediately, but any `+OK` is deferred until the delivery
-    /// ends. Returns the number of extra input bytes consumed (always 0) and what to do next.
+    /// Any `+OK` is deferred until the delivery ends. Returns the number of extra input bytes
+    /// consumed (always 0) and what to do next.
     #[cold]
     pub(super) fn start_long_fanout(
         &mut self,
@@ -74,18 +76,20 @@ impl Engine {
         let cid = publisher.peer.cid;
         let source = self.source(key, publish);
         let (set, _) = self.interest.matched(found);
-        let (mut is_received, mut groups, mut parts) = (false, Vec::new(), None);
-        if set.groups.len() > groups_per_part(&self.config.limits) {
-            parts = Some(self.begin_group_parts(found, source, publish));
+        let has_parts = needs_parts(set, op.len(), &self.config.limits);
+        let (is_received, groups) = if has_parts {
+            (false, Vec::new())
         } else if set.shards().is_empty() {
             let mut meter = Meter::default();
             let names = set.groups.walk(&mut meter).iter();
-            groups = names.map(|group| group.name_hash).collect();
+            let groups = names.map(|group| group.name_hash).collect();
             self.budget.charge(meter.work());
+            (false, groups)
         } else {
-            (is_received, groups) = self.send_to_shards(found, source, publish);
-        }
-        let steps = self.begin_delivery(found, source, publish, true, groups);
+            self.send_to_shards(found, source, publish)
+        };
+        let mut steps = self.begin_delivery(found, source, publish, true, groups);
+        let parts = has_parts.then(|| self.begin_group_parts(found, &mut steps));
         let ops = if self.input.claim_buffer(op.len(), Claimant::Delivery) {
             HeldInput::default()
         } else {
@@ -367,7 +371,10 @@ impl Engine {
             return true;
         };
         if let Some(parts) = &mut job.parts {
-            return self.continue_group_parts(edge, parts, &mut job.steps, &publish, work_max);
+            let is_done =
+                self.continue_group_parts(edge, parts, &mut job.steps, &publish, work_max);
+            job.first_turn = parts.next_turn();
+            return is_done;
         }
         let tail_len = publish.tail.map_or(0, <[u8]>::len);
         let tails = &job.ops[len - tail_len..];

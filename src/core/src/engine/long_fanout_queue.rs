@@ -33,14 +33,14 @@ pub(super) struct LongFanout {
     /// Number of the first turn in which the delivery may continue.
     pub(super) first_turn: u64,
     pub(super) steps: DeliverySteps,
-    /// Queue groups that follow `steps`, if the message has too many for one part.
+    /// Records for other shards and further queue groups, if the message is sent in parts.
     pub(super) parts: Option<Box<GroupParts>>,
     /// Memory used by the subscriber list when the delivery started, in bytes.
     pub(super) receiver_bytes: usize,
 }
 
 impl LongFanout {
-    /// Returns whether the delivery can only continue when a lane has room.
+    /// Returns whether the delivery can only continue when its next record has been sent.
     pub(super) fn is_blocked(&self) -> bool {
         let parts = self.parts.as_ref();
         parts.is_some_and(|parts| parts.is_blocked())
