@@ -182,7 +182,8 @@ impl Engine {
         }
     }
 
-    /// Flushes the connections that are waiting for a PONG.
+    /// Flushes the connections that are waiting for a PONG. A late turn may leave some of them to
+    /// the next one.
     ///
     /// # Cost
     /// Each write was charged when its PING was handled.
@@ -194,6 +195,9 @@ impl Engine {
         self.flush_log(edge);
         while let Some(key) = self.writes.urgent.pop() {
             self.flush(edge, key);
+            if self.budget.is_late() && self.budget.writes_left() == 0 {
+                break;
+            }
         }
     }
 
