@@ -98,6 +98,9 @@ impl GroupParts {
 impl Engine {
     /// Starts a delivery in parts. `steps` is the delivery on this shard, which gets the queue
     /// groups of the first part.
+    ///
+    /// # Cost
+    /// Linear in the number of shards. The choice of the first part is charged.
     pub(super) fn begin_group_parts(
         &mut self,
         found: MatchRef,

@@ -44,13 +44,11 @@ impl Engine {
         let work_left = self.budget.total().saturating_sub(self.budget.spent());
         let (set, _) = self.interest.matched(found);
         let receivers = (set.plain.len(), set.groups.len());
-        if needs_parts(set, op_len, &self.config.limits) {
-            return true;
+        if matches!(receivers, (0 | 1, 0)) && set.shards().is_empty() {
+            return set.has_short_prefixes();
         }
-        match receivers {
-            (0 | 1, 0) => set.has_short_prefixes(),
-            _ => self.needs_steps(found, receivers, op_len, work_left),
-        }
+        needs_parts(set, op_len, &self.config.limits)
+            || self.needs_steps(found, receivers, op_len, work_left)
     }
 
     /// Starts a multi-turn delivery of a message. `op` holds the complete publish operation.
