@@ -68,8 +68,6 @@ pub(super) struct GroupParts {
     chosen_shards: ShardSet,
     /// Shards whose subscriptions outside of queue groups have not been addressed yet.
     plain_shards: ShardSet,
-    /// Number of the first turn in which the next record may be sent.
-    next_turn: u64,
     /// Shards that must get a record before the next part begins.
     unsent_shards: ShardSet,
     /// Whether the receivers of the current part on this shard have been served.
@@ -87,11 +85,6 @@ impl GroupParts {
     /// Returns whether the current part only waits until its records can be sent.
     pub(super) fn is_blocked(&self) -> bool {
         self.is_served_here && !self.unsent_shards.is_empty()
-    }
-
-    /// Returns the number of the first turn in which the delivery may continue.
-    pub(super) fn next_turn(&self) -> u64 {
-        self.next_turn
     }
 }
 
@@ -116,7 +109,6 @@ impl Engine {
                 .take(shards)
                 .collect(),
             chosen_shards: ShardSet::NONE,
-            next_turn: 0,
             unsent_shards: ShardSet::NONE,
             is_served_here: false,
             has_crossed: false,
@@ -141,7 +133,7 @@ impl Engine {
         loop {
             self.send_group_part(edge, parts, steps.source(), publish);
             // Delivering a large message here copies it, too.
-            if !parts.is_served_here && self.budget.turn() >= parts.next_turn {
+            if !parts.is_served_here && self.budget.turn() >= self.long_fanouts.next_copy_turn {
                 parts.is_served_here = self.continue_delivery(edge, steps, publish, None, work_max);
             }
             if !parts.is_served_here || parts.is_blocked() {
@@ -198,8 +190,8 @@ impl Engine {
         self.budget.charge(meter.work());
     }
 
-    /// Sends the current part to those of its shards whose lanes have room, until it has
-    /// copied as much as one turn may.
+    /// Sends the current part to those of its shards whose lanes have room. A slow copy ends the
+    /// sending of all parts in this turn.
     pub(super) fn send_group_part(
         &mut self,
         edge: &mut impl Edge,
@@ -209,7 +201,7 @@ impl Engine {
     ) {
         let (mut buffer, mut copied) = (Vec::new(), 0);
         for shard in parts.unsent_shards.without(self.crossing.congested).iter() {
-            if self.budget.turn() < parts.next_turn {
+            if self.budget.turn() < self.long_fanouts.next_copy_turn {
                 return;
             }
             if self.crossing.full.contains(shard) {
@@ -234,7 +226,7 @@ impl Engine {
             self.stats.crossed_out += 1;
             list.clear();
             copied += work;
-            parts.next_turn = self.budget.turn_after_copy(copied);
+            self.long_fanouts.next_copy_turn = self.budget.turn_after_copy(copied);
             parts.plain_shards.remove(shard);
             parts.chosen_shards.remove(shard);
             parts.unsent_shards.remove(shard);

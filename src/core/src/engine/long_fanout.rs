@@ -51,6 +51,18 @@ impl Engine {
             || self.needs_steps(found, receivers, op_len, work_left)
     }
 
+    /// Returns whether a message must wait because too many multi-turn deliveries are in progress.
+    #[inline]
+    pub(super) fn must_wait_for_deliveries(&mut self, found: MatchRef, op_len: usize) -> bool {
+        if self.long_fanouts.room() > 0 {
+            false
+        } else if self.long_fanouts.is_full() {
+            self.is_long_fanout(found, op_len)
+        } else {
+            needs_parts(self.interest.matched(found).0, op_len, &self.config.limits)
+        }
+    }
+
     /// Starts a multi-turn delivery of a message. `op` holds the complete publish operation.
     ///
     /// Any `+OK` is deferred until the delivery ends. Returns the number of extra input bytes
@@ -272,7 +284,7 @@ impl Engine {
     /// scheduled as if they had new input, so that busy publishers cannot jump ahead of them.
     ///
     /// # Cost
-    /// Resumes only as many publishers as runs may start.
+    /// Resumes at most four publishers.
     fn resume_waiting_publishers(&mut self) {
         for _ in 0..self.long_fanouts.room() {
             let Some((key, cid)) = self.long_fanouts.waiting.pop_front() else {
@@ -337,7 +349,7 @@ impl Engine {
     /// Sends the parts for which lanes have room again, and lets their deliveries continue.
     ///
     /// # Cost
-    /// Visits the blocked deliveries, whose match results have a common memory limit.
+    /// Visits the blocked deliveries, of which there are at most four.
     pub(super) fn unblock_long_fanouts(&mut self, edge: &mut impl Edge) {
         for _ in 0..self.long_fanouts.blocked.len() {
             let Some(mut job) = self.long_fanouts.blocked.pop_front() else {
@@ -371,7 +383,7 @@ impl Engine {
         if let Some(parts) = &mut job.parts {
             let is_done =
                 self.continue_group_parts(edge, parts, &mut job.steps, &publish, work_max);
-            job.first_turn = parts.next_turn();
+            job.first_turn = self.long_fanouts.next_copy_turn;
             return is_done;
         }
         let tail_len = publish.tail.map_or(0, <[u8]>::len);

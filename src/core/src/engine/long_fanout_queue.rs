@@ -10,8 +10,8 @@ use crate::interest::ConnKey;
 use crate::proto::ParseLimits;
 use crate::shard_set::ShardSet;
 
-/// Maximum number of concurrent multi-turn deliveries that carry more than one message.
-const RUNS_MAX: usize = 4;
+/// Maximum number of concurrent deliveries of a run or of a message in parts.
+const LIMITED_JOBS_MAX: usize = 4;
 /// Memory limit in bytes for the subscriber lists held by multi-turn deliveries. No new delivery
 /// starts while it is exceeded.
 const RECEIVER_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -40,6 +40,11 @@ pub(super) struct LongFanout {
 }
 
 impl LongFanout {
+    /// Returns whether the delivery counts towards [`LIMITED_JOBS_MAX`].
+    fn is_limited(&self) -> bool {
+        self.count > 1 || self.parts.is_some()
+    }
+
     /// Returns whether the delivery can only continue when its next record has been sent.
     pub(super) fn is_blocked(&self) -> bool {
         let parts = self.parts.as_ref();
@@ -54,8 +59,10 @@ pub(super) struct LongFanouts {
     /// Buffer that is lent to the active delivery as its [`DeliverySteps::block`], so that all
     /// deliveries share one allocation.
     pub(super) block: Vec<u8>,
-    /// Number of jobs that deliver more than one message.
-    runs: usize,
+    /// Number of deliveries that count towards [`LIMITED_JOBS_MAX`].
+    limited_jobs: usize,
+    /// Number of the first turn in which a message in parts may be copied again.
+    pub(super) next_copy_turn: u64,
     /// Sum of [`LongFanout::receiver_bytes`] over all jobs.
     receiver_bytes: usize,
     /// Key and connection id of each publisher waiting to start a delivery.
@@ -79,7 +86,7 @@ impl LongFanouts {
     /// Returns the shards for which deliveries need room in a lane.
     ///
     /// # Cost
-    /// Visits the blocked deliveries, whose number is limited by [`RECEIVER_BYTES_MAX`].
+    /// Visits the blocked deliveries, whose number is limited by [`LIMITED_JOBS_MAX`].
     #[inline]
     pub(super) fn awaited_shards(&self) -> ShardSet {
         let parts = self.blocked.iter().filter_map(|job| job.parts.as_ref());
@@ -92,17 +99,18 @@ impl LongFanouts {
         self.receiver_bytes > RECEIVER_BYTES_MAX
     }
 
-    /// Returns how many more multi-message deliveries may start.
+    /// Returns how many more deliveries of a run or of a message in parts may start.
+    #[inline]
     pub(super) fn room(&self) -> usize {
         if self.is_full() {
             0
         } else {
-            RUNS_MAX - self.runs
+            LIMITED_JOBS_MAX - self.limited_jobs
         }
     }
 
     pub(super) fn start(&mut self, job: LongFanout) {
-        self.runs += usize::from(job.count > 1);
+        self.limited_jobs += usize::from(job.is_limited());
         self.receiver_bytes += job.receiver_bytes;
         self.jobs.push_back(job);
     }
@@ -118,7 +126,7 @@ impl LongFanouts {
 
     /// Updates the counters for a finished job that has been removed from the queue.
     pub(super) fn end(&mut self, job: &LongFanout) {
-        self.runs -= usize::from(job.count > 1);
+        self.limited_jobs -= usize::from(job.is_limited());
         self.receiver_bytes -= job.receiver_bytes;
     }
 

@@ -131,3 +131,36 @@ fn large_message_is_copied_for_one_shard_in_each_turn() {
     let expected = format!("MSG a 1 {LEN}\r\n{payload}\r\nMSG a 1 1\r\ny\r\n");
     assert!(readers.iter().all(|&reader| s.received(reader) == expected));
 }
+
+#[test]
+fn large_messages_of_many_publishers_share_the_limit_for_copies() {
+    const LEN: usize = 600_000;
+    let mut s = Shards::new(3, 8);
+    let readers = [1, 2].map(|at| s.connect(at, ""));
+    for reader in readers {
+        s.send(reader, "SUB a 1\r\n");
+    }
+    let publishers: Vec<Conn> = (0..20).map(|_| s.connect(0, "")).collect();
+    let w = s.test_shard(0);
+    // All messages become complete in the same turn.
+    for publisher in &publishers {
+        w.send(publisher.1, format!("PUB a {LEN}\r\n{}", "x".repeat(LEN)));
+    }
+    for publisher in &publishers {
+        w.add_input(publisher.1, "\r\n");
+    }
+    for _ in 0..200 {
+        let w = s.test_shard(0);
+        let before = w.engine.stats().crossed_out;
+        w.turn();
+        assert!(w.engine.stats().crossed_out - before <= 1);
+        let deliveries = &w.engine.long_fanouts;
+        assert!(deliveries.jobs.len() + deliveries.blocked.len() <= 4);
+        for at in [1, 2] {
+            s.test_shard(at).run_until_idle();
+        }
+    }
+    for reader in readers {
+        assert_eq!(s.received(reader).matches("MSG a 1").count(), 20);
+    }
+}
