@@ -16,7 +16,7 @@ use std::time::Duration;
 use gnatsd_core::engine::UsedBudget;
 use gnatsd_core::time::Time;
 
-/// Time in the engine after which a turn is late. The rest of a late turn takes about 0.3 ms.
+/// Time that a turn may spend in the engine before the engine is told to end it early.
 pub(super) const LATE_TIME: Duration = Duration::from_micros(1400);
 
 /// Time without a busy turn after which the work budget resets to its initial value.

@@ -9,8 +9,8 @@ use super::Limits;
 pub(super) const READ_BYTES: usize = 64 * 1024;
 /// Maximum number of bytes to read at a time if only one connection is ready.
 ///
-/// The kernel sends almost 64 KiB at a time, and a short rest costs nearly as much. The output from
-/// one read fits into four such pieces, even though MSG lines are longer than PUB lines.
+/// The kernel sends TCP segments of almost 64 KiB, and a short one costs nearly as much as a full
+/// one. The output from one read fits into four segments, although MSG is longer than PUB.
 pub(super) const READ_BYTES_ALONE: usize = 232 * 1024;
 /// Maximum read size in bytes while low-traffic clients are waiting for responses.
 ///

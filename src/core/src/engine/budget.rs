@@ -2,9 +2,10 @@
 //!
 //! The unit of work is about one copied byte, see `Limits::turn_work`.
 //!
-//! The same work can take ten times as long as usual, for example if it touches new memory. A busy
-//! turn therefore asks the edge from time to time whether it is *late*. A late turn continues with
-//! very small budgets. The next turn does less work, and makes up for the omitted writes.
+//! A budget limits the amount of work and not its duration, which page faults can multiply. A busy
+//! turn therefore asks the [`Edge`] at intervals whether it is *late*, that is, whether it has
+//! exceeded its time limit. A late turn finishes with very small budgets. The next turn has a
+//! smaller work budget, and performs the socket writes that the late turn has left out.
 
 use super::Edge;
 
@@ -17,7 +18,7 @@ const SLOW_COPY_BYTES_MIN: usize = 512 * 1024;
 /// Fraction (`1 / n`) of the work budget after which the edge is asked whether the turn is late.
 /// Half of this work is the budget of a late turn, from which each remaining phase takes its share.
 const TIME_CHECK_DIVISOR: usize = 8;
-/// Maximum work between two questions whether the turn is late.
+/// Maximum work between two calls of [`Edge::is_turn_late`].
 const TIME_CHECK_WORK_MAX: usize = 64 * 1024;
 /// Fraction (`1 / n`) of the work budget that the turn after a late one may use.
 const AFTER_LATE_DIVISOR: usize = 4;
@@ -98,7 +99,7 @@ impl Budget {
         self.written_max = self.written + self.total * WRITES_PER_WORK;
     }
 
-    /// Asks the edge whether the turn is late, if enough work was done since the last question.
+    /// Asks the edge whether the turn is late, if enough work was done since the last check.
     #[inline]
     pub(super) fn check_time(&mut self, edge: &impl Edge) {
         if self.spent + self.written >= self.time_check_at {
@@ -263,7 +264,7 @@ pub(super) fn is_slow_copy(bytes: usize) -> bool {
     bytes >= SLOW_COPY_BYTES_MIN
 }
 
-/// Returns the work between two questions whether a turn with a budget of `planned` is late.
+/// Returns the work between two calls of [`Edge::is_turn_late`] for a work budget of `planned`.
 #[inline]
 fn time_check_work(planned: usize) -> usize {
     (planned / TIME_CHECK_DIVISOR + 1).min(TIME_CHECK_WORK_MAX)

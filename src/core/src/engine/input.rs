@@ -83,9 +83,9 @@ impl Engine {
         self.handle_input(edge, key, &input);
         match self.input.end_offer() {
             None => return Some(input),
-            Some(Claimant::Delivery) => {
-                self.long_fanouts.fill_newest(self.input.hold_buffer(input))
-            }
+            Some(Claimant::Delivery) => self
+                .long_fanouts
+                .set_ops_of_newest(self.input.hold_buffer(input)),
             Some(Claimant::Connection) => {
                 let connection = self.connections.find_mut(key).filter(|c| c.is_open())?;
                 connection.input = self.input.hold_buffer(input);

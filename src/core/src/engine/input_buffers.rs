@@ -82,6 +82,7 @@ pub(super) struct InputBuffers {
     was_large_used: bool,
     /// Length of the input that is being handled, if its buffer may be claimed. Otherwise 0.
     offered_len: usize,
+    /// Future owner of the offered buffer. `None` if nobody has claimed it.
     claimant: Option<Claimant>,
 }
 

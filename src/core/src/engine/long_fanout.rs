@@ -11,7 +11,7 @@
 //! - **Other shards.** They get the message before the first step, because the lanes have room at
 //!   that time (rule K1). The shard of the member that gets the message is chosen for each queue
 //!   group at the same time. Thousands of queue groups and several large copies are sent in steps
-//!   instead, see [`group_parts`](super::group_parts).
+//!   instead, see [`message_parts`](super::message_parts).
 //! - **Memory.** A delivery keeps its match result, and a run cannot stop when a subscriber begins
 //!   to lag. Only a limited number of both are therefore in progress. Further publishers wait in a
 //!   queue in front of their message.
@@ -23,9 +23,9 @@ use super::deliver::Input;
 use super::delivery_progress::{DeliverySteps, Source};
 use super::fanout::Outgoing;
 use super::flow::{Flow, Wait};
-use super::group_parts::needs_parts;
 use super::input_buffers::{Claimant, HeldInput};
 use super::long_fanout_queue::LongFanout;
+use super::message_parts::needs_parts;
 use super::records::Origin;
 use super::runs::{LONG_RUN_RECEIVERS_MIN, LastPublish};
 use super::{Edge, Engine, Mutant};
@@ -51,12 +51,12 @@ impl Engine {
             || self.needs_steps(found, receivers, op_len, work_left)
     }
 
-    /// Returns whether a message must wait because too many multi-turn deliveries are in progress.
-    #[inline]
-    pub(super) fn must_wait_for_deliveries(&mut self, found: MatchRef, op_len: usize) -> bool {
-        if self.long_fanouts.room() > 0 {
-            false
-        } else if self.long_fanouts.is_full() {
+    /// Returns whether a message needs one of the places for multi-turn deliveries, which must all
+    /// be in use.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn needs_delivery_room(&mut self, found: MatchRef, op_len: usize) -> bool {
+        if self.long_fanouts.is_full() {
             self.is_long_fanout(found, op_len)
         } else {
             needs_parts(self.interest.matched(found).0, op_len, &self.config.limits)
@@ -99,7 +99,7 @@ impl Engine {
             self.send_to_shards(found, source, publish)
         };
         let mut steps = self.begin_delivery(found, source, publish, true, groups);
-        let parts = has_parts.then(|| self.begin_group_parts(found, &mut steps));
+        let parts = has_parts.then(|| self.begin_parts(found, &mut steps));
         let ops = if self.input.claim_buffer(op.len(), Claimant::Delivery) {
             HeldInput::default()
         } else {
@@ -358,7 +358,7 @@ impl Engine {
             if let Ok(Parsed::Op(Op::Publish(publish), _)) = parse(&job.ops, &job.limits)
                 && let Some(parts) = &mut job.parts
             {
-                self.send_group_part(edge, parts, job.steps.source(), &publish);
+                self.send_part(edge, parts, job.steps.source(), &publish);
             }
             if job.is_blocked() {
                 self.long_fanouts.blocked.push_back(job);
@@ -381,8 +381,7 @@ impl Engine {
             return true;
         };
         if let Some(parts) = &mut job.parts {
-            let is_done =
-                self.continue_group_parts(edge, parts, &mut job.steps, &publish, work_max);
+            let is_done = self.continue_parts(edge, parts, &mut job.steps, &publish, work_max);
             job.first_turn = self.long_fanouts.next_copy_turn;
             return is_done;
         }
@@ -409,7 +408,7 @@ impl Engine {
             self.enqueue(key, encode::OK);
         }
         if let Some(parts) = job.parts.take() {
-            job.is_received = self.end_group_parts(*parts);
+            job.is_received = self.end_parts(*parts);
         }
         let lagging_subscriber = job.steps.lagging_subscriber();
         if let Ok(Parsed::Op(Op::Publish(publish), _)) = parse(&job.ops, &job.limits) {

@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 
 use super::delivery_progress::DeliverySteps;
-use super::group_parts::GroupParts;
 use super::input_buffers::HeldInput;
+use super::message_parts::MessageParts;
 use crate::interest::ConnKey;
 use crate::proto::ParseLimits;
 use crate::shard_set::ShardSet;
@@ -34,7 +34,7 @@ pub(super) struct LongFanout {
     pub(super) first_turn: u64,
     pub(super) steps: DeliverySteps,
     /// Records for other shards and further queue groups, if the message is sent in parts.
-    pub(super) parts: Option<Box<GroupParts>>,
+    pub(super) parts: Option<Box<MessageParts>>,
     /// Memory used by the subscriber list when the delivery started, in bytes.
     pub(super) receiver_bytes: usize,
 }
@@ -67,7 +67,7 @@ pub(super) struct LongFanouts {
     receiver_bytes: usize,
     /// Key and connection id of each publisher waiting to start a delivery.
     pub(super) waiting: VecDeque<(ConnKey, u64)>,
-    /// Deliveries that wait for room in a lane, oldest first. See [`GroupParts`].
+    /// Deliveries that wait for room in a lane, oldest first. See [`MessageParts`].
     pub(super) blocked: VecDeque<LongFanout>,
 }
 
@@ -115,8 +115,11 @@ impl LongFanouts {
         self.jobs.push_back(job);
     }
 
-    /// Gives the newest delivery the buffer that it has claimed for its operation.
-    pub(super) fn fill_newest(&mut self, ops: HeldInput) {
+    /// Stores the bytes of a publish operation in the multi-turn delivery that was started last.
+    ///
+    /// That delivery starts without its bytes if it takes over the publisher's input buffer, which
+    /// is still borrowed at that time.
+    pub(super) fn set_ops_of_newest(&mut self, ops: HeldInput) {
         let newest = self.jobs.back_mut();
         debug_assert!(newest.as_ref().is_some_and(|job| job.ops.is_empty()));
         if let Some(job) = newest {

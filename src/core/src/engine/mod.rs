@@ -32,7 +32,6 @@ mod fanout;
 mod flow;
 mod flush;
 mod group_choice;
-mod group_parts;
 #[cfg(feature = "mutants")]
 pub mod held;
 mod inbound;
@@ -48,6 +47,7 @@ mod long_fanout;
 mod long_fanout_queue;
 mod long_subject;
 mod memory;
+mod message_parts;
 mod mutant;
 mod no_responders;
 mod operations;

@@ -123,7 +123,7 @@ impl Engine {
             }
             return (0, wait);
         }
-        if self.must_wait_for_deliveries(found, input.op.len()) {
+        if self.long_fanouts.room() == 0 && self.needs_delivery_room(found, input.op.len()) {
             self.charge_interest();
             self.wait_for_other_deliveries(key);
             return (0, Flow::Wait(Wait::Deliveries));

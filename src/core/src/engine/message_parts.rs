@@ -57,7 +57,7 @@ fn has_slow_copies(set: &MatchSet, len: usize) -> bool {
 
 /// Progress of a message that is sent in parts.
 #[derive(Debug)]
-pub(super) struct GroupParts {
+pub(super) struct MessageParts {
     /// Receivers at the start of the delivery.
     receivers: HeldMatch,
     /// Index of the first queue group of the next part.
@@ -76,7 +76,7 @@ pub(super) struct GroupParts {
     has_crossed: bool,
 }
 
-impl GroupParts {
+impl MessageParts {
     /// Returns the shards that have not received the current part yet.
     pub(super) fn unsent_shards(&self) -> ShardSet {
         self.unsent_shards
@@ -94,14 +94,14 @@ impl Engine {
     ///
     /// # Cost
     /// Linear in the number of shards. The choice of the first part is charged.
-    pub(super) fn begin_group_parts(
+    pub(super) fn begin_parts(
         &mut self,
         found: MatchRef,
         steps: &mut DeliverySteps,
-    ) -> Box<GroupParts> {
+    ) -> Box<MessageParts> {
         let receivers = self.interest.hold(found);
         let shards = self.crossing.others.iter().count() + 1;
-        let mut parts = Box::new(GroupParts {
+        let mut parts = Box::new(MessageParts {
             plain_shards: receivers.set().plain_shards(),
             receivers,
             next_group: 0,
@@ -122,16 +122,16 @@ impl Engine {
     ///
     /// `steps` is the delivery of the current part on this shard. The caller must forward the
     /// message for the groups that the last part has not served.
-    pub(super) fn continue_group_parts(
+    pub(super) fn continue_parts(
         &mut self,
         edge: &mut impl Edge,
-        parts: &mut GroupParts,
+        parts: &mut MessageParts,
         steps: &mut DeliverySteps,
         publish: &Publish<'_>,
         work_max: usize,
     ) -> bool {
         loop {
-            self.send_group_part(edge, parts, steps.source(), publish);
+            self.send_part(edge, parts, steps.source(), publish);
             // Delivering a large message here copies it, too.
             if !parts.is_served_here && self.budget.turn() >= self.long_fanouts.next_copy_turn {
                 parts.is_served_here = self.continue_delivery(edge, steps, publish, None, work_max);
@@ -151,7 +151,7 @@ impl Engine {
     }
 
     /// Chooses a shard for each queue group of the next part. `steps` gets those of this shard.
-    fn choose_next_part(&mut self, parts: &mut GroupParts, steps: &mut DeliverySteps) {
+    fn choose_next_part(&mut self, parts: &mut MessageParts, steps: &mut DeliverySteps) {
         // The previous part may have looked up newer members.
         let receivers = self.interest.hold_again(&parts.receivers);
         self.interest
@@ -192,10 +192,10 @@ impl Engine {
 
     /// Sends the current part to those of its shards whose lanes have room. A slow copy ends the
     /// sending of all parts in this turn.
-    pub(super) fn send_group_part(
+    pub(super) fn send_part(
         &mut self,
         edge: &mut impl Edge,
-        parts: &mut GroupParts,
+        parts: &mut MessageParts,
         source: Source,
         publish: &Publish<'_>,
     ) {
@@ -235,7 +235,7 @@ impl Engine {
     }
 
     /// Ends a delivery in parts. Returns whether another shard has received the message.
-    pub(super) fn end_group_parts(&mut self, parts: GroupParts) -> bool {
+    pub(super) fn end_parts(&mut self, parts: MessageParts) -> bool {
         self.interest.release(parts.receivers);
         parts.has_crossed
     }
