@@ -4,6 +4,7 @@
 //! does not reconnect. The only exceptions are the methods that wait for messages, such as
 //! [`RawClient::message`]: they reply to a PING of the server.
 
+use std::cell::RefCell;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::ops::Range;
@@ -25,6 +26,12 @@ const READ_BYTES: usize = 64 * 1024;
 /// How long to keep reading after a failed assertion, so that the panic message can show what came
 /// next.
 const FAILURE_READ_TIME: Duration = Duration::from_millis(100);
+
+thread_local! {
+    /// Buffer for the reads of all clients of a thread. Zeroing one for each new client would take
+    /// longer than connecting it.
+    static READ_BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
+}
 
 /// Result of waiting for data from the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -607,7 +614,6 @@ impl RawClient {
     fn fill(&mut self, deadline: Instant) -> ReadOutcome {
         self.buffer.drain(..self.consumed);
         self.consumed = 0;
-        let length = self.buffer.len();
         // The system treats a timeout of 0 as no timeout.
         let left = deadline
             .saturating_duration_since(Instant::now())
@@ -616,10 +622,10 @@ impl RawClient {
             .stream
             .set_read_timeout(Some(left))
             .expect("set a read timeout");
-        self.buffer.resize(length + READ_BYTES, 0);
-        let outcome = self.wire.read(&mut self.buffer[length..]);
-        self.buffer
-            .truncate(length + outcome.as_ref().copied().unwrap_or(0));
+        let outcome = READ_BUFFER.with_borrow_mut(|buffer| {
+            let outcome = self.wire.read(buffer);
+            outcome.inspect(|len| self.buffer.extend_from_slice(&buffer[..*len]))
+        });
         match outcome {
             Ok(0) => ReadOutcome::Closed,
             Ok(_) => ReadOutcome::Bytes,

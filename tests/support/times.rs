@@ -41,6 +41,13 @@ impl Times {
         }
     }
 
+    /// Records the latency of a request that was planned for a fixed time, measured from that time.
+    ///
+    /// Such samples need no correction, because a long wait does not omit later requests.
+    pub(crate) fn add_planned(&mut self, took: Duration) {
+        self.samples.push(took);
+    }
+
     /// Merges the samples from `other` into this collection.
     pub(crate) fn join(&mut self, other: Times) {
         self.samples.extend(other.samples);

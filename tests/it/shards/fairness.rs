@@ -21,8 +21,14 @@ const CLIENTS_PER_SECOND: f64 = 5000.0;
 /// Number of short clients that one thread connects together.
 const CLIENTS_PER_BURST: usize = 25;
 
-/// Number of threads for short clients. They can keep the rate if a burst takes up to 80 ms.
-const CLIENT_THREADS: usize = 16;
+/// Number of threads for short clients. They can keep the rate if a burst takes up to 320 ms.
+///
+/// A SUB waits for the earlier messages of other shards, and a full load keeps the lanes full. With
+/// too few threads, this wait would limit the rate of the test and not that of the server.
+const CLIENT_THREADS: usize = 64;
+
+/// Number of bursts between two counts of the server's descriptors. A count takes milliseconds.
+const BURSTS_PER_COUNT: usize = 50;
 
 /// Limit for the 99th percentile of the time from a PING to its PONG.
 const PING_P99_MAX: Duration = Duration::from_millis(3);
@@ -77,27 +83,34 @@ fn run_burst(server: &Server, burst: usize) {
     clients.into_iter().skip(1).for_each(RawClient::reset);
 }
 
-/// Runs bursts of short clients at a fixed rate. Returns the peak of the server's descriptors.
-fn run_bursts(server: &Server, bursts: usize) -> usize {
-    let (begin, next, mut peak) = (Instant::now(), AtomicUsize::new(0), 0);
+/// Runs bursts of short clients at a fixed rate. Returns the peak of the server's descriptors, and
+/// the times from the planned start of each burst to its end.
+fn run_bursts(server: &Server, bursts: usize) -> (usize, Times) {
+    let (begin, next, peak) = (Instant::now(), AtomicUsize::new(0), AtomicUsize::new(0));
     let run = || {
+        let mut times = Times::default();
         let numbers = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
         for burst in numbers.take_while(|burst| *burst < bursts) {
             let due = (burst * CLIENTS_PER_BURST) as f64 / CLIENTS_PER_SECOND;
+            let due = begin + Duration::from_secs_f64(due);
             // This sleep sets the rate and does not wait for a condition.
-            thread::sleep(Duration::from_secs_f64(due).saturating_sub(begin.elapsed()));
+            thread::sleep(due.saturating_duration_since(Instant::now()));
             run_burst(server, burst);
+            times.add_planned(due.elapsed());
+            if burst % BURSTS_PER_COUNT == 0 {
+                peak.fetch_max(server.fd_count(), Ordering::Relaxed);
+            }
         }
+        times
     };
+    let mut times = Times::default();
     thread::scope(|scope| {
         let threads: Vec<_> = (0..CLIENT_THREADS).map(|_| scope.spawn(run)).collect();
-        // Each client has its own timeout.
-        wait_until(Duration::MAX, "the last burst", || {
-            peak = peak.max(server.fd_count());
-            threads.iter().all(|thread| thread.is_finished())
-        });
+        for thread in threads {
+            times.join(thread.join().expect("short clients"));
+        }
     });
-    peak
+    (peak.into_inner(), times)
 }
 
 fn run_x11(driver: Driver, cores: usize) {
@@ -112,14 +125,14 @@ fn run_x11(driver: Driver, cores: usize) {
     };
     load.during(&server, || {
         let (base, begin) = (server.fd_count(), Instant::now());
-        let peak = run_bursts(&server, bursts);
+        let (peak, times) = run_bursts(&server, bursts);
         let clients = bursts * CLIENTS_PER_BURST;
         let rate = clients as f64 / begin.elapsed().as_secs_f64();
         let back = wait_until(LIMIT, "descriptors returned", || server.fd_count() <= base);
         let slow_consumers = &server.varz()["slow_consumers"];
         println!(
             "X11 {} x{cores}: all {clients} clients served, {rate:.0}/s; {base} descriptors, peak \
-             {peak}, back after {back:.1?}; {slow_consumers} slow consumers",
+             {peak}, back after {back:.1?}; {slow_consumers} slow consumers; bursts: {times}",
             driver.name(),
         );
         if is_soak_run() {
