@@ -10,14 +10,16 @@ use std::time::{Duration, Instant};
 use gnatsd_core::engine::{Lane, Lanes};
 use gnatsd_shards::{self as rings, LaneConfig, ShardId};
 
-/// Capacity of each inter-shard queue, in batches.
+/// Capacity of a lane for messages, in batches.
 ///
 /// At about 32 KiB per batch, a message queue holds 256 KiB, which fits in both shards' CPU caches.
 /// A longer queue would only let publishers run further ahead of a slow shard or subscriber.
-const ENTRIES: usize = 8;
+const DATA_ENTRIES: usize = 8;
+/// Capacity of a lane for subscription changes, in small batches. A full batch takes 8 entries.
+const INTEREST_ENTRIES: usize = 64;
 /// Number of queued subscription change batches that wakes a sleeping shard. A smaller backlog
 /// waits until the shard wakes for another reason.
-const INTEREST_WAKES_AT: usize = ENTRIES / 2;
+const INTEREST_WAKES_AT: usize = INTEREST_ENTRIES / 2;
 /// Number of queued message batches that wakes a sleeping shard.
 const DATA_WAKES_AT: usize = 1;
 /// Interval between checks for unused buffers.
@@ -26,10 +28,17 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 /// large message.
 const KEPT_BYTES_MAX: usize = 256 * 1024;
 
+fn entries(lane: Lane) -> usize {
+    match lane {
+        Lane::Interest => INTEREST_ENTRIES,
+        Lane::Data => DATA_ENTRIES,
+    }
+}
+
 /// Returns the configuration for each kind of inter-shard queue, in [`Lane::index`] order.
 pub fn configs() -> Vec<LaneConfig> {
     let config = |lane| LaneConfig {
-        entries: ENTRIES,
+        entries: entries(lane),
         wakes_at: match lane {
             Lane::Interest => INTEREST_WAKES_AT,
             Lane::Data => DATA_WAKES_AT,
@@ -93,8 +102,8 @@ impl ShardLanes {
 
 impl Lanes for ShardLanes {
     #[inline]
-    fn entries(&self) -> usize {
-        ENTRIES
+    fn entries(&self, lane: Lane) -> usize {
+        entries(lane)
     }
 
     #[inline]
@@ -269,7 +278,7 @@ mod tests {
         let used = with(&runtime, 0, |lanes| {
             let start = Instant::now();
             assert_eq!((lanes.depth(), lanes.trim(start)), (0, None));
-            assert_eq!(lanes.room(2, Lane::Interest), ENTRIES);
+            assert_eq!(lanes.room(2, Lane::Interest), INTEREST_ENTRIES);
             lanes.push(1, Lane::Data, &mut b"message".to_vec());
             lanes.push(2, Lane::Interest, &mut b"interest".to_vec());
             lanes.publish();
@@ -304,7 +313,7 @@ mod tests {
         const BYTES: usize = 64;
         let runtime = start(2);
         let mut at = with(&runtime, 0, |lanes| lanes.trim(Instant::now()));
-        for (pushes, kept_buffers) in [(ENTRIES, ENTRIES), (1, 1), (3, 3), (0, 0)] {
+        for (pushes, kept_buffers) in [(DATA_ENTRIES, DATA_ENTRIES), (1, 1), (3, 3), (0, 0)] {
             at = with(&runtime, 0, move |lanes| {
                 for _ in 0..pushes {
                     lanes.push(1, Lane::Data, &mut Vec::with_capacity(BYTES));
@@ -355,7 +364,7 @@ mod tests {
         assert_eq!(configs.len(), Lane::ALL.len());
         assert_eq!(
             (wakes_at(Lane::Data), wakes_at(Lane::Interest)),
-            (1, ENTRIES / 2)
+            (1, INTEREST_ENTRIES / 2)
         );
     }
 }

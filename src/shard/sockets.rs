@@ -319,8 +319,8 @@ impl<I: Io> SocketEdge<'_, I> {
 
 impl<I: Io> Lanes for SocketEdge<'_, I> {
     #[inline]
-    fn entries(&self) -> usize {
-        self.lanes.entries()
+    fn entries(&self, lane: Lane) -> usize {
+        self.lanes.entries(lane)
     }
 
     #[inline]

@@ -55,9 +55,9 @@ pub(crate) struct Lanes {
 }
 
 impl Lanes {
-    /// Returns the capacity of the largest cross-shard queue, in batches.
-    pub(crate) fn entries(&self) -> usize {
-        self.capacity.into_iter().max().unwrap_or(0)
+    /// Returns the capacity of the lanes of one kind, in batches.
+    pub(crate) fn entries(&self, kind: usize) -> usize {
+        self.capacity[kind]
     }
 
     pub(crate) fn new(shards: usize, capacity: [usize; KINDS]) -> Self {

@@ -216,8 +216,8 @@ impl ShardEdge<'_> {
 }
 
 impl Lanes for ShardEdge<'_> {
-    fn entries(&self) -> usize {
-        self.shared_mut().lanes.entries()
+    fn entries(&self, lane: Lane) -> usize {
+        self.shared_mut().lanes.entries(lane.index())
     }
 
     fn room(&mut self, to: u16, lane: Lane) -> usize {

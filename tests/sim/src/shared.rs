@@ -129,7 +129,7 @@ impl Shared {
             now: Time(1_000_000_000_000),
             lanes: Lanes::new(shards, capacity),
             sockets: Sockets::new(shards, rng),
-            memory: Accounts::new(shards, capacity[0].max(capacity[1])),
+            memory: Accounts::new(shards, capacity[1]),
             control: (0..shards).map(|_| VecDeque::new()).collect(),
             sleep: (0..shards).map(|_| Sleep::default()).collect(),
             rollouts: Vec::new(),

@@ -164,6 +164,19 @@ pub(crate) struct World {
     tally: Tally,
 }
 
+/// Returns the capacity of the interest lanes, for which `picked` is a random suggestion.
+fn interest_capacity(picked: usize, seed: u64, scenario: &Scenario) -> usize {
+    if scenario.slow_shard.is_some() {
+        // A small lane fills up quickly, so the slow shard learns of changes late.
+        1
+    } else if picked == 4 && seed.is_multiple_of(3) {
+        // In a lane of the server's size, a large batch of changes takes several entries.
+        64
+    } else {
+        picked
+    }
+}
+
 impl World {
     pub(crate) fn new(seed: u64, options: &Options, stacks: &mut Vec<DefaultStack>) -> Self {
         let mut rng = Rng::new(seed);
@@ -174,10 +187,7 @@ impl World {
         plots::add_plots(&mut scenario, &mut rng.split(), count, seed);
         scenario.splits_all = options.split;
         scenario.has_permissions |= options.reload.is_some();
-        if scenario.slow_shard.is_some() {
-            // A small lane fills up quickly, so the slow shard learns of changes late.
-            capacity[0] = 1;
-        }
+        capacity[0] = interest_capacity(capacity[0], seed, &scenario);
         let shared = Shared::new(count, capacity, rng.split(), options.mutant, options.trace);
         let shared = Rc::new(RefCell::new(shared));
         shared.borrow().trace(format_args!(

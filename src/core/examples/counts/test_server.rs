@@ -259,7 +259,7 @@ impl Sockets {
 }
 
 impl Lanes for Sockets {
-    fn entries(&self) -> usize {
+    fn entries(&self, _: Lane) -> usize {
         LANE_ENTRIES
     }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use gnatsd_core::auth::{Credentials, Login, Nonce, Refusal};
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{
-    Edge, Engine, EngineConfig, Lanes, Limits, NewConnection, Next, Ready, Received, Sent, Setup,
+    Edge, Engine, EngineConfig, Lane, Lanes, Limits, NewConnection, Next, Ready, Received, Sent, Setup,
 };
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::proto::info::ServerInfo;
@@ -82,7 +82,7 @@ impl MemoryEdge {
 }
 
 impl Lanes for MemoryEdge {
-    fn entries(&self) -> usize {
+    fn entries(&self, _: Lane) -> usize {
         0
     }
 }

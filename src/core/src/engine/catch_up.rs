@@ -13,7 +13,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Edge, Engine, Mutant};
+use super::{Edge, Engine, Lane, Mutant};
 use crate::interest::ConnKey;
 use crate::proto::Op;
 use crate::shard_set::ShardSet;
@@ -186,8 +186,7 @@ impl Engine {
         if connection.is_none_or(|c| c.catch_up == CatchUp::Done) {
             return true;
         }
-        self.apply_interest(edge);
-        let is_done = self.receive_until(edge, self.budget.input_max());
+        let is_done = self.try_catch_up(edge, self.budget.input_max());
         // A delivery may have closed the connection.
         let Some(connection) = self.connections.find_mut(key).filter(|c| c.is_open()) else {
             return true;
@@ -202,8 +201,22 @@ impl Engine {
         let waiting = Waiting { key, cid, then };
         self.crossing
             .checkpoints
-            .add(waiting, unread, edge.entries());
+            .add(waiting, unread, edge.entries(Lane::Data));
         false
+    }
+
+    /// Delivers the visible messages of other shards until the turn's work reaches `work_max`.
+    /// Returns whether none are left.
+    ///
+    /// Nothing is delivered while connections wait for a checkpoint. The attempt would probably
+    /// fail again, and a few such attempts use up the budget for all new input of a turn.
+    pub(super) fn try_catch_up(&mut self, edge: &mut impl Edge, work_max: usize) -> bool {
+        self.apply_interest(edge);
+        if self.crossing.checkpoints.open.is_empty() {
+            self.receive_until(edge, work_max)
+        } else {
+            self.crossing.unread.is_empty()
+        }
     }
 
     /// Resumes the connections that have finished waiting for messages from other shards. They are

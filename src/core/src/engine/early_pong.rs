@@ -104,10 +104,7 @@ impl Engine {
     pub(super) fn allow_early_pong(&mut self, edge: &mut impl Edge, key: ConnKey) -> bool {
         let connection = self.connections.find(key);
         let has_waited = connection.is_none_or(|c| c.catch_up == CatchUp::Done);
-        let is_done = has_waited || {
-            self.apply_interest(edge);
-            self.receive_until(edge, self.budget.total() / WORK_DIVISOR)
-        };
+        let is_done = has_waited || self.try_catch_up(edge, self.budget.total() / WORK_DIVISOR);
         let is_early = !is_done && !self.may_receive_visible(edge, key);
         if let Some(connection) = self.connections.find_mut(key) {
             // If the PING has to wait, it also waits for everything before an earlier PONG.

@@ -32,8 +32,29 @@ const BATCH_MAX: usize = BATCH_WORK_MAX / FLUSH_WORK;
 const BATCH_WORK_MAX: usize = 256 * 1024;
 /// Number of connections with pending data from which writes are postponed.
 const POSTPONING_CONNECTIONS_MIN: usize = 8;
-/// Time after the previous write to a connection at which its next write is no longer postponed.
-const POSTPONED_TIME_MAX: Duration = Duration::from_millis(4);
+/// Number of connections with unread new input from which a shard uses [`CROWDED`].
+const CROWD_MIN: usize = 32;
+
+/// Conditions under which the write to a connection is postponed.
+#[derive(Debug)]
+struct Postponing {
+    /// Minimum number of pending bytes.
+    bytes_min: usize,
+    /// Maximum time since the previous write to the connection.
+    time_max: Duration,
+}
+
+/// A few bytes are usually written at once, because they may be a reply that a client waits for.
+const USUAL: Postponing = Postponing {
+    bytes_min: QUIET_BYTES_MAX,
+    time_max: Duration::from_millis(4),
+};
+
+/// Small writes to many subscribers would take most of each turn away from the waiting connections.
+const CROWDED: Postponing = Postponing {
+    bytes_min: 1,
+    time_max: Duration::from_millis(16),
+};
 
 impl Engine {
     /// Flushes connections in FIFO order until the turn's write budget is exhausted.
@@ -55,15 +76,27 @@ impl Engine {
         self.flush_urgent(edge);
         // Connections that are added during the loop are left for the next call.
         let mut count = self.writes.begin_flush();
-        let may_postpone = count >= POSTPONING_CONNECTIONS_MIN && self.budget.is_busy();
+        let postponing = self.postponing(count);
         while count > 1 && self.budget.writes_left() > 0 {
-            self.flush_some_dirty(edge, &mut count, may_postpone);
+            self.flush_some_dirty(edge, &mut count, postponing);
         }
         if count == 1
             && self.budget.writes_left() > 0
             && let Some((key, _)) = self.pop_dirty()
         {
             self.flush(edge, key);
+        }
+    }
+
+    /// Returns which writes are postponed in a turn that has data for `count` connections.
+    #[inline]
+    fn postponing(&self, count: usize) -> Option<&'static Postponing> {
+        if count < POSTPONING_CONNECTIONS_MIN || !self.budget.is_busy() {
+            None
+        } else if self.ready.with_new_input() < CROWD_MIN {
+            Some(&USUAL)
+        } else {
+            Some(&CROWDED)
         }
     }
 
@@ -80,7 +113,12 @@ impl Engine {
     /// Writes the pending data of up to [`BATCH_MAX`] connections and decrements `count` for each
     /// connection taken from the queue.
     #[inline(never)]
-    fn flush_some_dirty(&mut self, edge: &mut impl Edge, count: &mut usize, may_postpone: bool) {
+    fn flush_some_dirty(
+        &mut self,
+        edge: &mut impl Edge,
+        count: &mut usize,
+        postponing: Option<&Postponing>,
+    ) {
         let mut keys = [ConnKey(0); BATCH_MAX];
         let mut len = 0;
         let mut work = 0;
@@ -88,7 +126,7 @@ impl Engine {
         while *count > 0 && len < BATCH_MAX && work < work_max {
             *count -= 1;
             if let Some((key, pending)) = self.pop_dirty()
-                && !(may_postpone && self.postpone_write(key))
+                && !postponing.is_some_and(|postponing| self.postpone_write(key, postponing))
             {
                 work += pending + FLUSH_WORK;
                 keys[len] = key;
@@ -108,17 +146,15 @@ impl Engine {
 
     /// Queues a connection again if the next turn is likely to add to its pending data. Returns
     /// `false` if the connection must be written now.
-    ///
-    /// A few bytes are never postponed, because they may be a reply that a client waits for.
-    fn postpone_write(&mut self, key: ConnKey) -> bool {
+    fn postpone_write(&mut self, key: ConnKey, postponing: &Postponing) -> bool {
         let Some(connection) = self.connections.find_mut(key) else {
             return false;
         };
-        let sizes = QUIET_BYTES_MAX..early_flush_bytes(&self.config.limits) / 2;
+        let sizes = postponing.bytes_min..early_flush_bytes(&self.config.limits) / 2;
         let is_postponed = sizes.contains(&connection.outbox.pending_bytes())
             && connection.is_open()
             && connection.last_activity == self.now
-            && self.now < connection.last_progress + POSTPONED_TIME_MAX;
+            && self.now < connection.last_progress + postponing.time_max;
         if is_postponed {
             self.writes.postpone(key, &mut connection.queued);
         }

@@ -34,11 +34,11 @@ impl Lane {
 ///
 /// The default implementations suit a single-shard server, which has no lanes.
 pub trait Lanes {
-    /// Returns the capacity of each inter-shard queue, in batches.
+    /// Returns the capacity of the lanes of one kind, in batches.
     ///
     /// There is deliberately no default implementation. If a wrapper failed to forward this method,
     /// the shard would act on input before receiving earlier messages (breaking ordering rule K3).
-    fn entries(&self) -> usize;
+    fn entries(&self, lane: Lane) -> usize;
 
     /// Returns how many batches can be pushed to shard `to`. Only [`Self::push`] lowers this
     /// number.

@@ -207,17 +207,18 @@ impl Engine {
     ///
     /// Previously idle connections go first. Their PONGs are sent immediately, as are their
     /// messages if there are only a few, so PINGs and requests are not held up by busy clients.
-    /// Half of the budget is reserved for the busy clients, including those that wait for room in a
-    /// lane.
+    /// A part of the budget is reserved for the busy clients, including those that wait for room in
+    /// a lane. See [`new_input_eighths`].
     fn serve_ready(&mut self, edge: &mut impl Edge) {
         let mut in_bytes = 0;
         let turn_work = self.budget.total();
         let backlogged = self.ready.backlogged();
-        let has_busy = backlogged > 0 || !self.crossing.tickets.is_empty();
+        let busy = backlogged + self.crossing.tickets.len();
+        let has_busy = busy > 0;
         let may_flush = (has_busy || !self.crossing.unread.is_empty()) && !self.writes.has_dirty();
-        let share = if has_busy { 2 } else { 1 };
-        while in_bytes < TURN_IN_BYTES / share
-            && self.budget.spent() < turn_work / share
+        let eighths = new_input_eighths(self.ready.with_new_input(), busy);
+        while in_bytes < TURN_IN_BYTES / 8 * eighths
+            && self.budget.spent() < (turn_work * eighths).div_ceil(8)
             && let Some(key) = self.ready.pop_new()
         {
             if has_busy || !self.ready.is_empty() {
@@ -422,5 +423,19 @@ impl Engine {
                 format_args!("{} connection closed", connection.peer.kind),
             );
         }
+    }
+}
+
+/// Returns how many eighths of a turn's budgets are for `new` previously idle connections, if
+/// `busy` other connections also have input.
+///
+/// The share follows the number of connections, so that a few fast publishers cannot limit the rate
+/// at which thousands of clients connect and leave.
+#[inline]
+fn new_input_eighths(new: usize, busy: usize) -> usize {
+    if busy == 0 {
+        8
+    } else {
+        (8 * new / (new + busy)).clamp(4, 6)
     }
 }

@@ -107,7 +107,7 @@ impl MemoryEdge {
 }
 
 impl engine::Lanes for MemoryEdge {
-    fn entries(&self) -> usize {
+    fn entries(&self, _: Lane) -> usize {
         LANE_BATCHES
     }
 

@@ -17,8 +17,8 @@ struct WakeRequests<'a> {
 }
 
 impl Lanes for WakeRequests<'_> {
-    fn entries(&self) -> usize {
-        self.lanes.entries()
+    fn entries(&self, lane: Lane) -> usize {
+        self.lanes.entries(lane)
     }
 
     fn room(&mut self, to: u16, lane: Lane) -> usize {

@@ -242,7 +242,7 @@ impl LaneEnds {
 }
 
 impl Lanes for MockSockets {
-    fn entries(&self) -> usize {
+    fn entries(&self, _: Lane) -> usize {
         self.ends
             .as_ref()
             .map_or(0, |ends| ends.mesh.borrow().capacity)
@@ -258,7 +258,6 @@ impl Lanes for MockSockets {
 
     fn push(&mut self, to: u16, lane: Lane, batch: &mut Vec<u8>) {
         assert!(self.room(to, lane) > 0, "a batch for a full lane");
-        assert!(lane == Lane::Data || !batch.is_empty(), "an empty batch");
         let ends = self.ends.as_mut().expect("a lane");
         let entry = std::mem::take(batch);
         ends.staged.push((usize::from(to), lane.index(), entry));
@@ -267,6 +266,8 @@ impl Lanes for MockSockets {
     fn publish(&mut self) {
         let ends = self.ends.as_mut().expect("a lane");
         let mut mesh = ends.mesh.borrow_mut();
+        let last_changes = ends.staged.iter().rfind(|s| s.1 == Lane::Interest.index());
+        assert!(last_changes.is_none_or(|s| !s.2.is_empty()), "only padding");
         for (to, lane, batch) in ends.staged.drain(..) {
             mesh.queues[ends.own][to][lane].push_back(batch);
             mesh.transfers += 1;
