@@ -70,7 +70,7 @@ pub struct ShardReport {
     pub engine: ShardStats,
     /// Event loop statistics.
     pub run: LoopStats,
-    /// Number of outgoing batches still queued for other shards.
+    /// Number of used entries in the lanes to other shards. A large batch uses several entries.
     pub lane_depth: u64,
     /// Activity that dominated the longest event loop turn. Empty before the first turn.
     pub longest_turn_cause: &'static str,

@@ -28,6 +28,7 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 /// large message.
 const KEPT_BYTES_MAX: usize = 256 * 1024;
 
+/// Returns the capacity of the lanes of one kind, in batches.
 fn entries(lane: Lane) -> usize {
     match lane {
         Lane::Interest => INTEREST_ENTRIES,

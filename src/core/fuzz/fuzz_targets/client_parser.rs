@@ -14,7 +14,8 @@ use std::sync::Arc;
 use gnatsd_core::auth::{Credentials, Login, Nonce, Refusal};
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{
-    Edge, Engine, EngineConfig, Lane, Lanes, Limits, NewConnection, Next, Ready, Received, Sent, Setup,
+    Edge, Engine, EngineConfig, Lane, Lanes, Limits, NewConnection, Next, Ready, Received, Sent,
+    Setup,
 };
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::proto::info::ServerInfo;

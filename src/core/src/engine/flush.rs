@@ -32,7 +32,7 @@ const BATCH_MAX: usize = BATCH_WORK_MAX / FLUSH_WORK;
 const BATCH_WORK_MAX: usize = 256 * 1024;
 /// Number of connections with pending data from which writes are postponed.
 const POSTPONING_CONNECTIONS_MIN: usize = 8;
-/// Number of connections with unread new input from which a shard uses [`CROWDED`].
+/// Number of connections with unread new input from which a shard counts as *crowded*.
 const CROWD_MIN: usize = 32;
 
 /// Conditions under which the write to a connection is postponed.
@@ -44,13 +44,15 @@ struct Postponing {
     time_max: Duration,
 }
 
-/// A few bytes are usually written at once, because they may be a reply that a client waits for.
+/// Conditions for a shard that is not crowded. It writes a few bytes at once, because they may be a
+/// reply that a client waits for.
 const USUAL: Postponing = Postponing {
     bytes_min: QUIET_BYTES_MAX,
     time_max: Duration::from_millis(4),
 };
 
-/// Small writes to many subscribers would take most of each turn away from the waiting connections.
+/// Conditions for a [crowded](CROWD_MIN) shard. Small writes to many subscribers would take about
+/// half of each turn away from the connections that wait with new input.
 const CROWDED: Postponing = Postponing {
     bytes_min: 1,
     time_max: Duration::from_millis(16),

@@ -22,8 +22,6 @@ pub(super) struct Tickets {
     last: u64,
     /// Waiting connections, oldest first. Indexed by receiving shard and [`Lane::index`].
     waiting: Vec<[BTreeMap<u64, ConnKey>; 2]>,
-    /// Number of entries in `waiting`.
-    len: usize,
     /// Destination shards that have connections waiting on them, indexed by [`Lane::index`].
     contended: [ShardSet; 2],
     /// Destination shard whose wait list was served first in the previous turn.
@@ -48,9 +46,15 @@ impl Tickets {
     }
 
     /// Returns the number of waiting connections, including some that have ended since.
+    ///
+    /// # Cost
+    /// Linear in the number of shards if a connection is waiting.
     #[inline]
     pub(super) fn len(&self) -> usize {
-        self.len
+        if self.is_empty() {
+            return 0;
+        }
+        self.waiting.iter().flatten().map(BTreeMap::len).sum()
     }
 
     /// Returns the shard whose wait list should be served first, advancing round-robin on each
@@ -100,8 +104,7 @@ impl Engine {
         connection.pause = Some(Pause::Room { since: now });
         connection.stalls += 1;
         self.stats.lane_stalls += 1;
-        let replaced = tickets.waiting[usize::from(shard)][lane.index()].insert(ticket, key);
-        tickets.len += usize::from(replaced.is_none());
+        tickets.waiting[usize::from(shard)][lane.index()].insert(ticket, key);
         tickets.contended[lane.index()].insert(shard);
     }
 
@@ -159,7 +162,6 @@ impl Engine {
         let tickets = &mut self.crossing.tickets;
         let waiting = &mut tickets.waiting[usize::from(shard)][lane.index()];
         let first = waiting.pop_first();
-        tickets.len -= usize::from(first.is_some());
         if waiting.is_empty() {
             tickets.contended[lane.index()].remove(shard);
         }

@@ -404,7 +404,7 @@ fn earlier_messages_arrive_before_a_close() {
 }
 
 /// Connects a client with 300 subscriptions, so that small batches cause many deliveries.
-fn reader_with_many_subscriptions(s: &mut Shards, shard: usize) -> Conn {
+pub(super) fn reader_with_many_subscriptions(s: &mut Shards, shard: usize) -> Conn {
     let reader = s.connect(shard, "");
     let subs: String = (0..300).map(|n| format!("SUB foo {n}\r\n")).collect();
     s.send(reader, subs);

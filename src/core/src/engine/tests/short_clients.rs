@@ -1,6 +1,6 @@
 //! Tests of many clients that send little, beside busy clients and busy shards.
 
-use super::lanes::{Conn, Shards};
+use super::lanes::{Conn, Shards, reader_with_many_subscriptions};
 use super::test_shard::{TestShard, millis};
 use super::tickets::{publish, send_alone};
 use crate::engine::Limits;
@@ -44,14 +44,13 @@ fn subscribers_behind_earlier_messages_are_all_read_in_one_turn() {
         ..Limits::default()
     };
     let mut s = Shards::with(2, 8, limits);
-    let (publisher, wide) = (s.connect(0, ""), s.connect(1, ""));
-    let lines = (0..1000).map(|n| format!("SUB wide {n}\r\n"));
-    s.send(wide, lines.collect::<String>());
+    let publisher = s.connect(0, "");
+    reader_with_many_subscriptions(&mut s, 1);
     let clients: Vec<Conn> = (0..20).map(|_| s.connect(1, "")).collect();
-    send_alone(&mut s, publisher, "PUB wide 1\r\nx\r\n".repeat(200));
+    send_alone(&mut s, publisher, "PUB foo 1\r\nx\r\n".repeat(500));
     let shard = s.test_shard(1);
     for client in &clients {
-        shard.add_input(client.1, "SUB wide 1\r\nPING\r\n");
+        shard.add_input(client.1, "SUB foo 1\r\nPING\r\n");
     }
     shard.turn();
     assert_eq!(shard.engine.ready.with_new_input(), 0);
