@@ -28,7 +28,7 @@
 //!
 //! ```text
 //!   runtime > shard > run_loop > config, driver, handle, lanes > ring, wake >
-//!   error, memory, placement, probe, send_queue, service, spin, sync, yielding
+//!   error, memory, placement, probe, send_queue, service, spin, sync, time_slice, yielding
 //! ```
 //!
 //! - `runtime.rs`, `shard.rs` and `handle.rs`: starting and stopping the threads, and sending
@@ -44,6 +44,7 @@
 //!   exchanges addresses with io_uring.
 //! - `probe.rs`: checks whether this process may use io_uring, and what prevents it.
 //! - `placement.rs`: selects a CPU for each shard.
+//! - `time_slice.rs`: lets a pinned shard interrupt other programs when it wakes up.
 //! - `memory.rs`: allocator settings for large blocks and freed memory.
 //! - `send_queue.rs`: the amount of data that a socket still has to deliver.
 //! - `sync.rs` and `models.rs`: atomics that can be replaced by those of loom, and the loom models.
@@ -58,7 +59,8 @@
 //! This crate never blocks a shard and never writes a log. Texts for the operator are returned by
 //! [`Runtime::warnings`] or in a [`ShardFailure`]. `unsafe` code exists only in `ring.rs` (slots
 //! that move between threads), `memory.rs` (two calls to the allocator), `send_queue.rs` (one
-//! system call) and `driver/kernel_ring.rs` (requests to io_uring).
+//! system call), `time_slice.rs` (two system calls) and `driver/kernel_ring.rs` (requests to
+//! io_uring).
 
 #![deny(unsafe_op_in_unsafe_fn, clippy::undocumented_unsafe_blocks)]
 // `--cfg loom` builds only what the models in `models.rs` need.
@@ -73,6 +75,7 @@ mod ring;
 mod send_queue;
 mod service;
 mod sync;
+mod time_slice;
 mod wake;
 mod yielding;
 
