@@ -14,6 +14,9 @@ use super::{Interest, SidKey};
 use crate::meter::REMOTE_CHANGE_WORK;
 use crate::shard_set::ShardSet;
 
+/// Number of literal subjects from which their table is unlikely to be in the CPU cache.
+const PRELOADED_LITERALS_MIN: usize = 16 * 1024;
+
 #[derive(Debug)]
 struct Literal {
     hash: u64,
@@ -51,6 +54,19 @@ impl RemoteInterest {
             .map_or(ShardSet::NONE, |literal| literal.shards)
     }
 
+    /// Loads the entries that a batch of changes refers to into the CPU cache. In this short loop,
+    /// the CPU waits for several of them at once.
+    ///
+    /// # Cost
+    /// Linear in the size of the batch, whose changes are charged when they are applied.
+    fn preload(&self, mut batch: &[u8]) {
+        while let Some(change) = InterestChange::read(&mut batch) {
+            if let InterestChange::Literal { hash, .. } = change {
+                std::hint::black_box(self.literal(hash));
+            }
+        }
+    }
+
     /// Returns the number of literal subjects that other shards subscribe to.
     pub(super) fn literals(&self) -> usize {
         self.literals.len()
@@ -80,6 +96,9 @@ impl Interest {
     // too large to be inlined.
     #[inline(never)]
     pub fn apply(&mut self, from: u16, mut batch: &[u8]) {
+        if self.remotes.literals.len() >= PRELOADED_LITERALS_MIN {
+            self.remotes.preload(batch);
+        }
         while let Some(change) = InterestChange::read(&mut batch) {
             self.meter.charge(REMOTE_CHANGE_WORK);
             match change {
