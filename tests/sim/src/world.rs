@@ -250,8 +250,9 @@ impl World {
     /// `stacks` receives the call stacks of the shards for reuse.
     pub(crate) fn run(mut self, stacks: &mut Vec<DefaultStack>) -> Result<Tally, Vec<Finding>> {
         self.run_steps();
-        let mut findings = oracle::judge(&self.history);
-        findings.append(&mut self.findings);
+        // A fault that has ended the run comes first, because it causes gaps in the history.
+        let mut findings = std::mem::take(&mut self.findings);
+        findings.extend(oracle::judge(&self.history));
         self.check_distributions(&mut findings);
         self.check_visits(&mut findings);
         self.check_turns(&mut findings);
