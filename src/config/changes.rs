@@ -168,6 +168,7 @@ impl Changes {
             client_memory_max: _,
             // No option sets this value.
             turn_work: _,
+            large_message_bytes: _,
         } = new;
         let duration = duration_text;
         self.value(

@@ -7,7 +7,7 @@
 use std::mem;
 use std::time::{Duration, Instant};
 
-use gnatsd_core::engine::{Lane, Lanes};
+use gnatsd_core::engine::{Batch, Lane, Lanes};
 use gnatsd_shards::{self as rings, LaneConfig, ShardId};
 
 /// Capacity of a lane for messages, in batches.
@@ -53,13 +53,13 @@ pub fn configs() -> Vec<LaneConfig> {
 pub(super) struct ShardLanes {
     /// Index of this shard, which has no queue to itself.
     own: u16,
-    rings: rings::Lanes<Vec<u8>>,
+    rings: rings::Lanes<Batch>,
     trim: TrimTimer,
 }
 
 impl ShardLanes {
     /// Wraps the inter-shard queues belonging to shard `own`.
-    pub(super) fn new(own: u16, rings: rings::Lanes<Vec<u8>>) -> Self {
+    pub(super) fn new(own: u16, rings: rings::Lanes<Batch>) -> Self {
         ShardLanes {
             own,
             rings,
@@ -89,10 +89,10 @@ impl ShardLanes {
         if let Some(kept_max) = self.trim.due(now) {
             let mut kept_buffers = 0;
             self.rings.trim(|buffer| {
-                if buffer.capacity() > KEPT_BYTES_MAX || kept_buffers == kept_max {
-                    *buffer = Vec::new();
+                if buffer.bytes.capacity() > KEPT_BYTES_MAX || kept_buffers == kept_max {
+                    *buffer = Batch::default();
                 }
-                kept_buffers += usize::from(buffer.capacity() > 0);
+                kept_buffers += usize::from(buffer.bytes.capacity() > 0);
             });
             // The buffers of unreceived batches come back later and may have to be freed then.
             self.trim.done(now, kept_buffers > 0 || self.depth() > 0);
@@ -113,7 +113,7 @@ impl Lanes for ShardLanes {
     }
 
     #[inline]
-    fn push(&mut self, to: u16, lane: Lane, batch: &mut Vec<u8>) {
+    fn push(&mut self, to: u16, lane: Lane, batch: &mut Batch) {
         self.trim.pushes += 1;
         self.rings.push(ShardId(to), lane.index(), batch);
     }
@@ -129,13 +129,14 @@ impl Lanes for ShardLanes {
     }
 
     #[inline]
-    fn take(&mut self, from: u16, lane: Lane, batch: &mut Vec<u8>) -> bool {
+    fn take(&mut self, from: u16, lane: Lane, batch: &mut Batch) -> bool {
         self.rings.take(ShardId(from), lane.index(), batch)
     }
 
     fn any_batch(&self, from: u16, mut test: impl FnMut(&[u8]) -> bool) -> bool {
         let lane = Lane::Data.index();
-        self.rings.any(ShardId(from), lane, |batch| test(batch))
+        self.rings
+            .any(ShardId(from), lane, |batch| test(&batch.bytes))
     }
 
     #[inline]
@@ -213,7 +214,7 @@ mod tests {
 
     impl Service for TestShard {
         type Control = Work;
-        type Batch = Vec<u8>;
+        type Batch = Batch;
 
         fn control(&mut self, _: &mut impl Io, work: Work) {
             match work {
@@ -267,7 +268,7 @@ mod tests {
     /// Returns the total capacity in bytes of the unused buffers in a shard's lanes.
     fn held_bytes(lanes: &mut ShardLanes) -> usize {
         let mut held = 0;
-        lanes.rings.trim(|buffer| held += buffer.capacity());
+        lanes.rings.trim(|buffer| held += buffer.bytes.capacity());
         held
     }
 
@@ -280,8 +281,8 @@ mod tests {
             let start = Instant::now();
             assert_eq!((lanes.depth(), lanes.trim(start)), (0, None));
             assert_eq!(lanes.room(2, Lane::Interest), INTEREST_ENTRIES);
-            lanes.push(1, Lane::Data, &mut b"message".to_vec());
-            lanes.push(2, Lane::Interest, &mut b"interest".to_vec());
+            lanes.push(1, Lane::Data, &mut b"message".to_vec().into());
+            lanes.push(2, Lane::Interest, &mut b"interest".to_vec().into());
             lanes.publish();
             let next = lanes.trim(start).unwrap();
             assert_eq!((lanes.depth(), next), (2, start + TRIM_INTERVAL));
@@ -293,9 +294,9 @@ mod tests {
             (2, Lane::Interest, b"interest", SMALL),
         ] {
             with(&runtime, shard, move |lanes| {
-                let mut batch = Vec::with_capacity(capacity);
+                let mut batch = Batch::from(Vec::with_capacity(capacity));
                 assert!(lanes.has_news() && lanes.take(0, lane, &mut batch));
-                assert_eq!(batch, text);
+                assert_eq!(batch.bytes, text);
                 lanes.publish();
             });
         }
@@ -317,14 +318,14 @@ mod tests {
         for (pushes, kept_buffers) in [(DATA_ENTRIES, DATA_ENTRIES), (1, 1), (3, 3), (0, 0)] {
             at = with(&runtime, 0, move |lanes| {
                 for _ in 0..pushes {
-                    lanes.push(1, Lane::Data, &mut Vec::with_capacity(BYTES));
+                    lanes.push(1, Lane::Data, &mut Vec::with_capacity(BYTES).into());
                 }
                 lanes.publish();
                 at.or_else(|| lanes.trim(Instant::now()))
             });
             with(&runtime, 1, move |lanes| {
                 for _ in 0..pushes {
-                    assert!(lanes.take(0, Lane::Data, &mut Vec::with_capacity(BYTES)));
+                    assert!(lanes.take(0, Lane::Data, &mut Vec::with_capacity(BYTES).into()));
                 }
                 lanes.publish();
             });
@@ -342,7 +343,7 @@ mod tests {
     fn trims_until_all_batches_are_taken() {
         let runtime = start(2);
         let mut at = with(&runtime, 0, |lanes| {
-            lanes.push(1, Lane::Data, &mut vec![1]);
+            lanes.push(1, Lane::Data, &mut vec![1].into());
             lanes.publish();
             lanes.trim(Instant::now()).unwrap()
         });
@@ -350,7 +351,7 @@ mod tests {
             at = with(&runtime, 0, move |lanes| lanes.trim(at).unwrap());
         }
         with(&runtime, 1, |lanes| {
-            assert!(lanes.take(0, Lane::Data, &mut Vec::with_capacity(100)));
+            assert!(lanes.take(0, Lane::Data, &mut Vec::with_capacity(100).into()));
         });
         with(&runtime, 0, move |lanes| {
             assert_eq!((lanes.trim(at), held_bytes(lanes)), (None, 0));

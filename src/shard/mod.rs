@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use gnatsd_core::client::CloseReason;
-use gnatsd_core::engine::{self, Engine, NewConnection};
+use gnatsd_core::engine::{self, Batch, Engine, NewConnection};
 use gnatsd_core::route::Dial;
 use gnatsd_core::time::Time;
 use gnatsd_shards::{Io, Next, Ready, Service, Token};
@@ -70,7 +70,7 @@ impl ShardIo {
     pub fn new(
         engine: Engine,
         config: &Arc<ShardConfig>,
-        lanes: gnatsd_shards::Lanes<Vec<u8>>,
+        lanes: gnatsd_shards::Lanes<Batch>,
         clock: Clock,
         counts: Arc<OpenCounts>,
         memory: Arc<ClientMemory>,
@@ -381,7 +381,7 @@ impl ShardIo {
 
 impl Service for ShardIo {
     type Control = Control;
-    type Batch = Vec<u8>;
+    type Batch = Batch;
 
     fn control(&mut self, io: &mut impl Io, message: Control) {
         self.turn_cause.has_control_messages = true;
@@ -439,15 +439,16 @@ impl Service for ShardIo {
         };
         let now = self.clock.time_at(io.now());
         let has_more = self.recheck_certificates(io, now) || has_more;
-        self.sockets.time_outside_engine = self.turn_cause.time_outside_engine();
+        let work_max = self
+            .pace
+            .begin_turn(now, self.engine.has_quiet_clients(now));
+        let time_outside_engine = self.turn_cause.time_outside_engine();
+        self.sockets.late_time = time_outside_engine + self.pace.late_time();
         let mut edge = SocketEdge {
             io,
             sockets: &mut self.sockets,
             lanes: &mut self.lanes,
         };
-        let work_max = self
-            .pace
-            .begin_turn(now, self.engine.has_quiet_clients(now));
         let next = self
             .engine
             .turn_within(&mut edge, &self.engine_ready, now, work_max);
@@ -455,10 +456,7 @@ impl Service for ShardIo {
             write_log(&line);
         }
         if let Some(budget) = self.engine.used_budget() {
-            let took = io
-                .now()
-                .elapsed()
-                .saturating_sub(self.sockets.time_outside_engine);
+            let took = io.now().elapsed().saturating_sub(time_outside_engine);
             self.pace.record(now, budget, took);
         }
         // The log line about the end of a reload follows all others of it.

@@ -5,8 +5,8 @@
 //! changes the budget so that they take about 1 ms.
 //!
 //! A measurement only helps the following turns. After a quiet period, the budget therefore starts
-//! with a value that is safe for most kinds of work. A turn that still takes more than
-//! [`LATE_TIME`] is ended early.
+//! with a value that is safe for most kinds of work. A turn that still takes too long is
+//! ended early, see [`Pace::late_time`].
 //!
 //! If there are more shards than CPUs, a client also waits for the turns of other shards. Turns are
 //! then shorter while clients with light traffic are active.
@@ -15,9 +15,6 @@ use std::time::Duration;
 
 use gnatsd_core::engine::UsedBudget;
 use gnatsd_core::time::Time;
-
-/// Time that a turn may spend in the engine before the engine is told to end it early.
-pub(super) const LATE_TIME: Duration = Duration::from_micros(1400);
 
 /// Time without a busy turn after which the work budget resets to its initial value.
 const QUIET_TIME: Duration = Duration::from_millis(20);
@@ -32,6 +29,8 @@ const FULL_TURN_MAX: f64 = 1.5;
 #[derive(Clone, Copy, Debug)]
 struct Target {
     turn_time: Duration,
+    /// Time after which the engine is told to end a turn early.
+    late_time: Duration,
     /// Lower bound on the work budget, and half of its initial value. Turns also run long when the
     /// thread is waiting for a CPU, in which case a smaller budget would only hurt throughput.
     work_min: usize,
@@ -41,6 +40,7 @@ struct Target {
 
 const USUAL: Target = Target {
     turn_time: Duration::from_millis(1),
+    late_time: Duration::from_micros(1400),
     work_min: 256 * 1024,
     yield_interval: Duration::from_micros(400),
 };
@@ -49,6 +49,7 @@ const USUAL: Target = Target {
 /// the time, and a fan-out over all shards loses up to a third of its rate.
 const SHORT: Target = Target {
     turn_time: Duration::from_micros(250),
+    late_time: Duration::from_micros(400),
     work_min: 128 * 1024,
     yield_interval: Duration::from_micros(100),
 };
@@ -91,6 +92,12 @@ impl Pace {
         } else {
             2 * self.target().work_min
         }
+    }
+
+    /// Returns how long the current turn may spend in the engine before it is ended early.
+    #[inline]
+    pub(super) fn late_time(&self) -> Duration {
+        self.target().late_time
     }
 
     /// Returns how long the shard should work before it offers its CPU to other threads.
@@ -157,7 +164,9 @@ mod tests {
             "{took:?}"
         );
         assert_eq!(pace.yield_interval(), Some(SHORT.yield_interval));
+        assert_eq!(pace.late_time(), SHORT.late_time);
         let work = pace.begin_turn(now, false);
+        assert_eq!(pace.late_time(), USUAL.late_time);
         pace.record(now, all_of(work), took);
         assert!(pace.begin_turn(now, false) > work / 20 * 21);
         assert_eq!(pace.yield_interval(), None);

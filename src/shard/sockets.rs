@@ -10,7 +10,7 @@ use std::time::Duration;
 use gnatsd_core::auth::{Credentials, Login, Nonce, User};
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{
-    Edge, EngineConfig, Lane, Lanes, Level, LogLine, Received, Sent, Transmit,
+    Batch, Edge, EngineConfig, Lane, Lanes, Level, LogLine, Received, Sent, Transmit,
 };
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::route::Dial;
@@ -23,7 +23,6 @@ use super::handshakes::Handshake;
 use super::lanes::ShardLanes;
 use super::logins::{LoginRequest, LoginService};
 use super::memory::ClientMemory;
-use super::pace::LATE_TIME;
 use super::recheck::CertificateRecheck;
 use super::rollout::LiveConfig;
 use super::routes::RouteServices;
@@ -56,8 +55,8 @@ pub(super) struct Sockets {
     /// copied bytes.
     hidden_work: usize,
     pub(super) recheck: CertificateRecheck,
-    /// Time that the current turn has spent before it called the engine.
-    pub(super) time_outside_engine: Duration,
+    /// Time since its start after which the current turn is late.
+    pub(super) late_time: Duration,
 }
 
 /// Client socket.
@@ -104,7 +103,7 @@ impl Sockets {
             writes: Vec::new(),
             hidden_work: 0,
             recheck: CertificateRecheck::default(),
-            time_outside_engine: Duration::ZERO,
+            late_time: Duration::MAX,
         }
     }
 
@@ -329,7 +328,7 @@ impl<I: Io> Lanes for SocketEdge<'_, I> {
     }
 
     #[inline]
-    fn push(&mut self, to: u16, lane: Lane, batch: &mut Vec<u8>) {
+    fn push(&mut self, to: u16, lane: Lane, batch: &mut Batch) {
         self.lanes.push(to, lane, batch);
     }
 
@@ -344,7 +343,7 @@ impl<I: Io> Lanes for SocketEdge<'_, I> {
     }
 
     #[inline]
-    fn take(&mut self, from: u16, lane: Lane, batch: &mut Vec<u8>) -> bool {
+    fn take(&mut self, from: u16, lane: Lane, batch: &mut Batch) -> bool {
         self.lanes.take(from, lane, batch)
     }
 
@@ -523,7 +522,7 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
     }
 
     fn is_turn_late(&self) -> bool {
-        self.io.now().elapsed() > LATE_TIME + self.sockets.time_outside_engine
+        self.io.now().elapsed() > self.sockets.late_time
     }
 
     fn is_allocator_busy(&self) -> bool {

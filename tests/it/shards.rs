@@ -9,6 +9,7 @@ mod ends;
 mod fairness;
 mod fanout;
 mod flood;
+mod large;
 mod many_groups;
 mod no_responders;
 mod probe;

@@ -4,6 +4,8 @@
 //! the sequence number of the message, both as six hexadecimal digits. The receiver can verify the
 //! letters after the mark.
 
+use gnatsd_core::engine::Batch;
+
 /// Length of the identifying prefix in each message body, in bytes.
 pub(crate) const MARK_BYTES: usize = 14;
 /// Header block used for test messages with headers.
@@ -43,11 +45,16 @@ pub(crate) fn marks(bytes: &[u8]) -> impl Iterator<Item = (u32, u32)> {
     starts.filter_map(|(at, _)| mark(&bytes[at..]))
 }
 
+/// Returns the [`marks`] of all messages in a cross-shard batch.
+pub(crate) fn batch_marks(batch: &Batch) -> impl Iterator<Item = (u32, u32)> {
+    marks(&batch.bytes).chain(batch.bodies.iter().flat_map(|body| marks(body)))
+}
+
 /// Formats a cross-shard batch for the trace, showing its length and messages.
-pub(crate) fn describe(batch: &[u8], has_messages: bool) -> String {
+pub(crate) fn describe(batch: &Batch, has_messages: bool) -> String {
     let mut text = format!("{} bytes", batch.len());
     if has_messages {
-        for (conn, seq) in marks(batch) {
+        for (conn, seq) in batch_marks(batch) {
             text += &format!(" @{conn:06x}{seq:06x}");
         }
     }

@@ -8,6 +8,8 @@
 
 use std::collections::VecDeque;
 
+use gnatsd_core::engine::Batch;
+
 /// Number of queues (lanes) from one shard to another, one for each [`gnatsd_core::engine::Lane`].
 pub(crate) const KINDS: usize = 2;
 /// Index of the cross-shard queue that carries subscription changes.
@@ -18,7 +20,7 @@ const INTEREST: usize = 0;
 struct Ring {
     /// Queued batches, oldest first. Each is tagged with the sender epoch at which it becomes
     /// visible.
-    entries: VecDeque<(u64, Vec<u8>)>,
+    entries: VecDeque<(u64, Batch)>,
     /// Whether the sender wants to be woken when the queue has room.
     need_room: bool,
     /// Whether the sender has asked for queue space and has not found any since. Only used by the
@@ -102,7 +104,7 @@ impl Lanes {
         entries
             .iter()
             .take_while(move |(epoch, _)| *epoch <= self.epochs[from])
-            .map(|(_, batch)| &batch[..])
+            .map(|(_, batch)| &batch.bytes[..])
     }
 
     /// Returns how many more batches fit in a cross-shard queue.
@@ -127,7 +129,7 @@ impl Lanes {
 
     /// Moves `batch` into a cross-shard queue, leaving an empty buffer in its place. The receiver
     /// sees it after the next [`publish`](Self::publish).
-    pub(crate) fn push(&mut self, from: usize, to: usize, kind: usize, batch: &mut Vec<u8>) {
+    pub(crate) fn push(&mut self, from: usize, to: usize, kind: usize, batch: &mut Batch) {
         let epoch = self.epochs[from] + 1;
         let capacity = self.capacity[kind];
         let ring = self.ring(from, to, kind);
@@ -197,13 +199,7 @@ impl Lanes {
 
     /// Moves the oldest visible batch from a cross-shard queue into `batch`. Returns `false` if
     /// there is none.
-    pub(crate) fn take(
-        &mut self,
-        from: usize,
-        to: usize,
-        kind: usize,
-        batch: &mut Vec<u8>,
-    ) -> bool {
+    pub(crate) fn take(&mut self, from: usize, to: usize, kind: usize, batch: &mut Batch) -> bool {
         assert!(batch.is_empty(), "a buffer handed in must be empty");
         let epoch = self.epochs[from];
         let ring = self.ring(from, to, kind);
@@ -241,7 +237,7 @@ impl Lanes {
     /// Returns the memory of the batches in all lanes in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         let entries = self.rings.iter().flat_map(|ring| &ring.entries);
-        entries.map(|(_, batch)| batch.capacity()).sum()
+        entries.map(|(_, batch)| batch.memory_bytes()).sum()
     }
 
     /// Returns whether any lane contains a batch of messages.
@@ -272,9 +268,9 @@ mod tests {
     #[test]
     fn entries_become_visible_on_publish_in_all_lanes() {
         let mut lanes = Lanes::new(3, [1, 2]);
-        let mut out = Vec::new();
-        lanes.push(0, 1, 0, &mut b"i".to_vec());
-        lanes.push(0, 2, 1, &mut b"d".to_vec());
+        let mut out = Batch::default();
+        lanes.push(0, 1, 0, &mut b"i".to_vec().into());
+        lanes.push(0, 2, 1, &mut b"d".to_vec().into());
         assert!(!lanes.take(0, 1, 0, &mut out) && !lanes.take(0, 2, 1, &mut out));
         assert!(!lanes.has_news(1) && !lanes.has_inbound(2));
         let wakes = lanes.publish(0);
@@ -289,11 +285,11 @@ mod tests {
         assert!(
             lanes.has_news(1) && lanes.has_news(2) && lanes.has_inbound(1) && lanes.has_inbound(2)
         );
-        assert!(lanes.take(0, 1, 0, &mut out) && out == b"i");
+        assert!(lanes.take(0, 1, 0, &mut out) && out.bytes == b"i");
         out.clear();
         assert!(lanes.has_news(1), "not before the lane was found empty");
         assert!(!lanes.take(0, 1, 0, &mut out) && !lanes.has_news(1));
-        assert!(lanes.take(0, 2, 1, &mut out) && out == b"d");
+        assert!(lanes.take(0, 2, 1, &mut out) && out.bytes == b"d");
         assert!(!lanes.has_data() && lanes.leftover().is_none());
     }
 
@@ -301,7 +297,7 @@ mod tests {
     fn interest_wakes_the_receiver_when_half_full() {
         let mut lanes = Lanes::new(2, [4, 4]);
         for n in 1..=2 {
-            lanes.push(0, 1, 0, &mut b"i".to_vec());
+            lanes.push(0, 1, 0, &mut b"i".to_vec().into());
             let wakes = lanes.publish(0);
             assert_eq!(lanes.shard_to_wake(0, wakes[0]), (n == 2).then_some(1));
             assert_eq!(lanes.has_inbound(1), n == 2);
@@ -311,8 +307,8 @@ mod tests {
     #[test]
     fn sender_is_woken_when_room_is_free() {
         let mut lanes = Lanes::new(2, [1, 1]);
-        let mut out = Vec::new();
-        lanes.push(0, 1, 1, &mut b"d".to_vec());
+        let mut out = Batch::default();
+        lanes.push(0, 1, 1, &mut b"d".to_vec().into());
         lanes.publish(0);
         assert_eq!(lanes.room(0, 1, 1), 0);
         lanes.ask(0, 1, 1);
@@ -337,7 +333,7 @@ mod tests {
     #[should_panic(expected = "without room")]
     fn push_without_room_panics() {
         let mut lanes = Lanes::new(2, [1, 1]);
-        lanes.push(0, 1, 1, &mut b"1".to_vec());
-        lanes.push(0, 1, 1, &mut b"2".to_vec());
+        lanes.push(0, 1, 1, &mut b"1".to_vec().into());
+        lanes.push(0, 1, 1, &mut b"2".to_vec().into());
     }
 }

@@ -56,6 +56,8 @@ pub(crate) type Usage = [usize; OWNERS.len()];
 pub(crate) struct Accounts {
     /// Length in bytes of the longest operation that a client has sent.
     operation_bytes: usize,
+    /// Whether the operations of clients are long enough for some shard to share their bodies.
+    has_shared_messages: bool,
     /// Number of queue subscriptions that clients have sent. A batch names the groups of a message.
     members: usize,
     /// Capacity of a lane in batches.
@@ -124,6 +126,7 @@ impl Accounts {
     pub(crate) fn check_turn(&mut self, shard: usize, engine: &mut Engine) {
         let (peak, held) = (engine.take_output_peak(), engine.held());
         let limits = engine.current_limits();
+        self.has_shared_messages |= 2 * self.operation_bytes >= limits.large_message_bytes;
         let (mut connections, mut output) = (0, 0);
         engine.visit_held(|connection| {
             connections += 1;
@@ -181,7 +184,11 @@ impl Accounts {
             self.pending_bytes_max(limits),
         );
         // The first and the last chunk may be almost empty. An idle connection has no chunks.
-        let unused = if held.pending == 0 { 0 } else { 512 * KIB };
+        let mut unused = if held.pending == 0 { 0 } else { 512 * KIB };
+        if self.has_shared_messages {
+            // The chunk before each shared body may be half empty.
+            unused += held.pending;
+        }
         self.check(shard, "an outbox", held.output, held.pending + unused);
         // One read may follow an incomplete operation.
         self.check(

@@ -13,7 +13,7 @@ use corosensei::{Coroutine, CoroutineResult, Yielder};
 use gnatsd_core::auth::{Credentials, Login, Nonce, Refusal, User};
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{
-    Edge, Engine, EngineConfig, Lane, Lanes, Limits, Mutant, Next, Received, Sent, Setup,
+    Batch, Edge, Engine, EngineConfig, Lane, Lanes, Limits, Mutant, Next, Received, Sent, Setup,
 };
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::meter::take_steps;
@@ -226,7 +226,7 @@ impl Lanes for ShardEdge<'_> {
         self.shared_mut().lanes.room(self.shard, to, kind)
     }
 
-    fn push(&mut self, to: u16, lane: Lane, batch: &mut Vec<u8>) {
+    fn push(&mut self, to: u16, lane: Lane, batch: &mut Batch) {
         let mut shared = self.shared_mut();
         let (shard, to, kind) = (self.shard, usize::from(to), lane.index());
         if shared.is_traced {
@@ -236,7 +236,7 @@ impl Lanes for ShardEdge<'_> {
             ));
         }
         if lane == Lane::Data {
-            for mark in body::marks(batch) {
+            for mark in body::batch_marks(batch) {
                 let visits = &mut shared.visits.entry(mark).or_default()[to];
                 *visits = visits.saturating_add(1);
             }
@@ -270,7 +270,7 @@ impl Lanes for ShardEdge<'_> {
         self.shared().lanes.has_news(self.shard)
     }
 
-    fn take(&mut self, from: u16, lane: Lane, batch: &mut Vec<u8>) -> bool {
+    fn take(&mut self, from: u16, lane: Lane, batch: &mut Batch) -> bool {
         let (from, kind) = (usize::from(from), lane.index());
         self.step(Step::Take(from, kind));
         let mut shared = self.shared_mut();

@@ -12,7 +12,8 @@ use std::time::Duration;
 use gnatsd_core::auth::{AuthRules, Credentials, Login, Nonce, Refusal, User};
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{
-    Edge, Engine, EngineConfig, Lane, Lanes, NewConnection, Next, Ready, Received, Sent, Setup,
+    Batch, Edge, Engine, EngineConfig, Lane, Lanes, NewConnection, Next, Ready, Received, Sent,
+    Setup,
 };
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::permissions::{AccessLists, Entry, Permissions, Rules};
@@ -70,10 +71,10 @@ struct Mesh {
 
 #[derive(Default)]
 struct Queue {
-    full: VecDeque<Vec<u8>>,
+    full: VecDeque<Batch>,
     /// Number of batches at the end of `full` that are not visible to the receiver yet.
     hidden: usize,
-    empty: Vec<Vec<u8>>,
+    empty: Vec<Batch>,
 }
 
 impl TestServer {
@@ -269,7 +270,7 @@ impl Lanes for Sockets {
         })
     }
 
-    fn push(&mut self, to: u16, lane: Lane, batch: &mut Vec<u8>) {
+    fn push(&mut self, to: u16, lane: Lane, batch: &mut Batch) {
         self.queue(self.own, to.into(), lane, |queue| {
             let empty = queue.empty.pop().unwrap_or_default();
             queue.full.push_back(std::mem::replace(batch, empty));
@@ -292,7 +293,7 @@ impl Lanes for Sockets {
         })
     }
 
-    fn take(&mut self, from: u16, lane: Lane, batch: &mut Vec<u8>) -> bool {
+    fn take(&mut self, from: u16, lane: Lane, batch: &mut Batch) -> bool {
         self.queue(from.into(), self.own, lane, |queue| {
             if queue.full.len() == queue.hidden {
                 return false;

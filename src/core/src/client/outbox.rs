@@ -10,8 +10,8 @@
 //!    ^ sent       full chunks               tail, still filled
 //! ```
 //!
-//! A large payload for several receivers is not copied. It becomes a chunk that their outboxes
-//! share.
+//! The body of a large message is not copied. It becomes a chunk that the outboxes of all its
+//! receivers share.
 //!
 //! This module does not depend on sockets, time, subjects or limits. It is used in steps 6
 //! (enqueue) and 9 (flush) of the PUB path, see ARCHITECTURE.md.
@@ -35,6 +35,8 @@ const LARGE_CHUNK_BYTES: usize = 64 * 1024;
 /// The allocator should return freed blocks of this size to the OS. With smaller blocks, a few
 /// still in use could pin the whole heap.
 pub const BACKLOG_CHUNK_BYTES: usize = 256 * 1024;
+/// Maximum size in bytes of the buffer of a large message that is kept for the next one.
+pub const MESSAGE_BUFFER_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Number of full output buffers at which a connection switches to buffers of
 /// [`BACKLOG_CHUNK_BYTES`].
 const BACKLOG_CHUNKS_MIN: usize = 4;
@@ -110,6 +112,8 @@ pub struct ChunkPool {
     small: SizeClass,
     large: SizeClass,
     backlog: SizeClass,
+    /// Buffers of shared messages that all receivers have got. Their sizes vary.
+    messages: SizeClass,
     /// Total size in bytes of the buffers currently in use by connections.
     lent_bytes: usize,
     /// Discarded buffers, which are freed gradually over several event loop iterations.
@@ -127,6 +131,7 @@ impl Default for ChunkPool {
             small: SizeClass::new(1024),
             large: SizeClass::new(128),
             backlog: SizeClass::new(16),
+            messages: SizeClass::new(2),
             lent_bytes: 0,
             retired: Vec::new(),
             freed: 0,
@@ -177,11 +182,39 @@ impl ChunkPool {
             Chunk::Pooled(buffer) => self.give_back(buffer),
             Chunk::Shared(bytes) => {
                 self.lent_bytes -= bytes.len();
-                if bytes.len() >= BACKLOG_CHUNK_BYTES && bytes.is_unique() {
-                    self.retired.push(bytes.into());
-                }
+                self.release_shared(bytes);
             }
         }
+    }
+
+    /// Drops a reference to a shared message. If it is the last one, the buffer is kept for the
+    /// next large message or retired.
+    pub fn release_shared(&mut self, mut bytes: Bytes) {
+        if bytes.len() < LARGE_CHUNK_BYTES || !bytes.is_unique() {
+            return;
+        }
+        // The conversion moves the content to the start of the buffer. With a length of 0, it would
+        // lose the buffer.
+        bytes.truncate(1);
+        let buffer = Vec::from(bytes);
+        let messages = &mut self.messages;
+        if buffer.capacity() <= MESSAGE_BUFFER_BYTES_MAX
+            && messages.chunks.len() < messages.chunks_max
+        {
+            messages.chunks.push(buffer);
+        } else if buffer.capacity() >= BACKLOG_CHUNK_BYTES {
+            self.retire(buffer);
+        }
+    }
+
+    /// Returns the buffer of an earlier shared message, if one was kept. It may not be empty.
+    pub fn take_message_buffer(&mut self) -> Option<Vec<u8>> {
+        self.messages.take()
+    }
+
+    /// Passes a large buffer to [`free_retired`](Self::free_retired), which frees it in steps.
+    pub fn retire(&mut self, buffer: Vec<u8>) {
+        self.retired.push(buffer);
     }
 
     fn give_back(&mut self, mut chunk: Vec<u8>) {
@@ -203,7 +236,12 @@ impl ChunkPool {
     ///
     /// Call this periodically to release memory after a traffic burst.
     pub fn trim(&mut self) -> bool {
-        for size_class in [&mut self.small, &mut self.large, &mut self.backlog] {
+        for size_class in [
+            &mut self.small,
+            &mut self.large,
+            &mut self.backlog,
+            &mut self.messages,
+        ] {
             let kept = size_class.chunks.len() - size_class.idle.div_ceil(2);
             self.retired.extend(size_class.chunks.drain(kept..));
             size_class.idle = size_class.chunks.len();
@@ -213,7 +251,7 @@ impl ChunkPool {
 
     /// Returns whether there are spare chunks that [`Self::trim`] can discard.
     pub fn has_spares(&self) -> bool {
-        let size_classes = [&self.small, &self.large, &self.backlog];
+        let size_classes = [&self.small, &self.large, &self.backlog, &self.messages];
         size_classes.iter().any(|class| !class.chunks.is_empty())
     }
 
@@ -233,8 +271,15 @@ impl ChunkPool {
     pub fn free_retired(&mut self) -> bool {
         let mut freed_bytes = 0;
         while freed_bytes < FREED_BYTES_PER_TURN
-            && let Some(chunk) = self.retired.pop()
+            && let Some(mut chunk) = self.retired.pop()
         {
+            if chunk.capacity() > FREED_BYTES_PER_TURN {
+                // The allocator shrinks such a large block in place.
+                chunk.clear();
+                chunk.shrink_to(chunk.capacity() - FREED_BYTES_PER_TURN);
+                self.retired.push(chunk);
+                break;
+            }
             freed_bytes += chunk.capacity();
             if chunk.capacity() < BACKLOG_CHUNK_BYTES {
                 self.freed += chunk.capacity();
@@ -292,8 +337,15 @@ impl Outbox {
         }
     }
 
-    /// Appends a payload without copying it.
-    pub fn push_shared(&mut self, pool: &mut ChunkPool, payload: &Bytes) {
+    /// Appends `body` without its first `skipped` bytes, and without copying it.
+    ///
+    /// Less than half of a body is copied nevertheless. It would keep far more memory in use than
+    /// is counted for it.
+    pub fn push_shared(&mut self, pool: &mut ChunkPool, body: &Bytes, skipped: usize) {
+        if skipped > body.len() / 2 {
+            return self.push(pool, &body[skipped..], &[]);
+        }
+        let payload = body.slice(skipped..);
         let tail = std::mem::take(&mut self.tail);
         if tail.len() > tail.capacity() / 2 {
             self.full.push_back(Chunk::Pooled(tail));
@@ -306,7 +358,7 @@ impl Outbox {
         }
         self.pending += payload.len();
         pool.lent_bytes += payload.len();
-        self.full.push_back(Chunk::Shared(payload.clone()));
+        self.full.push_back(Chunk::Shared(payload));
     }
 
     /// Appends data that does not fit in the current buffer. An empty outbox has no buffer, so its

@@ -12,9 +12,6 @@ use super::Edge;
 /// Size of the write budget as a multiple of the work budget. With a smaller write budget, pending
 /// data would accumulate.
 const WRITES_PER_WORK: usize = 2;
-/// Size in bytes from which copying a message is a step of its own. New memory of this size causes
-/// many page faults.
-const SLOW_COPY_BYTES_MIN: usize = 512 * 1024;
 /// Fraction (`1 / n`) of the work budget after which the edge is asked whether the turn is late.
 /// Half of this work is the budget of a late turn, from which each remaining phase takes its share.
 const TIME_CHECK_DIVISOR: usize = 8;
@@ -149,10 +146,9 @@ impl Budget {
         self.turn
     }
 
-    /// Returns the number of the first turn that may deliver a message of `bytes` bytes that has
-    /// just been copied.
-    pub(super) fn turn_after_copy(&self, bytes: usize) -> u64 {
-        self.turn + u64::from(is_slow_copy(bytes))
+    /// Returns the number of the turn by which the write budgets suffice for `bytes` bytes.
+    pub(super) fn turn_after_writing(&self, bytes: usize) -> u64 {
+        self.turn + (bytes / (self.planned * WRITES_PER_WORK)) as u64
     }
 
     /// Returns the total work budget for the current turn.
@@ -257,11 +253,6 @@ impl Budget {
     pub(super) fn charge_write(&mut self, work: usize) {
         self.written += work;
     }
-}
-
-/// Returns whether copying `bytes` bytes into new memory can take as long as a whole turn.
-pub(super) fn is_slow_copy(bytes: usize) -> bool {
-    bytes >= SLOW_COPY_BYTES_MIN
 }
 
 /// Returns the work between two calls of [`Edge::is_turn_late`] for a work budget of `planned`.

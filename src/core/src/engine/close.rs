@@ -13,6 +13,7 @@ use super::log::Level;
 use super::snapshot::ConnSnapshot;
 use super::{Edge, Engine, NewConnection, STOP_MAX};
 use crate::client::CloseReason;
+use crate::client::outbox::MESSAGE_BUFFER_BYTES_MAX;
 use crate::interest::ConnKey;
 use crate::proto::{ProtocolError, encode};
 use crate::time::Time;
@@ -189,6 +190,9 @@ impl Engine {
         connection.ended = Some(reason);
         connection.pause = None;
         connection.has_backlog = false;
+        if connection.input.capacity() > MESSAGE_BUFFER_BYTES_MAX {
+            self.pool.retire(self.input.take(&mut connection.input));
+        }
         self.input.discard(&mut connection.input);
         self.interest.waive_charge(&mut connection.subs);
         connection.client.texts = None;

@@ -12,21 +12,21 @@
 
 use std::collections::VecDeque;
 
-use super::records::{self, Record};
-use super::{Edge, Engine};
+use super::records::{self, Message, Record};
+use super::{Batch, Edge, Engine};
 use crate::shard_set::ShardSet;
 
 /// Size in bytes of the outgoing record backlog above which a shard reports congestion. Congestion
 /// clears once the backlog falls to half this size.
 pub(super) const DELAYED_BYTES_MAX: usize = 1024 * 1024;
 /// Approximate memory overhead per delayed record, in bytes.
-const RECORD_OVERHEAD_BYTES: usize = size_of::<Vec<u8>>() + 16;
+const RECORD_OVERHEAD_BYTES: usize = size_of::<Batch>() + 16;
 
 /// Outgoing records held back because the queue to their destination shard is full.
 #[derive(Debug)]
 pub(super) struct DelayedRecords {
     /// One FIFO queue of delayed records per destination shard.
-    queues: Vec<VecDeque<Vec<u8>>>,
+    queues: Vec<VecDeque<Batch>>,
     /// Destination shards that have delayed records.
     shards: ShardSet,
     /// Memory used by all delayed records, in bytes.
@@ -54,17 +54,17 @@ impl DelayedRecords {
         self.bytes
     }
 
-    /// Holds back a record until the queue to shard `to` has room.
-    pub(super) fn push(&mut self, to: u16, record: Vec<u8>) {
-        self.bytes += record.capacity() + RECORD_OVERHEAD_BYTES;
+    /// Holds back a batch with a single record until the queue to shard `to` has room.
+    pub(super) fn push(&mut self, to: u16, record: Batch) {
+        self.bytes += record.memory_bytes() + RECORD_OVERHEAD_BYTES;
         self.queues[usize::from(to)].push_back(record);
         self.shards.insert(to);
     }
 
-    fn pop(&mut self, to: u16) -> Option<Vec<u8>> {
+    fn pop(&mut self, to: u16) -> Option<Batch> {
         let queue = &mut self.queues[usize::from(to)];
         let record = queue.pop_front()?;
-        self.bytes -= record.capacity() + RECORD_OVERHEAD_BYTES;
+        self.bytes -= record.memory_bytes() + RECORD_OVERHEAD_BYTES;
         if queue.is_empty() {
             *queue = VecDeque::new();
             self.shards.remove(to);
@@ -103,9 +103,10 @@ impl Engine {
         for to in self.crossing.delayed.shards.iter() {
             while self.budget.spent() < work_max
                 && self.crossing.has_room(edge, to)
-                && let Some(record) = self.crossing.delayed.pop(to)
+                && let Some(mut record) = self.crossing.delayed.pop(to)
             {
                 self.send_delayed_record(edge, to, &record);
+                self.release_bodies(&mut record.bodies);
             }
         }
         let is_congested = self.crossing.delayed.bytes() > DELAYED_BYTES_MAX;
@@ -126,13 +127,23 @@ impl Engine {
         self.stats.congestions += u64::from(has_begun);
     }
 
-    fn send_delayed_record(&mut self, edge: &mut impl Edge, to: u16, record: &[u8]) {
-        self.budget.charge(record.len());
-        if let Some(Record::Message(message)) = Record::read(&mut &*record, &[]) {
-            self.forward_delayed(edge, to, &message);
-        } else {
-            self.crossing
-                .push_record(to, |out| out.extend_from_slice(record));
+    fn send_delayed_record(&mut self, edge: &mut impl Edge, to: u16, record: &Batch) {
+        self.budget.charge(record.bytes.len());
+        match Record::read(&mut &record.bytes[..], &[]) {
+            Some(Record::Message(message) | Record::Shared(message, _)) => {
+                let shared_body = record.bodies.first();
+                self.forward_delayed(
+                    edge,
+                    to,
+                    &Message {
+                        shared_body,
+                        ..message
+                    },
+                );
+            }
+            _ => self
+                .crossing
+                .push_record(to, |out| out.extend_from_slice(&record.bytes)),
         }
         if !self.crossing.full.is_empty() {
             self.publish(edge);

@@ -3,9 +3,8 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
-
 use super::records::{GroupList, Origin};
+use super::shared_message::SharedMessage;
 use crate::interest::{ConnKey, HeldMatch, SearchId};
 
 /// Progress of an incremental delivery of one or more messages to this shard's subscribers.
@@ -47,8 +46,12 @@ pub(super) struct DeliverySteps {
     /// first use.
     pub(super) plain_tail: Vec<u8>,
     pub(super) is_plain_written: bool,
-    /// Shared buffer holding everything after the subject of a large message. Filled on first use.
-    pub(super) shared_tail: Option<Bytes>,
+    /// The message, if it is large enough that its receivers share the body. The two re-encoded
+    /// forms are then not used.
+    pub(super) shared: Option<SharedMessage>,
+    /// Number of the turn until which the delivery waits for writes to sockets. See
+    /// [`Engine::waits_for_writes`](super::Engine::waits_for_writes).
+    pub(super) next_turn: u64,
 }
 
 /// Information about the publisher that an incremental delivery needs.

@@ -11,12 +11,12 @@
 use std::io::IoSlice;
 use std::mem;
 
-use bytes::Bytes;
-
 use super::delivery_progress::{DeliverySteps, Source};
-use super::fanout::{Fanout, Outgoing, Reencoded, write_tail};
+use super::fanout::{Outgoing, Reencoded};
 use super::group_choice::pick_member;
 use super::records::Message;
+use super::shared_message::SharedMessage;
+use super::tail::write_tail;
 use super::{Edge, Engine, Mutant, runs};
 use crate::interest::{MatchHint, MatchRef, Target};
 use crate::meter::{ALLOCATION_WORK, CHOICE_WORK, Meter, SKIP_WORK, count_steps};
@@ -29,9 +29,6 @@ const RECEIVERS_PER_STEP: usize = 64;
 const RECEIVERS_PER_FIRST_STEP: usize = 8;
 /// Number of new outbox buffers that do not count when the work of a delivery is estimated.
 const ALLOCATIONS_AT_ONCE_MAX: usize = 100;
-/// Minimum message size in bytes for sharing one buffer among subscribers. Below this size,
-/// reference counting is no faster than copying.
-const SHARED_BYTES_MIN: usize = 64 * 1024;
 
 impl Engine {
     /// Returns whether a message must be delivered incrementally, usually because it would far
@@ -68,18 +65,19 @@ impl Engine {
     /// Starts an incremental delivery to the subscribers in `found`.
     ///
     /// The message goes to one member of each queue group in `groups` and, if `to_plain` is set, to
-    /// all non-queue subscribers.
+    /// all non-queue subscribers. If `shared` is set, they get this form of it.
     pub(super) fn begin_delivery(
         &mut self,
         found: MatchRef,
         source: Source,
         publish: &Publish<'_>,
+        shared: Option<SharedMessage>,
         to_plain: bool,
         groups: Vec<u64>,
     ) -> DeliverySteps {
         let receivers = self.interest.hold(found);
         let mut hmsg_tail = Vec::new();
-        if publish.has_headers() && publish.tail.is_none() {
+        if publish.has_headers() && publish.tail.is_none() && shared.is_none() {
             write_tail(&mut hmsg_tail, publish, true);
         }
         DeliverySteps {
@@ -104,7 +102,8 @@ impl Engine {
             block: Vec::new(),
             plain_tail: Vec::new(),
             is_plain_written: false,
-            shared_tail: None,
+            shared,
+            next_turn: 0,
         }
     }
 
@@ -113,6 +112,14 @@ impl Engine {
     pub(super) fn end_delivery(&mut self, steps: DeliverySteps) {
         debug_assert!(steps.search.is_none(), "a search is not finished");
         self.interest.release(steps.receivers);
+    }
+
+    /// Returns whether a delivery should leave this turn to the writes of its last step.
+    ///
+    /// Sharing a body takes no time, but writing it can take several turns. Without the wait, many
+    /// copies for one connection would pile up although the client reads fast enough.
+    pub(super) fn waits_for_writes(&self, steps: &DeliverySteps) -> bool {
+        self.budget.turn() < steps.next_turn && self.writes.has_dirty()
     }
 
     /// Continues an incremental delivery until the turn's work reaches `work_max`, always making
@@ -161,6 +168,9 @@ impl Engine {
                 return true;
             }
             if self.budget.must_stop(edge, work_max) {
+                if steps.shared.is_some() {
+                    steps.next_turn = self.budget.turn_after_writing(self.budget.spent() - spent);
+                }
                 break;
             }
             each = estimate.max((self.budget.spent() - spent) / count);
@@ -237,13 +247,8 @@ impl Engine {
         if is_inbound {
             fanout.lag_bytes = fanout.limits.pending_bytes_max / 2;
         }
-        if let Some(tail) = publish.tail.filter(|tail| tail.len() >= SHARED_BYTES_MIN)
-            && fanout.accept_unchanged(targets, publish)
-        {
-            let tail = steps
-                .shared_tail
-                .get_or_insert_with(|| Bytes::copy_from_slice(tail));
-            fanout.send_shared(targets, publish, tail);
+        if let Some(shared) = &steps.shared {
+            fanout.send_to_targets(targets, &mut Outgoing::Shared(shared));
         } else if let (None, Some(tail)) = (publish.headers, publish.tail) {
             let payload_len = publish.body.len();
             let outgoing = &mut Outgoing::Verbatim { tail, payload_len };
@@ -387,49 +392,38 @@ impl Engine {
     }
 }
 
-impl Source {
+impl DeliverySteps {
     /// Returns `publish` as a message for another shard that has no receivers yet. `buffer` is only
     /// used if the message must be re-encoded.
-    pub(super) fn message<'a>(self, publish: &Publish<'a>, buffer: &'a mut Vec<u8>) -> Message<'a> {
-        let is_verbatim = publish.headers.is_some() == publish.has_headers();
-        let tail = publish.tail.filter(|_| is_verbatim).unwrap_or_else(|| {
-            write_tail(buffer, publish, publish.has_headers());
-            buffer
-        });
-        let headers_len = publish.headers.map(|headers| headers.len);
+    pub(super) fn message<'a>(
+        &'a self,
+        publish: &Publish<'a>,
+        buffer: &'a mut Vec<u8>,
+    ) -> Message<'a> {
+        let content = match &self.shared {
+            Some(shared) => shared.record(publish.subject),
+            None => copied_record(publish, buffer),
+        };
         Message {
             to_plain: false,
-            is_no_echo: self.no_echo_to.is_some(),
-            permits_reply: self.permits_reply,
-            headers_len: headers_len.filter(|_| publish.has_headers()),
-            ..Message::plain(publish.subject, tail, publish.body.len())
+            is_no_echo: self.source.no_echo_to.is_some(),
+            permits_reply: self.source.permits_reply,
+            ..content
         }
     }
 }
 
-impl Fanout<'_> {
-    /// Returns whether a message can be sent to all `targets` without re-encoding.
-    fn accept_unchanged(&mut self, targets: &[Target], publish: &Publish<'_>) -> bool {
-        self.tally.meter.charge(targets.len() * SKIP_WORK);
-        let mut receivers = targets.iter().filter_map(|t| self.connections.find(t.conn));
-        publish.headers.is_none() || publish.has_headers() && receivers.all(|c| c.client.headers)
-    }
-
-    /// Delivers a message without copying its `tail`, which is the part after the subject.
-    ///
-    /// # Cost
-    /// Each delivery is charged like a copy, because the bytes must still be written to a socket.
-    fn send_shared(&mut self, targets: &[Target], publish: &Publish<'_>, tail: &Bytes) {
-        let (set, from) = (self.set, usize::from(!publish.has_headers()));
-        for target in targets {
-            self.enqueue_up_to(target, 1, |connection, pool, prefix, _| {
-                match set.start_before(target) {
-                    [] => connection.outbox.push(pool, &prefix[from..], &[]),
-                    start => connection.outbox.push(pool, &start[from..], prefix),
-                }
-                connection.outbox.push_shared(pool, tail);
-                publish.body.len()
-            });
-        }
+/// Returns `publish` as a record that contains its body. `buffer` is only used if the message must
+/// be re-encoded.
+fn copied_record<'a>(publish: &Publish<'a>, buffer: &'a mut Vec<u8>) -> Message<'a> {
+    let is_verbatim = publish.headers.is_some() == publish.has_headers();
+    let tail = publish.tail.filter(|_| is_verbatim).unwrap_or_else(|| {
+        write_tail(buffer, publish, publish.has_headers());
+        buffer
+    });
+    let headers_len = publish.headers.map(|headers| headers.len);
+    Message {
+        headers_len: headers_len.filter(|_| publish.has_headers()),
+        ..Message::plain(publish.subject, tail, publish.body.len())
     }
 }

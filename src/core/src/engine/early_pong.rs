@@ -41,7 +41,7 @@ impl Preview<'_> {
     fn may_receive_rest(&mut self, batch: &InboundBatch) -> bool {
         let (records, last_subject) = batch.rest();
         let fanout = batch.fanout.as_ref();
-        fanout.is_some_and(|fanout| self.is_own(&fanout.message(&batch.bytes, &batch.subject)))
+        fanout.is_some_and(|fanout| self.is_own(&fanout.message(&batch.content, &batch.subject)))
             || self.may_match(last_subject)
             || self.may_receive(records)
     }
@@ -53,7 +53,7 @@ impl Preview<'_> {
             count_steps(1);
             self.meter.charge(RECORD_WORK);
             let is_concerned = match record {
-                Record::Message(message) => {
+                Record::Message(message) | Record::Shared(message, _) => {
                     self.is_own(&message) || self.may_match(message.subject)
                 }
                 Record::Unanswered { key, .. } => key == self.client.key,

@@ -9,20 +9,26 @@ use super::input_buffers::InputBuffers;
 use super::overload::lag_bytes;
 use super::queues::WriteQueue;
 use super::records::{Groups, Message};
+use super::shared_message::SharedMessage;
+use super::tail::write_tail;
 use super::{Deferred, Engine, Limits, Mutant};
 use crate::client::ChunkPool;
 use crate::interest::{ConnKey, MatchRef, MatchSet, Subs, Target};
 use crate::meter::{CHOICE_WORK, DELIVERY_WORK, Meter, SKIP_WORK, VISIT_WORK};
-use crate::proto::{Publish, encode};
+use crate::proto::Publish;
 use crate::rng::Rng;
 use crate::time::Time;
 
 /// Form in which a message is delivered to its receivers.
+// An explicit tag takes fewer instructions to check than one that is hidden in a field.
+#[repr(u8)]
 pub(super) enum Outgoing<'a> {
     /// All receivers get the message as the publisher encoded it.
     Verbatim { tail: &'a [u8], payload_len: usize },
     /// The message must be re-encoded for some or all subscribers.
     Reencoded(Reencoded<'a>),
+    /// The message is large, and its receivers share the body.
+    Shared(&'a SharedMessage),
 }
 
 /// Message that must be re-encoded for some or all subscribers.
@@ -294,6 +300,7 @@ impl Fanout<'_> {
         outgoing: &mut Outgoing<'_>,
         wants_no_responders: bool,
     ) {
+        let mut shared_body = None;
         let (tail, body_len, headers_len) = match outgoing {
             Outgoing::Verbatim { tail, payload_len } => (*tail, *payload_len, None),
             Outgoing::Reencoded(reencoded) => {
@@ -304,6 +311,11 @@ impl Fanout<'_> {
                 } else {
                     (reencoded.hmsg_tail, body_len, Some(headers_len))
                 }
+            }
+            Outgoing::Shared(shared) => {
+                let record = shared.record(&[]);
+                shared_body = record.shared_body;
+                (record.tail, record.body_len, record.headers_len)
             }
         };
         let message = Message {
@@ -318,6 +330,7 @@ impl Fanout<'_> {
             subject: self.set.subject(),
             tail,
             body_len,
+            shared_body,
         };
         let work = self.crossing.push_chosen(shard, self.publisher, &message);
         self.tally.meter.charge(work);
@@ -372,18 +385,7 @@ impl Fanout<'_> {
                     connection.outbox.push(pool, &prefix[1..], tail);
                     *payload_len
                 }
-                Outgoing::Reencoded(reencoded)
-                    if connection.client.headers && !reencoded.hmsg_tail.is_empty() =>
-                {
-                    connection.outbox.push(pool, prefix, reencoded.hmsg_tail);
-                    reencoded.publish.body.len()
-                }
-                Outgoing::Reencoded(reencoded) => {
-                    connection
-                        .outbox
-                        .push(pool, &prefix[1..], reencoded.msg_tail());
-                    reencoded.publish.body.len() - reencoded.publish.headers.map_or(0, |h| h.len)
-                }
+                other => other.push_to(connection, pool, &[], prefix),
             },
         )
     }
@@ -484,8 +486,60 @@ impl Fanout<'_> {
     }
 }
 
+impl Outgoing<'_> {
+    /// Appends the message to the outbox of a receiver. Returns the number of header and payload
+    /// bytes that the receiver gets.
+    ///
+    /// `start` and `prefix` together are `HMSG <subject> <sid> `. `start` may be empty.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn push_to(
+        &mut self,
+        connection: &mut Connection,
+        pool: &mut ChunkPool,
+        start: &[u8],
+        prefix: &[u8],
+    ) -> usize {
+        let accepts_headers = connection.client.headers;
+        let mut shared_body = None;
+        let (has_headers, tail, body_len) = match self {
+            Outgoing::Verbatim { tail, payload_len } => (false, *tail, *payload_len),
+            Outgoing::Reencoded(reencoded)
+                if accepts_headers && !reencoded.hmsg_tail.is_empty() =>
+            {
+                (true, reencoded.hmsg_tail, reencoded.publish.body.len())
+            }
+            Outgoing::Reencoded(reencoded) => {
+                let publish = reencoded.publish;
+                let headers_len = publish.headers.map_or(0, |headers| headers.len);
+                (
+                    false,
+                    reencoded.msg_tail(),
+                    publish.body.len() - headers_len,
+                )
+            }
+            Outgoing::Shared(shared) => {
+                shared_body = Some(shared.body());
+                shared.line_for(accepts_headers)
+            }
+        };
+        // Without its first letter, the start of an HMSG line is that of a MSG line.
+        let (outbox, from) = (&mut connection.outbox, usize::from(!has_headers));
+        if start.is_empty() {
+            outbox.push(pool, &prefix[from..], tail);
+        } else {
+            outbox.push(pool, &start[from..], prefix);
+            outbox.push(pool, tail, &[]);
+        }
+        if let Some(body) = shared_body {
+            outbox.push_shared(pool, body, body.len() - 2 - body_len);
+        }
+        body_len
+    }
+}
+
 impl Reencoded<'_> {
-    pub(super) fn msg_tail(&mut self) -> &[u8] {
+    fn msg_tail(&mut self) -> &[u8] {
         if !self.is_plain_written {
             write_tail(self.plain, self.publish, false);
             self.is_plain_written = true;
@@ -499,37 +553,4 @@ impl Reencoded<'_> {
 /// Publishers do not wait for a connection that is stuck.
 fn has_recent_progress(connection: &Connection, now: Time) -> bool {
     now.since(connection.last_progress) <= super::timers::STUCK_AFTER
-}
-
-/// Encodes the part of a message after the subject. The header block is left out if `with_headers`
-/// is `false`.
-///
-/// The format is `[reply ][header size ]size␍␊body␍␊`.
-#[cold]
-pub(super) fn write_tail(out: &mut Vec<u8>, publish: &Publish<'_>, with_headers: bool) {
-    out.clear();
-    if let Some(reply) = publish.reply {
-        out.extend_from_slice(reply);
-        out.push(b' ');
-    }
-    let body = match publish.headers {
-        Some(headers) if with_headers => {
-            out.extend_from_slice(headers.size_text);
-            out.push(b' ');
-            out.extend_from_slice(publish.size_text);
-            publish.body
-        }
-        Some(headers) if headers.len > 0 => {
-            let payload = &publish.body[headers.len..];
-            encode::push_decimal(out, payload.len());
-            payload
-        }
-        _ => {
-            out.extend_from_slice(publish.size_text);
-            publish.body
-        }
-    };
-    out.extend_from_slice(b"\r\n");
-    out.extend_from_slice(body);
-    out.extend_from_slice(b"\r\n");
 }

@@ -62,13 +62,13 @@ impl Engine {
     /// Returns the memory of the shard by owner.
     pub fn held(&self) -> Held {
         let parked = self.crossing.parked.iter().flatten();
-        let parked: usize = parked.map(|batch| batch.bytes.capacity()).sum();
+        let parked: usize = parked.map(|batch| batch.content.memory_bytes()).sum();
         Held {
             output: self.pool.lent_bytes(),
             input: self.input.held_bytes(),
             permits: self.memory.permits.bytes(),
             delayed: self.crossing.delayed.bytes(),
-            batches: self.crossing.batch_bytes() + parked + self.inbound.capacity(),
+            batches: self.crossing.batch_bytes() + parked + self.inbound.memory_bytes(),
             closed: self.closed.bytes(),
             connections: self.stats.connections as usize * size_of::<Connection>(),
         }

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use super::Batch;
 use super::delivery_progress::DeliverySteps;
 use super::records::{Groups, Message};
 use crate::interest::{ConnKey, SearchId};
@@ -10,8 +11,8 @@ use crate::proto::Run;
 /// Partly delivered batch of messages from another shard.
 #[derive(Debug)]
 pub(super) struct InboundBatch {
-    pub(super) bytes: Vec<u8>,
-    /// Offset in `bytes` of the next record.
+    pub(super) content: Batch,
+    /// Offset of the next record.
     pub(super) at: usize,
     /// Suspended subscriber lookup for the next message, if any.
     pub(super) search: Option<SearchId>,
@@ -19,7 +20,7 @@ pub(super) struct InboundBatch {
     pub(super) fanout: Option<Box<InboundFanout>>,
     /// Messages still to deliver from the most recently read record, if any.
     pub(super) run: Option<RemainingRun>,
-    /// Range of the most recent subject in `bytes`. Needed because consecutive messages do not
+    /// Range of the most recent subject in the records. Needed because consecutive messages do not
     /// repeat their subject.
     pub(super) subject: Range<usize>,
     /// Publisher of the current message. The key is valid on the sending shard.
@@ -31,9 +32,9 @@ pub(super) struct InboundBatch {
 }
 
 impl InboundBatch {
-    pub(super) fn new(bytes: Vec<u8>) -> Self {
+    pub(super) fn new(content: Batch) -> Self {
         InboundBatch {
-            bytes,
+            content,
             at: 0,
             search: None,
             fanout: None,
@@ -48,50 +49,54 @@ impl InboundBatch {
     /// Returns the records that have not been delivered completely, and the subject of the message
     /// before them.
     pub(super) fn rest(&self) -> (&[u8], &[u8]) {
-        (&self.bytes[self.at..], &self.bytes[self.subject.clone()])
+        let bytes = &self.content.bytes;
+        (&bytes[self.at..], &bytes[self.subject.clone()])
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.fanout.is_none() && self.run.is_none() && self.at == self.bytes.len()
+        self.fanout.is_none() && self.run.is_none() && self.at == self.content.bytes.len()
     }
 }
 
 /// Message from another shard that is delivered over several turns.
 #[derive(Debug)]
 pub(super) struct InboundFanout {
-    /// The message without its queue groups, subject and tail. The last two stay in the batch.
+    /// The message without its queue groups, and without the parts that stay in the batch.
     head: Message<'static>,
     /// Range of the message's tail in its batch.
     tail: Range<usize>,
+    /// Index of the message's body in [`Batch::bodies`], if it is shared.
+    body: Option<usize>,
     pub(super) steps: DeliverySteps,
-    /// Whether the delivery has left the forwarding of its message to the next turn.
-    pub(super) has_yielded: bool,
 }
 
 impl InboundFanout {
     /// Stores the position of `message`, which must have been read from `batch`.
-    pub(super) fn new(batch: &[u8], message: &Message<'_>, steps: DeliverySteps) -> Self {
-        let start = message.tail.as_ptr().addr() - batch.as_ptr().addr();
+    pub(super) fn new(batch: &Batch, message: &Message<'_>, steps: DeliverySteps) -> Self {
+        let start = message.tail.as_ptr().addr() - batch.bytes.as_ptr().addr();
+        let body = message.shared_body;
         InboundFanout {
             head: Message {
                 is_same_subject: false,
                 groups: Groups::default(),
                 subject: &[],
                 tail: &[],
+                shared_body: None,
                 ..*message
             },
             tail: start..start + message.tail.len(),
+            body: body.and_then(|body| batch.bodies.element_offset(body)),
             steps,
-            has_yielded: false,
         }
     }
 
     /// Returns the message without its queue groups. `subject` is the range of its subject in
     /// `batch`.
-    pub(super) fn message<'a>(&self, batch: &'a [u8], subject: &Range<usize>) -> Message<'a> {
+    pub(super) fn message<'a>(&self, batch: &'a Batch, subject: &Range<usize>) -> Message<'a> {
         Message {
-            subject: &batch[subject.clone()],
-            tail: &batch[self.tail.clone()],
+            subject: &batch.bytes[subject.clone()],
+            tail: &batch.bytes[self.tail.clone()],
+            shared_body: self.body.map(|index| &batch.bodies[index]),
             ..self.head
         }
     }

@@ -5,13 +5,13 @@
 //! client whose operation needs all earlier messages (rule K3) waits for a checkpoint behind the
 //! batch, see [`catch_up`](super::catch_up).
 
-use std::mem;
+use bytes::Bytes;
 
-use super::budget::is_slow_copy;
 use super::delivery_progress::Source;
 use super::inbound_batch::{InboundBatch, InboundFanout};
 use super::records::{Message, Origin};
-use super::{Edge, Engine};
+use super::shared_message::{SharedMessage, body_of, is_shared_in_steps};
+use super::{Batch, Edge, Engine};
 use crate::interest::{ConnKey, MatchRef, SearchId};
 use crate::meter::SKIP_WORK;
 
@@ -84,7 +84,8 @@ impl Engine {
         let plain = if message.to_plain { set.plain.len() } else { 0 };
         let work_left = work_max.saturating_sub(self.budget.spent());
         let receivers = (plain, message.groups.iter().len());
-        self.needs_steps(found, receivers, message.tail.len(), work_left)
+        let len = message.tail.len() + message.shared_body.map_or(0, Bytes::len);
+        self.needs_steps(found, receivers, len, work_left)
     }
 
     /// Starts a multi-turn delivery of a message in a `batch` from another shard.
@@ -93,7 +94,7 @@ impl Engine {
         &mut self,
         found: MatchRef,
         origin: Origin,
-        batch: &[u8],
+        batch: &Batch,
         message: &Message<'_>,
     ) -> Box<InboundFanout> {
         self.budget.charge(message.groups.iter().len() * SKIP_WORK);
@@ -106,8 +107,13 @@ impl Engine {
             permits_reply: message.permits_reply,
         };
         let groups = message.groups.iter().collect();
-        let steps =
-            self.begin_delivery(found, source, &message.publish(), message.to_plain, groups);
+        let body = message.shared_body.cloned().or_else(|| {
+            is_shared_in_steps(message.tail.len(), &self.config.limits)
+                .then(|| body_of(&self.share_input(message.tail), message.body_len))
+        });
+        let publish = &message.publish();
+        let shared = body.map(|body| SharedMessage::new(publish, body));
+        let steps = self.begin_delivery(found, source, publish, shared, message.to_plain, groups);
         Box::new(InboundFanout::new(batch, message, steps))
     }
 
@@ -132,7 +138,10 @@ impl Engine {
         mut fanout: Box<InboundFanout>,
         work_max: usize,
     ) -> Option<Box<InboundFanout>> {
-        let message = fanout.message(&inbound.bytes, &inbound.subject);
+        if work_max != usize::MAX && self.waits_for_writes(&fanout.steps) {
+            return Some(fanout);
+        }
+        let message = fanout.message(&inbound.content, &inbound.subject);
         let steps = &mut fanout.steps;
         let publish = message.publish();
         let is_done = self.continue_delivery(edge, steps, &publish, None, work_max);
@@ -145,11 +154,6 @@ impl Engine {
             self.slow_down(edge, origin, lagging_subscriber, &mut inbound.slowed);
         }
         if !is_done {
-            return Some(fanout);
-        }
-        // Forwarding copies the message, which gets a turn of its own if it is large.
-        let is_slow = !steps.unserved.is_empty() && is_slow_copy(message.tail.len());
-        if is_slow && work_max != usize::MAX && !mem::replace(&mut fanout.has_yielded, true) {
             return Some(fanout);
         }
         let is_unanswered = message.wants_no_responders && steps.copies() == 0;

@@ -6,9 +6,10 @@ use super::amounts::{OPERATION_BYTE_WORK, STORED_BYTES_PER_WORK};
 use super::connection::{LoginGate, Pause};
 use super::deliver::Input;
 use super::flow::{Flow, Wait};
-use super::input_buffers::Claimant;
 use super::login::Admission;
+use super::shared_message::is_large;
 use super::{Edge, Engine, Mutant};
+use crate::client::outbox::MESSAGE_BUFFER_BYTES_MAX;
 use crate::interest::ConnKey;
 use crate::proto::{self, Op, ParseError, ParseLimits, Parsed, Publish};
 
@@ -72,7 +73,10 @@ impl Engine {
     }
 
     /// Like [`handle_input`](Self::handle_input), for input in a buffer of its own. Returns the
-    /// buffer unless all of its content is still needed, in which case it is kept without a copy.
+    /// buffer if it can be reused.
+    ///
+    /// If all of its content is still needed, the connection keeps the buffer. If it contains a
+    /// large message, the receivers may keep it.
     pub(super) fn handle_owned_input(
         &mut self,
         edge: &mut impl Edge,
@@ -80,18 +84,28 @@ impl Engine {
         input: Vec<u8>,
     ) -> Option<Vec<u8>> {
         self.input.offer_buffer(input.len());
-        self.handle_input(edge, key, &input);
-        match self.input.end_offer() {
-            None => return Some(input),
-            Some(Claimant::Delivery) => self
-                .long_fanouts
-                .set_ops_of_newest(self.input.hold_buffer(input)),
-            Some(Claimant::Connection) => {
-                let connection = self.connections.find_mut(key).filter(|c| c.is_open())?;
-                connection.input = self.input.hold_buffer(input);
-            }
+        let input = if is_large(input.len(), &self.config.limits) {
+            let input = self.input.begin_sharing(input);
+            self.handle_input(edge, key, &input);
+            self.input.end_sharing(input)
+        } else {
+            self.handle_input(edge, key, &input);
+            Some(input)
+        };
+        let is_claimed = self.input.end_offer();
+        debug_assert!(input.is_some() || !is_claimed, "unhandled input is shared");
+        let input = input?;
+        if is_claimed
+            && let Some(connection) = self.connections.find_mut(key).filter(|c| c.is_open())
+        {
+            connection.input = self.input.hold_buffer(input);
+            None
+        } else if input.capacity() > MESSAGE_BUFFER_BYTES_MAX {
+            self.pool.retire(input);
+            None
+        } else {
+            Some(input)
         }
-        None
     }
 
     /// Saves the unhandled part of `input` in the connection's buffer.
@@ -112,7 +126,7 @@ impl Engine {
             connection.ticket = 0;
         }
         let len = input.len() - rest.at;
-        if len > 0 && !self.input.claim_buffer(len, Claimant::Connection) {
+        if len > 0 && !self.input.claim_buffer(len) {
             self.budget.charge(len / STORED_BYTES_PER_WORK);
             self.input.hold(&mut connection.input, &input[rest.at..]);
         }

@@ -7,21 +7,28 @@
 use std::mem;
 use std::ops::Deref;
 
+use bytes::Bytes;
+
 use super::amounts::{READ_BYTES, READ_BYTES_ALONE};
+use crate::client::ChunkPool;
+use crate::client::outbox::MESSAGE_BUFFER_BYTES_MAX;
 
 /// Maximum size in bytes of a partial operation that is copied to the shared receive buffer before
 /// the next read. Larger operations are assembled in the connection's own buffer.
 pub(super) const PARTIAL_INPUT_COPIED_BYTES_MAX: usize = 64 * 1024;
 /// Size of the shared receive buffer in bytes.
 const RECEIVE_BUFFER_BYTES: usize = PARTIAL_INPUT_COPIED_BYTES_MAX + READ_BYTES_ALONE;
-/// Maximum size of the buffer that is kept for the next large operation, in bytes.
-const SPARE_LARGE_INPUT_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Fraction (`1 / n`) of the spare buffer that a partially received operation must fill before it
 /// may take the buffer. This stops clients from hoarding buffers just by announcing large messages.
 const SPARE_LARGE_INPUT_SHARE: usize = 16;
 /// Maximum size of the buffer that is kept for the next incomplete operation, in bytes. It is
 /// small, because the buffer may end up in an idle connection.
 const SPARE_SMALL_INPUT_BYTES_MAX: usize = 1024;
+/// Maximum size of a buffer as a multiple of an operation that receivers share in it. Only the
+/// operation counts towards the memory limits of the receivers.
+const SHARED_BUFFER_MULTIPLE_MAX: usize = 2;
+/// Size in bytes from which input is never copied in order to be shared. Its buffer is shrunk.
+const SLOW_COPY_BYTES_MIN: usize = 512 * 1024;
 /// Limit on a shard's total buffered input, in bytes. Above it, the shard switches to small reads.
 ///
 /// A server with more than two shards uses half of this value for each of them.
@@ -53,13 +60,33 @@ impl Deref for HeldInput {
     }
 }
 
-/// Future owner of a buffer whose whole content is still needed after it has been handled.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Claimant {
-    /// The connection, whose first operation has to wait.
-    Connection,
-    /// The multi-turn delivery that the operation in the buffer has started.
-    Delivery,
+/// Operations that are kept for a multi-turn delivery. They count as unhandled input.
+#[derive(Debug)]
+pub(super) enum HeldOps {
+    Copied(HeldInput),
+    /// Single operation whose body the receivers share.
+    Shared(Bytes),
+}
+
+impl HeldOps {
+    /// Returns the memory that is counted for the operations, in bytes.
+    pub(super) fn memory_bytes(&self) -> usize {
+        match self {
+            HeldOps::Copied(input) => input.capacity(),
+            HeldOps::Shared(op) => op.len(),
+        }
+    }
+}
+
+impl Deref for HeldOps {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            HeldOps::Copied(input) => input,
+            HeldOps::Shared(op) => op,
+        }
+    }
 }
 
 /// Buffers for the input of all connections of a shard.
@@ -82,8 +109,12 @@ pub(super) struct InputBuffers {
     was_large_used: bool,
     /// Length of the input that is being handled, if its buffer may be claimed. Otherwise 0.
     offered_len: usize,
-    /// Future owner of the offered buffer. `None` if nobody has claimed it.
-    claimant: Option<Claimant>,
+    /// Whether the connection has claimed the offered buffer.
+    is_claimed: bool,
+    /// Input that is being handled, if receivers may share its operations. Otherwise empty.
+    shareable: Bytes,
+    /// Size of the buffer of `shareable` in bytes.
+    shareable_capacity: usize,
 }
 
 impl InputBuffers {
@@ -98,7 +129,9 @@ impl InputBuffers {
             spare_large: Vec::new(),
             was_large_used: false,
             offered_len: 0,
-            claimant: None,
+            is_claimed: false,
+            shareable: Bytes::new(),
+            shareable_capacity: 0,
         }
     }
 
@@ -160,7 +193,7 @@ impl InputBuffers {
 
     /// Returns a copy of `parts` as one buffer. Uses the spare buffer for large operations if its
     /// size is suitable, because a new one causes page faults.
-    pub(super) fn hold_parts(&mut self, parts: [&[u8]; 2]) -> HeldInput {
+    pub(super) fn hold_parts(&mut self, parts: [&[u8]; 2]) -> HeldOps {
         let (len, spare) = (parts[0].len() + parts[1].len(), self.spare_large.capacity());
         let mut buffer = if (spare / SPARE_LARGE_INPUT_SHARE..=spare).contains(&len) {
             mem::take(&mut self.spare_large)
@@ -169,7 +202,60 @@ impl InputBuffers {
         };
         buffer.extend_from_slice(parts[0]);
         buffer.extend_from_slice(parts[1]);
-        self.hold_buffer(buffer)
+        HeldOps::Copied(self.hold_buffer(buffer))
+    }
+
+    /// Counts the shared operation `op` as unhandled input.
+    pub(super) fn hold_shared(&mut self, op: Bytes) -> HeldOps {
+        self.held_bytes += op.len();
+        self.held_count += 1;
+        HeldOps::Shared(op)
+    }
+
+    /// Drops the operations of a finished delivery, and keeps their memory for reuse.
+    pub(super) fn release_ops(&mut self, ops: HeldOps, pool: &mut ChunkPool) {
+        match ops {
+            HeldOps::Copied(mut input) => {
+                let buffer = self.take(&mut input);
+                self.recycle_large(buffer);
+            }
+            HeldOps::Shared(op) => {
+                self.held_bytes -= op.len();
+                self.held_count -= 1;
+                pool.release_shared(op);
+            }
+        }
+    }
+
+    /// Allows [`share`](Self::share) for the operations in `input`, until
+    /// [`end_sharing`](Self::end_sharing) is called with the result.
+    pub(super) fn begin_sharing(&mut self, mut input: Vec<u8>) -> Bytes {
+        let is_oversized = input.capacity() > SHARED_BUFFER_MULTIPLE_MAX * input.len();
+        if is_oversized && input.len() >= SLOW_COPY_BYTES_MIN {
+            input.shrink_to_fit();
+        }
+        self.shareable_capacity = input.capacity();
+        self.shareable = Bytes::from(input);
+        self.shareable.clone()
+    }
+
+    /// Returns the buffer of `input`, unless receivers still share it.
+    pub(super) fn end_sharing(&mut self, input: Bytes) -> Option<Vec<u8>> {
+        self.shareable = Bytes::new();
+        // The only reference to a buffer is converted without a copy.
+        input.is_unique().then(|| input.into())
+    }
+
+    /// Returns whether [`share`](Self::share) succeeds for `op`.
+    pub(super) fn can_share(&self, op: &[u8]) -> bool {
+        self.shareable.as_ptr_range().contains(&op.as_ptr())
+            && self.shareable_capacity <= SHARED_BUFFER_MULTIPLE_MAX * op.len()
+    }
+
+    /// Returns a counted reference to `op`. Returns `None` unless `op` is a large part of the input
+    /// that was passed to [`begin_sharing`](Self::begin_sharing).
+    pub(super) fn share(&self, op: &[u8]) -> Option<Bytes> {
+        self.can_share(op).then(|| self.shareable.slice_ref(op))
     }
 
     /// Allows the buffer of the `len` bytes that are handled next to be claimed, until
@@ -178,21 +264,21 @@ impl InputBuffers {
         self.offered_len = len;
     }
 
-    /// Claims the offered buffer if the `len` bytes that are still needed are its whole content.
-    /// Returns `false` if the caller must copy them.
+    /// Claims the offered buffer for its connection if the `len` bytes that are still needed are
+    /// its whole content. Returns `false` if the caller must copy them.
     #[inline]
-    pub(super) fn claim_buffer(&mut self, len: usize, claimant: Claimant) -> bool {
+    pub(super) fn claim_buffer(&mut self, len: usize) -> bool {
         let is_whole = len == self.offered_len;
         if is_whole {
-            (self.offered_len, self.claimant) = (0, Some(claimant));
+            (self.offered_len, self.is_claimed) = (0, true);
         }
         is_whole
     }
 
-    /// Ends the offer of a buffer, and returns who has claimed it.
-    pub(super) fn end_offer(&mut self) -> Option<Claimant> {
+    /// Ends the offer of a buffer, and returns whether it was claimed.
+    pub(super) fn end_offer(&mut self) -> bool {
         self.offered_len = 0;
-        self.claimant.take()
+        mem::take(&mut self.is_claimed)
     }
 
     /// Counts `buffer` as unhandled input.
@@ -258,11 +344,21 @@ impl InputBuffers {
     /// Keeps the buffer of a large operation for the next one, to avoid an allocation.
     pub(super) fn recycle_large(&mut self, mut input: Vec<u8>) {
         let capacity = input.capacity();
-        if capacity > self.spare_large.capacity() && capacity <= SPARE_LARGE_INPUT_BYTES_MAX {
+        if capacity > self.spare_large.capacity() && capacity <= MESSAGE_BUFFER_BYTES_MAX {
             input.clear();
             self.spare_large = input;
         }
         self.was_large_used = true;
+    }
+
+    /// Takes the buffer of an earlier shared message from `pool`, unless the spare buffer already
+    /// has room for `needed` bytes.
+    pub(super) fn refill_spare(&mut self, pool: &mut ChunkPool, needed: usize) {
+        if self.spare_large.capacity() < needed
+            && let Some(buffer) = pool.take_message_buffer()
+        {
+            self.recycle_large(buffer);
+        }
     }
 
     /// Returns whether there is a spare buffer that [`trim`](Self::trim) can free.

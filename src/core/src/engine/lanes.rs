@@ -1,8 +1,55 @@
 //! Interface through which the engine exchanges batches with other shards.
 //!
 //! Each shard has two lanes to every other shard. A lane is a FIFO queue for a fixed number of
-//! batches, and a batch is a sequence of bytes. The server implements the lanes with lock-free
-//! rings, and the simulator with queues. The rules K1 to K5 are defined in `engine/crossing.rs`.
+//! batches. The server implements the lanes with lock-free rings, and the simulator with queues.
+//! The rules K1 to K5 are defined in `engine/crossing.rs`.
+
+use bytes::Bytes;
+
+/// Data that one shard sends to another at once.
+#[derive(Debug, Default)]
+pub struct Batch {
+    /// Encoded records or interest changes.
+    pub bytes: Vec<u8>,
+    /// Bodies of large messages, to which records refer by their index.
+    pub bodies: Vec<Bytes>,
+}
+
+impl Batch {
+    /// Returns whether the batch has no records. It then has no bodies either.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
+    /// Returns the size of the records and the bodies in bytes.
+    ///
+    /// # Cost
+    /// Visits the bodies. A batch is sent as soon as it has one, so there are very few.
+    #[inline]
+    pub fn len(&self) -> usize {
+        self.bytes.len() + self.bodies.iter().map(Bytes::len).sum::<usize>()
+    }
+
+    /// Returns the memory of the records and the bodies in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes.capacity() - self.bytes.len() + self.len()
+    }
+
+    /// Removes all content, and keeps the memory of the records.
+    #[inline]
+    pub fn clear(&mut self) {
+        self.bytes.clear();
+        self.bodies.clear();
+    }
+}
+
+impl From<Vec<u8>> for Batch {
+    fn from(bytes: Vec<u8>) -> Self {
+        let bodies = Vec::new();
+        Batch { bytes, bodies }
+    }
+}
 
 /// Kind of lane. A lane is a bounded queue of batches from one shard to another. Other comments
 /// also call it an "inter-shard queue".
@@ -30,7 +77,8 @@ impl Lane {
 /// Bounded queues ("lanes") between one shard and all the others. Shards are identified by index.
 ///
 /// Full buffers are exchanged for empty ones, both when a batch is pushed and when it is taken.
-/// Each shard therefore allocates and frees only the memory that it fills itself.
+/// Each shard therefore allocates and frees only the memory that it fills itself, except for the
+/// bodies of large messages.
 ///
 /// The default implementations suit a single-shard server, which has no lanes.
 pub trait Lanes {
@@ -53,7 +101,7 @@ pub trait Lanes {
     /// # Panics
     /// May panic if the lane is full. Operations must check for room before they have any effect
     /// (rule K1).
-    fn push(&mut self, to: u16, lane: Lane, batch: &mut Vec<u8>) {
+    fn push(&mut self, to: u16, lane: Lane, batch: &mut Batch) {
         let _ = batch;
         unreachable!("no {lane:?} lane to shard {to}");
     }
@@ -73,13 +121,13 @@ pub trait Lanes {
 
     /// Swaps the oldest available batch from shard `from` into `batch`, which must be empty.
     /// Returns `false` if there is none.
-    fn take(&mut self, from: u16, lane: Lane, batch: &mut Vec<u8>) -> bool {
+    fn take(&mut self, from: u16, lane: Lane, batch: &mut Batch) -> bool {
         let _ = (from, lane, batch);
         false
     }
 
-    /// Returns whether `test` is true for one of the visible message batches from shard `from`. The
-    /// batches stay in their lane.
+    /// Returns whether `test` is true for the records of one of the visible message batches from
+    /// shard `from`. The batches stay in their lane.
     ///
     /// Returning `true` without a test is always correct, but makes PINGs wait longer.
     fn any_batch(&self, from: u16, test: impl FnMut(&[u8]) -> bool) -> bool {

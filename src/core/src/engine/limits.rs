@@ -39,6 +39,9 @@ pub struct Limits {
     /// One unit is the cost of delivering one byte, about 1 ns. A turn can exceed the budget,
     /// because some of its phases have their own allowance.
     pub turn_work: usize,
+    /// Size in bytes from which the receivers of a message share it instead of getting copies. By
+    /// default, a smaller message fits into the reused buffer of a batch.
+    pub large_message_bytes: usize,
 }
 
 impl Default for Limits {
@@ -55,6 +58,7 @@ impl Default for Limits {
             ping_max: 2,
             slow_fast_publishers: true,
             turn_work: 2 * 1024 * 1024,
+            large_message_bytes: 128 * 1024,
         }
     }
 }

@@ -6,12 +6,15 @@
 //! [`LongFanout`], which continues in the following turns while other connections are served. The
 //! module [`delivery_steps`](super::delivery_steps) has the single steps.
 //!
+//! A large message takes this path even if it has few receivers, because they
+//! [share its body](super::shared_message).
+//!
 //! - **Order.** The publisher is paused until the end, so that its messages arrive in order and no
 //!   response confirms the message too early. No order is promised between different publishers.
 //! - **Other shards.** They get the message before the first step, because the lanes have room at
 //!   that time (rule K1). The shard of the member that gets the message is chosen for each queue
-//!   group at the same time. Thousands of queue groups and several large copies are sent in steps
-//!   instead, see [`message_parts`](super::message_parts).
+//!   group at the same time. Thousands of queue groups are sent in steps instead, see
+//!   [`message_parts`](super::message_parts).
 //! - **Memory.** A delivery keeps its match result, and a run cannot stop when a subscriber begins
 //!   to lag. Only a limited number of both are therefore in progress. Further publishers wait in a
 //!   queue in front of their message.
@@ -23,11 +26,12 @@ use super::deliver::Input;
 use super::delivery_progress::{DeliverySteps, Source};
 use super::fanout::Outgoing;
 use super::flow::{Flow, Wait};
-use super::input_buffers::{Claimant, HeldInput};
+use super::input_buffers::HeldOps;
 use super::long_fanout_queue::LongFanout;
 use super::message_parts::needs_parts;
 use super::records::Origin;
 use super::runs::{LONG_RUN_RECEIVERS_MIN, LastPublish};
+use super::shared_message::{SharedMessage, body_of, is_large, is_shared_in_steps};
 use super::{Edge, Engine, Mutant};
 use crate::interest::{ConnKey, MatchRef, Target};
 use crate::meter::Meter;
@@ -38,16 +42,21 @@ use crate::proto::{Op, ParseLimits, Parsed, Publish, Run, encode, parse};
 const FANOUT_BUDGET_DIVISOR: usize = 4;
 
 impl Engine {
-    /// Returns whether delivering a message would far exceed the turn's remaining work budget.
+    /// Returns whether the publish operation `op` needs a [`LongFanout`], because it is shared or
+    /// would far exceed the turn's remaining work budget.
     #[inline]
-    pub(super) fn is_long_fanout(&mut self, found: MatchRef, op_len: usize) -> bool {
+    pub(super) fn is_long_fanout(&mut self, found: MatchRef, op: &[u8]) -> bool {
+        let op_len = op.len();
+        if is_large(op_len, &self.config.limits) && self.is_worth_sharing(found, op) {
+            return true;
+        }
         let work_left = self.budget.total().saturating_sub(self.budget.spent());
         let (set, _) = self.interest.matched(found);
         let receivers = (set.plain.len(), set.groups.len());
         if matches!(receivers, (0 | 1, 0)) && set.shards().is_empty() {
             return set.has_short_prefixes();
         }
-        needs_parts(set, op_len, &self.config.limits)
+        needs_parts(set, &self.config.limits)
             || self.needs_steps(found, receivers, op_len, work_left)
     }
 
@@ -55,11 +64,11 @@ impl Engine {
     /// be in use.
     #[cold]
     #[inline(never)]
-    pub(super) fn needs_delivery_room(&mut self, found: MatchRef, op_len: usize) -> bool {
+    pub(super) fn needs_delivery_room(&mut self, found: MatchRef, op: &[u8]) -> bool {
         if self.long_fanouts.is_full() {
-            self.is_long_fanout(found, op_len)
+            self.is_long_fanout(found, op)
         } else {
-            needs_parts(self.interest.matched(found).0, op_len, &self.config.limits)
+            needs_parts(self.interest.matched(found).0, &self.config.limits)
         }
     }
 
@@ -68,6 +77,7 @@ impl Engine {
     /// Any `+OK` is deferred until the delivery ends. Returns the number of extra input bytes
     /// consumed (always 0) and what to do next.
     #[cold]
+    #[inline(never)]
     pub(super) fn start_long_fanout(
         &mut self,
         edge: &mut impl Edge,
@@ -85,8 +95,9 @@ impl Engine {
         publisher.jobs.insert(Job::Delivery);
         let cid = publisher.peer.cid;
         let source = self.source(key, publish);
+        let (ops, shared) = self.hold_publish(publish, op);
         let (set, _) = self.interest.matched(found);
-        let has_parts = needs_parts(set, op.len(), &self.config.limits);
+        let has_parts = needs_parts(set, &self.config.limits);
         let (is_received, groups) = if has_parts {
             (false, Vec::new())
         } else if set.shards().is_empty() {
@@ -96,15 +107,10 @@ impl Engine {
             self.budget.charge(meter.work());
             (false, groups)
         } else {
-            self.send_to_shards(found, source, publish)
+            self.send_to_shards(found, source, publish, shared.as_ref())
         };
-        let mut steps = self.begin_delivery(found, source, publish, true, groups);
+        let mut steps = self.begin_delivery(found, source, publish, shared, true, groups);
         let parts = has_parts.then(|| self.begin_parts(found, &mut steps));
-        let ops = if self.input.claim_buffer(op.len(), Claimant::Delivery) {
-            HeldInput::default()
-        } else {
-            self.input.hold_parts([op, &[]])
-        };
         self.long_fanouts.start(LongFanout {
             receiver_bytes: steps.receivers.set().bytes(),
             publisher: key,
@@ -113,7 +119,6 @@ impl Engine {
             count: 1,
             limits: *limits,
             is_received,
-            first_turn: self.budget.turn_after_copy(op.len()),
             steps,
             parts,
         });
@@ -121,6 +126,21 @@ impl Engine {
             self.publish(edge);
         }
         (0, self.pause_for_delivery(key))
+    }
+
+    /// Keeps the operation `op` for its delivery. Also returns its shared form, if it is large
+    /// enough for that.
+    fn hold_publish(
+        &mut self,
+        publish: &Publish<'_>,
+        op: &[u8],
+    ) -> (HeldOps, Option<SharedMessage>) {
+        if !is_shared_in_steps(op.len(), &self.config.limits) {
+            return (self.input.hold_parts([op, &[]]), None);
+        }
+        let op = self.share_input(op);
+        let shared = SharedMessage::new(publish, body_of(&op, publish.body.len()));
+        (self.input.hold_shared(op), Some(shared))
     }
 
     /// Collects the publisher details needed to deliver a message.
@@ -143,6 +163,7 @@ impl Engine {
         found: MatchRef,
         source: Source,
         publish: &Publish<'_>,
+        shared: Option<&SharedMessage>,
     ) -> (bool, Vec<u64>) {
         let no_echo_to = source.no_echo_to;
         let publisher = self.connections.find(source.origin.key);
@@ -155,8 +176,9 @@ impl Engine {
         let has_others = fanout.set.plain.position(meter, is_other).is_some();
         fanout.wants_no_responders = wants_no_responders && publish.reply.is_some() && !has_others;
         fanout.permits_reply = source.permits_reply;
-        match (publish.headers, publish.tail) {
-            (None, Some(tail)) => {
+        match (shared, publish.headers, publish.tail) {
+            (Some(shared), ..) => fanout.send_beyond_plain(&mut Outgoing::Shared(shared), 0),
+            (None, None, Some(tail)) => {
                 let payload_len = publish.body.len();
                 fanout.send_beyond_plain(&mut Outgoing::Verbatim { tail, payload_len }, 0);
             }
@@ -248,7 +270,7 @@ impl Engine {
         };
         publisher.jobs.insert(Job::Delivery);
         let cid = publisher.peer.cid;
-        let steps = self.begin_delivery(found, source, &publish, true, Vec::new());
+        let steps = self.begin_delivery(found, source, &publish, None, true, Vec::new());
         let ops = self
             .input
             .hold_parts([first, &rest[..len * count - first.len()]]);
@@ -260,7 +282,6 @@ impl Engine {
             count,
             limits: *limits,
             is_received: false,
-            first_turn: 0,
             steps,
             parts: None,
         });
@@ -311,7 +332,7 @@ impl Engine {
     }
 
     /// Advances multi-turn deliveries round-robin until the work budget is exhausted, or until the
-    /// next delivery is one whose large message was copied in this turn.
+    /// next delivery waits for writes.
     pub(super) fn continue_long_fanouts(&mut self, edge: &mut impl Edge) {
         if self.long_fanouts.is_empty() {
             return;
@@ -320,7 +341,7 @@ impl Engine {
         let turn_work = self.budget.total();
         let work_max = turn_work.max(self.budget.spent() + turn_work / FANOUT_BUDGET_DIVISOR);
         while let Some(mut job) = self.long_fanouts.jobs.pop_front() {
-            if self.budget.turn() < job.first_turn {
+            if self.waits_for_writes(&job.steps) {
                 self.long_fanouts.jobs.push_back(job);
                 break;
             }
@@ -358,7 +379,7 @@ impl Engine {
             if let Ok(Parsed::Op(Op::Publish(publish), _)) = parse(&job.ops, &job.limits)
                 && let Some(parts) = &mut job.parts
             {
-                self.send_part(edge, parts, job.steps.source(), &publish);
+                self.send_part(edge, parts, &job.steps, &publish);
             }
             if job.is_blocked() {
                 self.long_fanouts.blocked.push_back(job);
@@ -381,9 +402,7 @@ impl Engine {
             return true;
         };
         if let Some(parts) = &mut job.parts {
-            let is_done = self.continue_parts(edge, parts, &mut job.steps, &publish, work_max);
-            job.first_turn = self.long_fanouts.next_copy_turn;
-            return is_done;
+            return self.continue_parts(edge, parts, &mut job.steps, &publish, work_max);
         }
         let tail_len = publish.tail.map_or(0, <[u8]>::len);
         let tails = &job.ops[len - tail_len..];
@@ -420,9 +439,9 @@ impl Engine {
                 self.throttle(key, publish.subject, len, lagging_subscriber);
             }
         }
-        let ops = self.input.take(&mut job.ops);
-        self.input.recycle_large(ops);
+        // The operation is released last, because `steps` may refer to its buffer.
         self.end_delivery(job.steps);
+        self.input.release_ops(job.ops, &mut self.pool);
         self.close_slow_consumers(edge);
         // If the publisher is paused for another reason, the end of that pause resumes it.
         let is_resumed = |c: &Connection| is_publisher(c) && c.pause.is_none();
@@ -451,7 +470,7 @@ impl Engine {
             return false;
         }
         let mut buffer = Vec::new();
-        let message = steps.source().message(publish, &mut buffer);
+        let message = steps.message(publish, &mut buffer);
         self.handle_unserved(edge, origin, &message, &unserved, is_unanswered)
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use super::delivery_progress::DeliverySteps;
-use super::input_buffers::HeldInput;
+use super::input_buffers::HeldOps;
 use super::message_parts::MessageParts;
 use crate::interest::ConnKey;
 use crate::proto::ParseLimits;
@@ -24,14 +24,12 @@ pub(super) struct LongFanout {
     /// connection closes.
     pub(super) cid: u64,
     /// The complete publish operation, or several that differ only in their payloads.
-    pub(super) ops: HeldInput,
+    pub(super) ops: HeldOps,
     /// Number of operations in `ops`.
     pub(super) count: usize,
     pub(super) limits: ParseLimits,
     /// Whether another shard has received the message.
     pub(super) is_received: bool,
-    /// Number of the first turn in which the delivery may continue.
-    pub(super) first_turn: u64,
     pub(super) steps: DeliverySteps,
     /// Records for other shards and further queue groups, if the message is sent in parts.
     pub(super) parts: Option<Box<MessageParts>>,
@@ -61,8 +59,6 @@ pub(super) struct LongFanouts {
     pub(super) block: Vec<u8>,
     /// Number of deliveries that count towards [`LIMITED_JOBS_MAX`].
     limited_jobs: usize,
-    /// Number of the first turn in which a message in parts may be copied again.
-    pub(super) next_copy_turn: u64,
     /// Sum of [`LongFanout::receiver_bytes`] over all jobs.
     receiver_bytes: usize,
     /// Key and connection id of each publisher waiting to start a delivery.
@@ -115,18 +111,6 @@ impl LongFanouts {
         self.jobs.push_back(job);
     }
 
-    /// Stores the bytes of a publish operation in the multi-turn delivery that was started last.
-    ///
-    /// That delivery starts without its bytes if it takes over the publisher's input buffer, which
-    /// is still borrowed at that time.
-    pub(super) fn set_ops_of_newest(&mut self, ops: HeldInput) {
-        let newest = self.jobs.back_mut();
-        debug_assert!(newest.as_ref().is_some_and(|job| job.ops.is_empty()));
-        if let Some(job) = newest {
-            job.ops = ops;
-        }
-    }
-
     /// Updates the counters for a finished job that has been removed from the queue.
     pub(super) fn end(&mut self, job: &LongFanout) {
         self.limited_jobs -= usize::from(job.is_limited());
@@ -145,6 +129,6 @@ impl LongFanouts {
     /// Visits all deliveries, so use it only for consistency checks.
     pub(super) fn held_bytes(&self) -> usize {
         let jobs = self.jobs.iter().chain(&self.blocked);
-        jobs.map(|job| job.ops.capacity()).sum()
+        jobs.map(|job| job.ops.memory_bytes()).sum()
     }
 }

@@ -32,23 +32,7 @@ impl Fanout<'_> {
         outgoing: &mut Outgoing<'_>,
     ) -> bool {
         self.enqueue_up_to(target, 1, |connection, pool, sid, _| {
-            let (start, tail, payload_len) = match outgoing {
-                Outgoing::Verbatim { tail, payload_len } => (&start[1..], *tail, *payload_len),
-                Outgoing::Reencoded(reencoded)
-                    if connection.client.headers && !reencoded.hmsg_tail.is_empty() =>
-                {
-                    (start, reencoded.hmsg_tail, reencoded.publish.body.len())
-                }
-                Outgoing::Reencoded(reencoded) => {
-                    let publish = reencoded.publish;
-                    let headers_len = publish.headers.map_or(0, |headers| headers.len);
-                    let payload_len = publish.body.len() - headers_len;
-                    (&start[1..], reencoded.msg_tail(), payload_len)
-                }
-            };
-            connection.outbox.push(pool, start, sid);
-            connection.outbox.push(pool, tail, &[]);
-            payload_len
+            outgoing.push_to(connection, pool, start, sid)
         })
     }
 }

@@ -1,14 +1,12 @@
-//! Sends a message to the other shards in parts, if it has thousands of queue groups or if its
-//! copies for several shards are large.
+//! Sends a message to the other shards in parts, if it has thousands of queue groups.
 //!
 //! A record in a lane names the groups for which the other shard must deliver a message. Choosing
 //! these groups, writing the record and forwarding it to a third shard cannot be interrupted. Each
 //! part of the groups is therefore handled like a message of its own, with its own records. The
 //! records of the first part also address the subscriptions outside of queue groups.
 //!
-//! Each record waits for room in its lane (rule K1), and large records get separate turns. The
-//! publisher is paused until all are sent, so that its messages stay in order and no PONG confirms
-//! the message too early.
+//! Each record waits for room in its lane (rule K1). The publisher is paused until all are sent, so
+//! that its messages stay in order and no PONG confirms the message too early.
 //!
 //! The shard that owns the routes gets a single record after the last part. A nats-server 2.x would
 //! deliver each copy to its subscriptions outside of queue groups.
@@ -18,8 +16,7 @@
 
 use std::mem;
 
-use super::budget::is_slow_copy;
-use super::delivery_progress::{DeliverySteps, Source};
+use super::delivery_progress::DeliverySteps;
 use super::group_choice::{pick_member, remote_shard};
 use super::records::{GroupList, Message};
 use super::{Edge, Engine, Limits, Mutant};
@@ -31,8 +28,6 @@ use crate::shard_set::ShardSet;
 /// Units of the largest work budget for each queue group of a part. Forwarding a message causes
 /// several cache misses for each group.
 const WORK_PER_GROUP: usize = 512;
-/// Size in bytes below which a message is sent to all shards at once. Its batches reuse memory.
-const LARGE_MESSAGE_BYTES_MIN: usize = 128 * 1024;
 
 /// Returns the maximum number of queue groups in a part. It is 4096 with the default limits.
 #[inline]
@@ -40,19 +35,11 @@ fn groups_per_part(limits: &Limits) -> usize {
     (limits.turn_work / WORK_PER_GROUP).max(1)
 }
 
-/// Returns whether a message of `len` bytes for the receivers in `set` must be sent in parts.
+/// Returns whether a message for the receivers in `set` must be sent in parts.
 #[inline]
-pub(super) fn needs_parts(set: &MatchSet, len: usize, limits: &Limits) -> bool {
+pub(super) fn needs_parts(set: &MatchSet, limits: &Limits) -> bool {
     let groups = set.groups.len();
-    (groups > 1 && groups > groups_per_part(limits))
-        || (len >= LARGE_MESSAGE_BYTES_MIN && has_slow_copies(set, len))
-}
-
-/// Returns whether the copies of a message for other shards are too large for a single step.
-fn has_slow_copies(set: &MatchSet, len: usize) -> bool {
-    let most = set.plain_shards().iter().count() + set.groups.len();
-    let copies = set.shards().iter().count().min(most);
-    is_slow_copy(copies.saturating_sub(1) * len)
+    groups > 1 && groups > groups_per_part(limits)
 }
 
 /// Progress of a message that is sent in parts.
@@ -131,9 +118,8 @@ impl Engine {
         work_max: usize,
     ) -> bool {
         loop {
-            self.send_part(edge, parts, steps.source(), publish);
-            // Delivering a large message here copies it, too.
-            if !parts.is_served_here && self.budget.turn() >= self.long_fanouts.next_copy_turn {
+            self.send_part(edge, parts, steps, publish);
+            if !parts.is_served_here {
                 parts.is_served_here = self.continue_delivery(edge, steps, publish, None, work_max);
             }
             if !parts.is_served_here || parts.is_blocked() {
@@ -190,20 +176,16 @@ impl Engine {
         self.budget.charge(meter.work());
     }
 
-    /// Sends the current part to those of its shards whose lanes have room. A slow copy ends the
-    /// sending of all parts in this turn.
+    /// Sends the current part to those of its shards whose lanes have room.
     pub(super) fn send_part(
         &mut self,
         edge: &mut impl Edge,
         parts: &mut MessageParts,
-        source: Source,
+        steps: &DeliverySteps,
         publish: &Publish<'_>,
     ) {
-        let (mut buffer, mut copied) = (Vec::new(), 0);
+        let mut buffer = Vec::new();
         for shard in parts.unsent_shards.without(self.crossing.congested).iter() {
-            if self.budget.turn() < self.long_fanouts.next_copy_turn {
-                return;
-            }
             if self.crossing.full.contains(shard) {
                 self.publish(edge);
             }
@@ -217,16 +199,14 @@ impl Engine {
             let message = Message {
                 to_plain: parts.plain_shards.contains(shard),
                 groups: list.groups(),
-                ..source.message(publish, &mut buffer)
+                ..steps.message(publish, &mut buffer)
             };
             let work = self
                 .crossing
-                .push_message(shard, source.origin.key, &message);
+                .push_message(shard, steps.source.origin.key, &message);
             self.budget.charge(work);
             self.stats.crossed_out += 1;
             list.clear();
-            copied += work;
-            self.long_fanouts.next_copy_turn = self.budget.turn_after_copy(copied);
             parts.plain_shards.remove(shard);
             parts.chosen_shards.remove(shard);
             parts.unsent_shards.remove(shard);

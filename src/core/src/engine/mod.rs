@@ -63,11 +63,13 @@ mod report;
 mod rights;
 mod routes;
 mod runs;
+mod shared_message;
 pub mod snapshot;
 mod stop;
 mod subscription_limit;
 #[cfg(feature = "mutants")]
 pub mod suspended;
+mod tail;
 #[cfg(test)]
 mod tests;
 mod tickets;
@@ -81,7 +83,7 @@ use std::sync::Arc;
 pub use budget::UsedBudget;
 pub use config::EngineConfig;
 pub use edge::{Edge, Ready, Received, Sent, Transmit};
-pub use lanes::{Lane, Lanes};
+pub use lanes::{Batch, Lane, Lanes};
 pub use limits::Limits;
 pub use log::{Level, LogLine};
 pub use mutant::Mutant;
@@ -248,7 +250,7 @@ pub struct Engine {
     part_ends: PartEnds,
 
     /// Reusable buffer for batches received from other shards.
-    inbound: Vec<u8>,
+    inbound: Batch,
     input: InputBuffers,
     /// Scratch buffer for re-encoding messages.
     scratch: Vec<u8>,
@@ -361,7 +363,7 @@ impl Engine {
             memory: MemoryCheck::default(),
             stopping: None,
             part_ends: PartEnds::default(),
-            inbound: Vec::new(),
+            inbound: Batch::default(),
             input: InputBuffers::new(setup.shards),
             scratch: Vec::new(),
             #[cfg(feature = "mutants")]

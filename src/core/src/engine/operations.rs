@@ -123,7 +123,7 @@ impl Engine {
             }
             return (0, wait);
         }
-        if self.long_fanouts.room() == 0 && self.needs_delivery_room(found, input.op.len()) {
+        if self.long_fanouts.room() == 0 && self.needs_delivery_room(found, input.op) {
             self.charge_interest();
             self.wait_for_other_deliveries(key);
             return (0, Flow::Wait(Wait::Deliveries));
@@ -151,7 +151,7 @@ impl Engine {
         {
             return result;
         }
-        let is_long = self.is_long_fanout(found, input.op.len());
+        let is_long = self.is_long_fanout(found, input.op);
         if is_special {
             self.handle_special_publish(key, publish, true, !is_long);
         }

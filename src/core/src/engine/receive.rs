@@ -57,6 +57,9 @@ impl Engine {
         let Received::Bytes(n) = received else {
             return (received, asked);
         };
+        if connection.input.capacity() < needed {
+            self.input.refill_spare(&mut self.pool, needed);
+        }
         self.input.append_received(&mut connection.input, n, needed);
         if may_be_complete(connection.input.len(), needed) {
             let input = self.input.take(&mut connection.input);

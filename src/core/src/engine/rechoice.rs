@@ -22,7 +22,7 @@
 //! - A message is forwarded at most [`FORWARDS_MAX`] times.
 
 use super::records::{GroupList, Message, Origin, Rechosen};
-use super::{Edge, Engine, Mutant};
+use super::{Batch, Edge, Engine, Mutant};
 use crate::interest::{ConnKey, MatchRef, SubId};
 use crate::meter::{CHOICE_WORK, Meter, VISIT_WORK};
 use crate::shard_set::ShardSet;
@@ -248,13 +248,13 @@ impl Engine {
     /// Forwards a message to `shard`, holding it back if that shard's queue is full.
     fn send_or_delay(&mut self, edge: &mut impl Edge, shard: u16, message: &Message<'_>) {
         if !self.crossing.has_room(edge, shard) {
-            let mut record = Vec::new();
+            let mut record = Batch::default();
             message.write(&mut record);
-            self.budget.charge(record.len());
+            self.budget.charge(record.bytes.len());
             self.crossing.delayed.push(shard, record);
             return;
         }
-        self.crossing.push_record(shard, |out| message.write(out));
+        self.crossing.push_forwarded(shard, message);
         self.stats.rechosen += 1;
         self.stats.crossed_out += 1;
         self.budget.charge(message.tail.len());

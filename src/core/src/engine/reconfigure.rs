@@ -296,7 +296,7 @@ impl Engine {
         // The batch may start with more messages for the last subject.
         let mut are_updated = self.update_receivers(edge, subject, work_max);
         while are_updated && let Some(record) = Record::read(&mut rest, subject) {
-            if let Record::Message(message) = record
+            if let Record::Message(message) | Record::Shared(message, _) = record
                 && !message.is_same_subject
             {
                 subject = message.subject;

@@ -19,6 +19,7 @@
 //! ended       10 | cid u64 | lengths | sid                     a subscription has ended
 //! stop report 11 | has messages u32                            the shard is stopping
 //! congestion  12 | is congested u32                            clients must not publish to it
+//! shared      13 | index u32 | message                         the body is beside the records
 //! ```
 //!
 //! All numbers are little-endian. In a message, `subject`, `tail`, `body` and `headers` are lengths
@@ -26,11 +27,15 @@
 //! publisher.
 //!
 //! `[reply ][header size ]size␍␊body␍␊` is called the *tail* of a message. It is the part after the
-//! subject, and it is the same in a PUB and a MSG line.
+//! subject, and it is the same in a PUB and a MSG line. The tail of a shared message ends after its
+//! first CR LF, and the rest is in [`Batch::bodies`].
 //!
 //! The messages in a repeat or a run have the same publisher and subject as the message before
 //! them. They are only delivered to subscriptions outside queue groups.
 
+use bytes::Bytes;
+
+use super::Batch;
 use crate::bytes::take;
 use crate::interest::{ClientChange, ConnKey, client_changes};
 use crate::proto::{Headers, Publish, Run};
@@ -46,6 +51,7 @@ const RUN: u8 = 7;
 const BATCH_SIZE: u8 = 8;
 const STOP_REPORT: u8 = 11;
 const CONGESTION: u8 = 12;
+const SHARED: u8 = 13;
 
 /// Length of a message record's fixed header, in bytes.
 const HEAD_BYTES: usize = 14;
@@ -75,6 +81,8 @@ pub(super) enum Record<'a> {
     /// Publisher of the messages that follow.
     Publisher(ConnKey),
     Message(Message<'a>),
+    /// Message without its body, and the index of the body in [`Batch::bodies`].
+    Shared(Message<'a>, usize),
     /// Several messages with the same publisher and subject as the previous one.
     Run(Run<'a>),
     /// The publisher must slow down because a subscriber on the sending shard lags.
@@ -140,6 +148,8 @@ pub(super) struct Message<'a> {
     pub(super) tail: &'a [u8],
     /// Combined length of the headers and payload, in bytes.
     pub(super) body_len: usize,
+    /// Headers, payload and final CR LF of a large message. If set, `tail` ends before them.
+    pub(super) shared_body: Option<&'a Bytes>,
 }
 
 /// Encoded list of queue groups. A group is identified by the keyed hash of its name, which is the
@@ -275,6 +285,14 @@ pub(super) fn push_unanswered(out: &mut Vec<u8>, key: ConnKey, subject: &[u8], r
     out.extend_from_slice(reply);
 }
 
+/// Appends `body` to `batch`. The next record must be its message.
+#[cold]
+fn push_shared_body(batch: &mut Batch, body: &Bytes) {
+    batch.bytes.push(SHARED);
+    push_len(&mut batch.bytes, batch.bodies.len());
+    batch.bodies.push(body.clone());
+}
+
 fn push_key(out: &mut Vec<u8>, kind: u8, key: ConnKey) {
     out.push(kind);
     out.extend_from_slice(&key.0.to_le_bytes());
@@ -304,12 +322,17 @@ impl<'a> Message<'a> {
             subject,
             tail,
             body_len,
+            shared_body: None,
         }
     }
 
-    /// Appends the encoded message to `out`. Omits the subject if `is_same_subject` is set.
+    /// Appends the message to `batch`. Omits the subject if `is_same_subject` is set.
     #[inline]
-    pub(super) fn write(&self, out: &mut Vec<u8>) {
+    pub(super) fn write(&self, batch: &mut Batch) {
+        if let Some(body) = self.shared_body {
+            push_shared_body(batch, body);
+        }
+        let out = &mut batch.bytes;
         let subject = if self.is_same_subject {
             &[]
         } else {
@@ -384,13 +407,17 @@ impl<'a> Message<'a> {
         });
         let body_at = (line_len + 2).min(self.tail.len());
         let body_end = (body_at + self.body_len).min(self.tail.len());
+        let (body, tail) = match self.shared_body {
+            None => (&self.tail[body_at..body_end], Some(self.tail)),
+            Some(body) => (&body[..self.body_len], None),
+        };
         Publish {
             subject: self.subject,
             reply: words.next(),
             headers,
             size_text,
-            body: &self.tail[body_at..body_end],
-            tail: Some(self.tail),
+            body,
+            tail,
         }
     }
 }
@@ -412,6 +439,7 @@ impl<'a> Record<'a> {
                 }))
             }
             RUN => read_run(batch).map(Record::Run),
+            SHARED => read_shared(batch, subject),
             client_changes::STARTED | client_changes::ENDED => {
                 ClientChange::read(batch).map(Record::Client)
             }
@@ -461,6 +489,7 @@ fn read_message<'a>(batch: &mut &'a [u8], last_subject: &'a [u8]) -> Option<Mess
         subject: last_subject,
         tail: &[],
         body_len: len_at(10),
+        shared_body: None,
     };
     if flags & (HEADERS | RECHOSEN | GROUPS) != 0 {
         read_optional_fields(batch, &mut message, flags)?;
@@ -471,6 +500,13 @@ fn read_message<'a>(batch: &mut &'a [u8], last_subject: &'a [u8]) -> Option<Mess
     }
     message.tail = take(batch, len_at(6))?;
     Some(message)
+}
+
+#[cold]
+fn read_shared<'a>(batch: &mut &'a [u8], last_subject: &'a [u8]) -> Option<Record<'a>> {
+    take(batch, 1)?;
+    let index = take_len(batch)?;
+    read_message(batch, last_subject).map(|message| Record::Shared(message, index))
 }
 
 fn read_optional_fields<'a>(
@@ -536,6 +572,7 @@ mod tests {
             subject,
             tail,
             body_len: 3,
+            shared_body: None,
         }
     }
 
@@ -552,8 +589,8 @@ mod tests {
                 key: ConnKey(9),
             },
         };
-        let mut batch = Vec::new();
-        push_publisher(&mut batch, ConnKey(4));
+        let mut batch = Batch::default();
+        push_publisher(&mut batch.bytes, ConnKey(4));
         message(&none, b"a.b", b"reply 3\r\nxyz\r\n").write(&mut batch);
         Message {
             is_same_subject: true,
@@ -564,12 +601,12 @@ mod tests {
             ..message(&list, b"a.b", b"2 3\r\nxyz\r\n")
         }
         .write(&mut batch);
-        push_repeat(&mut batch, b"1\r\nx\r\n", 1);
-        push_unanswered(&mut batch, ConnKey(3), b"help", b"re");
-        push_slow_down(&mut batch, ConnKey(5));
-        push_resume(&mut batch, ConnKey(6));
+        push_repeat(&mut batch.bytes, b"1\r\nx\r\n", 1);
+        push_unanswered(&mut batch.bytes, ConnKey(3), b"help", b"re");
+        push_slow_down(&mut batch.bytes, ConnKey(5));
+        push_resume(&mut batch.bytes, ConnKey(6));
 
-        let mut rest = &batch[..];
+        let mut rest = &batch.bytes[..];
         let mut read = |subject| Record::read(&mut rest, subject);
         assert!(matches!(read(b""), Some(Record::Publisher(ConnKey(4)))));
         let Some(Record::Message(first)) = read(b"") else {
@@ -617,9 +654,9 @@ mod tests {
         for hash in 0..200_000 {
             list.push(hash);
         }
-        let mut batch = Vec::new();
+        let mut batch = Batch::default();
         message(&list, b"a.b", b"3\r\nxyz\r\n").write(&mut batch);
-        let Some(Record::Message(message)) = Record::read(&mut &batch[..], b"") else {
+        let Some(Record::Message(message)) = Record::read(&mut &batch.bytes[..], b"") else {
             panic!("a message")
         };
         assert!(message.groups.iter().eq(0..200_000));
@@ -630,10 +667,17 @@ mod tests {
     fn truncated_batch_is_rejected() {
         let mut list = GroupList::default();
         list.push(7);
-        let mut batch = Vec::new();
-        message(&list, b"a.b", b"3\r\nxyz\r\n").write(&mut batch);
-        for len in 0..batch.len() {
-            assert!(Record::read(&mut &batch[..len], b"").is_none(), "{len}");
+        let body = Bytes::from_static(b"xyz\r\n");
+        for (tail, shared_body) in [(&b"3\r\nxyz\r\n"[..], None), (b"3\r\n", Some(&body))] {
+            let mut batch = Batch::default();
+            Message {
+                shared_body,
+                ..message(&list, b"a.b", tail)
+            }
+            .write(&mut batch);
+            let read = |len| Record::read(&mut &batch.bytes[..len], b"");
+            assert!(read(batch.bytes.len()).is_some());
+            assert!((0..batch.bytes.len()).all(|len| read(len).is_none()));
         }
     }
 }

@@ -26,6 +26,16 @@ pub(super) fn turn_work(seed: u64, scenario: &Scenario) -> usize {
     TURN_WORKS[(seed % 4) as usize]
 }
 
+/// Returns the size from which messages are shared. It is small for half of the seeds with a small
+/// work budget, where deliveries may take several turns anyway.
+fn large_message_bytes(seed: u64, scenario: &Scenario) -> usize {
+    if turn_work(seed, scenario) < TURN_WORKS[0] && seed % 8 >= 4 {
+        64
+    } else {
+        Limits::default().large_message_bytes
+    }
+}
+
 /// Prefix of the server name in INFO. The number of configuration changes is appended to it.
 pub(super) const SERVER_NAME: &str = "r";
 
@@ -43,6 +53,7 @@ pub(super) fn config(seed: u64, scenario: &Scenario, history: &History) -> Engin
             // The schedule may keep a client from reading for a long time.
             write_deadline: Duration::from_secs(3_600),
             turn_work: turn_work(seed, scenario),
+            large_message_bytes: large_message_bytes(seed, scenario),
             pending_bytes_max: scenario
                 .pending_bytes_max
                 .unwrap_or(limits.pending_bytes_max),

@@ -4,6 +4,7 @@ use super::Engine;
 use crate::engine::Edge;
 use crate::engine::flow::Flow;
 use crate::engine::records::Message;
+use crate::engine::shared_message::{body_of, is_large};
 use crate::interest::ConnKey;
 use crate::proto::encode::push_decimal;
 use crate::proto::route::{GLOBAL_ACCOUNT, Recipients, RoutedMessage};
@@ -14,12 +15,13 @@ const QUEUE_SID_PREFIX: &[u8] = b"QRSID:";
 
 impl Engine {
     /// Delivers a message from a peer server to local clients. It is never forwarded to other
-    /// routes.
+    /// routes. `op` holds the complete operation.
     pub(super) fn handle_routed_message(
         &mut self,
         edge: &mut impl Edge,
         key: ConnKey,
         message: &RoutedMessage<'_>,
+        op: &[u8],
     ) -> Flow {
         let Some(connection) = self.connections.find_mut(key) else {
             return Flow::Closed;
@@ -55,7 +57,7 @@ impl Engine {
         };
         let is_for_one = matches!(message.recipients, Recipients::Sid(_)) && !queues.is_empty();
         if !shards.is_empty() {
-            self.send_to_client_shards(key, found, message, &queues, !is_for_one);
+            self.send_to_client_shards(key, found, message, op, &queues, !is_for_one);
         }
         if !self.crossing.full.is_empty() {
             self.publish(edge);
@@ -97,6 +99,7 @@ impl Engine {
         key: ConnKey,
         found: crate::interest::MatchRef,
         message: &RoutedMessage<'_>,
+        op: &[u8],
         queues: &[Vec<u8>],
         to_plain: bool,
     ) {
@@ -119,11 +122,14 @@ impl Engine {
                 self.crossing.choose(shard, group.name_hash);
             }
         }
+        let shared_body = is_large(op.len(), &self.config.limits)
+            .then(|| body_of(&self.share_input(op), message.body.len()));
         let written;
-        let tail = match message.tail {
-            Some(tail) => tail,
-            None => {
-                written = tail_of(message);
+        let tail = match (&shared_body, message.tail) {
+            (None, Some(tail)) => tail,
+            (shared_body, _) => {
+                let body = &op[op.len() - message.body.len() - 2..];
+                written = tail_of(message, if shared_body.is_some() { &[] } else { body });
                 &written[..]
             }
         };
@@ -131,6 +137,7 @@ impl Engine {
             let record = Message {
                 to_plain: plain.contains(shard),
                 headers_len: message.headers_len,
+                shared_body: shared_body.as_ref(),
                 ..Message::plain(message.subject, tail, message.body.len())
             };
             self.budget
@@ -140,9 +147,10 @@ impl Engine {
     }
 }
 
-/// Encodes the part of a message after the subject, as in a PUB or HPUB operation.
-fn tail_of(message: &RoutedMessage<'_>) -> Vec<u8> {
-    let mut tail = Vec::with_capacity(message.body.len() + 64);
+/// Encodes the protocol line of a message after the subject, as in a PUB or HPUB operation, and
+/// appends `rest`.
+fn tail_of(message: &RoutedMessage<'_>, rest: &[u8]) -> Vec<u8> {
+    let mut tail = Vec::with_capacity(rest.len() + 64);
     if let Some(reply) = message.reply {
         tail.extend_from_slice(reply);
         tail.push(b' ');
@@ -153,7 +161,6 @@ fn tail_of(message: &RoutedMessage<'_>) -> Vec<u8> {
     }
     push_decimal(&mut tail, message.body.len());
     tail.extend_from_slice(b"\r\n");
-    tail.extend_from_slice(message.body);
-    tail.extend_from_slice(b"\r\n");
+    tail.extend_from_slice(rest);
     tail
 }

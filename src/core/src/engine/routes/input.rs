@@ -89,7 +89,7 @@ impl Engine {
             };
             let (len, flow) = match parse_route(unhandled, limits) {
                 Ok(ParsedRoute::Op(op, len)) => {
-                    let flow = self.handle_route_op(edge, key, &op);
+                    let flow = self.handle_route_op(edge, key, &op, &unhandled[..len]);
                     // An operation that waits is handled again later.
                     if self.config.trace && !matches!(flow, Flow::Wait(_)) {
                         self.trace_route_op(key, &op, &unhandled[..len]);
@@ -133,7 +133,14 @@ impl Engine {
         connection.is_some_and(|connection| connection.gate == LoginGate::Open)
     }
 
-    fn handle_route_op(&mut self, edge: &mut impl Edge, key: ConnKey, op: &RouteOp<'_>) -> Flow {
+    /// Handles the operation `op`, which was parsed from `bytes`.
+    fn handle_route_op(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        op: &RouteOp<'_>,
+        bytes: &[u8],
+    ) -> Flow {
         match *op {
             RouteOp::Connect(json) => {
                 if !self.check_route_connect(edge, key, json) {
@@ -149,14 +156,7 @@ impl Engine {
                 }
                 Flow::Continue
             }
-            RouteOp::Error(text) => {
-                // The other server closes the connection itself if it has to.
-                if let Some(connection) = self.connections.find(key) {
-                    let text = format_args!("Route Error {}", Printable(text));
-                    self.log.add(Level::Error, &connection.peer, text);
-                }
-                Flow::Continue
-            }
+            RouteOp::Error(text) => self.log_route_error(key, text),
             RouteOp::Ignored => Flow::Continue,
             _ if !self.is_route_registered(key) => {
                 // No server sends its interest or messages before INFO.
@@ -164,7 +164,7 @@ impl Engine {
                 self.end_with_error(edge, key, text, CloseReason::ProtocolViolation);
                 Flow::Closed
             }
-            RouteOp::Message(ref message) => self.handle_routed_message(edge, key, message),
+            RouteOp::Message(ref message) => self.handle_routed_message(edge, key, message, bytes),
             RouteOp::Subscribe { subject, queue, .. } if !self.may_export(subject, queue) => {
                 Flow::Continue
             }
@@ -197,6 +197,15 @@ impl Engine {
             // Clients of other accounts do not exchange messages with those of this server.
             RouteOp::AddInterest { .. } | RouteOp::RemoveInterest { .. } => Flow::Continue,
         }
+    }
+
+    /// Logs an `-ERR` of another server, which closes the connection itself if it has to.
+    fn log_route_error(&mut self, key: ConnKey, text: &[u8]) -> Flow {
+        if let Some(connection) = self.connections.find(key) {
+            let text = format_args!("Route Error {}", Printable(text));
+            self.log.add(Level::Error, &connection.peer, text);
+        }
+        Flow::Continue
     }
 
     fn answer_route_ping(&mut self, edge: &mut impl Edge, key: ConnKey) -> Flow {

@@ -5,14 +5,17 @@
 //! groups, and once more for each chosen member.
 
 use super::{Engine, Routes, trace_sent};
+use crate::client::ChunkPool;
+use crate::client::outbox::Outbox;
 use crate::engine::Edge;
 use crate::engine::connection::Peer;
-use crate::engine::fanout::{Fanout, write_tail};
+use crate::engine::fanout::Fanout;
 use crate::engine::records::{GroupList, Message, Origin};
+use crate::engine::tail::{write_tail, write_tail_line};
 use crate::interest::{ConnKey, Target};
 use crate::meter::CHOICE_WORK;
+use crate::proto::Run;
 use crate::proto::route::{Dialect, GLOBAL_ACCOUNT};
-use crate::proto::{Publish, Run};
 
 /// Subscription on a peer server that receives the current message.
 #[derive(Clone, Copy, Debug)]
@@ -162,8 +165,7 @@ impl Routes {
             let keeps_headers = has_headers && session.has_headers;
             let stripped;
             let (tail, body_len) = if has_headers && !keeps_headers {
-                let publish = message.publish();
-                stripped = stripped_tail(&publish);
+                stripped = stripped_tail(message);
                 let headers_len = message.headers_len.unwrap_or_default();
                 (&stripped[..], message.body_len - headers_len)
             } else {
@@ -182,7 +184,7 @@ impl Routes {
                                 sent_lines.push(SentLine::new(connection.peer, line, tail));
                             }
                             connection.outbox.push(pool, line, tail);
-                            body_len
+                            push_shared_body(&mut connection.outbox, pool, message, body_len)
                         });
                     }
                 }
@@ -199,7 +201,7 @@ impl Routes {
                             sent_lines.push(SentLine::new(connection.peer, line, rest));
                         }
                         connection.outbox.push(pool, line, rest);
-                        body_len
+                        push_shared_body(&mut connection.outbox, pool, message, body_len)
                     });
                 }
             }
@@ -239,9 +241,28 @@ fn push_groups<'a>(
     &tail[reply.map_or(0, |reply| reply.len() + 1)..]
 }
 
-/// Encodes the part of a message after the subject, without its headers.
-fn stripped_tail(publish: &Publish<'_>) -> Vec<u8> {
+/// Appends the last `body_len` bytes of the body of `message` to `outbox`, if the body is shared.
+/// Returns `body_len`.
+#[inline]
+fn push_shared_body(
+    outbox: &mut Outbox,
+    pool: &mut ChunkPool,
+    message: &Message<'_>,
+    body_len: usize,
+) -> usize {
+    if let Some(body) = message.shared_body {
+        outbox.push_shared(pool, body, message.body_len - body_len);
+    }
+    body_len
+}
+
+/// Encodes the tail of a message without its headers.
+fn stripped_tail(message: &Message<'_>) -> Vec<u8> {
     let mut tail = Vec::new();
-    write_tail(&mut tail, publish, false);
+    if message.shared_body.is_some() {
+        write_tail_line(&mut tail, &message.publish(), false);
+    } else {
+        write_tail(&mut tail, &message.publish(), false);
+    }
     tail
 }

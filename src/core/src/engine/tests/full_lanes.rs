@@ -7,7 +7,7 @@ use super::sockets::MockSockets;
 use super::tickets::{publish, send_alone, subscriber};
 use crate::auth::{Credentials, Login, Nonce};
 use crate::client::CloseReason;
-use crate::engine::{Edge, Lane, Lanes, Received, Sent};
+use crate::engine::{Batch, Edge, Lane, Lanes, Received, Sent};
 use crate::interest::ConnKey;
 
 /// Edge without connections that records the requests for a wake-up.
@@ -197,7 +197,9 @@ fn shard_that_takes_a_batch_wakes_waiting_senders() {
         let client = s.connect(0, "");
         send_alone(&mut s, client, operation);
         // `Lanes::publish` wakes the senders. This empty batch becomes visible if it is called.
-        s.test_shard(1).sockets.push(0, Lane::Data, &mut Vec::new());
+        s.test_shard(1)
+            .sockets
+            .push(0, Lane::Data, &mut Batch::default());
         s.test_shard(1).run_until_idle();
         assert!(s.test_shard(0).sockets.has_news(), "{operation}");
     }

@@ -1,4 +1,4 @@
-//! Tests of messages that are sent in parts, because of their many queue groups or their size.
+//! Tests of messages that are sent in parts, because of their many queue groups.
 
 use super::lanes::{Conn, Shards};
 use crate::engine::{Limits, Next};
@@ -107,60 +107,4 @@ fn request_gets_a_status_if_all_groups_are_the_publishers_own() {
     let lines: String = (0..GROUPS).map(|n| format!("SUB a q{n} {n}\r\n")).collect();
     s.send(publisher, lines + "SUB r own\r\nPUB a r 0\r\n\r\n");
     assert!(s.received(publisher).starts_with("HMSG r own "));
-}
-
-#[test]
-fn large_message_is_copied_for_one_shard_in_each_turn() {
-    const LEN: usize = 600_000;
-    let mut s = Shards::new(4, 8);
-    let readers: Vec<Conn> = (0..4).map(|at| s.connect(at, "")).collect();
-    for (&reader, queue) in readers.iter().zip(["", "", "q ", ""]) {
-        s.send(reader, format!("SUB a {queue}1\r\n"));
-    }
-    let (publisher, payload) = (s.connect(0, ""), "x".repeat(LEN));
-    let w = s.test_shard(0);
-    w.add_input(
-        publisher.1,
-        format!("PUB a {LEN}\r\n{payload}\r\nPUB a 1\r\ny\r\n"),
-    );
-    while w.turn() == Next::Again {
-        let work = w.engine.budget.spent();
-        assert!(work < 2 * LEN, "{work}");
-    }
-    s.run_until_idle();
-    let expected = format!("MSG a 1 {LEN}\r\n{payload}\r\nMSG a 1 1\r\ny\r\n");
-    assert!(readers.iter().all(|&reader| s.received(reader) == expected));
-}
-
-#[test]
-fn large_messages_of_many_publishers_share_the_limit_for_copies() {
-    const LEN: usize = 600_000;
-    let mut s = Shards::new(3, 8);
-    let readers = [1, 2].map(|at| s.connect(at, ""));
-    for reader in readers {
-        s.send(reader, "SUB a 1\r\n");
-    }
-    let publishers: Vec<Conn> = (0..20).map(|_| s.connect(0, "")).collect();
-    let w = s.test_shard(0);
-    // All messages become complete in the same turn.
-    for publisher in &publishers {
-        w.send(publisher.1, format!("PUB a {LEN}\r\n{}", "x".repeat(LEN)));
-    }
-    for publisher in &publishers {
-        w.add_input(publisher.1, "\r\n");
-    }
-    for _ in 0..200 {
-        let w = s.test_shard(0);
-        let before = w.engine.stats().crossed_out;
-        w.turn();
-        assert!(w.engine.stats().crossed_out - before <= 1);
-        let deliveries = &w.engine.long_fanouts;
-        assert!(deliveries.jobs.len() + deliveries.blocked.len() <= 4);
-        for at in [1, 2] {
-            s.test_shard(at).run_until_idle();
-        }
-    }
-    for reader in readers {
-        assert_eq!(s.received(reader).matches("MSG a 1").count(), 20);
-    }
 }

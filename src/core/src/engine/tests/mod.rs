@@ -30,6 +30,7 @@ mod report;
 mod rights;
 mod routes;
 mod runs;
+mod shared_messages;
 mod short_clients;
 mod slow_consumers;
 mod slowing;

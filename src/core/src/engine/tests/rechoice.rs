@@ -3,7 +3,7 @@
 use super::lanes::Shards;
 use super::tickets::{publish, send_alone, subscriber};
 use crate::ShardSet;
-use crate::engine::{Lane, Lanes};
+use crate::engine::{Batch, Lane, Lanes};
 
 const MESSAGE: &str = "MSG foo 1 0\r\n\r\n";
 
@@ -15,7 +15,7 @@ fn interest_is_applied_before_another_member_is_chosen() {
     send_alone(&mut s, publisher, publish("foo", 0));
     // Hold the message back. It becomes visible together with the new member, just after shard 1
     // has checked for interest changes.
-    let mut batch = Vec::new();
+    let mut batch = Batch::default();
     assert!(s.test_shard(1).sockets.take(0, Lane::Data, &mut batch));
     s.break_connection(gone);
     send_alone(&mut s, joined, "SUB foo q 1\r\n");
@@ -86,7 +86,7 @@ fn message_behind_a_forwarded_one_keeps_its_subject() {
     let (remote, local) = (s.connect(0, ""), s.connect(1, ""));
     // Hold the message back until all shards know that the group has moved.
     send_alone(&mut s, remote, publish("foo", 0));
-    let mut batch = Vec::new();
+    let mut batch = Batch::default();
     assert!(s.test_shard(1).sockets.take(0, Lane::Data, &mut batch));
     s.break_connection(gone);
     s.send(reader, "SUB foo q 2\r\n");

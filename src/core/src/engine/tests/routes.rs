@@ -5,6 +5,7 @@ mod full_lanes;
 mod permissions;
 mod rechoice;
 mod reload;
+mod shared_messages;
 mod transcripts;
 
 use std::net::{IpAddr, Ipv4Addr};

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use crate::auth::{Credentials, Login, Nonce, Refusal};
 use crate::client::CloseReason;
-use crate::engine::{Edge, EngineConfig, Lane, Lanes, LogLine, Ready, Received, Sent};
+use crate::engine::{Batch, Edge, EngineConfig, Lane, Lanes, LogLine, Ready, Received, Sent};
 use crate::interest::ConnKey;
 use crate::route::Dial;
 
@@ -193,7 +193,7 @@ impl MockSockets {
 #[derive(Debug)]
 pub(super) struct Mesh {
     /// Visible batches, indexed by sending shard, receiving shard and [`Lane::index`].
-    queues: Vec<Vec<[VecDeque<Vec<u8>>; 2]>>,
+    queues: Vec<Vec<[VecDeque<Batch>; 2]>>,
     capacity: usize,
     /// Total number of batches that were sent and received.
     transfers: u64,
@@ -206,7 +206,7 @@ pub(super) struct LaneEnds {
     mesh: Rc<RefCell<Mesh>>,
     /// Sent batches that other shards cannot see yet. Each entry also contains the receiving shard
     /// and [`Lane::index`].
-    staged: Vec<(usize, usize, Vec<u8>)>,
+    staged: Vec<(usize, usize, Batch)>,
 }
 
 impl LaneEnds {
@@ -256,7 +256,7 @@ impl Lanes for MockSockets {
         mesh.capacity - mesh.queues[ends.own][place.0][place.1].len() - staged.count()
     }
 
-    fn push(&mut self, to: u16, lane: Lane, batch: &mut Vec<u8>) {
+    fn push(&mut self, to: u16, lane: Lane, batch: &mut Batch) {
         assert!(self.room(to, lane) > 0, "a batch for a full lane");
         let ends = self.ends.as_mut().expect("a lane");
         let entry = std::mem::take(batch);
@@ -281,10 +281,10 @@ impl Lanes for MockSockets {
     fn any_batch(&self, from: u16, mut test: impl FnMut(&[u8]) -> bool) -> bool {
         let ends = self.ends.as_ref().expect("a lane");
         let queue = &ends.mesh.borrow().queues[usize::from(from)][ends.own][Lane::Data.index()];
-        queue.iter().any(|batch| test(batch))
+        queue.iter().any(|batch| test(&batch.bytes))
     }
 
-    fn take(&mut self, from: u16, lane: Lane, batch: &mut Vec<u8>) -> bool {
+    fn take(&mut self, from: u16, lane: Lane, batch: &mut Batch) -> bool {
         assert!(batch.is_empty(), "a buffer that is not empty");
         let ends = self.ends.as_ref().expect("a lane");
         let mut mesh = ends.mesh.borrow_mut();

@@ -443,7 +443,7 @@ fn large_message_is_not_copied_for_a_wait_or_a_long_delivery() {
     while w.turn() == Next::Again {
         let input = &w.connection(publisher).input;
         let job = w.engine.long_fanouts.jobs.front();
-        let held = job.map_or(input, |job| &job.ops);
+        let held = job.map_or(&input[..], |job| &job.ops);
         addresses.extend((held.len() > LEN).then(|| (job.is_some(), held.as_ptr())));
     }
     addresses.dedup();

@@ -2,7 +2,7 @@
 
 use super::{CLUSTER_SHARD, server};
 use crate::engine::tests::tickets::{publish, send_alone, subscriber};
-use crate::engine::{Lane, Lanes};
+use crate::engine::{Batch, Lane, Lanes};
 
 #[test]
 fn removal_requests_room_and_a_new_subscription_waits() {
@@ -10,7 +10,7 @@ fn removal_requests_room_and_a_new_subscription_waits() {
     let (gone, client) = (subscriber(&mut s, 0, "foo"), s.connect(0, ""));
     let lanes = &mut s.test_shard(0).sockets;
     while lanes.room(CLUSTER_SHARD as u16, Lane::Data) > 0 {
-        lanes.push(CLUSTER_SHARD as u16, Lane::Data, &mut Vec::new());
+        lanes.push(CLUSTER_SHARD as u16, Lane::Data, &mut Batch::default());
     }
     lanes.publish();
     s.break_connection(gone);
