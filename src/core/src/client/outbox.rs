@@ -37,6 +37,9 @@ const LARGE_CHUNK_BYTES: usize = 64 * 1024;
 pub const BACKLOG_CHUNK_BYTES: usize = 256 * 1024;
 /// Maximum size in bytes of the buffer of a large message that is kept for the next one.
 pub const MESSAGE_BUFFER_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Maximum number of shared messages whose buffers a shard reuses after other shards had them. A
+/// lane holds about as many.
+const AWAITED_MESSAGES_MAX: usize = 8;
 /// Number of full output buffers at which a connection switches to buffers of
 /// [`BACKLOG_CHUNK_BYTES`].
 const BACKLOG_CHUNKS_MIN: usize = 4;
@@ -114,6 +117,8 @@ pub struct ChunkPool {
     backlog: SizeClass,
     /// Buffers of shared messages that all receivers have got. Their sizes vary.
     messages: SizeClass,
+    /// Messages from this shard that other shards may still share. See [`Self::await_shared`].
+    awaited: Vec<Bytes>,
     /// Total size in bytes of the buffers currently in use by connections.
     lent_bytes: usize,
     /// Discarded buffers, which are freed gradually over several event loop iterations.
@@ -131,7 +136,8 @@ impl Default for ChunkPool {
             small: SizeClass::new(1024),
             large: SizeClass::new(128),
             backlog: SizeClass::new(16),
-            messages: SizeClass::new(2),
+            messages: SizeClass::new(4),
+            awaited: Vec::new(),
             lent_bytes: 0,
             retired: Vec::new(),
             freed: 0,
@@ -207,8 +213,27 @@ impl ChunkPool {
         }
     }
 
+    /// Like [`release_shared`](Self::release_shared), for a message that other shards have got. The
+    /// reference is kept until the next [`trim`](Self::trim) if possible, so that the buffer
+    /// returns to this shard. Its publisher would otherwise need new memory for each message.
+    pub fn await_shared(&mut self, message: Bytes) {
+        let bytes: usize = self.awaited.iter().map(Bytes::len).sum();
+        if self.awaited.len() < AWAITED_MESSAGES_MAX
+            && message.len() <= MESSAGE_BUFFER_BYTES_MAX
+            && bytes <= MESSAGE_BUFFER_BYTES_MAX * 2
+        {
+            self.awaited.push(message);
+        } else {
+            self.release_shared(message);
+        }
+    }
+
     /// Returns the buffer of an earlier shared message, if one was kept. It may not be empty.
     pub fn take_message_buffer(&mut self) -> Option<Vec<u8>> {
+        if let Some(at) = self.awaited.iter().position(Bytes::is_unique) {
+            let message = self.awaited.swap_remove(at);
+            self.release_shared(message);
+        }
         self.messages.take()
     }
 
@@ -236,6 +261,9 @@ impl ChunkPool {
     ///
     /// Call this periodically to release memory after a traffic burst.
     pub fn trim(&mut self) -> bool {
+        while let Some(message) = self.awaited.pop() {
+            self.release_shared(message);
+        }
         for size_class in [
             &mut self.small,
             &mut self.large,
@@ -252,7 +280,7 @@ impl ChunkPool {
     /// Returns whether there are spare chunks that [`Self::trim`] can discard.
     pub fn has_spares(&self) -> bool {
         let size_classes = [&self.small, &self.large, &self.backlog, &self.messages];
-        size_classes.iter().any(|class| !class.chunks.is_empty())
+        !self.awaited.is_empty() || size_classes.iter().any(|class| !class.chunks.is_empty())
     }
 
     /// Returns `true` and resets the count once at least `bytes` bytes have been freed. Only

@@ -6,6 +6,7 @@ use super::amounts::{OPERATION_BYTE_WORK, STORED_BYTES_PER_WORK};
 use super::connection::{LoginGate, Pause};
 use super::deliver::Input;
 use super::flow::{Flow, Wait};
+use super::input_buffers::PARTIAL_INPUT_COPIED_BYTES_MAX;
 use super::login::Admission;
 use super::shared_message::is_large;
 use super::{Edge, Engine, Mutant};
@@ -128,7 +129,13 @@ impl Engine {
         let len = input.len() - rest.at;
         if len > 0 && !self.input.claim_buffer(len) {
             self.budget.charge(len / STORED_BYTES_PER_WORK);
-            self.input.hold(&mut connection.input, &input[rest.at..]);
+            if len > PARTIAL_INPUT_COPIED_BYTES_MAX && rest.needed > len {
+                // The rest of this large operation will be appended.
+                self.input.refill_spare(&mut self.pool, rest.needed);
+                connection.input = self.input.hold_parts([&input[rest.at..], &[]]);
+            } else {
+                self.input.hold(&mut connection.input, &input[rest.at..]);
+            }
         }
     }
 

@@ -21,6 +21,9 @@ const RECEIVE_BUFFER_BYTES: usize = PARTIAL_INPUT_COPIED_BYTES_MAX + READ_BYTES_
 /// Fraction (`1 / n`) of the spare buffer that a partially received operation must fill before it
 /// may take the buffer. This stops clients from hoarding buffers just by announcing large messages.
 const SPARE_LARGE_INPUT_SHARE: usize = 16;
+/// Maximum number of received bytes that are moved to the spare buffer. With more, the buffer of
+/// the connection grows instead.
+const MOVED_INPUT_BYTES_MAX: usize = 256 * 1024;
 /// Maximum size of the buffer that is kept for the next incomplete operation, in bytes. It is
 /// small, because the buffer may end up in an idle connection.
 const SPARE_SMALL_INPUT_BYTES_MAX: usize = 1024;
@@ -193,16 +196,23 @@ impl InputBuffers {
 
     /// Returns a copy of `parts` as one buffer. Uses the spare buffer for large operations if its
     /// size is suitable, because a new one causes page faults.
-    pub(super) fn hold_parts(&mut self, parts: [&[u8]; 2]) -> HeldOps {
-        let (len, spare) = (parts[0].len() + parts[1].len(), self.spare_large.capacity());
-        let mut buffer = if (spare / SPARE_LARGE_INPUT_SHARE..=spare).contains(&len) {
+    pub(super) fn hold_parts(&mut self, parts: [&[u8]; 2]) -> HeldInput {
+        let len = parts[0].len() + parts[1].len();
+        let mut buffer = if self.suits_spare(len) {
             mem::take(&mut self.spare_large)
         } else {
             Vec::with_capacity(len)
         };
         buffer.extend_from_slice(parts[0]);
         buffer.extend_from_slice(parts[1]);
-        HeldOps::Copied(self.hold_buffer(buffer))
+        self.hold_buffer(buffer)
+    }
+
+    /// Returns whether `len` bytes fit into the spare buffer for large operations, and fill enough
+    /// of it.
+    fn suits_spare(&self, len: usize) -> bool {
+        let spare = self.spare_large.capacity();
+        (spare / SPARE_LARGE_INPUT_SHARE..=spare).contains(&len)
     }
 
     /// Counts the shared operation `op` as unhandled input.
@@ -213,7 +223,8 @@ impl InputBuffers {
     }
 
     /// Drops the operations of a finished delivery, and keeps their memory for reuse.
-    pub(super) fn release_ops(&mut self, ops: HeldOps, pool: &mut ChunkPool) {
+    /// `has_crossed` tells whether other shards have got the message.
+    pub(super) fn release_ops(&mut self, ops: HeldOps, has_crossed: bool, pool: &mut ChunkPool) {
         match ops {
             HeldOps::Copied(mut input) => {
                 let buffer = self.take(&mut input);
@@ -222,7 +233,11 @@ impl InputBuffers {
             HeldOps::Shared(op) => {
                 self.held_bytes -= op.len();
                 self.held_count -= 1;
-                pool.release_shared(op);
+                if has_crossed {
+                    pool.await_shared(op);
+                } else {
+                    pool.release_shared(op);
+                }
             }
         }
     }
@@ -320,8 +335,7 @@ impl InputBuffers {
         let mut input = self.take(held);
         let len = input.len() + received;
         if input.capacity() < len {
-            let spare = self.spare_large.capacity();
-            if spare >= needed.max(len) && len >= spare / SPARE_LARGE_INPUT_SHARE {
+            if self.suits_spare(len) && input.len() <= MOVED_INPUT_BYTES_MAX {
                 let mut spare = mem::take(&mut self.spare_large);
                 spare.extend_from_slice(&input);
                 input = spare;

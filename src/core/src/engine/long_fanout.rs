@@ -136,7 +136,7 @@ impl Engine {
         op: &[u8],
     ) -> (HeldOps, Option<SharedMessage>) {
         if !is_shared_in_steps(op.len(), &self.config.limits) {
-            return (self.input.hold_parts([op, &[]]), None);
+            return (HeldOps::Copied(self.input.hold_parts([op, &[]])), None);
         }
         let op = self.share_input(op);
         let shared = SharedMessage::new(publish, body_of(&op, publish.body.len()));
@@ -278,7 +278,7 @@ impl Engine {
             receiver_bytes: steps.receivers.set().bytes(),
             publisher: key,
             cid,
-            ops,
+            ops: HeldOps::Copied(ops),
             count,
             limits: *limits,
             is_received: false,
@@ -441,7 +441,8 @@ impl Engine {
         }
         // The operation is released last, because `steps` may refer to its buffer.
         self.end_delivery(job.steps);
-        self.input.release_ops(job.ops, &mut self.pool);
+        self.input
+            .release_ops(job.ops, job.is_received, &mut self.pool);
         self.close_slow_consumers(edge);
         // If the publisher is paused for another reason, the end of that pause resumes it.
         let is_resumed = |c: &Connection| is_publisher(c) && c.pause.is_none();

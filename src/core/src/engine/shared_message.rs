@@ -6,7 +6,8 @@
 //! consists of the headers, the payload and the final CR LF.
 //!
 //! The shard that drops the last reference reuses or frees the buffer, see
-//! [`ChunkPool::release_shared`](crate::client::ChunkPool::release_shared).
+//! [`ChunkPool::release_shared`](crate::client::ChunkPool::release_shared). For a few messages
+//! at a time, the shard of the publisher makes sure that it is that shard.
 
 use bytes::Bytes;
 

@@ -38,15 +38,14 @@ fn only_a_small_buffer_is_reused_for_an_incomplete_operation() {
 }
 
 #[test]
-fn spare_buffer_goes_to_an_operation_that_fits_and_fills_a_part_of_it() {
+fn spare_buffer_goes_to_an_operation_that_fills_a_part_of_it() {
     let mut buffers = InputBuffers::new(1);
     // The largest buffer within the limit is kept.
     for bytes in [500_000, 100_000, 16 << 20] {
         buffers.recycle_large(Vec::with_capacity(bytes));
     }
     assert!(capacity_for(&mut buffers, 100, 400_000) <= 200);
-    assert!(capacity_for(&mut buffers, 100_000, 900_000) <= 200_000);
-    assert_eq!(capacity_for(&mut buffers, 100_000, 400_000), 500_000);
+    assert_eq!(capacity_for(&mut buffers, 100_000, 900_000), 500_000);
     assert!(!buffers.has_spare());
 }
 

@@ -156,8 +156,13 @@ fn copies_for_one_connection_keep_pace_with_its_writes() {
 
 #[test]
 fn next_message_reuses_the_buffer() {
-    let mut s = Shards::new(1, 8);
-    let (reader, publisher) = (s.connect(0, ""), s.connect(0, ""));
+    assert_buffer_is_reused(0);
+    assert_buffer_is_reused(1);
+}
+
+fn assert_buffer_is_reused(reader_shard: usize) {
+    let mut s = Shards::new(2, 8);
+    let (reader, publisher) = (s.connect(reader_shard, ""), s.connect(0, ""));
     s.send(reader, "SUB a 1\r\n");
     let payload = payload(LEN);
     s.send(publisher, format!("PUB a {LEN}\r\n{payload}\r\n"));
@@ -188,7 +193,7 @@ fn shorter_message_does_not_keep_a_much_larger_buffer() {
         s.test_shard(0).send_in_pieces(publisher.1, op, 50_000);
         s.run_until_idle();
         assert!(read_all(&mut s, reader) == format!("MSG a 1 {len}\r\n{}\r\n", payload(len)));
-        let buffer = s.test_shard(1).engine.pool.take_message_buffer();
+        let buffer = s.test_shard(0).engine.pool.take_message_buffer();
         assert!(buffer.expect("a buffer").capacity() <= 2 * len);
     }
 }
