@@ -6,8 +6,8 @@
 //! consists of the headers, the payload and the final CR LF.
 //!
 //! The shard that drops the last reference reuses or frees the buffer, see
-//! [`ChunkPool::release_shared`](crate::client::ChunkPool::release_shared). For a few messages
-//! at a time, the shard of the publisher makes sure that it is that shard.
+//! [`ChunkPool::release_shared`](crate::client::ChunkPool::release_shared). The shard of the
+//! publisher keeps references to a few recent messages, so that their buffers return to it.
 
 use bytes::Bytes;
 
