@@ -27,8 +27,8 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   runtime > shard > run_loop > config, driver, handle, lanes > ring, wake >
-//!   error, memory, placement, probe, send_queue, service, spin, sync, time_slice, yielding
+//!   runtime > shard > run_loop > config, driver, handle, lanes > ring, time_slice, wake >
+//!   error, memory, placement, probe, send_queue, service, spin, sync, yielding
 //! ```
 //!
 //! - `runtime.rs`, `shard.rs` and `handle.rs`: starting and stopping the threads, and sending
@@ -111,3 +111,4 @@ pub use send_queue::unacknowledged_bytes;
 pub use service::{
     Io, LONG_TURN, LoopStats, Next, Ready, Service, ShardId, SocketWrite, TURN_LIMITS, Token,
 };
+pub use time_slice::shorten_time_slice;

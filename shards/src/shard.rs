@@ -19,8 +19,9 @@ use crossbeam_channel::{Receiver, Sender};
 use crate::driver::Driver;
 use crate::driver::epoll::EpollDriver;
 use crate::driver::executor::Executor;
+use crate::placement;
 use crate::run_loop::{Inbox, run_loop};
-use crate::{DriverKind, Lanes, Service, ShardFailure, ShardId, placement, time_slice};
+use crate::{DriverKind, Lanes, Service, ShardFailure, ShardId};
 
 /// Progress report from a shard to the thread that started it.
 #[derive(Debug)]
@@ -76,10 +77,6 @@ where
 
     fn build_and_run(self) -> Result<(), String> {
         let pin = self.cpu.map_or(Ok(()), placement::pin_this_thread);
-        if self.cpu.is_some() && pin.is_ok() {
-            // A refusal only costs latency beside other programs, which is not worth a warning.
-            let _ = time_slice::shorten_for_this_thread();
-        }
         let wake = Arc::clone(&self.inbox.wake);
         match self.kind {
             DriverKind::Uring => {

@@ -8,6 +8,8 @@
 use std::io;
 use std::time::Duration;
 
+use crate::placement;
+
 /// Shortest time slice that Linux accepts.
 const TIME_SLICE: Duration = Duration::from_micros(100);
 /// Size of the scheduling attributes in bytes, which the kernel uses as their version.
@@ -27,12 +29,17 @@ struct Attributes {
     period_nanos: u64,
 }
 
-/// Shortens the time slice of the calling thread. Does nothing if the operator has chosen another
-/// scheduling policy than the default one.
+/// Lets the calling thread interrupt other programs when it wakes up, if it is pinned to one CPU.
+/// Does nothing if the thread has another scheduling policy than the default one.
+///
+/// This calls `sched_getattr` and `sched_setattr`. Some seccomp filters end the process for these.
 ///
 /// # Errors
 /// Returns the system call error, for example if a sandbox refuses it.
-pub(crate) fn shorten_for_this_thread() -> io::Result<()> {
+pub fn shorten_time_slice() -> io::Result<()> {
+    if placement::allowed_cpus().len() != 1 {
+        return Ok(());
+    }
     let attributes = read()?;
     if attributes.policy != libc::SCHED_OTHER as u32 {
         return Ok(());
@@ -74,10 +81,11 @@ fn check(result: libc::c_long) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// Shortens the time slice of a new thread with the given policy and the lowest priority.
-    /// Returns the attributes before and after.
+    /// Shortens the time slice of a new, pinned thread with the given policy and the lowest
+    /// priority. Returns the attributes before and after.
     fn shorten_with(policy: libc::c_int) -> (Attributes, Attributes) {
         let run = move || {
+            placement::pin_this_thread(placement::allowed_cpus()[0]).unwrap();
             let chosen = Attributes {
                 policy: policy as u32,
                 nice: 19,
@@ -85,7 +93,7 @@ mod tests {
             };
             write(&chosen).unwrap();
             let before = read().unwrap();
-            shorten_for_this_thread().unwrap();
+            shorten_time_slice().unwrap();
             (before, read().unwrap())
         };
         std::thread::spawn(run).join().unwrap()

@@ -9,6 +9,7 @@ use gnatsd_shards::Runtime;
 
 use crate::config::Options;
 use crate::listen::OpenCounts;
+use crate::scheduling;
 use crate::shard::clock::Clock;
 use crate::shard::control::Control;
 use crate::shard::logins::LoginService;
@@ -84,7 +85,12 @@ pub(super) fn start_shards(
     let (clock, counts) = (clock.clone(), Arc::clone(counts));
     let memory = Arc::new(ClientMemory::new(shards));
     let shares_cpu = counts_of_shards.clients > default_shards();
+    let shortens_time_slice = runtime_config.pin && scheduling::may_change();
     let start = gnatsd_shards::start(runtime_config, move |shard, lanes| {
+        if shortens_time_slice {
+            // A refusal only costs latency beside other programs, which is not worth a warning.
+            let _ = gnatsd_shards::shorten_time_slice();
+        }
         let setup = Setup {
             shard: shard.0,
             config: Arc::clone(&config.for_shard(cluster_shard == Some(shard.0)).engine),

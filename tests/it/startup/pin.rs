@@ -16,9 +16,9 @@ fn two_cpus() -> CpuSet {
     two
 }
 
-/// Starts a server restricted to [`two_cpus`] and returns the distinct sizes of its shard threads'
-/// CPU affinity masks. With io_uring, each shard has two threads.
-fn cpus_of_shards(driver: Driver, shards: usize, pin: &str) -> BTreeSet<u32> {
+/// Starts a server restricted to [`two_cpus`] and returns the contents of the procfs file `name`
+/// for its shard threads. With io_uring, each shard has two threads.
+fn files_of_shards(driver: Driver, shards: usize, pin: &str, name: &str) -> Vec<String> {
     let builder = Server::with(driver).cores(shards).args(&["--pin", pin]);
     let start = || {
         // The server inherits the CPUs of this thread.
@@ -27,13 +27,19 @@ fn cpus_of_shards(driver: Driver, shards: usize, pin: &str) -> BTreeSet<u32> {
     };
     let server = thread::scope(|scope| scope.spawn(start).join()).expect("a running server");
     let threads = fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap();
-    let statuses = threads.filter_map(|thread| {
-        let path = thread.unwrap().path().join("status");
+    let files = threads.filter_map(|thread| {
+        let folder = thread.unwrap().path();
         // Threads other than shards may have ended.
-        fs::read_to_string(path).ok()
+        let read = |name| fs::read_to_string(folder.join(name)).ok();
+        read(name).filter(|_| read("comm").is_some_and(|comm| comm.starts_with("shard-")))
     });
-    statuses
-        .filter(|status| status.starts_with("Name:\tshard-"))
+    files.collect()
+}
+
+/// Returns the distinct sizes of the CPU affinity masks of a new server's shard threads.
+fn cpus_of_shards(driver: Driver, shards: usize, pin: &str) -> BTreeSet<u32> {
+    files_of_shards(driver, shards, pin, "status")
+        .iter()
         .map(|status| {
             let mut lines = status.lines();
             let mask = lines.find_map(|line| line.strip_prefix("Cpus_allowed:"));
@@ -43,11 +49,37 @@ fn cpus_of_shards(driver: Driver, shards: usize, pin: &str) -> BTreeSet<u32> {
         .collect()
 }
 
+/// Returns whether the procfs file `sched` of a thread shows a time slice of 0.1 ms.
+fn has_short_slice(sched: &str) -> bool {
+    let mut lines = sched.lines();
+    lines.any(|line| line.starts_with("se.slice") && line.ends_with(" 100000"))
+}
+
+/// Returns whether a server can shorten its time slices on this machine, and procfs shows it.
+fn supports_short_slices() -> bool {
+    let read = |path| fs::read_to_string(path).unwrap_or_default();
+    let release = read("/proc/sys/kernel/osrelease");
+    let version: Vec<u32> = release
+        .split('.')
+        .map_while(|part| part.parse().ok())
+        .collect();
+    version >= vec![6, 12]
+        && read("/proc/self/sched").contains("se.slice")
+        && read("/proc/self/status").contains("Seccomp:\t0")
+}
+
 both_drivers! {
     fn shards_are_pinned_on_request(driver) {
         let all = BTreeSet::from([two_cpus().count()]);
         assert_eq!(cpus_of_shards(driver, 1, "on"), BTreeSet::from([1]));
         assert_eq!(cpus_of_shards(driver, 2, "off"), all);
+    }
+
+    fn only_pinned_shards_have_short_time_slices(driver) {
+        for (pin, expected) in [("on", supports_short_slices()), ("off", false)] {
+            let files = files_of_shards(driver, 1, pin, "sched");
+            assert_eq!(files.iter().any(|sched| has_short_slice(sched)), expected, "--pin {pin}");
+        }
     }
 
     /// Shards must not be pinned automatically if they leave CPUs unused, since other servers on
