@@ -35,11 +35,12 @@ const LARGE_CHUNK_BYTES: usize = 64 * 1024;
 /// The allocator should return freed blocks of this size to the OS. With smaller blocks, a few
 /// still in use could pin the whole heap.
 pub const BACKLOG_CHUNK_BYTES: usize = 256 * 1024;
-/// Maximum size in bytes of the buffer of a large message that is kept for the next one.
+/// Maximum size in bytes of a buffer that is reused for large messages. A larger one is freed.
 pub const MESSAGE_BUFFER_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Maximum number of shared messages whose buffers a shard reuses after other shards had them. A
-/// lane holds about as many.
-const AWAITED_MESSAGES_MAX: usize = 8;
+/// Maximum number of large messages for other shards whose buffers the publishing shard waits for.
+const CROSSED_MESSAGES_MAX: usize = 8;
+/// Total size in bytes above which the publishing shard waits for no further such buffers.
+const CROSSED_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Number of full output buffers at which a connection switches to buffers of
 /// [`BACKLOG_CHUNK_BYTES`].
 const BACKLOG_CHUNKS_MIN: usize = 4;
@@ -115,10 +116,11 @@ pub struct ChunkPool {
     small: SizeClass,
     large: SizeClass,
     backlog: SizeClass,
-    /// Buffers of shared messages that all receivers have got. Their sizes vary.
+    /// Spare buffers of various sizes for receiving large messages.
     messages: SizeClass,
-    /// Messages from this shard that other shards may still share. See [`Self::await_shared`].
-    awaited: Vec<Bytes>,
+    /// References to large messages that this shard has sent to others. Their buffers are reused
+    /// when all other references are gone.
+    crossed: Vec<Bytes>,
     /// Total size in bytes of the buffers currently in use by connections.
     lent_bytes: usize,
     /// Discarded buffers, which are freed gradually over several event loop iterations.
@@ -137,7 +139,7 @@ impl Default for ChunkPool {
             large: SizeClass::new(128),
             backlog: SizeClass::new(16),
             messages: SizeClass::new(4),
-            awaited: Vec::new(),
+            crossed: Vec::new(),
             lent_bytes: 0,
             retired: Vec::new(),
             freed: 0,
@@ -199,10 +201,11 @@ impl ChunkPool {
         if bytes.len() < LARGE_CHUNK_BYTES || !bytes.is_unique() {
             return;
         }
-        // The conversion moves the content to the start of the buffer. With a length of 0, it would
-        // lose the buffer.
+        // `Vec::from` moves the content to the start of the buffer, so little content must be left.
+        // `truncate(0)` could free the buffer.
         bytes.truncate(1);
-        let buffer = Vec::from(bytes);
+        let mut buffer = Vec::from(bytes);
+        buffer.clear();
         let messages = &mut self.messages;
         if buffer.capacity() <= MESSAGE_BUFFER_BYTES_MAX
             && messages.chunks.len() < messages.chunks_max
@@ -213,25 +216,26 @@ impl ChunkPool {
         }
     }
 
-    /// Like [`release_shared`](Self::release_shared), for a message that other shards have got. The
-    /// reference is kept until the next [`trim`](Self::trim) if possible, so that the buffer
-    /// returns to this shard. Its publisher would otherwise need new memory for each message.
-    pub fn await_shared(&mut self, message: Bytes) {
-        let bytes: usize = self.awaited.iter().map(Bytes::len).sum();
-        if self.awaited.len() < AWAITED_MESSAGES_MAX
+    /// Drops the publisher's reference to a shared message. If other shards have got the message
+    /// (`has_crossed`), the pool may keep the reference until the next [`trim`](Self::trim).
+    ///
+    /// The last reference is then on this shard, which reuses the buffer for the next message.
+    pub fn release_published(&mut self, message: Bytes, has_crossed: bool) {
+        if has_crossed
             && message.len() <= MESSAGE_BUFFER_BYTES_MAX
-            && bytes <= MESSAGE_BUFFER_BYTES_MAX * 2
+            && self.crossed.len() < CROSSED_MESSAGES_MAX
+            && self.crossed.iter().map(Bytes::len).sum::<usize>() <= CROSSED_BYTES_MAX
         {
-            self.awaited.push(message);
+            self.crossed.push(message);
         } else {
             self.release_shared(message);
         }
     }
 
-    /// Returns the buffer of an earlier shared message, if one was kept. It may not be empty.
+    /// Returns an empty buffer for receiving a large message, or `None` if the pool has none.
     pub fn take_message_buffer(&mut self) -> Option<Vec<u8>> {
-        if let Some(at) = self.awaited.iter().position(Bytes::is_unique) {
-            let message = self.awaited.swap_remove(at);
+        if let Some(at) = self.crossed.iter().position(Bytes::is_unique) {
+            let message = self.crossed.swap_remove(at);
             self.release_shared(message);
         }
         self.messages.take()
@@ -261,7 +265,7 @@ impl ChunkPool {
     ///
     /// Call this periodically to release memory after a traffic burst.
     pub fn trim(&mut self) -> bool {
-        while let Some(message) = self.awaited.pop() {
+        while let Some(message) = self.crossed.pop() {
             self.release_shared(message);
         }
         for size_class in [
@@ -280,7 +284,7 @@ impl ChunkPool {
     /// Returns whether there are spare chunks that [`Self::trim`] can discard.
     pub fn has_spares(&self) -> bool {
         let size_classes = [&self.small, &self.large, &self.backlog, &self.messages];
-        !self.awaited.is_empty() || size_classes.iter().any(|class| !class.chunks.is_empty())
+        !self.crossed.is_empty() || size_classes.iter().any(|class| !class.chunks.is_empty())
     }
 
     /// Returns `true` and resets the count once at least `bytes` bytes have been freed. Only
@@ -365,10 +369,10 @@ impl Outbox {
         }
     }
 
-    /// Appends `body` without its first `skipped` bytes, and without copying it.
+    /// Appends a reference to `body`, leaving out its first `skipped` bytes.
     ///
-    /// Less than half of a body is copied nevertheless. It would keep far more memory in use than
-    /// is counted for it.
+    /// If more than half of the body is skipped, the rest is copied instead. A reference would keep
+    /// the whole buffer allocated, although only the rest counts as pending data.
     pub fn push_shared(&mut self, pool: &mut ChunkPool, body: &Bytes, skipped: usize) {
         if skipped > body.len() / 2 {
             return self.push(pool, &body[skipped..], &[]);

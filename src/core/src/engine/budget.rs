@@ -146,7 +146,8 @@ impl Budget {
         self.turn
     }
 
-    /// Returns the number of the turn by which the write budgets suffice for `bytes` bytes.
+    /// Returns the number of the turn in which writing `bytes` bytes to sockets should end, if each
+    /// turn has the current write budget.
     pub(super) fn turn_after_writing(&self, bytes: usize) -> u64 {
         self.turn + (bytes / (self.planned * WRITES_PER_WORK)) as u64
     }

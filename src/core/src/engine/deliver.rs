@@ -1,9 +1,9 @@
 //! Delivers published messages and handles the consequences, such as expired subscriptions and slow
 //! consumers. These are steps 4 (match) and 5 (split) of the PUB path.
 //!
-//! No code in this module allocates memory for each message. The match result is cached together
-//! with the start of each receiver's protocol line. A delivery copies this prefix and the part of
-//! the message after the subject.
+//! Only a [large message](super::shared_message) allocates memory in this module. The match result
+//! is cached together with the start of each receiver's protocol line. A delivery copies this
+//! prefix and the part of the message after the subject.
 
 use super::amounts::{PERMIT_WORK, QUOTED_BYTE_WORK, TRACE_WORK, early_flush_bytes};
 #[cfg(doc)]
@@ -13,6 +13,7 @@ use super::fanout::{Fanout, Outgoing};
 use super::flow::Flow;
 use super::log::Level;
 use super::runs::LastPublish;
+use super::shared_message::{SharedMessage, body_of};
 use super::{Edge, Engine};
 use crate::bytes::bytes_equal;
 use crate::client::CloseReason;
@@ -215,6 +216,45 @@ impl Engine {
         run.lagging_subscriber = tally.lagging_subscriber;
         self.count(&tally);
         run
+    }
+
+    /// Delivers a large message to all receivers without copying its body, and handles the
+    /// consequences. `op` holds the complete publish operation.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn deliver_shared(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        found: MatchRef,
+        publish: &Publish<'_>,
+        op: &[u8],
+    ) -> Flow {
+        let op = self.share_input(op);
+        let shared = SharedMessage::new(publish, body_of(&op, publish.body.len()));
+        let source = self.source(key, publish);
+        let publisher = self.connections.find(key);
+        let wants_no_responders = publisher.is_some_and(|p| p.client.no_responders);
+        let status_subject = publish.reply.filter(|_| wants_no_responders);
+        let mut fanout = self.fanout(found, key, source.no_echo_to);
+        fanout.wants_no_responders = status_subject.is_some();
+        fanout.permits_reply = source.permits_reply;
+        fanout.send(&mut Outgoing::Shared(&shared));
+        let tally = fanout.tally;
+        self.count(&tally);
+        self.count_received(key, 1, publish.body.len() as u64);
+        self.charge_interest();
+        drop(shared);
+        self.pool.release_published(op, tally.crossed > 0);
+        if !self.crossing.full.is_empty() {
+            self.publish(edge);
+        }
+        let delivered = Delivered {
+            lagging_subscriber: tally.lagging_subscriber,
+            unanswered: status_subject.filter(|_| tally.sent() == 0),
+            ..Delivered::first_of(publish)
+        };
+        self.follow_up(edge, key, publish, &delivered)
     }
 
     /// Handles the consequences of a delivery, such as expired subscriptions, slow consumers,

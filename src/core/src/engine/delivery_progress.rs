@@ -46,8 +46,8 @@ pub(super) struct DeliverySteps {
     /// first use.
     pub(super) plain_tail: Vec<u8>,
     pub(super) is_plain_written: bool,
-    /// The message, if it is large enough that its receivers share the body. The two re-encoded
-    /// forms are then not used.
+    /// The message, if it is large enough that its receivers share the body. `hmsg_tail` and
+    /// `plain_tail` are then not used.
     pub(super) shared: Option<SharedMessage>,
     /// Number of the turn until which the delivery waits for writes to sockets. See
     /// [`Engine::waits_for_writes`](super::Engine::waits_for_writes).

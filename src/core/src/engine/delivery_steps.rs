@@ -65,7 +65,7 @@ impl Engine {
     /// Starts an incremental delivery to the subscribers in `found`.
     ///
     /// The message goes to one member of each queue group in `groups` and, if `to_plain` is set, to
-    /// all non-queue subscribers. If `shared` is set, they get this form of it.
+    /// all non-queue subscribers. If `shared` is set, they get its body without a copy.
     pub(super) fn begin_delivery(
         &mut self,
         found: MatchRef,
@@ -114,7 +114,8 @@ impl Engine {
         self.interest.release(steps.receivers);
     }
 
-    /// Returns whether a delivery should leave this turn to the writes of its last step.
+    /// Returns whether a multi-turn delivery must skip this turn, because the large message of its
+    /// last step may not have been written to the sockets yet.
     ///
     /// Sharing a body takes no time, but writing it can take several turns. Without the wait, many
     /// copies for one connection would pile up although the client reads fast enough.

@@ -21,16 +21,17 @@ const RECEIVE_BUFFER_BYTES: usize = PARTIAL_INPUT_COPIED_BYTES_MAX + READ_BYTES_
 /// Fraction (`1 / n`) of the spare buffer that a partially received operation must fill before it
 /// may take the buffer. This stops clients from hoarding buffers just by announcing large messages.
 const SPARE_LARGE_INPUT_SHARE: usize = 16;
-/// Maximum number of received bytes that are moved to the spare buffer. With more, the buffer of
-/// the connection grows instead.
+/// Maximum size in bytes of a partly received operation that is copied into a reused buffer when
+/// its own buffer is full. The buffer of a longer one is enlarged instead.
 const MOVED_INPUT_BYTES_MAX: usize = 256 * 1024;
 /// Maximum size of the buffer that is kept for the next incomplete operation, in bytes. It is
 /// small, because the buffer may end up in an idle connection.
 const SPARE_SMALL_INPUT_BYTES_MAX: usize = 1024;
-/// Maximum size of a buffer as a multiple of an operation that receivers share in it. Only the
-/// operation counts towards the memory limits of the receivers.
+/// Maximum ratio of a buffer's capacity to the length of a message that is shared in it. The unused
+/// capacity stays allocated, but does not count towards the memory limits of the receivers.
 const SHARED_BUFFER_MULTIPLE_MAX: usize = 2;
-/// Size in bytes from which input is never copied in order to be shared. Its buffer is shrunk.
+/// Size in bytes from which copying a message takes too long. If such a message is in a buffer that
+/// is too large to be shared, the buffer is shrunk.
 const SLOW_COPY_BYTES_MIN: usize = 512 * 1024;
 /// Limit on a shard's total buffered input, in bytes. Above it, the shard switches to small reads.
 ///
@@ -66,6 +67,7 @@ impl Deref for HeldInput {
 /// Operations that are kept for a multi-turn delivery. They count as unhandled input.
 #[derive(Debug)]
 pub(super) enum HeldOps {
+    /// Copy of one or more operations.
     Copied(HeldInput),
     /// Single operation whose body the receivers share.
     Shared(Bytes),
@@ -233,17 +235,13 @@ impl InputBuffers {
             HeldOps::Shared(op) => {
                 self.held_bytes -= op.len();
                 self.held_count -= 1;
-                if has_crossed {
-                    pool.await_shared(op);
-                } else {
-                    pool.release_shared(op);
-                }
+                pool.release_published(op, has_crossed);
             }
         }
     }
 
-    /// Allows [`share`](Self::share) for the operations in `input`, until
-    /// [`end_sharing`](Self::end_sharing) is called with the result.
+    /// Makes `input` reference-counted without copying it, so that [`share`](Self::share) can
+    /// return parts of it. Pass the result to [`end_sharing`](Self::end_sharing) afterwards.
     pub(super) fn begin_sharing(&mut self, mut input: Vec<u8>) -> Bytes {
         let is_oversized = input.capacity() > SHARED_BUFFER_MULTIPLE_MAX * input.len();
         if is_oversized && input.len() >= SLOW_COPY_BYTES_MIN {
@@ -261,14 +259,15 @@ impl InputBuffers {
         input.is_unique().then(|| input.into())
     }
 
-    /// Returns whether [`share`](Self::share) succeeds for `op`.
+    /// Returns whether `op` is in the input that was passed to
+    /// [`begin_sharing`](Self::begin_sharing), and fills enough of its buffer to be shared.
     pub(super) fn can_share(&self, op: &[u8]) -> bool {
         self.shareable.as_ptr_range().contains(&op.as_ptr())
             && self.shareable_capacity <= SHARED_BUFFER_MULTIPLE_MAX * op.len()
     }
 
-    /// Returns a counted reference to `op`. Returns `None` unless `op` is a large part of the input
-    /// that was passed to [`begin_sharing`](Self::begin_sharing).
+    /// Returns a counted reference to `op`. Returns `None` if `op` must be copied instead, see
+    /// [`can_share`](Self::can_share).
     pub(super) fn share(&self, op: &[u8]) -> Option<Bytes> {
         self.can_share(op).then(|| self.shareable.slice_ref(op))
     }
@@ -365,8 +364,8 @@ impl InputBuffers {
         self.was_large_used = true;
     }
 
-    /// Takes the buffer of an earlier shared message from `pool`, unless the spare buffer already
-    /// has room for `needed` bytes.
+    /// Prepares for receiving a large operation of `needed` bytes. If the reusable buffer for large
+    /// operations is missing or too small, tries to replace it with a larger one from `pool`.
     pub(super) fn refill_spare(&mut self, pool: &mut ChunkPool, needed: usize) {
         if self.spare_large.capacity() < needed
             && let Some(buffer) = pool.take_message_buffer()

@@ -39,8 +39,7 @@ pub struct Limits {
     /// One unit is the cost of delivering one byte, about 1 ns. A turn can exceed the budget,
     /// because some of its phases have their own allowance.
     pub turn_work: usize,
-    /// Size in bytes from which the receivers of a message share it instead of getting copies. By
-    /// default, a smaller message fits into the reused buffer of a batch.
+    /// Size in bytes from which the receivers of a message may share it instead of getting copies.
     pub large_message_bytes: usize,
 }
 

@@ -6,9 +6,6 @@
 //! [`LongFanout`], which continues in the following turns while other connections are served. The
 //! module [`delivery_steps`](super::delivery_steps) has the single steps.
 //!
-//! A large message takes this path even if it has few receivers, because they
-//! [share its body](super::shared_message).
-//!
 //! - **Order.** The publisher is paused until the end, so that its messages arrive in order and no
 //!   response confirms the message too early. No order is promised between different publishers.
 //! - **Other shards.** They get the message before the first step, because the lanes have room at
@@ -31,7 +28,7 @@ use super::long_fanout_queue::LongFanout;
 use super::message_parts::needs_parts;
 use super::records::Origin;
 use super::runs::{LONG_RUN_RECEIVERS_MIN, LastPublish};
-use super::shared_message::{SharedMessage, body_of, is_large, is_shared_in_steps};
+use super::shared_message::{SharedMessage, body_of, is_shared_in_steps};
 use super::{Edge, Engine, Mutant};
 use crate::interest::{ConnKey, MatchRef, Target};
 use crate::meter::Meter;
@@ -42,14 +39,9 @@ use crate::proto::{Op, ParseLimits, Parsed, Publish, Run, encode, parse};
 const FANOUT_BUDGET_DIVISOR: usize = 4;
 
 impl Engine {
-    /// Returns whether the publish operation `op` needs a [`LongFanout`], because it is shared or
-    /// would far exceed the turn's remaining work budget.
+    /// Returns whether delivering a message would far exceed the turn's remaining work budget.
     #[inline]
-    pub(super) fn is_long_fanout(&mut self, found: MatchRef, op: &[u8]) -> bool {
-        let op_len = op.len();
-        if is_large(op_len, &self.config.limits) && self.is_worth_sharing(found, op) {
-            return true;
-        }
+    pub(super) fn is_long_fanout(&mut self, found: MatchRef, op_len: usize) -> bool {
         let work_left = self.budget.total().saturating_sub(self.budget.spent());
         let (set, _) = self.interest.matched(found);
         let receivers = (set.plain.len(), set.groups.len());
@@ -64,9 +56,9 @@ impl Engine {
     /// be in use.
     #[cold]
     #[inline(never)]
-    pub(super) fn needs_delivery_room(&mut self, found: MatchRef, op: &[u8]) -> bool {
+    pub(super) fn needs_delivery_room(&mut self, found: MatchRef, op_len: usize) -> bool {
         if self.long_fanouts.is_full() {
-            self.is_long_fanout(found, op)
+            self.is_long_fanout(found, op_len)
         } else {
             needs_parts(self.interest.matched(found).0, &self.config.limits)
         }
@@ -128,8 +120,8 @@ impl Engine {
         (0, self.pause_for_delivery(key))
     }
 
-    /// Keeps the operation `op` for its delivery. Also returns its shared form, if it is large
-    /// enough for that.
+    /// Stores the publish operation `op` for a multi-turn delivery. Also returns a
+    /// [`SharedMessage`] if the message is large enough for its receivers to share it.
     fn hold_publish(
         &mut self,
         publish: &Publish<'_>,
@@ -144,7 +136,7 @@ impl Engine {
     }
 
     /// Collects the publisher details needed to deliver a message.
-    fn source(&self, key: ConnKey, publish: &Publish<'_>) -> Source {
+    pub(super) fn source(&self, key: ConnKey, publish: &Publish<'_>) -> Source {
         let shard = self.shard;
         let publisher = self.connections.find(key);
         let has_echo = publisher.is_some_and(|p| p.client.echo);

@@ -9,6 +9,7 @@ use super::flow::{Flow, Wait};
 use super::log::Level;
 use super::records::Origin;
 use super::rights;
+use super::shared_message::is_large;
 use super::{Edge, Engine, Mutant};
 use crate::client::CloseReason;
 use crate::interest::{ConnKey, Inserted, MatchRef};
@@ -123,7 +124,7 @@ impl Engine {
             }
             return (0, wait);
         }
-        if self.long_fanouts.room() == 0 && self.needs_delivery_room(found, input.op) {
+        if self.long_fanouts.room() == 0 && self.needs_delivery_room(found, input.op.len()) {
             self.charge_interest();
             self.wait_for_other_deliveries(key);
             return (0, Flow::Wait(Wait::Deliveries));
@@ -151,7 +152,7 @@ impl Engine {
         {
             return result;
         }
-        let is_long = self.is_long_fanout(found, input.op);
+        let is_long = self.is_long_fanout(found, input.op.len());
         if is_special {
             self.handle_special_publish(key, publish, true, !is_long);
         }
@@ -173,6 +174,12 @@ impl Engine {
         input: Input<'_>,
         limits: &ParseLimits,
     ) -> (usize, Flow) {
+        if is_large(input.op.len(), &self.config.limits) {
+            let shards = self.interest.shards(found);
+            if self.is_worth_sharing(input.op, shards) {
+                return (0, self.deliver_shared(edge, key, found, publish, input.op));
+            }
+        }
         let delivered = self.deliver(edge, key, found, publish, input, limits);
         self.count_received(key, delivered.messages, delivered.body_bytes);
         self.charge_interest();

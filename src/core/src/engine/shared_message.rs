@@ -14,10 +14,10 @@ use bytes::Bytes;
 use super::records::Message;
 use super::tail::write_tail_line;
 use super::{Engine, Limits};
-use crate::interest::MatchRef;
 use crate::proto::Publish;
+use crate::shard_set::ShardSet;
 
-/// Returns whether an operation of `len` bytes is too large to be copied for each receiver.
+/// Returns whether an operation of `len` bytes is large enough that its receivers may share it.
 #[inline]
 pub(super) fn is_large(len: usize, limits: &Limits) -> bool {
     len >= limits.large_message_bytes
@@ -47,7 +47,7 @@ pub(super) struct SharedMessage {
 }
 
 impl SharedMessage {
-    /// Creates the shared form of `publish`. `body` must hold the same bytes as its body.
+    /// Creates the shared form of `publish`. `body` must hold its headers, its payload and CR LF.
     pub(super) fn new(publish: &Publish<'_>, body: Bytes) -> Self {
         debug_assert_eq!(body.len(), publish.body.len() + 2, "another body");
         let (mut line, mut plain_line) = (Vec::new(), Vec::new());
@@ -76,8 +76,8 @@ impl SharedMessage {
         &self.body
     }
 
-    /// Returns whether a receiver gets headers, its protocol line after the sid, and the number of
-    /// header and payload bytes that it gets.
+    /// Returns what a receiver gets: whether the message has headers, the protocol line after the
+    /// sid, and the number of header and payload bytes.
     pub(super) fn line_for(&self, accepts_headers: bool) -> (bool, &[u8], usize) {
         let body_len = self.body.len() - 2;
         if accepts_headers && self.headers_len > 0 {
@@ -89,14 +89,21 @@ impl SharedMessage {
 }
 
 impl Engine {
-    /// Returns whether the receivers in `found` share the large operation `op`.
+    /// Returns whether sharing the large operation `op` is faster than copying it. `shards` are the
+    /// other shards that may get it.
     ///
-    /// An operation that fills only a small part of its buffer would have to be copied first. This
-    /// is not worthwhile if all receivers are on this shard, because outboxes reuse their memory.
+    /// Copies go into reused memory, which shared buffers often are not. A single copy is therefore
+    /// faster up to twice the size of a large operation. Local receivers also get copies if `op`
+    /// fills only a small part of its buffer, because it would have to be copied to be shared.
     #[cold]
     #[inline(never)]
-    pub(super) fn is_worth_sharing(&mut self, found: MatchRef, op: &[u8]) -> bool {
-        self.input.can_share(op) || !self.interest.shards(found).is_empty()
+    pub(super) fn is_worth_sharing(&self, op: &[u8], shards: ShardSet) -> bool {
+        let is_twice_as_large = is_large(op.len() / 2, &self.config.limits);
+        match shards.iter().count() {
+            0 => is_twice_as_large && self.input.can_share(op),
+            1 => is_twice_as_large,
+            _ => true,
+        }
     }
 
     /// Returns a counted reference to the operation `op` in the input that is being handled. If

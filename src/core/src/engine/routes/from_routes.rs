@@ -122,8 +122,9 @@ impl Engine {
                 self.crossing.choose(shard, group.name_hash);
             }
         }
-        let shared_body = is_large(op.len(), &self.config.limits)
-            .then(|| body_of(&self.share_input(op), message.body.len()));
+        let is_shared =
+            is_large(op.len(), &self.config.limits) && self.is_worth_sharing(op, shards);
+        let shared_body = is_shared.then(|| body_of(&self.share_input(op), message.body.len()));
         let written;
         let tail = match (&shared_body, message.tail) {
             (None, Some(tail)) => tail,

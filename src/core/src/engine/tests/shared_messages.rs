@@ -74,6 +74,34 @@ fn receivers_on_all_shards_share_the_buffer_of_the_publisher() {
 }
 
 #[test]
+fn verbose_publisher_gets_its_ok_before_its_own_message() {
+    let mut s = Shards::new(1, 8);
+    let client = s.connect(0, "\"verbose\":true");
+    s.send(client, "SUB a 1\r\n");
+    s.received(client);
+    let tail = format!("{LEN}\r\n{}\r\n", payload(LEN));
+    s.send(client, format!("PUB a {tail}"));
+    assert!(s.received(client) == format!("+OK\r\nMSG a 1 {tail}"));
+}
+
+#[test]
+fn large_request_without_responders_gets_a_status() {
+    for has_responder_left in [false, true] {
+        let mut s = Shards::new(2, 8);
+        let client = s.connect(0, "\"headers\":true,\"no_responders\":true");
+        s.send(client, "SUB re 1\r\n");
+        let responder = has_responder_left.then(|| stuck_subscriber(&mut s, 1, "", "a 1"));
+        let request = format!("PUB a re {LEN}\r\n{}\r\n", payload(LEN));
+        s.test_shard(0).send(client.1, request);
+        if let Some(responder) = responder {
+            s.break_connection(responder);
+        }
+        s.run_until_idle();
+        assert_eq!(s.received(client).matches("NATS/1.0 503").count(), 1);
+    }
+}
+
+#[test]
 fn receiver_without_headers_shares_the_payload() {
     let (payload, size) = (payload(LEN), HEADERS.len() + LEN);
     let subject = "long".repeat(200);
@@ -99,7 +127,7 @@ fn small_payload_does_not_keep_large_headers_in_memory() {
     let publisher = s.connect(0, WITH_HEADERS);
     let (headers, size) = (payload(LEN), LEN + 2);
     s.send(publisher, format!("HPUB a {LEN} {size}\r\n{headers}hi\r\n"));
-    assert!(s.test_shard(0).engine.pool.take_message_buffer().is_some());
+    assert!(s.test_shard(0).engine.input.has_spare());
     assert_eq!(read_all(&mut s, reader), "MSG a 1 2\r\nhi\r\n");
 }
 
@@ -177,7 +205,7 @@ fn assert_buffer_is_reused(reader_shard: usize) {
 #[test]
 fn shorter_message_does_not_keep_a_much_larger_buffer() {
     const LARGER: usize = 2_000_000;
-    for len in [200_000, LEN] {
+    for len in [300_000, LEN] {
         let limits = Limits {
             payload_bytes_max: -1,
             ..Limits::default()
