@@ -78,6 +78,26 @@ impl Meter {
 #[cfg(feature = "mutants")]
 thread_local! {
     static STEPS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+    static CALLS_LEFT: std::cell::Cell<u64> = const { std::cell::Cell::new(u64::MAX) };
+}
+
+/// Message of the panic that [`limit_calls`] causes.
+#[cfg(feature = "mutants")]
+pub const ENDLESS_TURN: &str = "the turn does not return";
+
+/// Makes the current thread panic after `calls` more visits of data or look-ups of a connection.
+///
+/// The simulator cannot interrupt an engine, so it needs this limit to survive an endless loop.
+#[cfg(feature = "mutants")]
+pub fn limit_calls(calls: u64) {
+    CALLS_LEFT.set(calls);
+}
+
+/// Counts a call for `limit_calls`. A no-op in production builds.
+#[inline]
+pub(crate) fn count_call() {
+    #[cfg(feature = "mutants")]
+    CALLS_LEFT.set(CALLS_LEFT.get().checked_sub(1).expect(ENDLESS_TURN));
 }
 
 /// Returns and resets the current thread's step count.
@@ -92,6 +112,7 @@ pub fn take_steps() -> u64 {
 /// Adds to the simulator's step count. A no-op in production builds.
 #[inline]
 pub(crate) fn count_steps(steps: usize) {
+    count_call();
     #[cfg(feature = "mutants")]
     STEPS.set(STEPS.get() + steps as u64);
     #[cfg(not(feature = "mutants"))]

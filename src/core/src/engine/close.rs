@@ -206,7 +206,7 @@ impl Engine {
             return false;
         };
         if !connection.subs.is_empty() {
-            self.removals.push_closed(key);
+            self.removals.push_closed(key, connection.peer.cid);
         }
         edge.ended(key, reason);
         if self.is_cluster_shard() {

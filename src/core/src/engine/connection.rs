@@ -11,6 +11,7 @@ use super::queues::QueueMarks;
 use crate::auth::{Nonce, User};
 use crate::client::{Client, CloseReason, Outbox, PingTimer};
 use crate::interest::{ConnKey, ConnSubs, MatchHint};
+use crate::meter::count_call;
 use crate::permissions::PublishChecker;
 use crate::time::Time;
 
@@ -44,13 +45,18 @@ pub(crate) enum ConnectionState {
     Gone,
 }
 
-/// Kind of operation of a publisher that continues over multiple turns.
+/// Kind of work for a connection that continues over multiple turns. Several kinds can be in
+/// progress at once, and each is ended only by the code that started it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Job {
     /// A message is being matched or delivered.
     Delivery = 1,
     /// The subscription for a status 503 is being searched.
     Status = 2,
+    /// The client's credentials are being verified.
+    Login = 4,
+    /// The client's subscriptions are being rechecked after a permission change.
+    Review = 8,
 }
 
 /// Set of [`Job`]s, in one byte.
@@ -77,8 +83,10 @@ impl Jobs {
     }
 }
 
-/// Reason a connection's input is paused. A paused connection is neither read from nor closed as
+/// Receiver that a connection waits for. A paused connection is neither read from nor closed as
 /// stale.
+///
+/// One reason may replace the other, because the next operation checks both again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pause {
     /// The client is publishing to a lagging subscriber.
@@ -88,11 +96,6 @@ pub(crate) enum Pause {
     Throttled { until: Time, credit_bytes: u32 },
     /// The next operation is waiting for space in the queue to another shard.
     Room { since: Time },
-    /// The client's credentials are being verified.
-    Login,
-    /// The client's subscriptions are being rechecked after a permission change. `left` is the
-    /// number still to check.
-    Review { left: usize },
 }
 
 /// Publisher, on any shard, that is waiting for a lagging subscriber to catch up.
@@ -193,8 +196,8 @@ pub(crate) struct Connection {
     /// Whether the subject of the incomplete publish at the start of `input` has been checked.
     pub(crate) is_subject_checked: bool,
 
-    /// Operations of this publisher that continue over multiple turns. While there are any, input
-    /// is paused regardless of `pause`.
+    /// Work for this connection that continues over multiple turns. While there is any, input is
+    /// paused regardless of `pause`.
     pub(crate) jobs: Jobs,
     /// Whether the next operation must wait for in-flight messages from other shards. Waiting
     /// pauses input independently of `pause`.
@@ -384,11 +387,13 @@ impl Connections {
 
     #[inline]
     pub(crate) fn find(&self, key: ConnKey) -> Option<&Connection> {
+        count_call();
         self.slots.get(key.0 as usize)?.as_deref()
     }
 
     #[inline]
     pub(crate) fn find_mut(&mut self, key: ConnKey) -> Option<&mut Connection> {
+        count_call();
         self.slots.get_mut(key.0 as usize)?.as_deref_mut()
     }
 

@@ -9,18 +9,21 @@ use super::amounts::{PERMIT_WORK, QUOTED_BYTE_WORK, TRACE_WORK, early_flush_byte
 #[cfg(doc)]
 use super::connection::Connection;
 use super::connection::Job;
+use super::delivery_progress::Source;
 use super::fanout::{Fanout, Outgoing};
 use super::flow::Flow;
 use super::log::Level;
+use super::requests::RequestId;
+use super::rights::is_reserved_reply;
 use super::runs::LastPublish;
 use super::shared_message::{SharedMessage, body_of};
-use super::{Edge, Engine};
+use super::{Edge, Engine, Mutant};
 use crate::bytes::bytes_equal;
 use crate::client::CloseReason;
 use crate::interest::{ConnKey, MatchRef};
 use crate::meter::DELIVERY_WORK;
 use crate::permissions::ReplySubject;
-use crate::proto::{ParseLimits, Publish, parse_repeat};
+use crate::proto::{ParseLimits, Publish, parse_publish, parse_repeat};
 use crate::quote::Printable;
 
 /// Result of delivering one or more messages with the same subject.
@@ -37,6 +40,10 @@ pub(super) struct Delivered<'a> {
     lagging_subscriber: Option<ConnKey>,
     /// Reply subject of the last message, if its publisher must be sent a "no responders" status.
     unanswered: Option<&'a [u8]>,
+    /// Last publish operation if it is not the first one and needs follow-up work. Empty otherwise.
+    last_op: &'a [u8],
+    /// Id of the last message, if it has one.
+    request: Option<RequestId>,
     /// Size of the last message's headers and payload, in bytes.
     last_len: usize,
     /// Number of subsequent messages left unprocessed because they need a multi-turn delivery.
@@ -54,6 +61,8 @@ impl<'a> Delivered<'a> {
             is_plain: true,
             lagging_subscriber: None,
             unanswered: None,
+            last_op: &[],
+            request: None,
             last_len: publish.body.len(),
             long_run: 0,
         }
@@ -70,7 +79,7 @@ impl<'a> Delivered<'a> {
 }
 
 /// Consecutive messages from one publisher, along with the options for delivering them.
-struct Source<'a, 'b> {
+struct Series<'a, 'b> {
     /// First message to deliver.
     publish: &'b Publish<'a>,
     input: Input<'a>,
@@ -193,7 +202,7 @@ impl Engine {
         // must also be written before the messages that they explain.
         let may_write = !self.has_unsent_batches() && self.log.lines.is_empty();
         let mut fanout = self.fanout(found, key, no_echo_to);
-        let source = Source {
+        let series = Series {
             publish,
             input,
             limits,
@@ -201,7 +210,7 @@ impl Engine {
             checks_replies: has_limits && !fanout.is_local,
             work_max,
         };
-        fanout.prepare_request(&source, publish.reply);
+        fanout.prepare_request(&series, publish.reply);
         match (publish.headers, publish.tail) {
             (None, Some(tail)) => {
                 fanout.send(&mut Outgoing::Verbatim {
@@ -211,9 +220,9 @@ impl Engine {
             }
             _ => fanout.send_reencoded(publish),
         }
-        fanout.send_following(&source, may_write.then_some(edge), &mut run);
+        fanout.send_following(&series, may_write.then_some(edge), &mut run);
         let tally = fanout.tally;
-        run.lagging_subscriber = tally.lagging_subscriber;
+        (run.lagging_subscriber, run.request) = (tally.lagging_subscriber, tally.request);
         self.count(&tally);
         run
     }
@@ -251,6 +260,7 @@ impl Engine {
         }
         let delivered = Delivered {
             lagging_subscriber: tally.lagging_subscriber,
+            request: tally.request,
             unanswered: status_subject.filter(|_| tally.sent() == 0),
             ..Delivered::first_of(publish)
         };
@@ -268,9 +278,13 @@ impl Engine {
         run: &Delivered<'_>,
     ) -> Flow {
         if !self.deferred.watched.is_empty() {
-            let publisher = self.connections.find(key);
-            let permits_reply = publisher.is_some_and(|p| p.may_permit_reply(publish.reply));
-            self.handle_watched_deliveries(publish, Some(key), permits_reply);
+            // A series of messages ends with the first one that has a watched receiver.
+            let last = parse_publish(run.last_op, &self.parse_limits(key));
+            let last = last.filter(|_| !self.is_mutant(Mutant::PermitForFirst));
+            let last = last.as_ref().map_or(publish, |(last, _)| last);
+            let mut source = self.source(key, last);
+            source.request = run.request;
+            self.handle_watched_deliveries(last, source);
         }
         self.remove_expired(Some(key));
         self.close_slow_consumers(edge);
@@ -315,33 +329,33 @@ impl Engine {
     /// This only affects receivers with trace logging and receivers that need a permission for each
     /// response. A log line looks like `<<- [MSG foo 1 5]`.
     ///
-    /// `publisher` is the sending connection, if it is on this shard. It gains no reply permission
-    /// from its own messages, as that would let it publish to any subject. `permits_reply` is the
-    /// result of [`Connection::may_permit_reply`] for the publisher.
-    pub(super) fn handle_watched_deliveries(
-        &mut self,
-        publish: &Publish<'_>,
-        publisher: Option<ConnKey>,
-        permits_reply: bool,
-    ) {
+    /// The publisher gains no reply permission from its own messages, as that would let it publish
+    /// to any subject.
+    pub(super) fn handle_watched_deliveries(&mut self, publish: &Publish<'_>, source: Source) {
         let mut watched = std::mem::take(&mut self.deferred.watched);
         // A message counts as one request, even if it matches several subscriptions of a
         // connection.
         self.deferred.duplicate_check += 1;
         let duplicate_check = self.deferred.duplicate_check;
-        let reply = publish.reply.filter(|_| permits_reply);
+        let reply = publish.reply.filter(|_| source.permits_reply);
         let reply_len = publish.reply.map_or(0, <[u8]>::len);
         let mut reply_subject = reply.map(ReplySubject::new);
         for id in watched.drain(..) {
             let sub = self.interest.sub(id);
             let receiver = self.connections.find_mut(sub.conn());
             if let Some(reply) = &mut reply_subject
-                && publisher != Some(sub.conn())
+                && source.own_publisher != Some(sub.conn())
                 && let Some(receiver) = receiver.filter(|c| c.duplicate_check != duplicate_check)
                 && let Some(rights) = receiver.rights.as_mut()
             {
                 receiver.duplicate_check = duplicate_check;
-                rights.allow_reply(reply, self.now);
+                let cid = receiver.peer.cid;
+                if source
+                    .request
+                    .is_none_or(|id| self.requests.is_first_copy(id, cid))
+                {
+                    rights.allow_reply(reply, self.now);
+                }
                 self.budget.charge(PERMIT_WORK + reply_len);
             }
             let Some(connection) = self.connections.find(sub.conn()).filter(|c| c.is_traced) else {
@@ -420,9 +434,9 @@ impl Engine {
 impl Fanout<'_> {
     /// Sets up "no responders" handling and reply permissions for the next message.
     #[inline]
-    fn prepare_request(&mut self, source: &Source<'_, '_>, reply: Option<&[u8]>) {
-        self.wants_no_responders = source.wants_no_responders && reply.is_some();
-        if source.checks_replies {
+    fn prepare_request(&mut self, series: &Series<'_, '_>, reply: Option<&[u8]>) {
+        self.wants_no_responders = series.wants_no_responders && reply.is_some();
+        if series.checks_replies {
             self.check_reply(reply);
         }
     }
@@ -463,11 +477,11 @@ impl Fanout<'_> {
     #[inline(always)]
     fn send_following<'a>(
         &mut self,
-        source: &Source<'a, '_>,
+        series: &Series<'a, '_>,
         mut edge: Option<&mut impl Edge>,
         run: &mut Delivered<'a>,
     ) {
-        let Source { publish, input, .. } = *source;
+        let Series { publish, input, .. } = *series;
         let with_headers = publish.has_headers();
         let may_repeat = publish.tail.is_some() && self.set.groups.is_empty();
         let mut reply = publish.reply;
@@ -477,14 +491,15 @@ impl Fanout<'_> {
         let mut repeated = (may_repeat && with_headers).then(|| LastPublish::of(input.op, publish));
         let (mut sent_before, receivers) = (0, self.set.receivers());
         loop {
-            if source.wants_no_responders && self.tally.sent() == sent_before {
+            if series.wants_no_responders && self.tally.sent() == sent_before {
                 run.unanswered = reply;
             }
             if run.unanswered.is_some() || !self.is_plain() {
                 run.is_plain = false;
+                run.last_op = &input.rest[run.run_len.saturating_sub(last_lens.0)..run.run_len];
                 return;
             }
-            if self.work() >= source.work_max || self.has_full_batch() {
+            if self.work() >= series.work_max || self.has_full_batch() {
                 return;
             }
             let behind = &input.rest[run.run_len..];
@@ -494,7 +509,7 @@ impl Fanout<'_> {
                 }
                 if self.accepts_repeats()
                     && let Some(count) =
-                        self.send_repeats(last, behind, source.work_max, edge.as_deref_mut())
+                        self.send_repeats(last, behind, series.work_max, edge.as_deref_mut())
                 {
                     run.add(last.op.len() * count, count, last.body_len * count);
                     continue;
@@ -504,16 +519,16 @@ impl Fanout<'_> {
             if with_headers {
                 return;
             }
-            let Some(next) = parse_repeat(behind, publish.subject, source.limits) else {
+            let Some(next) = parse_repeat(behind, publish.subject, series.limits) else {
                 return;
             };
-            // A large message may need several turns. The caller decides this.
-            if next.len * receivers > source.work_max {
+            // The caller decides whether a message needs several turns or is refused.
+            if next.len * receivers > series.work_max || is_reserved_reply(next.reply) {
                 return;
             }
-            if source.wants_no_responders | source.checks_replies {
+            if series.wants_no_responders | series.checks_replies {
                 sent_before = self.tally.sent();
-                self.prepare_request(source, next.reply);
+                self.prepare_request(series, next.reply);
             }
             self.is_repeat = true;
             let (tail, payload_len) = (next.tail, next.body_len);

@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use super::records::{GroupList, Origin};
+use super::requests::RequestId;
 use super::shared_message::SharedMessage;
 use crate::interest::{ConnKey, HeldMatch, SearchId};
 
@@ -54,7 +55,7 @@ pub(super) struct DeliverySteps {
     pub(super) next_turn: u64,
 }
 
-/// Information about the publisher that an incremental delivery needs.
+/// Information about the publisher that a delivery needs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Source {
     pub(super) origin: Origin,
@@ -65,6 +66,8 @@ pub(super) struct Source {
     pub(super) own_publisher: Option<ConnKey>,
     /// Whether receivers with `allow_responses` may publish to the reply subject.
     pub(super) permits_reply: bool,
+    /// Id of the message, if a connection can receive it again later.
+    pub(super) request: Option<RequestId>,
 }
 
 impl DeliverySteps {

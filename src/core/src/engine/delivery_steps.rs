@@ -69,12 +69,15 @@ impl Engine {
     pub(super) fn begin_delivery(
         &mut self,
         found: MatchRef,
-        source: Source,
+        mut source: Source,
         publish: &Publish<'_>,
         shared: Option<SharedMessage>,
         to_plain: bool,
         groups: Vec<u64>,
     ) -> DeliverySteps {
+        if source.request.is_none() && !self.is_mutant(Mutant::PermitForEachStep) {
+            source.request = self.requests.next_id(0);
+        }
         let receivers = self.interest.hold(found);
         let mut hmsg_tail = Vec::new();
         if publish.has_headers() && publish.tail.is_none() && shared.is_none() {
@@ -161,7 +164,7 @@ impl Engine {
                 self.send_to_next_groups(edge, steps, publish, count);
             }
             let source = steps.source;
-            self.handle_watched_deliveries(publish, source.own_publisher, source.permits_reply);
+            self.handle_watched_deliveries(publish, source);
             self.remove_expired(source.own_publisher);
             self.close_slow_consumers(edge);
             self.flush_large(edge);
@@ -408,6 +411,7 @@ impl DeliverySteps {
         Message {
             to_plain: false,
             is_no_echo: self.source.no_echo_to.is_some(),
+            request: self.source.request,
             permits_reply: self.source.permits_reply,
             ..content
         }

@@ -9,6 +9,7 @@ use super::input_buffers::InputBuffers;
 use super::overload::lag_bytes;
 use super::queues::WriteQueue;
 use super::records::{Groups, Message};
+use super::requests::{RequestId, Requests};
 use super::shared_message::SharedMessage;
 use super::tail::write_tail;
 use super::{Deferred, Engine, Limits, Mutant};
@@ -57,6 +58,7 @@ pub(super) struct Fanout<'a> {
     input: &'a InputBuffers,
     writes: &'a mut WriteQueue,
     pub(super) deferred: &'a mut Deferred,
+    requests: &'a mut Requests,
     pub(super) crossing: &'a mut ShardTraffic,
     pub(super) scratch: &'a mut Vec<u8>,
     pub(super) limits: &'a Limits,
@@ -105,6 +107,8 @@ pub(super) struct Tally {
     pub(super) meter: Meter,
     /// Number of messages that were added to batches for other shards.
     pub(super) crossed: u64,
+    /// Id of the last message, if it has needed one.
+    pub(super) request: Option<RequestId>,
 }
 
 impl Engine {
@@ -129,6 +133,7 @@ impl Engine {
             input: &self.input,
             writes: &mut self.writes,
             deferred: &mut self.deferred,
+            requests: &mut self.requests,
             crossing: &mut self.crossing,
             scratch: &mut self.scratch,
             limits: &self.config.limits,
@@ -284,10 +289,12 @@ impl Fanout<'_> {
                 shards.insert(shard);
             }
         }
-        // A shard can only tell that nobody received the message if no client here has received it
-        // and no third shard gets it.
         let was_here = self.tally.copies > copies_before || !self.deferred.groups.is_empty();
-        let wants_no_responders = self.wants_no_responders && !was_here && shards.is_one();
+        let wants_no_responders = self.wants_no_responders && !was_here;
+        self.tally.request = None;
+        if set.may_deliver_twice() || wants_no_responders && !shards.is_one() {
+            self.tally.request = self.requests.next_id(shards.iter().count());
+        }
         for shard in shards.iter() {
             self.push_to_shard(shard, outgoing, wants_no_responders);
         }
@@ -323,6 +330,7 @@ impl Fanout<'_> {
             is_same_subject: false,
             is_no_echo: self.no_echo_to.is_some(),
             wants_no_responders,
+            request: self.tally.request,
             permits_reply: self.permits_reply,
             rechosen: None,
             headers_len,

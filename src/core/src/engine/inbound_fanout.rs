@@ -12,7 +12,7 @@ use super::inbound_batch::{InboundBatch, InboundFanout};
 use super::records::{Message, Origin};
 use super::shared_message::{SharedMessage, body_of, is_shared_in_steps};
 use super::{Batch, Edge, Engine};
-use crate::interest::{ConnKey, MatchRef, SearchId};
+use crate::interest::{MatchRef, SearchId};
 use crate::meter::SKIP_WORK;
 
 impl Engine {
@@ -99,13 +99,7 @@ impl Engine {
     ) -> Box<InboundFanout> {
         self.budget.charge(message.groups.iter().len() * SKIP_WORK);
         self.stats.crossed_in += 1;
-        let own_publisher = self.own_publisher(message);
-        let source = Source {
-            origin,
-            no_echo_to: own_publisher.filter(|_| message.is_no_echo),
-            own_publisher,
-            permits_reply: message.permits_reply,
-        };
+        let source = self.inbound_source(origin, message);
         let groups = message.groups.iter().collect();
         let body = message.shared_body.cloned().or_else(|| {
             is_shared_in_steps(message.tail.len(), &self.config.limits)
@@ -117,13 +111,21 @@ impl Engine {
         Box::new(InboundFanout::new(batch, message, steps))
     }
 
-    /// Returns the publisher's connection if the message originated on this shard and was forwarded
-    /// back to it.
-    pub(super) fn own_publisher(&self, message: &Message<'_>) -> Option<ConnKey> {
-        let origin = message.rechosen.map(|rechosen| rechosen.origin);
-        origin
+    /// Collects the publisher details needed to deliver a message from another shard.
+    #[inline]
+    pub(super) fn inbound_source(&self, origin: Origin, message: &Message<'_>) -> Source {
+        // A message that was forwarded back to the shard of its publisher can reach the publisher.
+        let first_origin = message.rechosen.map(|rechosen| rechosen.origin);
+        let own_publisher = first_origin
             .filter(|origin| origin.shard == self.shard)
-            .map(|origin| origin.key)
+            .map(|origin| origin.key);
+        Source {
+            origin,
+            no_echo_to: own_publisher.filter(|_| message.is_no_echo),
+            own_publisher,
+            permits_reply: message.permits_reply,
+            request: message.request,
+        }
     }
 
     /// Continues a multi-turn delivery of a message from another shard. Returns the delivery state

@@ -284,7 +284,7 @@ impl Engine {
         }
     }
 
-    fn parse_limits(&self, key: ConnKey) -> ParseLimits {
+    pub(super) fn parse_limits(&self, key: ConnKey) -> ParseLimits {
         ParseLimits {
             control_line_bytes_max: self.config.limits.control_line_bytes_max,
             payload_bytes_max: self.config.limits.payload_bytes_max,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::amounts::{CONNECT_WORK, SIGNATURE_WORK};
-use super::connection::{FinalRead, LoginGate, Pause};
+use super::connection::{FinalRead, Job, LoginGate};
 use super::flow::Flow;
 use super::log::Level;
 use super::{Edge, Engine};
@@ -141,22 +141,11 @@ impl Engine {
 
     /// Pauses a connection until its credentials have been verified. `gate` builds the new login
     /// state from the verification deadline.
-    ///
-    /// # Cost
-    /// Finishes a pending check of the connection's subscriptions in this turn. Only a reload
-    /// during such a check can cause this.
     pub(super) fn wait_for_login(&mut self, key: ConnKey, gate: impl FnOnce(Time) -> LoginGate) {
         let until = self.now + self.config.auth.timeout.max(CREDENTIAL_CHECK_TIMEOUT);
-        // The options have changed twice within a few turns. Finish the first change, because the
-        // new pause replaces that of the review.
-        if let Some(Pause::Review { mut left }) = self.connections.find(key).and_then(|c| c.pause) {
-            while left > 0 {
-                left = self.review_some(key, left);
-            }
-        }
         if let Some(connection) = self.connections.find_mut(key) {
             connection.gate = gate(until);
-            connection.pause = Some(Pause::Login);
+            connection.jobs.insert(Job::Login);
             self.schedule_timer(key, until);
         }
     }
@@ -179,11 +168,11 @@ impl Engine {
         };
         if !connection.is_open()
             || connection.peer.cid != cid
-            || connection.pause != Some(Pause::Login)
+            || !connection.jobs.contains(Job::Login)
         {
             return;
         }
-        connection.pause = None;
+        connection.jobs.remove(Job::Login);
         if connection.revision != self.updates.revision {
             // The options have changed since the check began, so its result no longer counts.
             self.update_connection(edge, key);
@@ -241,15 +230,10 @@ impl Engine {
         if connection.peer.is_route() {
             return self.finish_route_connect(edge, key);
         }
-        let flow = match connection.pause {
-            None => Flow::Continue,
-            // The subscriptions are being checked, because the user has changed.
-            Some(_) => Flow::Pause,
-        };
         if connection.client.verbose {
             self.enqueue(key, encode::OK);
         }
-        flow
+        Flow::Continue
     }
 
     /// Logs a connection in as `user` and applies the permissions of that user.

@@ -7,7 +7,7 @@
 //! module [`delivery_steps`](super::delivery_steps) has the single steps.
 //!
 //! - **Order.** The publisher is paused until the end, so that its messages arrive in order and no
-//!   response confirms the message too early. No order is promised between different publishers.
+//!   PONG confirms the message too early. No order is promised between different publishers.
 //! - **Other shards.** They get the message before the first step, because the lanes have room at
 //!   that time (rule K1). The shard of the member that gets the message is chosen for each queue
 //!   group at the same time. Thousands of queue groups are sent in steps instead, see
@@ -66,8 +66,7 @@ impl Engine {
 
     /// Starts a multi-turn delivery of a message. `op` holds the complete publish operation.
     ///
-    /// Any `+OK` is deferred until the delivery ends. Returns the number of extra input bytes
-    /// consumed (always 0) and what to do next.
+    /// Returns the number of extra input bytes consumed (always 0) and what to do next.
     #[cold]
     #[inline(never)]
     pub(super) fn start_long_fanout(
@@ -86,7 +85,8 @@ impl Engine {
         };
         publisher.jobs.insert(Job::Delivery);
         let cid = publisher.peer.cid;
-        let source = self.source(key, publish);
+        let owes_ok = publisher.client.verbose && !self.confirm_early(key, found);
+        let mut source = self.source(key, publish);
         let (ops, shared) = self.hold_publish(publish, op);
         let (set, _) = self.interest.matched(found);
         let has_parts = needs_parts(set, &self.config.limits);
@@ -99,7 +99,7 @@ impl Engine {
             self.budget.charge(meter.work());
             (false, groups)
         } else {
-            self.send_to_shards(found, source, publish, shared.as_ref())
+            self.send_to_shards(found, &mut source, publish, shared.as_ref())
         };
         let mut steps = self.begin_delivery(found, source, publish, shared, true, groups);
         let parts = has_parts.then(|| self.begin_parts(found, &mut steps));
@@ -111,6 +111,7 @@ impl Engine {
             count: 1,
             limits: *limits,
             is_received,
+            owes_ok,
             steps,
             parts,
         });
@@ -118,6 +119,20 @@ impl Engine {
             self.publish(edge);
         }
         (0, self.pause_for_delivery(key))
+    }
+
+    /// Sends `+OK` to a verbose publisher that may receive its own message, which must follow the
+    /// `+OK`. Returns `false` for other publishers. Their `+OK` confirms the end of the delivery.
+    fn confirm_early(&mut self, key: ConnKey, found: MatchRef) -> bool {
+        let publisher = self.connections.find(key);
+        let is_receiver = publisher.is_some_and(|p| p.client.echo && !p.subs.is_empty())
+            && self.interest.is_receiver(found, key)
+            && !self.is_mutant(Mutant::LateOk);
+        self.charge_interest();
+        if is_receiver {
+            self.enqueue(key, encode::OK);
+        }
+        is_receiver
     }
 
     /// Stores the publish operation `op` for a multi-turn delivery. Also returns a
@@ -145,15 +160,16 @@ impl Engine {
             no_echo_to: (!has_echo).then_some(key),
             own_publisher: Some(key),
             permits_reply: publisher.is_some_and(|p| p.may_permit_reply(publish.reply)),
+            request: None,
         }
     }
 
     /// Sends a message to the other shards. Returns whether any shard was sent a copy, along with
-    /// the queue groups that must be served locally.
+    /// the queue groups that must be served locally. Stores the id of the message in `source`.
     fn send_to_shards(
         &mut self,
         found: MatchRef,
-        source: Source,
+        source: &mut Source,
         publish: &Publish<'_>,
         shared: Option<&SharedMessage>,
     ) -> (bool, Vec<u64>) {
@@ -180,6 +196,7 @@ impl Engine {
         }
         let tally = fanout.tally;
         self.count(&tally);
+        source.request = tally.request;
         self.deferred.defers_groups = false;
         (tally.sent() > 0, mem::take(&mut self.deferred.groups))
     }
@@ -274,6 +291,7 @@ impl Engine {
             count,
             limits: *limits,
             is_received: false,
+            owes_ok: false,
             steps,
             parts: None,
         });
@@ -409,14 +427,13 @@ impl Engine {
         let cid = job.cid;
         let is_publisher = |c: &Connection| c.peer.cid == cid && c.is_open();
         let publisher = self.connections.find_mut(key);
-        let (mut is_verbose, mut wants_no_responders) = (false, false);
+        let mut wants_no_responders = false;
         if let Some(publisher) = publisher.filter(|c| is_publisher(c)) {
             publisher.jobs.remove(Job::Delivery);
-            is_verbose = publisher.client.verbose;
             wants_no_responders = publisher.client.no_responders && job.count == 1;
-        }
-        if is_verbose {
-            self.enqueue(key, encode::OK);
+            if job.owes_ok {
+                self.enqueue(key, encode::OK);
+            }
         }
         if let Some(parts) = job.parts.take() {
             job.is_received = self.end_parts(*parts);
@@ -428,7 +445,13 @@ impl Engine {
             self.forward_unserved(edge, &job.steps, &publish, is_unanswered);
             if self.connections.find(key).is_some_and(is_publisher) {
                 let len = publish.body.len();
-                self.throttle(key, publish.subject, len, lagging_subscriber);
+                let flow = self.throttle(key, publish.subject, len, lagging_subscriber);
+                if self.is_mutant(Mutant::ForgottenReview)
+                    && flow == Flow::Pause
+                    && let Some(publisher) = self.connections.find_mut(key)
+                {
+                    publisher.jobs.remove(Job::Review);
+                }
             }
         }
         // The operation is released last, because `steps` may refer to its buffer.

@@ -30,6 +30,8 @@ pub(super) struct LongFanout {
     pub(super) limits: ParseLimits,
     /// Whether another shard has received the message.
     pub(super) is_received: bool,
+    /// Whether the publisher gets `+OK` at the end of the delivery.
+    pub(super) owes_ok: bool,
     pub(super) steps: DeliverySteps,
     /// Records for other shards and further queue groups, if the message is sent in parts.
     pub(super) parts: Option<Box<MessageParts>>,

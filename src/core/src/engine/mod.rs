@@ -60,6 +60,7 @@ mod reconfigure;
 mod records;
 mod removals;
 mod report;
+mod requests;
 mod rights;
 mod routes;
 mod runs;
@@ -114,6 +115,7 @@ use pending_matches::PendingMatches;
 use queues::{ReadyQueue, WriteQueue};
 use reconfigure::Updates;
 use removals::Removals;
+use requests::Requests;
 use rights::Reviews;
 use routes::Routes;
 use snapshot::ShardStats;
@@ -227,6 +229,7 @@ pub struct Engine {
     quiet_clients_until: Time,
     writes: WriteQueue,
     deferred: Deferred,
+    requests: Requests,
     long_fanouts: LongFanouts,
     pending_matches: PendingMatches,
     pending_statuses: PendingStatuses,
@@ -349,6 +352,7 @@ impl Engine {
             quiet_clients_until: Time::ZERO,
             writes: WriteQueue::default(),
             deferred: Deferred::default(),
+            requests: Requests::new(setup.shard),
             long_fanouts: LongFanouts::default(),
             pending_matches: PendingMatches::default(),
             pending_statuses: PendingStatuses::default(),

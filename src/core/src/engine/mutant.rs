@@ -93,4 +93,14 @@ pub enum Mutant {
     LateUnsub,
     /// A shard does not report that nobody has received a request from another shard.
     UnreportedRequest,
+    /// A connection stays in the queue for removals after it has been released.
+    StaleRemoval,
+    /// In a series of requests, a receiver is permitted to answer the first one instead of its own.
+    PermitForFirst,
+    /// Each step of a multi-turn delivery grants another reply permit.
+    PermitForEachStep,
+    /// Throttling a publisher ends the check of its subscriptions against new permissions.
+    ForgottenReview,
+    /// A verbose publisher gets its `+OK` after its own copy of a multi-turn delivery.
+    LateOk,
 }

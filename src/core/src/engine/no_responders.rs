@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::Engine;
 use super::connection::{Connection, Job};
+use super::requests::RequestId;
 use crate::interest::{ConnKey, MatchHint, SearchId, SubId, TooMuchWork};
 use crate::proto::encode;
 
@@ -56,6 +57,21 @@ impl PendingStatuses {
 }
 
 impl Engine {
+    /// Handles the report that nobody has received a copy of a request. The publisher gets the
+    /// status when all copies have been reported.
+    #[cold]
+    pub(super) fn handle_unanswered(
+        &mut self,
+        key: ConnKey,
+        request: Option<RequestId>,
+        subject: &[u8],
+        reply: &[u8],
+    ) {
+        if request.is_none_or(|id| self.requests.is_unanswered_everywhere(id)) {
+            self.send_no_responders(key, subject, reply);
+        }
+    }
+
     /// Sends a 503 status to the publisher of a request to `subject` that nobody received. Pauses
     /// the publisher if the status must follow in a later turn.
     ///

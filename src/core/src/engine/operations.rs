@@ -47,17 +47,12 @@ impl Engine {
                 sid,
             } => {
                 let needs_announcement = self.interest.needs_announcement(subject, queue);
-                let interest_wait = needs_announcement
-                    .then(|| self.check_interest_room(edge))
-                    .flatten();
-                match interest_wait.or_else(|| self.check_client_room(edge)) {
-                    Some(wait) => return wait,
-                    None => {
-                        let flow = self.handle_subscribe(key, subject, queue, sid);
-                        self.add_client_changes(edge);
-                        flow
-                    }
+                if let Some(wait) = self.check_subscription_room(edge, needs_announcement) {
+                    return wait;
                 }
+                let flow = self.handle_subscribe(key, subject, queue, sid);
+                self.add_client_changes(edge);
+                flow
             }
             Op::Unsubscribe { sid, max } => {
                 if self.ends_interest(key, sid, max)
@@ -78,10 +73,15 @@ impl Engine {
         };
         self.charge_interest();
         self.close_slow_consumers(edge);
-        if flow == Flow::Continue && !self.is_open(key) {
-            Flow::Closed
-        } else {
-            flow
+        if flow != Flow::Continue {
+            return flow;
+        }
+        // A job begins if CONNECT changes the user, or if a message that was delivered before this
+        // operation has applied new options to the connection.
+        match self.connections.find(key).filter(|c| c.is_open()) {
+            None => Flow::Closed,
+            Some(connection) if connection.jobs.is_empty() => Flow::Continue,
+            Some(_) => Flow::Pause,
         }
     }
 
@@ -106,6 +106,9 @@ impl Engine {
             return (0, Flow::Closed);
         };
         let is_watched = publisher.is_watched;
+        if rights::is_reserved_reply(publish.reply) {
+            return self.drop_reserved_reply(key, publish);
+        }
         if !is_watched && !self.may_publish(key, publish.subject) {
             return self.drop_publish(key, publish);
         }
@@ -154,7 +157,7 @@ impl Engine {
         }
         let is_long = self.is_long_fanout(found, input.op.len());
         if is_special {
-            self.handle_special_publish(key, publish, true, !is_long);
+            self.handle_special_publish(key, publish, !is_long);
         }
         if is_long {
             return self.start_long_fanout(edge, key, found, publish, input.op, limits);
@@ -203,9 +206,23 @@ impl Engine {
     /// received.
     #[cold]
     fn drop_publish(&mut self, key: ConnKey, publish: &Publish<'_>) -> (usize, Flow) {
-        self.handle_special_publish(key, publish, false, true);
+        self.handle_special_publish(key, publish, false);
+        self.refuse_publish(key, publish.subject);
         self.count_received(key, 1, publish.body.len() as u64);
         self.charge_interest();
+        (0, Flow::Continue)
+    }
+
+    /// Rejects a publish with a reserved reply subject. As in nats-server, a forbidden subject is
+    /// reported first.
+    #[cold]
+    fn drop_reserved_reply(&mut self, key: ConnKey, publish: &Publish<'_>) -> (usize, Flow) {
+        if !self.may_publish(key, publish.subject) {
+            return self.drop_publish(key, publish);
+        }
+        self.handle_special_publish(key, publish, false);
+        self.refuse_reply(key, publish.reply.unwrap_or_default());
+        self.count_received(key, 1, publish.body.len() as u64);
         (0, Flow::Continue)
     }
 
@@ -232,13 +249,7 @@ impl Engine {
     /// Sends `+OK` or errors for a publish, if required, and writes its trace log lines. `+OK` is
     /// left out if `may_confirm` is `false`.
     #[inline(never)]
-    fn handle_special_publish(
-        &mut self,
-        key: ConnKey,
-        publish: &Publish<'_>,
-        is_allowed: bool,
-        may_confirm: bool,
-    ) {
+    fn handle_special_publish(&mut self, key: ConnKey, publish: &Publish<'_>, may_confirm: bool) {
         let Some(publisher) = self.connections.find_mut(key) else {
             return;
         };
@@ -250,9 +261,7 @@ impl Engine {
         if pedantic && !was_checked {
             self.check_publish_subject(key, publish.subject);
         }
-        if !is_allowed {
-            self.refuse_publish(key, publish.subject);
-        } else if verbose && may_confirm {
+        if verbose && may_confirm {
             self.enqueue(key, encode::OK);
         }
     }

@@ -17,7 +17,7 @@
 use std::sync::Arc;
 use std::{fmt, mem};
 
-use super::connection::{LoginGate, Pause};
+use super::connection::{Job, LoginGate};
 use super::inbound_batch::InboundBatch;
 use super::log::{Level, Log};
 use super::records::Record;
@@ -171,7 +171,7 @@ impl Engine {
         let Some(connection) = self.connections.find_mut(key).filter(|c| c.is_open()) else {
             return false;
         };
-        if connection.pause.is_none() {
+        if !connection.is_paused() {
             return true;
         }
         connection.has_backlog = true;
@@ -189,7 +189,7 @@ impl Engine {
         let Some(connection) = self.connections.find_mut(key).filter(|c| c.is_open()) else {
             return;
         };
-        if connection.revision == revision || connection.pause == Some(Pause::Login) {
+        if connection.revision == revision || connection.jobs.contains(Job::Login) {
             return;
         }
         let old_revision = mem::replace(&mut connection.revision, revision);
@@ -320,8 +320,8 @@ impl Engine {
         let is_outdated = |conn| {
             let connection = self.connections.find(conn);
             connection.is_some_and(|c| {
-                c.revision != revision && c.pause != Some(Pause::Login)
-                    || matches!(c.pause, Some(Pause::Review { .. }))
+                c.revision != revision && !c.jobs.contains(Job::Login)
+                    || c.jobs.contains(Job::Review)
             })
         };
         let mut outdated: Vec<(ConnKey, SubId)> = Vec::new();

@@ -8,11 +8,11 @@
 //! publisher    1 | key u32                                     publisher of the next messages
 //! message      2 | flags | subject u32 | tail u32 | body u32
 //!                | [headers u32] [tried u64, origin u64] [groups] | subject | tail
-//!                  groups: count u32 | (hash of the name u64)*
+//!                  groups: request u64 | count u32 | (hash of the name u64)*
 //! slow down    3 | key u32                                     a subscriber of this publisher lags
 //! resume       4 | key u32                                     the subscriber has caught up
 //! repeat       5 | tail u32 | body u32 | tail                  one more message like the last one
-//! unanswered   6 | key u32 | lengths | subject | reply         nobody received this request
+//! unanswered   6 | key u32 | request u64 | lengths | subject | reply      nobody received it
 //! run          7 | count u32 | tail u32 | body u32 | tails     several messages like the last one
 //! batch size   8 | bytes u32                                   requested size of future batches
 //! started      9 | cid u64 | lengths | sid | subject | queue   a client has a new subscription
@@ -24,7 +24,7 @@
 //!
 //! All numbers are little-endian. In a message, `subject`, `tail`, `body` and `headers` are lengths
 //! in bytes. `origin` consists of `forwards` u16, and the shard u16 and the key u32 of the
-//! publisher.
+//! publisher. `request` is a [`RequestId`], or 0.
 //!
 //! `[reply ][header size ]size␍␊body␍␊` is called the *tail* of a message. It is the part after the
 //! subject, and it is the same in a PUB and a MSG line. The tail of a shared message ends after its
@@ -36,6 +36,7 @@
 use bytes::Bytes;
 
 use super::Batch;
+use super::requests::RequestId;
 use crate::bytes::take;
 use crate::interest::{ClientChange, ConnKey, client_changes};
 use crate::proto::{Headers, Publish, Run};
@@ -70,7 +71,7 @@ const RECHOSEN: u8 = 8;
 const NO_ECHO: u8 = 16;
 /// Flag that requests a notification if nobody receives the message.
 const WANTS_NO_RESPONDERS: u8 = 32;
-/// Flag that marks a message for members of queue groups.
+/// Flag that marks a message for members of queue groups, or one with a [`RequestId`].
 const GROUPS: u8 = 64;
 /// Flag that marks a request whose receivers get no permission to reply.
 const NO_REPLY_PERMIT: u8 = 128;
@@ -91,9 +92,10 @@ pub(super) enum Record<'a> {
     Resume(ConnKey),
     /// Batch size in bytes that the sending shard wants to receive.
     BatchSize(usize),
-    /// The publisher `key` has sent a request that nobody received.
+    /// The publisher `key` has sent a request that nobody on the sending shard received.
     Unanswered {
         key: ConnKey,
+        request: Option<RequestId>,
         subject: &'a [u8],
         reply: &'a [u8],
     },
@@ -134,8 +136,10 @@ pub(super) struct Message<'a> {
     pub(super) is_no_echo: bool,
     /// Whether the publisher must be notified if nobody receives the message.
     ///
-    /// Only set if the message has no receivers on other shards.
+    /// Only set if nobody has received the message on the shards that it came through.
     pub(super) wants_no_responders: bool,
+    /// Id of the message, if it can have further copies.
+    pub(super) request: Option<RequestId>,
     /// Whether receivers with `allow_responses` may publish to the reply subject. `false` if the
     /// publisher itself could not receive messages there.
     pub(super) permits_reply: bool,
@@ -277,8 +281,15 @@ pub(super) fn push_congestion(out: &mut Vec<u8>, is_congested: bool) {
     push_key(out, CONGESTION, ConnKey(is_congested.into()));
 }
 
-pub(super) fn push_unanswered(out: &mut Vec<u8>, key: ConnKey, subject: &[u8], reply: &[u8]) {
+pub(super) fn push_unanswered(
+    out: &mut Vec<u8>,
+    key: ConnKey,
+    request: Option<RequestId>,
+    subject: &[u8],
+    reply: &[u8],
+) {
     push_key(out, UNANSWERED, key);
+    out.extend_from_slice(&RequestId::encode(request));
     push_len(out, subject.len());
     push_len(out, reply.len());
     out.extend_from_slice(subject);
@@ -315,6 +326,7 @@ impl<'a> Message<'a> {
             is_same_subject: false,
             is_no_echo: false,
             wants_no_responders: false,
+            request: None,
             permits_reply: true,
             rechosen: None,
             headers_len: None,
@@ -363,7 +375,7 @@ impl<'a> Message<'a> {
         head[6..10].copy_from_slice(&(self.tail.len() as u32).to_le_bytes());
         head[10..14].copy_from_slice(&(self.body_len as u32).to_le_bytes());
         out.reserve(64 + self.groups.bytes.len() + subject.len() + self.tail.len());
-        if self.headers_len.is_none() && self.rechosen.is_none() && self.groups.is_empty() {
+        if self.headers_len.is_none() && self.rechosen.is_none() && !self.has_groups_field() {
             head[1] = flags;
             out.extend_from_slice(&head);
         } else {
@@ -373,10 +385,15 @@ impl<'a> Message<'a> {
         out.extend_from_slice(self.tail);
     }
 
+    #[inline]
+    fn has_groups_field(&self) -> bool {
+        !self.groups.is_empty() || self.request.is_some()
+    }
+
     fn write_optional_fields(&self, out: &mut Vec<u8>, mut head: [u8; HEAD_BYTES], mut flags: u8) {
         flags |= self.headers_len.map_or(0, |_| HEADERS);
         flags |= self.rechosen.map_or(0, |_| RECHOSEN);
-        flags |= if self.groups.is_empty() { 0 } else { GROUPS };
+        flags |= if self.has_groups_field() { GROUPS } else { 0 };
         head[1] = flags;
         out.extend_from_slice(&head);
         if let Some(len) = self.headers_len {
@@ -389,7 +406,8 @@ impl<'a> Message<'a> {
             let forwards = u64::from(rechosen.forwards) << 48;
             out.extend_from_slice(&(forwards | origin).to_le_bytes());
         }
-        if !self.groups.is_empty() {
+        if self.has_groups_field() {
+            out.extend_from_slice(&RequestId::encode(self.request));
             // A shard has fewer than 2^31 subscriptions, and each group has at least one.
             push_len(out, self.groups.bytes.len() / HASH_BYTES);
             out.extend_from_slice(self.groups.bytes);
@@ -446,9 +464,11 @@ impl<'a> Record<'a> {
             UNANSWERED => {
                 let bytes = take(batch, 5)?;
                 let key = ConnKey(u32::from_le_bytes(bytes[1..].try_into().ok()?));
+                let request = RequestId::decode(take(batch, 8)?.try_into().ok()?);
                 let (subject_len, reply_len) = (take_len(batch)?, take_len(batch)?);
                 Some(Record::Unanswered {
                     key,
+                    request,
                     subject: take(batch, subject_len)?,
                     reply: take(batch, reply_len)?,
                 })
@@ -483,6 +503,7 @@ fn read_message<'a>(batch: &mut &'a [u8], last_subject: &'a [u8]) -> Option<Mess
         is_no_echo: flags & NO_ECHO != 0,
         wants_no_responders: flags & WANTS_NO_RESPONDERS != 0,
         permits_reply: flags & NO_REPLY_PERMIT == 0,
+        request: None,
         rechosen: None,
         headers_len: None,
         groups: Groups::default(),
@@ -530,6 +551,7 @@ fn read_optional_fields<'a>(
         });
     }
     if flags & GROUPS != 0 {
+        message.request = RequestId::decode(take(batch, 8)?.try_into().ok()?);
         let count = take_len(batch)?;
         let bytes = take(batch, count * HASH_BYTES)?;
         message.groups = Groups { bytes };
@@ -565,6 +587,7 @@ mod tests {
             is_same_subject: false,
             is_no_echo: false,
             wants_no_responders: false,
+            request: None,
             permits_reply: true,
             rechosen: None,
             headers_len: None,
@@ -589,6 +612,7 @@ mod tests {
                 key: ConnKey(9),
             },
         };
+        let request = RequestId::decode([1, 2, 3, 4, 5, 6, 7, 8]);
         let mut batch = Batch::default();
         push_publisher(&mut batch.bytes, ConnKey(4));
         message(&none, b"a.b", b"reply 3\r\nxyz\r\n").write(&mut batch);
@@ -597,12 +621,13 @@ mod tests {
             headers_len: Some(2),
             is_no_echo: true,
             permits_reply: false,
+            request,
             rechosen: Some(rechosen),
             ..message(&list, b"a.b", b"2 3\r\nxyz\r\n")
         }
         .write(&mut batch);
         push_repeat(&mut batch.bytes, b"1\r\nx\r\n", 1);
-        push_unanswered(&mut batch.bytes, ConnKey(3), b"help", b"re");
+        push_unanswered(&mut batch.bytes, ConnKey(3), request, b"help", b"re");
         push_slow_down(&mut batch.bytes, ConnKey(5));
         push_resume(&mut batch.bytes, ConnKey(6));
 
@@ -623,7 +648,7 @@ mod tests {
         assert!(second.is_no_echo && second.is_same_subject && !second.permits_reply);
         let hashes: Vec<_> = second.groups.iter().collect();
         assert_eq!(hashes, [u64::MAX, 0]);
-        assert_eq!(second.rechosen, Some(rechosen));
+        assert_eq!((second.rechosen, second.request), (Some(rechosen), request));
         let publish = second.publish();
         assert_eq!((publish.subject, publish.reply), (&b"a.b"[..], None));
         let headers = publish.headers.expect("headers");
@@ -639,9 +664,10 @@ mod tests {
             read(b""),
             Some(Record::Unanswered {
                 key: ConnKey(3),
+                request: id,
                 subject: b"help",
                 reply: b"re"
-            })
+            }) if id == request
         ));
         assert!(matches!(read(b""), Some(Record::SlowDown(ConnKey(5)))));
         assert!(matches!(read(b""), Some(Record::Resume(ConnKey(6)))));

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use super::log::Level;
-use super::{Edge, Engine};
+use super::{Edge, Engine, Mutant};
 use crate::interest::{ConnKey, SubId};
 use crate::quote::Printable;
 
@@ -23,8 +23,9 @@ pub(super) struct Removals {
     /// Subscriptions that have reached their auto-unsubscribe limit, each paired with its
     /// connection.
     expired: VecDeque<(ConnKey, SubId)>,
-    /// Closed connections that still have subscriptions.
-    closed: VecDeque<ConnKey>,
+    /// Key and id of each closed connection that had subscriptions. A connection can be released
+    /// while it waits here, if its last subscription is removed for another reason.
+    closed: VecDeque<(ConnKey, u64)>,
 }
 
 impl Removals {
@@ -40,8 +41,8 @@ impl Removals {
     }
 
     /// Queues all subscriptions of a closed connection for removal.
-    pub(super) fn push_closed(&mut self, key: ConnKey) {
-        self.closed.push_back(key);
+    pub(super) fn push_closed(&mut self, key: ConnKey, cid: u64) {
+        self.closed.push_back((key, cid));
     }
 }
 
@@ -107,7 +108,11 @@ impl Engine {
                 return;
             }
         }
-        while let Some(key) = self.removals.closed.pop_front() {
+        while let Some((key, cid)) = self.removals.closed.pop_front() {
+            let is_released = self.connections.find(key).is_none_or(|c| c.peer.cid != cid);
+            if is_released && !self.is_mutant(Mutant::StaleRemoval) {
+                continue;
+            }
             let mut is_done = false;
             for _ in 0..REMOVALS_AT_ONCE {
                 let Some(connection) = self.connections.find_mut(key) else {
@@ -122,7 +127,7 @@ impl Engine {
             if is_done {
                 self.release_if_done(edge, key);
             } else {
-                self.removals.closed.push_back(key);
+                self.removals.push_closed(key, cid);
             }
             if self.budget.spent() >= work_max {
                 return;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::Engine;
 use super::amounts::{QUOTED_BYTE_WORK, REFUSAL_WORK, REVIEW_WORK};
-use super::connection::Pause;
+use super::connection::Job;
 use super::log::Level;
 use crate::interest::{ConnKey, SubId};
 use crate::permissions::{DeliveryFilter, PublishChecker};
@@ -18,20 +18,32 @@ use crate::subject::has_wildcard;
 /// Prefix of the subjects that only the server publishes to. Clients can subscribe to them. Source:
 /// gnatsd 1.2.0.
 const SYSTEM_PREFIX: &[u8] = b"_SYS.";
+/// Prefixes of the reply subjects that only servers may use. Source: nats-server 2.15.
+const RESERVED_REPLY_PREFIXES: [[u8; 4]; 2] = [*b"$JS.", *b"_R_."];
 /// Work limit per turn for rechecking a connection's subscriptions after a permission change.
 const REVIEW_WORK_MAX: usize = 512 * 1024;
 /// Work charged per token in the deny list when checking a wildcard subscription.
 const DENIED_TOKEN_WORK: usize = 4;
 
+/// Unfinished check of a connection's subscriptions.
+#[derive(Debug)]
+struct Review {
+    key: ConnKey,
+    /// Connection id, because the key can be reused.
+    cid: u64,
+    /// Number of subscriptions that must still be checked.
+    left: usize,
+}
+
 /// Connections whose subscriptions are being checked again because their permissions have changed.
 #[derive(Debug, Default)]
 pub(super) struct Reviews {
-    keys: VecDeque<ConnKey>,
+    queue: VecDeque<Review>,
 }
 
 impl Reviews {
     pub(super) fn is_empty(&self) -> bool {
-        self.keys.is_empty()
+        self.queue.is_empty()
     }
 }
 
@@ -62,6 +74,23 @@ impl Engine {
         if let Some(connection) = self.connections.find(key) {
             let user = Quoted(connection.user_name().as_bytes());
             let text = format_args!("Publish Violation - User {user}, Subject {subject}");
+            self.log.add(Level::Error, &connection.peer, text);
+        }
+    }
+
+    /// Refuses a publish because of its reply subject, see [`is_reserved_reply`].
+    #[cold]
+    pub(super) fn refuse_reply(&mut self, key: ConnKey, reply: &[u8]) {
+        self.budget
+            .charge(REFUSAL_WORK + reply.len() * QUOTED_BYTE_WORK);
+        let reply = Quoted(reply);
+        self.enqueue_error(
+            key,
+            &format!("Permissions Violation for Publish with Reply of {reply}"),
+        );
+        if let Some(connection) = self.connections.find(key) {
+            let user = Quoted(connection.user_name().as_bytes());
+            let text = format_args!("Publish Violation - User {user}, Reply {reply}");
             self.log.add(Level::Error, &connection.peer, text);
         }
     }
@@ -100,6 +129,9 @@ impl Engine {
     /// Subscriptions that are no longer allowed are removed, and the client gets an error for each.
     /// The rest get new delivery filters. If the work exceeds [`REVIEW_WORK_MAX`], the connection
     /// is paused while the check continues in later turns.
+    ///
+    /// # Cost
+    /// Visits the unfinished checks if the connection already has one, which is replaced.
     pub(super) fn review_subscriptions(&mut self, key: ConnKey) {
         let Some(connection) = self.connections.find_mut(key) else {
             return;
@@ -109,29 +141,31 @@ impl Engine {
         if left > 0
             && let Some(connection) = self.connections.find_mut(key)
         {
-            connection.pause = Some(Pause::Review { left });
-            self.reviews.keys.push_back(key);
+            let cid = connection.peer.cid;
+            if connection.jobs.contains(Job::Review) {
+                self.reviews.queue.retain(|review| review.cid != cid);
+            }
+            connection.jobs.insert(Job::Review);
+            self.reviews.queue.push_back(Review { key, cid, left });
             self.updates.is_active = true;
         }
     }
 
     /// Continues checking subscriptions against changed permissions.
     pub(super) fn continue_reviews(&mut self) {
-        let Some(&key) = self.reviews.keys.front() else {
+        let Some(Review { key, cid, left }) = self.reviews.queue.pop_front() else {
             return;
         };
         let connection = self.connections.find(key);
-        let Some(Pause::Review { left }) = connection.and_then(|c| c.pause) else {
-            // The connection has ended.
-            self.reviews.keys.pop_front();
+        let connection = connection.filter(|c| c.peer.cid == cid && c.is_open());
+        if !connection.is_some_and(|c| c.jobs.contains(Job::Review)) {
             return;
-        };
-        let left = self.review_some(key, left);
-        if let Some(connection) = self.connections.find_mut(key) {
-            connection.pause = (left > 0).then_some(Pause::Review { left });
         }
-        if left == 0 {
-            self.reviews.keys.pop_front();
+        let left = self.review_some(key, left);
+        if left > 0 {
+            self.reviews.queue.push_front(Review { key, cid, left });
+        } else if let Some(connection) = self.connections.find_mut(key) {
+            connection.jobs.remove(Job::Review);
             self.mark_ready(key);
         }
     }
@@ -139,8 +173,8 @@ impl Engine {
     /// Rechecks permissions for a connection's first `count` subscriptions, moving those still
     /// allowed to the end of its list. Stops at [`REVIEW_WORK_MAX`] and returns the number left
     /// unchecked.
-    pub(super) fn review_some(&mut self, key: ConnKey, count: usize) -> usize {
-        let work_max = self.budget.spent() + REVIEW_WORK_MAX;
+    fn review_some(&mut self, key: ConnKey, count: usize) -> usize {
+        let work_max = self.budget.spent() + REVIEW_WORK_MAX.min(self.config.limits.turn_work);
         for done in 0..count {
             if self.budget.spent() >= work_max {
                 return count - done;
@@ -163,13 +197,13 @@ impl Engine {
     /// Checks a subscription against changed permissions before it receives a message, unless the
     /// ongoing check of its connection has already reached it.
     pub(super) fn review_early(&mut self, key: ConnKey, id: SubId) {
-        let pause = self.connections.find(key).and_then(|c| c.pause);
+        let connection = self.connections.find(key);
         // The first step of the check may have removed the subscription.
         let exists = self
             .interest
             .find_sub(id)
             .is_some_and(|sub| sub.conn() == key);
-        if exists && matches!(pause, Some(Pause::Review { .. })) {
+        if exists && connection.is_some_and(|c| c.jobs.contains(Job::Review)) {
             self.review(key, id);
         }
     }
@@ -208,6 +242,16 @@ impl Engine {
         self.updates.log_removal(&mut self.log, text);
         self.interest.remove(&mut connection.subs, id);
     }
+}
+
+/// Returns whether a client must not use a reply subject.
+///
+/// A nats-server trusts such subjects in messages from other servers. For example, it delivers a
+/// message with the reply subject `$JS.ACK.a.b.1.1.1.1.0@x` under the subject `x`.
+#[inline]
+pub(super) fn is_reserved_reply(reply: Option<&[u8]>) -> bool {
+    let prefix = reply.and_then(<[u8]>::first_chunk);
+    prefix.is_some_and(|prefix| RESERVED_REPLY_PREFIXES.contains(prefix))
 }
 
 /// Returns the work to charge for a call to [`subscription_filter`].

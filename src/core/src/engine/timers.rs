@@ -304,12 +304,15 @@ impl Engine {
             return false;
         }
         match connection.final_read {
-            FinalRead::Done { .. } if !connection.queued.is_ready() => true,
             // More data than a PONG may be unread, but reading must end at some time. The time
             // counts from the first read, because the deadline may have passed long ago while the
             // process was stopped.
-            FinalRead::Done { since } => now.since(since) >= FINAL_READ_MAX,
-            FinalRead::NotNeeded | FinalRead::Requested => {
+            FinalRead::Done { since } if connection.queued.is_ready() => {
+                now.since(since) >= FINAL_READ_MAX
+            }
+            // An old read proves nothing, because the process may have been stopped after it.
+            FinalRead::Done { since } if now.since(since) < FINAL_READ_MAX => true,
+            FinalRead::NotNeeded | FinalRead::Requested | FinalRead::Done { .. } => {
                 connection.final_read = FinalRead::Requested;
                 self.mark_ready(key);
                 false

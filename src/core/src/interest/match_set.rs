@@ -231,6 +231,17 @@ impl MatchSet {
         target.filter(|_| is_simple && !self.has_short_prefixes)
     }
 
+    /// Returns whether a connection can get a message for a queue group and also for another group
+    /// or subscription.
+    #[inline]
+    pub fn may_deliver_twice(&self) -> bool {
+        match self.groups.len() {
+            0 => false,
+            1 => !self.plain.is_empty() || !self.plain_shards().is_empty(),
+            _ => true,
+        }
+    }
+
     /// Returns whether any non-queue receiver's stored line prefix may omit the subject.
     ///
     /// Such a prefix must be completed with [`start_before`](Self::start_before), which the

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use super::cache::{SLOT_EMPTY, SLOT_LAST};
 use super::hash::fold;
 use super::lists::{ListCursor, SubList};
-use super::match_set::{MatchSet, Receiver};
+use super::match_set::{MatchSet, Receiver, Target};
 use super::sub_table::SubTable;
 use super::subs::{ConnKey, ConnSubs, SubId};
 use super::trie::WalkBuffers;
@@ -203,6 +203,16 @@ impl Interest {
         let plain = &self.cache.set(found.slot).plain;
         let at = plain.position(&mut self.meter, |target| target.conn == conn)?;
         Some(plain[at].sub)
+    }
+
+    /// Returns whether `conn` has a subscription of any kind among the receivers in `found`.
+    pub fn is_receiver(&mut self, found: MatchRef, conn: ConnKey) -> bool {
+        let (set, meter) = (self.cache.set(found.slot), &mut self.meter);
+        let is_own = |target: &Target| target.conn == conn;
+        set.plain.position(meter, is_own).is_some() || {
+            let mut groups = set.groups.walk(meter).iter();
+            groups.any(|group| group.members.position(meter, is_own).is_some())
+        }
     }
 
     /// Returns the cache slot of the match result for `subject`. Builds the result if the cache has

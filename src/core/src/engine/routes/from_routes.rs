@@ -122,6 +122,10 @@ impl Engine {
                 self.crossing.choose(shard, group.name_hash);
             }
         }
+        let request = set
+            .may_deliver_twice()
+            .then(|| self.requests.next_id(0))
+            .flatten();
         let is_shared =
             is_large(op.len(), &self.config.limits) && self.is_worth_sharing(op, shards);
         let shared_body = is_shared.then(|| body_of(&self.share_input(op), message.body.len()));
@@ -137,6 +141,7 @@ impl Engine {
         for shard in shards.iter() {
             let record = Message {
                 to_plain: plain.contains(shard),
+                request,
                 headers_len: message.headers_len,
                 shared_body: shared_body.as_ref(),
                 ..Message::plain(message.subject, tail, message.body.len())

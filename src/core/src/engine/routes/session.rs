@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::{Engine, Routes, Session};
 use crate::client::CloseReason;
-use crate::engine::connection::Peer;
+use crate::engine::connection::{Job, Peer};
 use crate::engine::flow::Flow;
 use crate::engine::log::Log;
 use crate::engine::{Edge, Level, NewConnection};
@@ -147,7 +147,7 @@ impl Engine {
             if self
                 .connections
                 .find(key)
-                .is_some_and(|c| c.pause.is_none())
+                .is_some_and(|c| !c.jobs.contains(Job::Login))
             {
                 self.greet_route(key);
             }

@@ -1,9 +1,12 @@
 //! Tests of how connections are closed, what they still receive, and what remains of them.
 
+use std::net::Ipv4Addr;
+
 use super::test_shard::{TestShard, config, millis, setup};
 use crate::client::CloseReason;
+use crate::engine::fanout::Outgoing;
 use crate::engine::snapshot::ConnQuery;
-use crate::engine::{Limits, Setup};
+use crate::engine::{Limits, NewConnection, Setup};
 use crate::interest::ConnKey;
 
 /// Connects a client that sends an invalid operation.
@@ -285,4 +288,43 @@ fn close_waits_for_bytes_buffered_by_the_edge() {
     w.send(b, "XYZ\r\n");
     w.advance(Limits::default().write_deadline);
     assert!(w.socket(b).is_cut);
+}
+
+#[test]
+fn clients_end_with_an_error_while_their_expired_subscriptions_wait() {
+    for is_key_reused in [false, true] {
+        let mut w = TestShard::with(Limits {
+            turn_work: 64,
+            ..Limits::default()
+        });
+        let (other, failing) = (w.connect(), w.connect());
+        let expiring = |n| format!("SUB x {n}\r\nUNSUB {n} 1\r\n");
+        w.send(failing, expiring(0));
+        w.send(other, (0..200).map(expiring).collect::<String>());
+        // With the budget used up, all removals are queued.
+        let found = w
+            .engine
+            .interest
+            .match_subject(b"x", &mut Default::default());
+        let mut fanout = w.engine.fanout(found, other, None);
+        let (tail, payload_len) = (&b"0\r\n\r\n"[..], 0);
+        fanout.send(&mut Outgoing::Verbatim { tail, payload_len });
+        w.engine.budget.charge(1 << 20);
+        w.engine.remove_expired(None);
+        w.add_input(failing, "BAD\r\n");
+        w.socket(failing).is_finished = true;
+        while w.engine.connections.find(failing).is_some() {
+            w.turn();
+        }
+        assert!(!w.engine.removals.expired().is_empty());
+        if is_key_reused {
+            assert_eq!(w.sockets.open(), failing);
+            let accepted = NewConnection::new(99, Ipv4Addr::LOCALHOST.into(), 1000);
+            w.engine.open(&mut w.sockets, failing, accepted, w.now);
+            w.add_input(failing, "SUB y 1\r\n");
+        }
+        w.run_until_idle();
+        let left = w.engine.stats().interest.subscriptions;
+        assert_eq!(left, u64::from(is_key_reused));
+    }
 }

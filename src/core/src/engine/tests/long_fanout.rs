@@ -222,3 +222,24 @@ fn long_runs_of_several_publishers_are_not_mixed() {
         }
     }
 }
+
+#[test]
+fn verbose_publisher_gets_its_ok_before_its_own_copies() {
+    for queue in ["", "q "] {
+        let mut w = TestShard::with(Limits {
+            turn_work: 500,
+            ..Limits::default()
+        });
+        let (reader, writer) = (w.connect(), w.connect_with("\"verbose\":true"));
+        w.send(
+            reader,
+            (0..100)
+                .map(|n| format!("SUB a {n}\r\n"))
+                .collect::<String>(),
+        );
+        w.send(writer, format!("SUB a {queue}1\r\n"));
+        w.received(writer);
+        w.send(writer, "PUB a 0\r\n\r\n".repeat(2));
+        assert_eq!(w.received(writer), "+OK\r\nMSG a 1 0\r\n\r\n".repeat(2));
+    }
+}

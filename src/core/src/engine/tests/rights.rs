@@ -260,3 +260,34 @@ fn changed_permissions_remove_subscriptions() {
     assert_eq!(w.received(reader), "MSG b.open 2 0\r\n\r\n");
     w.engine.check_invariants();
 }
+
+#[test]
+fn reserved_reply_subject_is_refused() {
+    let mut w = test_shard();
+    let (reader, writer) = (log_in(&mut w, None), log_in(&mut w, None));
+    w.send(reader, "SUB a 1\r\n");
+    for reply in ["$JS.ACK.a.b.1.1.1.1.0@forged", "$JS.FC.x", "_R_.x"] {
+        let refused =
+            format!("-ERR 'Permissions Violation for Publish with Reply of \"{reply}\"'\r\n");
+        for op in [
+            format!("PUB a {reply} 0\r\n\r\n"),
+            format!("pub\ta  {reply} 0\r\n\r\n"),
+            format!("HPUB a {reply} 12 12\r\nNATS/1.0\r\n\r\n\r\n"),
+        ] {
+            // The refused messages are in the middle of a series with one subject.
+            let series = [
+                "PUB a _R_ 0\r\n\r\n",
+                &op.repeat(3),
+                "PUB a $JSX.a 0\r\n\r\n",
+            ];
+            w.send(writer, series.concat() + "PING\r\n");
+            assert_eq!(w.received(writer), refused.repeat(3) + "PONG\r\n");
+            let got = w.received(reader);
+            assert_eq!(got, "MSG a 1 _R_ 0\r\n\r\nMSG a 1 $JSX.a 0\r\n\r\n");
+        }
+    }
+    assert!(is_logged(
+        &w,
+        "Publish Violation - User \"admin\", Reply \"_R_.x\""
+    ));
+}

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::sockets::{MockSocket, MockSockets};
 use crate::auth::Login;
 use crate::client::CloseReason;
-use crate::engine::connection::{Connection, ConnectionState, Pause};
+use crate::engine::connection::{Connection, ConnectionState, Job, Pause};
 use crate::engine::{Engine, EngineConfig, Limits, LogLine, NewConnection, Next, Setup};
 use crate::interest::ConnKey;
 use crate::proto::info::ServerInfo;
@@ -289,12 +289,13 @@ impl TestShard {
             match connection.state {
                 ConnectionState::Open => {
                     if let Some(pause) = connection.pause {
-                        // The lane ends a pause for room, and the edge ends a pause for a login.
-                        let is_told = matches!(pause, Pause::Room { .. } | Pause::Login);
+                        // The lane ends a pause for room.
+                        let is_told = matches!(pause, Pause::Room { .. });
                         assert!(is_told || is_looked_at, "nothing ends the pause of {key:?}");
                     } else if !connection.jobs.is_empty() {
                         let awaited = self.engine.long_fanouts.awaited_shards();
-                        assert!(!awaited.is_empty(), "nothing ends the job of {key:?}");
+                        let is_told = connection.jobs.contains(Job::Login) || !awaited.is_empty();
+                        assert!(is_told, "nothing ends the job of {key:?}");
                     } else {
                         assert!(!connection.has_backlog, "{key:?} has unprocessed input");
                         assert!(

@@ -183,3 +183,20 @@ fn round_trip_is_measured() {
     w.send(a, "PONG\r\n");
     assert_eq!(w.connection(a).ping.rtt(), Some(millis(30)));
 }
+
+#[test]
+fn pong_counts_if_the_process_stops_just_after_the_final_read() {
+    let interval = Limits::default().ping_interval;
+    let mut w = TestShard::new();
+    let client = w.connect();
+    w.advance(interval * 3);
+    assert_eq!(w.received(client), "PING\r\n".repeat(2));
+    assert!(matches!(
+        w.connection(client).final_read,
+        FinalRead::Done { .. }
+    ));
+    w.add_input(client, "PONG\r\n");
+    w.jump_unread(millis(5000));
+    w.advance(millis(10));
+    assert_eq!(w.ended(client), None);
+}
