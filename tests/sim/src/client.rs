@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::body::{self, HEADERS};
-use crate::history::{ConnId, Fault, History, NEVER, SubId};
+use crate::history::{ConnId, Fault, History, INBOX_PREFIX, NEVER, SubId};
 use crate::reader::Reader;
 use crate::scenario::{Action, Plan};
 use crate::sockets::SocketId;
+use crate::users;
 
 /// Name of the shared inbox subscription on which a simulated client receives replies.
 const INBOX_SLOT: &str = "_INBOX";
@@ -43,7 +44,7 @@ impl Client {
             seen_changes: 0,
             is_reading_paused: false,
             slots: BTreeMap::new(),
-            inbox_base: format!("_INBOX.c{id}"),
+            inbox_base: format!("{INBOX_PREFIX}c{id}"),
             requests: 0,
         }
     }
@@ -62,9 +63,9 @@ impl Client {
         self.seen_changes = history.seen_changes();
         self.slots.clear();
         self.is_reading_paused = false;
-        let user = match self.plan.is_temporary {
-            true => "\"user\":\"temporary\",",
-            false => "",
+        let user = match users::name_for(kind, self.plan.is_temporary) {
+            Some(name) => format!("\"user\":\"{name}\","),
+            None => String::new(),
         };
         let line = format!(
             "CONNECT {{{user}\"verbose\":{},\"pedantic\":false,\"echo\":{},\"headers\":{h},\"no_responders\":{h}}}\r\n",
@@ -97,6 +98,15 @@ impl Client {
                 is_inbox_new,
             } => {
                 self.request(history, conn, subject, *is_inbox_new, out);
+            }
+            Action::AnswerAll(subject) => {
+                let subject = history.number(subject);
+                let requests = history.msgs.iter().filter(|msg| msg.subject == subject);
+                let replies: Vec<usize> = requests.filter_map(|msg| msg.reply).collect();
+                for reply in replies {
+                    let reply = history.name(reply).to_owned();
+                    self.publish(history, conn, &reply, None, 0, out);
+                }
             }
             Action::Ping(tag) => {
                 history.ping(conn);

@@ -11,9 +11,12 @@
 //! clients.
 //!
 //! There is one exception. The server can deliver a message to its receivers over several turns. If
-//! a client reads such a message, this only confirms the operations before it.
+//! a client reads such a message, this only confirms the operations before it. So does the `+OK` of
+//! a publisher that may receive the message, because the `+OK` must precede its copy.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+
+use gnatsd_core::subject;
 
 /// Logical timestamp of a simulation event. Timestamps are unique and strictly increasing.
 pub type Tick = u64;
@@ -42,7 +45,17 @@ pub struct ConnKind {
     pub headers: bool,
     /// Whether the server may close the connection because the client reads too slowly.
     pub may_be_cut: bool,
+    /// Whether the client may only publish to an inbox once for each request that it has received
+    /// (`allow_responses`).
+    pub needs_permits: bool,
+    /// Whether subjects that match [`SECRET`] are withheld from the client's subscriptions.
+    pub is_restricted: bool,
 }
+
+/// Subjects that a client with [`ConnKind::is_restricted`] may not receive.
+pub const SECRET: &str = "*.secret";
+/// Start of all reply subjects.
+pub const INBOX_PREFIX: &str = "_INBOX.";
 
 /// PING that a simulated client has sent.
 #[derive(Clone, Copy, Debug)]
@@ -75,6 +88,8 @@ pub struct Conn {
     pub awaiting_ok: Vec<u32>,
     /// Number of `+OK` lines that the client has read.
     pub ok_count: usize,
+    /// Replies without a permit for which the client has not read an error yet, in order.
+    pub awaiting_refusal: VecDeque<MsgId>,
     /// Time at which the client closed or lost the connection, or [`NEVER`].
     pub left: Tick,
     /// Time at which the server closed the connection, or [`NEVER`].
@@ -157,6 +172,8 @@ pub struct Msg {
     /// Whether the message was sent while the simulation was idle, when every shard has an
     /// up-to-date view of the subscriptions.
     pub is_sent_while_idle: bool,
+    /// Whether the message is a reply without a permit, which the server must refuse.
+    pub lacks_permit: bool,
 }
 
 /// Kind of fault that the simulator can find in a server.
@@ -177,6 +194,8 @@ pub enum Fault {
     /// A client observed the old configuration after another client had already observed the new
     /// one.
     OldOptions,
+    /// A reply was refused despite its permit, or accepted without one.
+    WrongPermit,
     /// A publisher received a "no responders" status even though a responder existed.
     FalseNoResponders,
     /// A request had no responders, but its publisher was not told.
@@ -197,6 +216,8 @@ pub enum Fault {
     StaleInterest,
     /// A shard did too much work in one event loop iteration.
     LongTurn,
+    /// An event loop iteration of a shard never ended.
+    EndlessTurn,
     /// A shard (thread) held more memory than its bounds allow.
     ExcessMemory,
     /// The simulation never became idle.
@@ -385,9 +406,19 @@ impl History {
     }
 
     /// Records that a client received a permissions error for publishing to `subject`. Returns
-    /// `false` if no revocation explains the error.
-    pub fn refuse(&mut self, subject: &str) -> bool {
+    /// `false` if neither a missing permit nor a revocation explains the error.
+    pub fn refuse(&mut self, conn: ConnId, subject: &str) -> bool {
+        let is_reply = subject.starts_with(INBOX_PREFIX);
         let subject = self.number(subject);
+        if is_reply {
+            let expected = self.conns[conn].awaiting_refusal.pop_front();
+            if expected.is_none_or(|msg| self.msgs[msg].subject != subject) {
+                let name = self.name(subject);
+                let text = format!("connection {conn} may not answer {name}, unlike {expected:?}");
+                self.find(Fault::WrongPermit, text);
+            }
+            return true;
+        }
         let found = self.find_revocation(subject, true);
         if let Some(at) = found {
             self.see_changes(at + 1);
@@ -403,8 +434,10 @@ impl History {
 
     /// Records that a client has published a message.
     pub fn publish(&mut self, conn: ConnId, subject: &str, reply: Option<&str>) -> MsgId {
-        let (pos, sent) = (self.next_op(conn, true), self.tick());
+        let needs_permit = self.conns[conn].kind.needs_permits && subject.starts_with(INBOX_PREFIX);
         let subject = self.number(subject);
+        let lacks_permit = needs_permit && !self.has_permit(conn, subject);
+        let (pos, sent) = (self.next_op(conn, !lacks_permit), self.tick());
         let reply = reply.map(|r| self.number(r));
         self.msgs.push(Msg {
             conn,
@@ -414,10 +447,36 @@ impl History {
             reply,
             statuses: Vec::new(),
             is_sent_while_idle: false,
+            lacks_permit,
         });
         let id = self.msgs.len() - 1;
         self.conns[conn].messages.push(id);
+        if lacks_permit {
+            self.conns[conn].awaiting_refusal.push_back(id);
+        }
         id
+    }
+
+    /// Returns whether a client has read another client's request with this reply subject, and has
+    /// not answered it yet.
+    fn has_permit(&self, conn: ConnId, reply: usize) -> bool {
+        let c = &self.conns[conn];
+        let mut requests = c.got.iter().map(|&(_, msg, _)| &self.msgs[msg]);
+        requests.any(|m| m.reply == Some(reply) && m.conn != conn)
+            && c.messages.iter().all(|&m| self.msgs[m].subject != reply)
+    }
+
+    /// Returns whether the operation at `pos` is a message that may take several turns, and that
+    /// its publisher may receive.
+    fn may_echo_in_steps(&self, conn: ConnId, pos: u32) -> bool {
+        let c = &self.conns[conn];
+        let Ok(at) = c.messages.binary_search_by_key(&pos, |&m| self.msgs[m].pos) else {
+            return false;
+        };
+        let subject = self.name(self.msgs[c.messages[at]].subject).as_bytes();
+        let is_receiver =
+            |s: &Sub| s.conn == conn && subject::matches(self.name(s.pattern).as_bytes(), subject);
+        c.kind.has_long_deliveries && !c.kind.no_echo && self.subs.iter().any(is_receiver)
     }
 
     /// Records that a client has sent PING.
@@ -457,7 +516,8 @@ impl History {
             return;
         };
         c.ok_count += 1;
-        self.add_evidence(conn, pos, tick);
+        let is_early = self.may_echo_in_steps(conn, pos);
+        self.add_evidence(conn, pos - u32::from(is_early), tick);
     }
 
     /// Records that a client has read a message.
@@ -475,7 +535,13 @@ impl History {
         self.subs[sub].got.push((msg, tick));
         let conn = self.subs[sub].conn;
         self.conns[conn].got.push((sub, msg, tick));
-        let Msg { conn, pos, .. } = self.msgs[msg];
+        let (receiver, Msg { conn, pos, .. }) = (conn, self.msgs[msg].clone());
+        let publisher = &self.conns[conn];
+        let next_ok = publisher.awaiting_ok.get(publisher.ok_count);
+        if receiver == conn && next_ok.is_some_and(|&next| next <= pos) {
+            let text = format!("connection {conn} got its message {msg} before the +OK");
+            self.find(Fault::Reorder, text);
+        }
         // The first operation is CONNECT, so there is one before each message.
         let is_split = self.conns[conn].kind.has_long_deliveries;
         self.add_evidence(conn, pos - u32::from(is_split), tick);

@@ -16,7 +16,7 @@
 //!
 //! ```text
 //!   main > run, search > server, world > client, oracle, plots, schedule, shard >
-//!   coverage, scenario > shared > body, bursts, history, lanes, memory, reader, sockets > rng
+//!   coverage, scenario, users > shared > body, bursts, history, lanes, memory, reader, sockets > rng
 //! ```
 //!
 //! A seed determines the whole simulation, so every fault can be reproduced. The simulator does not
@@ -46,6 +46,7 @@ mod server;
 mod shard;
 mod shared;
 mod sockets;
+mod users;
 mod world;
 
 pub use coverage::Coverage;
@@ -89,6 +90,11 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant::NoRemovalWake,
     Mutant::LateUnsub,
     Mutant::UnreportedRequest,
+    Mutant::StaleRemoval,
+    Mutant::PermitForFirst,
+    Mutant::PermitForEachStep,
+    Mutant::ForgottenReview,
+    Mutant::LateOk,
 ];
 
 /// Looks up one of the [`MUTANTS`] by name, ignoring case.

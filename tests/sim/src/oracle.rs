@@ -19,7 +19,7 @@ mod statuses;
 
 use gnatsd_core::subject;
 
-use crate::history::{Conn, Fault, Finding, History, Msg, MsgId, NEVER, Sub, SubId, Tick};
+use crate::history::{Conn, Fault, Finding, History, Msg, MsgId, NEVER, SECRET, Sub, SubId, Tick};
 
 /// Checks a simulation history against the delivery guarantees, using precomputed lookup tables.
 struct Judge<'a> {
@@ -112,7 +112,7 @@ impl<'a> Judge<'a> {
             let mut messages: Vec<MsgId> = (0..names)
                 .filter(|&number| judge.matches[sub.pattern * names + number])
                 .flat_map(|number| by_subject[number].iter().copied())
-                .filter(|&msg| !is_own_echo(history, sub, &history.msgs[msg]))
+                .filter(|&msg| !is_withheld(history, sub, &history.msgs[msg]))
                 .collect();
             messages.sort_unstable();
             judge.messages.push(messages);
@@ -342,8 +342,8 @@ impl<'a> Judge<'a> {
         self.messages[id] = messages;
     }
 
-    /// Returns whether a matching queue group member may have left before `until`. If so, `msg` may
-    /// have been redirected to another member and arrive late.
+    /// Returns whether a matching queue group member may have left before `until`, or is denied the
+    /// subject. If so, `msg` may have been redirected to another member and arrive late.
     fn has_departures(&self, queue: usize, msg: MsgId, until: Tick) -> bool {
         let subject = self.history.msgs[msg].subject;
         self.history.subs.iter().any(|s| {
@@ -353,7 +353,8 @@ impl<'a> Judge<'a> {
                 && (s.unsub.is_some_and(|u| u.sent < until)
                     || s.max.is_some_and(|u| u.sent < until)
                     || conn.left < until
-                    || conn.kind.may_be_cut)
+                    || conn.kind.may_be_cut
+                    || is_denied(self.history, s, &self.history.msgs[msg]))
         })
     }
 
@@ -478,6 +479,10 @@ impl<'a> Judge<'a> {
             let text = format!("connection {conn} got no +OK for its operation {pos}");
             self.find(Fault::Unanswered, text);
         }
+        if let Some(&msg) = c.awaiting_refusal.front() {
+            let text = format!("{} was not refused", self.describe_msg(msg));
+            self.find(Fault::WrongPermit, text);
+        }
     }
 }
 
@@ -485,6 +490,17 @@ impl<'a> Judge<'a> {
 /// off.
 fn is_own_echo(history: &History, sub: &Sub, msg: &Msg) -> bool {
     sub.conn == msg.conn && history.conns[msg.conn].kind.no_echo
+}
+
+/// Returns whether the permissions of the subscriber deny the subject of the message.
+fn is_denied(history: &History, sub: &Sub, msg: &Msg) -> bool {
+    history.conns[sub.conn].kind.is_restricted
+        && subject::matches(SECRET.as_bytes(), history.name(msg.subject).as_bytes())
+}
+
+/// Returns whether a subscription must not receive a message whose subject it matches.
+fn is_withheld(history: &History, sub: &Sub, msg: &Msg) -> bool {
+    is_own_echo(history, sub, msg) || is_denied(history, sub, msg) || msg.lacks_permit
 }
 
 fn format_tick(tick: Tick) -> String {

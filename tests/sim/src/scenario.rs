@@ -26,6 +26,8 @@ pub(crate) enum Action {
     Publish { subject: String, len: usize },
     /// Sends a request, using either a new inbox or the client's shared inbox for the reply.
     Request { subject: String, is_inbox_new: bool },
+    /// Publishes a reply to each request with this subject, whoever has received it.
+    AnswerAll(String),
     /// Sends a PING. The tag identifies the matching PONG in [`Trigger::Pong`].
     Ping(u32),
     /// Waits until the server has answered all of the client's PINGs.
@@ -40,6 +42,8 @@ pub(crate) enum Action {
     Forbid(String),
     /// Closes the client's connection.
     Close,
+    /// Sends an invalid operation and closes the connection.
+    Fail,
     /// Resets the client's connection.
     Kill,
 }
@@ -174,7 +178,6 @@ pub(crate) fn random_kind(rng: &mut Rng) -> ConnKind {
         no_echo: rng.once_in(5),
         verbose: rng.once_in(6),
         headers: rng.once_in(2),
-        may_be_cut: false,
-        has_long_deliveries: false,
+        ..ConnKind::default()
     }
 }

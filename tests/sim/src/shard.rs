@@ -16,16 +16,18 @@ use gnatsd_core::engine::{
     Batch, Edge, Engine, EngineConfig, Lane, Lanes, Limits, Mutant, Next, Received, Sent, Setup,
 };
 use gnatsd_core::interest::ConnKey;
-use gnatsd_core::meter::take_steps;
+use gnatsd_core::meter::{limit_calls, take_steps};
 
-use crate::body;
 use crate::shared::{Control, HEARTBEAT, Pause, Shared, Step};
+use crate::{body, users};
 
 /// Size of the call stack of a simulated shard (thread), in bytes. The server code keeps its
 /// buffers on the heap.
 const STACK_BYTES: usize = 256 * 1024;
 /// Number of steps that a read or write of a socket counts as in the length of a turn.
 const SOCKET_STEPS: u64 = 64;
+/// Number of calls without a suspension after which a turn counts as endless. See [`limit_calls`].
+const CALLS_MAX: u64 = 20_000_000;
 
 type ShardCoroutine = Coroutine<(), Pause, Box<Engine>, DefaultStack>;
 
@@ -57,7 +59,10 @@ impl Shard {
 
     /// Runs the shard until it is suspended again.
     pub(crate) fn step(&mut self) {
-        match self.stack.resume(()) {
+        limit_calls(CALLS_MAX);
+        let result = self.stack.resume(());
+        limit_calls(u64::MAX);
+        match result {
             CoroutineResult::Yield(pause) => self.pause = Some(pause),
             CoroutineResult::Return(engine) => {
                 self.pause = None;
@@ -103,6 +108,7 @@ fn run_loop(
         shard,
         shared,
         yielder,
+        users: users::all(),
         temporary_user,
         socket_steps: SOCKET_STEPS,
         is_slow,
@@ -161,7 +167,9 @@ struct ShardEdge<'a> {
     shard: usize,
     shared: &'a Rc<RefCell<Shared>>,
     yielder: &'a Yielder<(), Pause>,
-    /// User assigned to clients that log in by name, or `None` once a reload has removed it.
+    /// Users with permissions of their own.
+    users: [Arc<User>; 3],
+    /// User assigned to clients that log in by another name, or `None` once a reload has removed it.
     temporary_user: Option<Arc<User>>,
     /// Number of steps that are counted for each read or write of a socket.
     socket_steps: u64,
@@ -361,8 +369,10 @@ impl Edge for ShardEdge<'_> {
         Some(Arc::clone(&rollout.config))
     }
 
-    fn log_in(&mut self, _: ConnKey, _: &Credentials, _: Option<&Nonce>) -> Login {
-        match &self.temporary_user {
+    fn log_in(&mut self, _: ConnKey, credentials: &Credentials, _: Option<&Nonce>) -> Login {
+        let mut users = self.users.iter();
+        let user = users.find(|user| credentials.user.as_ref() == Some(&user.name));
+        match user.or(self.temporary_user.as_ref()) {
             Some(user) => Login::Granted(Arc::clone(user)),
             None => Login::Refused(Refusal::default()),
         }

@@ -14,6 +14,7 @@ use std::time::Duration;
 use corosensei::stack::DefaultStack;
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{Mutant, Setup};
+use gnatsd_core::meter::ENDLESS_TURN;
 
 use crate::client::Client;
 use crate::coverage::Coverage;
@@ -23,7 +24,7 @@ use crate::scenario::{Plan, Scenario};
 use crate::schedule::{Actor, Schedule};
 use crate::shard::{Shard, new_stack};
 use crate::shared::{Control, Pause, Rollout, Shared, Step};
-use crate::{oracle, plots};
+use crate::{oracle, plots, users};
 use config::{SERVER_NAME, TURN_WORKS, config, turn_work};
 
 /// Maximum number of steps before a simulation is considered livelocked.
@@ -387,7 +388,11 @@ impl World {
                 .or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
             let text = text.unwrap_or_else(|| "a panic without a text".to_owned());
             self.shards[at].pause = None;
-            self.find(Fault::Panic, format!("shard {at}: {text}"));
+            let fault = match text.as_str() {
+                ENDLESS_TURN => Fault::EndlessTurn,
+                _ => Fault::Panic,
+            };
+            self.find(fault, format!("shard {at}: {text}"));
         }
         let excess = self.shared.borrow_mut().memory.excess.take();
         if let Some(text) = excess {
@@ -455,7 +460,7 @@ fn add_temporary_users(scenario: &mut Scenario, rng: &mut Rng) {
         return;
     }
     for plan in &mut scenario.plans {
-        plan.is_temporary = rng.once_in(8);
+        plan.is_temporary = rng.once_in(8) && users::name_for(plan.kind, false).is_none();
         plan.kind.may_be_cut |= plan.is_temporary;
     }
 }

@@ -1,6 +1,6 @@
 //! Checks the status 503 ("no responders") against the interest at the time of each request.
 
-use super::{Judge, format_tick, is_own_echo};
+use super::{Judge, format_tick, is_denied, is_own_echo};
 use crate::history::{Fault, Msg, MsgId, NEVER, Sub, SubId};
 
 impl Judge<'_> {
@@ -39,6 +39,7 @@ impl Judge<'_> {
         let is_there = |&&at: &&SubId| {
             let (sub, conn) = (&self.history.subs[at], self.conn(at));
             self.is_after_start(at, id)
+                && !is_denied(self.history, sub, &self.history.msgs[id])
                 && sub.unsub.is_none_or(|u| u.sent > told)
                 && sub
                     .max
@@ -115,14 +116,21 @@ impl Judge<'_> {
         !is_later && !is_end_known
     }
 
-    /// Returns whether the last shard that a request visits must report that the `known` responders
-    /// have gone. This needs a single copy of the request that was not lost with a connection.
+    /// Returns whether the shards that a request visits must report that none of the `known`
+    /// responders has received it. The request must not have been lost with a connection.
+    ///
+    /// Unless all are denied the subject, the publisher's shard may count on a responder of its own
+    /// that then leaves. A request for several queue groups may be sent in parts.
     fn must_report(&self, known: &[&Sub], msg: &Msg) -> bool {
         let is_single = known.iter().all(|sub| sub.conn == known[0].conn)
             || known
                 .iter()
                 .all(|sub| sub.queue.is_some() && sub.queue == known[0].queue);
+        let queue = known.iter().find_map(|sub| sub.queue);
+        let are_denied = known.iter().all(|sub| {
+            is_denied(self.history, sub, msg) && (sub.queue.is_none() || sub.queue == queue)
+        });
         let mut conns = known.iter().map(|sub| &self.history.conns[sub.conn]);
-        is_single && conns.all(|conn| conn.stays_open() || conn.ended < msg.sent)
+        (is_single || are_denied) && conns.all(|conn| conn.stays_open() || conn.ended < msg.sent)
     }
 }

@@ -398,9 +398,9 @@ fn refused_messages_need_not_arrive() {
     s.assert_no_fault();
 
     let mut s = Scene::new(None);
-    assert!(!s.h.refuse("foo"));
+    assert!(!s.h.refuse(0, "foo"));
     s.h.revoke("foo", true);
-    assert!(s.h.refuse("foo"));
+    assert!(s.h.refuse(0, "foo"));
     let late = s.publish();
     s.both_get(late);
     s.assert_fault(Fault::OldOptions);

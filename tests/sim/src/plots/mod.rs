@@ -11,6 +11,7 @@ mod groups;
 mod heavy;
 mod mix;
 mod requests;
+mod services;
 
 use crate::history::ConnKind;
 use crate::rng::Rng;
@@ -60,8 +61,12 @@ impl PlotBuilder<'_> {
 }
 
 /// Adds the traffic patterns of a seed to a scenario. Every eighth seed has a single plot that is
-/// too large or too special to be combined with others.
+/// too large or too special to be combined with others. Another eighth has a plot that combines
+/// permissions or errors with other features.
 pub(crate) fn add_plots(scenario: &mut Scenario, rng: &mut Rng, shards: usize, seed: u64) {
+    if seed % 8 == 3 {
+        return add_service_plot(scenario, rng, shards, seed);
+    }
     if seed % 8 != 7 {
         return add_random_plots(scenario, rng, shards);
     }
@@ -83,6 +88,25 @@ pub(crate) fn add_plots(scenario: &mut Scenario, rng: &mut Rng, shards: usize, s
     scenario.plots.push(name.to_owned());
 }
 
+/// Adds a plot of [`services`] to a scenario, and sometimes random traffic beside it.
+fn add_service_plot(scenario: &mut Scenario, rng: &mut Rng, shards: usize, seed: u64) {
+    let mut plot = PlotBuilder {
+        prefix: "s".to_owned(),
+        scenario: &mut *scenario,
+        rng: &mut *rng,
+        shards,
+    };
+    let name = match seed / 8 % 4 {
+        0 => plot.throttled_review(),
+        1 => plot.failing_subscribers(),
+        _ => plot.services(),
+    };
+    scenario.plots.push(name.to_owned());
+    if scenario.pending_bytes_max.is_none() && rng.once_in(3) {
+        add_combined_plots(scenario, rng, shards);
+    }
+}
+
 /// Adds one to four random traffic patterns to a scenario.
 fn add_random_plots(scenario: &mut Scenario, rng: &mut Rng, shards: usize) {
     // This plot changes a limit for all connections, so it runs alone.
@@ -95,8 +119,13 @@ fn add_random_plots(scenario: &mut Scenario, rng: &mut Rng, shards: usize) {
         }
         .slow_readers();
         scenario.plots.push(name.to_owned());
-        return;
+    } else {
+        add_combined_plots(scenario, rng, shards);
     }
+}
+
+/// Adds one to four traffic patterns that can run beside each other.
+fn add_combined_plots(scenario: &mut Scenario, rng: &mut Rng, shards: usize) {
     let count = *rng.pick(&[1, 1, 2, 2, 3, 4]);
     for n in 0..count {
         let kind = rng.below(27);

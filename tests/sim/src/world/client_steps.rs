@@ -149,13 +149,16 @@ impl World {
                 shared.control[shard].push_back(Control::Open(id, opening));
                 shared.wake(shard);
             }
-            (Action::Close | Action::Kill, Some((id, conn))) => {
+            (Action::Close | Action::Fail | Action::Kill, Some((id, conn))) => {
                 client.connection = None;
                 client.is_reading_paused = false;
                 self.history.leave(conn);
                 if *act == Action::Kill {
                     shared.sockets.all[id].kill();
                 } else {
+                    if *act == Action::Fail {
+                        shared.sockets.all[id].outgoing.extend(b"BAD\r\n");
+                    }
                     shared.sockets.all[id].is_closed = true;
                     client.closing_sockets.push(id);
                 }
@@ -273,7 +276,7 @@ impl World {
         self.history.see_changes(changes);
     }
 
-    /// Records an error sent to a client. Only errors caused by revoked permissions are expected.
+    /// Records an error sent to a client. Only errors caused by permissions are expected.
     fn record_error(&mut self, conn: usize, text: &str) -> Option<Trigger> {
         let mut words = text.split('"');
         let (what, subject, sid) = (words.next()?, words.next(), words.next());
@@ -291,7 +294,7 @@ impl World {
         }
         if what == "'Permissions Violation for Publish to "
             && let Some(subject) = subject
-            && self.history.refuse(subject)
+            && self.history.refuse(conn, subject)
         {
             return Some(Trigger::Refused(subject.to_owned()));
         }
