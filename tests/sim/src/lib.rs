@@ -46,6 +46,8 @@ mod server;
 mod shard;
 mod shared;
 mod sockets;
+#[cfg(test)]
+mod tests;
 mod world;
 
 pub use coverage::Coverage;

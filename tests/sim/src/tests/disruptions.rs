@@ -1,7 +1,9 @@
 //! Tests of servers that reload their options or stop while they are busy. No connection that stays
 //! open may notice a reload, and no confirmed message may be lost.
 
-use gnatsd_sim::{Event, Moment, Options, Summary, run, run_each_step, run_many};
+use gnatsd_tiers::by_tier;
+
+use crate::{Event, Moment, Options, Summary, run, run_each_step, run_many};
 
 /// Maximum number of shards in a simulated server.
 const SHARDS_MAX: u32 = 4;
@@ -31,7 +33,7 @@ fn connections_that_stay_do_not_notice_reloads() {
         reload: Some(Moment::Random),
         ..Options::default()
     };
-    let summary = run_many(1, 1500, 2, 3, &options);
+    let summary = run_many(1, by_tier(150, 1500), 2, 3, &options);
     assert_without_faults(&summary);
     assert_covered(&summary);
 }
@@ -42,7 +44,7 @@ fn nothing_confirmed_is_lost_when_the_server_stops() {
         stop: Some(Moment::Random),
         ..Options::default()
     };
-    assert_without_faults(&run_many(1, 600, 2, 3, &options));
+    assert_without_faults(&run_many(1, by_tier(60, 600), 2, 3, &options));
 }
 
 #[test]
@@ -52,7 +54,7 @@ fn nothing_confirmed_is_lost_when_the_server_stops_during_a_reload() {
         reload: Some(Moment::Random),
         ..Options::default()
     };
-    let summary = run_many(1, 600, 2, 3, &options);
+    let summary = run_many(1, by_tier(150, 600), 2, 3, &options);
     assert_without_faults(&summary);
     assert_covered(&summary);
 }
@@ -61,9 +63,9 @@ fn nothing_confirmed_is_lost_when_the_server_stops_during_a_reload() {
 #[test]
 fn server_may_stop_or_reload_at_every_step() {
     const STEPS_MAX: u64 = 1_000;
-    const SEEDS: usize = 3;
+    let seeds = by_tier(1, 3);
     let steps = |seed| run(seed, &Options::default()).map_or(0, |tally| tally.steps);
-    let short = (1..).filter(|&seed| steps(seed) < STEPS_MAX).take(SEEDS);
+    let short = (1..).filter(|&seed| steps(seed) < STEPS_MAX).take(seeds);
     for seed in short {
         for event in [Event::Stop, Event::Reload] {
             let summary = run_each_step(seed, 2, event, &Options::default());

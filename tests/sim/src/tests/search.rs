@@ -1,6 +1,6 @@
 //! Tests of the search for inputs that need much memory.
 
-use gnatsd_sim::Search;
+use crate::Search;
 
 #[test]
 fn large_inputs_keep_the_bounds_and_replay_exactly() {

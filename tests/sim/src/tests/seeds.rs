@@ -1,20 +1,23 @@
-//! Tests with several hundred seeds. They must not find faults, and each seed must always give the
-//! same result.
+//! Tests with many seeds. They must not find faults, and each seed must always give the same
+//! result.
 
-use gnatsd_sim::{Options, run, run_many};
+use gnatsd_tiers::by_tier;
+
+use crate::{Options, run, run_many};
 
 #[test]
 fn promises_hold() {
-    let summary = run_many(1, 600, 2, 3, &Options::default());
+    let seeds = by_tier(100, 600);
+    let summary = run_many(1, seeds, 2, 3, &Options::default());
     let failures: Vec<String> = summary.failures.iter().map(ToString::to_string).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    assert_eq!(summary.seeds, 600);
+    assert_eq!(summary.seeds, seeds);
     // The simulations must contain the situations that they are meant to test.
     let tally = summary.tally;
-    assert!(tally.crossed > 10_000, "{tally:?}");
-    assert!(tally.lane_stalls > 1_000, "{tally:?}");
-    assert!(tally.rechosen > 50, "{tally:?}");
-    assert!(tally.slowed > 30, "{tally:?}");
+    assert!(tally.crossed > 10_000 * seeds / 600, "{tally:?}");
+    assert!(tally.lane_stalls > 1_000 * seeds / 600, "{tally:?}");
+    assert!(tally.rechosen > 50 * seeds / 600, "{tally:?}");
+    assert!(tally.slowed > 30 * seeds / 600, "{tally:?}");
 }
 
 /// Replays seeds that exposed past bugs: a shard that never slept, a queue message redirected using
@@ -35,7 +38,7 @@ fn promises_hold_with_one_shard() {
         shards: Some(1),
         ..Options::default()
     };
-    let summary = run_many(1, 100, 2, 3, &options);
+    let summary = run_many(1, by_tier(20, 100), 2, 3, &options);
     let failures: Vec<String> = summary.failures.iter().map(ToString::to_string).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert_eq!(summary.tally.crossed, 0);
@@ -43,7 +46,7 @@ fn promises_hold_with_one_shard() {
 
 #[test]
 fn a_seed_replays_exactly() {
-    for seed in 1..40 {
+    for seed in 1..by_tier(10, 40) {
         let [first, second] = [0; 2].map(|_| run(seed, &Options::default()).map(|t| t.digest));
         assert_eq!(first.unwrap(), second.unwrap(), "seed {seed}");
     }

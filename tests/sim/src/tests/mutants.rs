@@ -2,8 +2,9 @@
 //! rules.
 
 use gnatsd_core::engine::Mutant;
-use gnatsd_sim::history::Fault;
-use gnatsd_sim::{MUTANTS, Options, run_many};
+
+use crate::history::Fault;
+use crate::{MUTANTS, Options, run_many};
 
 /// Maximum number of seeds within which an injected bug must be detected.
 const SEEDS_MAX: u64 = 1_000;
