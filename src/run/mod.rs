@@ -176,6 +176,10 @@ impl Server {
         };
         let mut monitor = Monitor::new(active, &clock, runtime.handles());
         monitor.set_port(monitoring_port)?;
+        debug!("Server id is {}", info.server_id);
+        // Some scripts wait for the port and then read the log, and others wait for the line about
+        // the port and then connect. All earlier lines are therefore written before `listen`.
+        log::logger().flush();
         let listener = bound
             .listen()
             .map_err(|e| format!("Error listening on port: {address}, \"{}\"", error_text(&e)))?;
@@ -337,7 +341,6 @@ fn log_client_port(address: &str, config: &ShardConfig) {
     if config.is_handshake_first() {
         warn!("Clients that are not using \"TLS Handshake First\" option will fail to connect");
     }
-    debug!("Server id is {}", info.server_id);
 }
 
 /// Binds the cluster port and adds the route settings to `config`. `port` is the client port.

@@ -1,9 +1,13 @@
 //! Format, order and levels of the log lines.
 
+use std::fs;
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
+
 use rustix::process::Signal;
 
 use super::{EXIT_TIMEOUT, LOG_TIMEOUT, parse_log};
-use crate::support::{Builder, Server, both_drivers};
+use crate::support::{Builder, Server, both_drivers, repeat_if_delayed, reserve_port};
 
 /// Waits until the server is ready and returns its `[INF]` log messages.
 #[track_caller]
@@ -62,11 +66,11 @@ both_drivers! {
         let expected = [
             ("INF", "Starting nats-server version ".to_owned()),
             ("INF", "Git commit [not set]".to_owned()),
+            ("DBG", format!("Server id is {id}")),
             (
                 "INF",
                 "Listening for client connections on 127.0.0.1:".to_owned(),
             ),
-            ("DBG", format!("Server id is {id}")),
             ("INF", "Server is ready".to_owned()),
             ("DBG", format!("{peer} - Client connection created")),
             ("DBG", "Trapped \"interrupt\" signal".to_owned()),
@@ -77,6 +81,22 @@ both_drivers! {
             let found = rest.any(|line| line.level == level && line.text.starts_with(&text));
             assert!(found, "[{level}] {text} in this place of\n{}", server.log());
         }
+    }
+
+    fn server_id_is_in_the_log_when_the_port_listens(driver) {
+        repeat_if_delayed(Duration::from_millis(100), || {
+            let port = reserve_port();
+            let builder = Server::with(driver).port(port);
+            let file = builder.path("server.log");
+            let _server = builder.args(&["-D", "-l", &file]).start_without_waiting();
+            // A pause between the attempts would give the log time to catch up.
+            let begin = Instant::now();
+            while TcpStream::connect(("127.0.0.1", port)).is_err() {
+                assert!(begin.elapsed() < LOG_TIMEOUT, "the port does not listen");
+            }
+            let log = fs::read_to_string(&file).expect("a log file");
+            assert!(log.contains("[DBG] Server id is "), "{log}");
+        });
     }
 
     fn log_lines_contain_process_id_and_time(driver) {
