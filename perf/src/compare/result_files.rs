@@ -89,7 +89,37 @@ impl Drop for RunFolder {
 }
 
 fn write_json(path: &Path, value: &Value) -> Result<()> {
-    write_file(path, &(serde_json::to_string_pretty(value)? + "\n"))
+    write_file(path, &(to_lines(value, "") + "\n"))
+}
+
+/// Encodes JSON with one line for each sample. The outermost object and everything that contains a
+/// list of objects take several lines, which begin with `indent`. All other values take one line.
+fn to_lines(value: &Value, indent: &str) -> String {
+    let inner = format!("{indent}  ");
+    let is_divided = indent.is_empty() || has_list_of_objects(value);
+    let (open, items, close): (_, Vec<String>, _) = match value {
+        Value::Array(items) if is_divided => {
+            let line = |item| to_lines(item, &inner);
+            ('[', items.iter().map(line).collect(), ']')
+        }
+        Value::Object(fields) if is_divided => {
+            let line = |(name, item): (&String, _)| {
+                format!("{}: {}", Value::from(name.as_str()), to_lines(item, &inner))
+            };
+            ('{', fields.iter().map(line).collect(), '}')
+        }
+        _ => return value.to_string(),
+    };
+    let items = items.join(&format!(",\n{inner}"));
+    format!("{open}\n{inner}{items}\n{indent}{close}")
+}
+
+fn has_list_of_objects(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.iter().any(Value::is_object),
+        Value::Object(fields) => fields.values().any(has_list_of_objects),
+        _ => false,
+    }
 }
 
 fn write_file(path: &Path, text: &str) -> Result<()> {
@@ -100,6 +130,23 @@ fn write_file(path: &Path, text: &str) -> Result<()> {
 mod tests {
     use super::*;
     use crate::compare::record::tests::{plan, record};
+
+    #[test]
+    fn each_sample_takes_one_line() {
+        let text = r#"{
+  "machine": {"cpus":2},
+  "results": [
+    {
+      "discarded": [],
+      "samples": [
+        {"foreign":{"share":0.5},"round":0},
+        {"foreign":{"share":0.0},"round":1}
+      ]
+    }
+  ]
+}"#;
+        assert_eq!(to_lines(&serde_json::from_str(text).unwrap(), ""), text);
+    }
 
     #[test]
     fn run_folder_is_new_and_removed_if_empty() {
