@@ -86,7 +86,7 @@ def run(chosen: list[str], verbose: bool) -> dict[str, str]:
     for file in dict.fromkeys(name.partition("::")[0] for name in chosen):
         command = ["timeout", TIMEOUT, str(PYTHON), "-B", "-m", "pytest", "--verbose", "--color=no", "--tb=short"]
         command += ["--disable-warnings", *(name for name in chosen if name.startswith(file))]
-        environment = {**os.environ, "PYTHONPATH": f"{BUILT}:{FIXTURES}"}
+        environment = {**os.environ, "PYTHONPATH": f"{BUILT}:{ROOT / 'scripts'}"}
         done = subprocess.run(command, cwd=BUILT / "tests", env=environment, stdout=subprocess.PIPE,
                               stderr=subprocess.STDOUT, text=True, errors="replace", check=False)
         if verbose or done.returncode:

@@ -1,13 +1,10 @@
 """Usage: scripts/interop.py SERVER [ARGUMENT...] -- tests application features with nats-py; see scripts/interop."""
 import asyncio
-import contextlib
-import re
-import subprocess
 import sys
-import threading
 
 import nats
 from nats.errors import NoRespondersError
+from server_process import Server
 
 
 async def confirm(client: nats.NATS) -> None:
@@ -82,32 +79,10 @@ async def application(url):
     assert not errors, errors
 
 
-@contextlib.contextmanager
-def serve(*command):
-    """Runs a server and returns its address. The server must exit with code 0 at the end."""
-    server = subprocess.Popen([command[0], "-a", "127.0.0.1", "-p", "-1", *command[1:]],
-                              stderr=subprocess.PIPE, text=True)
-    lines = []
-    try:
-        for line in server.stderr:
-            lines.append(line)
-            found = re.search(r"Listening for client connections on (\S+)", line)
-            if found:
-                break
-        else:
-            raise SystemExit("the server did not start:\n" + "".join(lines))
-        # The server would block if nobody read its log.
-        threading.Thread(target=server.stderr.read, daemon=True).start()
-        yield found.group(1)
-    finally:
-        server.terminate()
-        code = server.wait(5)
-    assert code == 0, "the server did not end well"
-
-
 def main():
-    with serve(*sys.argv[1:]) as address:
-        asyncio.run(asyncio.wait_for(application("nats://" + address), 30))
+    with Server(sys.argv[1:]) as server:
+        asyncio.run(asyncio.wait_for(application(server.url), 30))
+        server.terminate()
     print("interop: nats-py", nats.__version__ if hasattr(nats, "__version__") else "", *sys.argv[2:], "ok")
 
 

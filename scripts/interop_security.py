@@ -12,8 +12,7 @@ import tempfile
 import nats
 import nkeys
 from nats.errors import NoServersError
-
-from interop import serve
+from server_process import Server
 
 # bcrypt hash of `s3cret` with cost 4.
 HASH = "$2b$04$abcdefghijklmnopqrstuuLZYjhNQAOdpbzt4WxWlUHjv1wsyH5DG"
@@ -35,8 +34,8 @@ async def use(client):
     await client.drain()
 
 
-class Server:
-    """A running server, with checks for accepted and refused logins."""
+class Logins:
+    """Checks of accepted and refused logins at a running server."""
 
     def __init__(self, url):
         self.url = url
@@ -76,64 +75,64 @@ def tls(certs, ca="ca", name=None):
     return context
 
 
-async def by_password(server):
+async def by_password(logins):
     """Tests a single user with a password."""
-    await server.let_in(user="derek", password="porkchop")
-    await server.refused(VIOLATION, user="derek", password="wrong")
-    await server.refused(VIOLATION, user="nobody", password="porkchop")
-    await server.refused(VIOLATION, token="porkchop")
-    await server.refused(VIOLATION)
+    await logins.let_in(user="derek", password="porkchop")
+    await logins.refused(VIOLATION, user="derek", password="wrong")
+    await logins.refused(VIOLATION, user="nobody", password="porkchop")
+    await logins.refused(VIOLATION, token="porkchop")
+    await logins.refused(VIOLATION)
 
 
-async def by_hash(server):
+async def by_hash(logins):
     """Tests a list of users, one of them with a hashed password."""
-    await server.let_in(user="h", password="s3cret")
-    await server.let_in(user="u", password="p")
-    await server.refused(VIOLATION, user="h", password=HASH)
-    await server.refused(VIOLATION, user="h", password="p")
+    await logins.let_in(user="h", password="s3cret")
+    await logins.let_in(user="u", password="p")
+    await logins.refused(VIOLATION, user="h", password=HASH)
+    await logins.refused(VIOLATION, user="h", password="p")
 
 
-async def by_token(server):
+async def by_token(logins):
     """Tests a token."""
-    await server.let_in(token="T0k3n")
-    await server.refused(VIOLATION, token="T0k3N")
-    await server.refused(VIOLATION, user="T0k3n", password="")
+    await logins.let_in(token="T0k3n")
+    await logins.refused(VIOLATION, token="T0k3N")
+    await logins.refused(VIOLATION, user="T0k3n", password="")
 
 
-async def by_nkey(server):
+async def by_nkey(logins):
     """Tests a user with an nkey, and an unknown nkey."""
-    await server.let_in(nkeys_seed_str=SEED)
-    await server.refused(VIOLATION, nkeys_seed_str=OTHER_SEED)
-    await server.refused(VIOLATION, user="u", password="p")
+    await logins.let_in(nkeys_seed_str=SEED)
+    await logins.refused(VIOLATION, nkeys_seed_str=OTHER_SEED)
+    await logins.refused(VIOLATION, user="u", password="p")
 
 
-async def over_tls(server):
+async def over_tls(logins):
     """Tests TLS with a password."""
-    await server.let_in(tls=tls(CERTS), user="u", password="p")
-    await server.refused(VIOLATION, tls=tls(CERTS), user="u", password="x")
-    await server.refused("certificate verify failed", tls=tls(CERTS, "otherca"), user="u", password="p")
+    await logins.let_in(tls=tls(CERTS), user="u", password="p")
+    await logins.refused(VIOLATION, tls=tls(CERTS), user="u", password="x")
+    await logins.refused("certificate verify failed", tls=tls(CERTS, "otherca"), user="u", password="p")
 
 
-async def tls_first(server):
+async def tls_first(logins):
     """Tests a TLS handshake before INFO."""
-    await server.let_in(tls=tls(CERTS), tls_handshake_first=True)
+    await logins.let_in(tls=tls(CERTS), tls_handshake_first=True)
 
 
 # Error texts if the server rejects a certificate. It may send an alert or only close the connection.
 NO_CERTIFICATE = ("alert", "eof", "reset", "closed", "empty response", "unexpected", "pipe")
 
 
-async def with_certificate(server):
+async def with_certificate(logins):
     """Tests TLS with a required client certificate."""
-    await server.let_in(tls=tls(CERTS, name="client"))
-    await server.refused(*NO_CERTIFICATE, tls=tls(CERTS))
-    await server.refused(*NO_CERTIFICATE, tls=tls(CERTS, name="stranger"))
+    await logins.let_in(tls=tls(CERTS, name="client"))
+    await logins.refused(*NO_CERTIFICATE, tls=tls(CERTS))
+    await logins.refused(*NO_CERTIFICATE, tls=tls(CERTS, name="stranger"))
 
 
-async def by_certificate(server):
+async def by_certificate(logins):
     """Tests a login by client certificate."""
-    await server.let_in(tls=tls(CERTS, name="client"))
-    await server.refused(*NO_CERTIFICATE, tls=tls(CERTS, name="stranger"))
+    await logins.let_in(tls=tls(CERTS, name="client"))
+    await logins.refused(*NO_CERTIFICATE, tls=tls(CERTS, name="stranger"))
 
 
 def new_seed():
@@ -168,10 +167,11 @@ def main():
         with tempfile.NamedTemporaryFile("w", suffix=".conf") as file:
             file.write(conf)
             file.flush()
-            with serve(sys.argv[1], "-c", file.name, *sys.argv[3:]) as address:
-                server = Server("nats://" + address)
-                asyncio.run(asyncio.wait_for(case(server), 60))
-                count += server.count
+            with Server([sys.argv[1], "-c", file.name, *sys.argv[3:]]) as server:
+                logins = Logins(server.url)
+                asyncio.run(asyncio.wait_for(case(logins), 60))
+                count += logins.count
+                server.terminate()
     print("interop: nats-py", nats.__version__ if hasattr(nats, "__version__") else "", *sys.argv[3:], count, "logins ok")
 
 

@@ -1,4 +1,4 @@
-// Package process starts and stops servers for the programs in this folder.
+// Package process starts and stops servers for the service in ../tester.
 package process
 
 import (

@@ -14,7 +14,7 @@ import unittest
 from collections.abc import Awaitable, Callable
 from typing import ClassVar
 
-from server_process import Server, cluster_flags
+from server_process import Server
 
 # Server binary with its arguments.
 COMMAND = shlex.split(os.environ["TEST_SERVER"])
@@ -47,6 +47,18 @@ def token(value: str) -> str:
     return f'authorization {{ token: "{value}" }}\n'
 
 
+def cluster_flags(port: int, other_port: int) -> list[str]:
+    """Returns the flags for a server with a route to another one. Both ports are client ports."""
+    own, other = (f"nats://127.0.0.1:{number + 2000}" for number in (port, other_port))
+    return ["--cluster_name", "tests", "--cluster", own, "--routes", other]
+
+
+def stop(server: Server) -> None:
+    """Kills a server and prints its log, which pytest shows if the test has failed."""
+    server.stop()
+    print(server.log())
+
+
 def async_test(test: Callable[[unittest.TestCase], Awaitable[None]]) -> Callable[[unittest.TestCase], None]:
     """Converts a coroutine function into a test method with a time limit."""
     return lambda case: asyncio.run(asyncio.wait_for(test(case), TIMEOUT))
@@ -70,7 +82,7 @@ class Fixture(unittest.TestCase):
             config.write_text(f"port: {port}\n{text}")
             flags = cluster_flags(port, min(self.configs)) if self.is_cluster else []
             server = Server([*COMMAND, "-c", str(config), *flags], port)
-            self.addCleanup(server.stop)
+            self.addCleanup(stop, server)
             self.server_pool.append(server)
         for server in self.server_pool[: self.running]:
             server.start()
