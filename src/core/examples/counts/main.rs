@@ -6,17 +6,22 @@
 //! ```text
 //! scripts/instructions          counts all cases and compares with perf/instructions.json
 //! scripts/instructions --time   nanoseconds
-//! cargo run --release -p gnatsd-core --example counts -- --time turn/1to1/16
+//! cargo run --release -p gnatsd-core -F measurements --example counts -- --time turn/1to1/16
 //! ```
 
 mod enqueue;
 mod frame;
 mod matching;
 mod parse;
+#[allow(dead_code, reason = "only the tests of the engine use all of it")]
+#[path = "../../src/engine/tests/sockets.rs"]
+mod sockets;
 mod test_server;
 mod turns;
 
 use frame::Case;
+// `sockets` imports these modules from the root of its crate.
+use gnatsd_core::{auth, client, engine, interest, route};
 
 fn main() {
     let cases: Vec<Case> = parse::CASES

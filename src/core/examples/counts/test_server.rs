@@ -1,24 +1,18 @@
 //! Server with simulated sockets and several shards. Publishers always have data to send, and
 //! subscribers accept everything.
 
-use std::cell::RefCell;
-use std::collections::VecDeque;
-use std::io::IoSlice;
 use std::net::Ipv4Addr;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gnatsd_core::auth::{AuthRules, Credentials, Login, Nonce, Refusal, User};
-use gnatsd_core::client::CloseReason;
-use gnatsd_core::engine::{
-    Batch, Edge, Engine, EngineConfig, Lane, Lanes, NewConnection, Next, Ready, Received, Sent,
-    Setup,
-};
+use gnatsd_core::auth::{AuthRules, Login, User};
+use gnatsd_core::engine::{Engine, EngineConfig, NewConnection, Next, Ready, Setup};
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::permissions::{AccessLists, Entry, Permissions, Rules};
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::time::Time;
+
+use crate::sockets::{LaneEnds, MockSockets, RepeatedInput};
 
 /// Capacity of each inter-shard queue, in batches. Matches the real server.
 const LANE_ENTRIES: usize = 8;
@@ -26,12 +20,13 @@ const LANE_ENTRIES: usize = 8;
 /// Server with simulated sockets and one or more shards (threads).
 pub(crate) struct TestServer {
     shards: Vec<Shard>,
+    clients: Vec<Client>,
     now: u64,
 }
 
 struct Shard {
     engine: Engine,
-    edge: Sockets,
+    edge: MockSockets,
 }
 
 /// Identifies a client by its shard (thread) and connection key.
@@ -39,42 +34,6 @@ struct Shard {
 pub(crate) struct Client {
     shard: usize,
     key: ConnKey,
-}
-
-/// Data that a simulated client sends.
-#[derive(Default)]
-struct Peer {
-    /// Bytes that the client sends repeatedly.
-    stream: Vec<u8>,
-    at: usize,
-    /// Number of bytes currently available for the server to read.
-    due: usize,
-}
-
-/// Simulated I/O for one shard (thread): its sockets and its queues to other shards.
-struct Sockets {
-    own: usize,
-    /// User that all clients log in as, or `None` if authentication is disabled.
-    user: Option<Arc<User>>,
-    peers: Vec<Peer>,
-    mesh: Rc<RefCell<Mesh>>,
-}
-
-/// The test server's inter-shard queues.
-#[derive(Default)]
-struct Mesh {
-    shards: usize,
-    /// Queues (lanes) between the shards, sorted by sending shard, receiving shard and
-    /// [`Lane::index`].
-    lanes: Vec<Queue>,
-}
-
-#[derive(Default)]
-struct Queue {
-    full: VecDeque<Batch>,
-    /// Number of batches at the end of `full` that are not visible to the receiver yet.
-    hidden: usize,
-    empty: Vec<Batch>,
 }
 
 impl TestServer {
@@ -117,23 +76,19 @@ impl TestServer {
     }
 
     fn with_user(shards: u16, user: Option<Arc<User>>) -> Self {
-        let count = usize::from(shards);
-        let lanes = (0..count * count * Lane::ALL.len()).map(|_| Queue::default());
-        let mesh = Rc::new(RefCell::new(Mesh {
-            shards: count,
-            lanes: lanes.collect(),
-        }));
-        let shard = |own: u16| Shard {
-            engine: Engine::new(setup(own, shards, user.is_some()), Time::ZERO),
-            edge: Sockets {
-                own: own.into(),
-                user: user.clone(),
-                peers: Vec::new(),
-                mesh: Rc::clone(&mesh),
-            },
+        let shard = |(own, ends)| {
+            let mut edge = MockSockets::default();
+            edge.ends = (shards > 1).then_some(ends);
+            if let Some(user) = &user {
+                edge.login = Login::Granted(Arc::clone(user));
+            }
+            let engine = Engine::new(setup(own, shards, user.is_some()), Time::ZERO);
+            Shard { engine, edge }
         };
+        let ends = LaneEnds::all(shards.into(), LANE_ENTRIES);
         TestServer {
-            shards: (0..shards).map(shard).collect(),
+            shards: (0..).zip(ends).map(shard).collect(),
+            clients: Vec::new(),
             now: 1,
         }
     }
@@ -141,11 +96,12 @@ impl TestServer {
     /// Connects a client, which sends CONNECT and then `hello`.
     pub(crate) fn connect(&mut self, shard: usize, hello: &str) -> Client {
         let Shard { engine, edge } = &mut self.shards[shard];
-        let key = ConnKey(edge.peers.len() as u32);
-        edge.peers.push(Peer::default());
+        let key = edge.open();
+        edge.peer(key).is_output_dropped = true;
         let opening = NewConnection::new(u64::from(key.0) + 1, Ipv4Addr::LOCALHOST.into(), 1);
         engine.open(edge, key, opening, Time(self.now));
         let client = Client { shard, key };
+        self.clients.push(client);
         let connect = r#"CONNECT {"verbose":false,"pedantic":false,"headers":true}"#;
         self.play(client, format!("{connect}\r\n{hello}PING\r\n").into_bytes());
         client
@@ -153,9 +109,9 @@ impl TestServer {
 
     /// Sets the data that a client sends repeatedly from now on.
     pub(crate) fn repeat(&mut self, client: Client, stream: Vec<u8>) {
-        *self.peer(client) = Peer {
-            stream,
-            ..Peer::default()
+        *self.input(client) = RepeatedInput {
+            bytes: stream,
+            ..RepeatedInput::default()
         };
     }
 
@@ -172,7 +128,7 @@ impl TestServer {
     /// Feeds the next `bytes` bytes of a client's data to the server and runs one iteration of its
     /// shard's event loop.
     pub(crate) fn send(&mut self, client: Client, bytes: usize) {
-        self.peer(client).due = bytes;
+        self.input(client).due = bytes;
         let ready = Ready {
             key: client.key,
             readable: true,
@@ -192,8 +148,8 @@ impl TestServer {
         engine.turn(edge, ready, Time(self.now))
     }
 
-    fn peer(&mut self, client: Client) -> &mut Peer {
-        &mut self.shards[client.shard].edge.peers[client.key.0 as usize]
+    fn input(&mut self, client: Client) -> &mut RepeatedInput {
+        &mut self.shards[client.shard].edge.peer(client.key).repeated
     }
 
     /// Returns the number of messages that the test server has received from publishers.
@@ -206,6 +162,16 @@ impl TestServer {
     pub(crate) fn deliveries(&self) -> u64 {
         let each = self.shards.iter();
         each.map(|shard| shard.engine.stats().out_msgs).sum()
+    }
+}
+
+impl Drop for TestServer {
+    /// Panics if a connection has ended, because the case has then measured something else.
+    fn drop(&mut self) {
+        for &Client { shard, key } in &self.clients {
+            let ended = self.shards[shard].edge.peer(key).ended;
+            assert_eq!(ended, None, "a connection has ended");
+        }
     }
 }
 
@@ -243,115 +209,4 @@ fn setup(shard: u16, shards: u16, is_required: bool) -> Setup {
         hash_seed: 1,
         closed_max: 0,
     }
-}
-
-impl Sockets {
-    fn queue<R>(&self, from: usize, to: usize, lane: Lane, f: impl FnOnce(&mut Queue) -> R) -> R {
-        let mesh = &mut *self.mesh.borrow_mut();
-        let at = (from * mesh.shards + to) * Lane::ALL.len() + lane.index();
-        f(&mut mesh.lanes[at])
-    }
-
-    fn others(&self) -> impl Iterator<Item = usize> + use<> {
-        let own = self.own;
-        let shards = self.mesh.borrow().shards;
-        (0..shards).filter(move |&other| other != own)
-    }
-}
-
-impl Lanes for Sockets {
-    fn entries(&self, _: Lane) -> usize {
-        LANE_ENTRIES
-    }
-
-    fn room(&mut self, to: u16, lane: Lane) -> usize {
-        self.queue(self.own, to.into(), lane, |queue| {
-            LANE_ENTRIES - queue.full.len()
-        })
-    }
-
-    fn push(&mut self, to: u16, lane: Lane, batch: &mut Batch) {
-        self.queue(self.own, to.into(), lane, |queue| {
-            let empty = queue.empty.pop().unwrap_or_default();
-            queue.full.push_back(std::mem::replace(batch, empty));
-            queue.hidden += 1;
-        });
-    }
-
-    fn publish(&mut self) {
-        for to in self.others() {
-            for lane in Lane::ALL {
-                self.queue(self.own, to, lane, |queue| queue.hidden = 0);
-            }
-        }
-    }
-
-    fn has_news(&self) -> bool {
-        let is_there = |queue: &mut Queue| queue.full.len() > queue.hidden;
-        self.others().any(|from| {
-            Lane::ALL.map(|lane| self.queue(from, self.own, lane, is_there)) != [false; 2]
-        })
-    }
-
-    fn take(&mut self, from: u16, lane: Lane, batch: &mut Batch) -> bool {
-        self.queue(from.into(), self.own, lane, |queue| {
-            if queue.full.len() == queue.hidden {
-                return false;
-            }
-            let full = queue.full.pop_front().expect("an entry");
-            queue.empty.push(std::mem::replace(batch, full));
-            true
-        })
-    }
-}
-
-impl Edge for Sockets {
-    fn receive(&mut self, key: ConnKey, into: &mut [u8]) -> Received {
-        let peer = &mut self.peers[key.0 as usize];
-        let len = into.len().min(peer.due);
-        if len == 0 {
-            return Received::Blocked;
-        }
-        let mut filled = 0;
-        while filled < len {
-            let some = (len - filled).min(peer.stream.len() - peer.at);
-            into[filled..filled + some].copy_from_slice(&peer.stream[peer.at..peer.at + some]);
-            filled += some;
-            peer.at = (peer.at + some) % peer.stream.len();
-        }
-        peer.due -= len;
-        Received::Bytes(len)
-    }
-
-    fn send(&mut self, _: ConnKey, slices: &[IoSlice<'_>]) -> Sent {
-        Sent::Bytes(slices.iter().map(|slice| slice.len()).sum())
-    }
-
-    fn take_read_overhead(&mut self) -> usize {
-        0
-    }
-
-    fn buffered_bytes_sent(&self, _: ConnKey) -> u64 {
-        0
-    }
-
-    fn log_in(&mut self, _: ConnKey, _: &Credentials, _: Option<&Nonce>) -> Login {
-        match &self.user {
-            Some(user) => Login::Granted(Arc::clone(user)),
-            None => Login::Refused(Refusal::default()),
-        }
-    }
-
-    fn arm_read(&mut self, _: ConnKey) {}
-    fn arm_write(&mut self, _: ConnKey) {}
-    fn ended(&mut self, _: ConnKey, reason: CloseReason) {
-        panic!("a connection ended: {reason}");
-    }
-    fn has_unsent(&self, _: ConnKey) -> bool {
-        false
-    }
-
-    fn shutdown_write(&mut self, _: ConnKey) {}
-    fn cut(&mut self, _: ConnKey) {}
-    fn release(&mut self, _: ConnKey) {}
 }

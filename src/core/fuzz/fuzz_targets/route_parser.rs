@@ -12,7 +12,11 @@ const LIMITS: RouteLimits = RouteLimits {
 fuzz_target!(|input: &[u8]| {
     let mut rest = input;
     while let Ok(ParsedRoute::Op(op, len)) = parse_route(rest, &LIMITS) {
-        assert!(0 < len && len <= rest.len(), "{len} of {} bytes", rest.len());
+        assert!(
+            0 < len && len <= rest.len(),
+            "{len} of {} bytes",
+            rest.len()
+        );
         // Without the last byte, the operation is incomplete.
         match parse_route(&rest[..len - 1], &LIMITS) {
             Ok(ParsedRoute::More) => {}

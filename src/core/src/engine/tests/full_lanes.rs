@@ -1,72 +1,16 @@
 //! Tests of removals and wake-ups while a lane is full (rules K1, K4 and K5 in `crossing.rs`).
 
-use std::io::IoSlice;
-
 use super::lanes::{Conn, Shards};
-use super::sockets::MockSockets;
 use super::tickets::{publish, send_alone, subscriber};
-use crate::auth::{Credentials, Login, Nonce};
-use crate::client::CloseReason;
-use crate::engine::{Batch, Edge, Lane, Lanes, Received, Sent};
-use crate::interest::ConnKey;
-
-/// Edge without connections that records the requests for a wake-up.
-struct WakeRequests<'a> {
-    lanes: &'a mut MockSockets,
-    requests: Vec<(u16, Lane)>,
-}
-
-impl Lanes for WakeRequests<'_> {
-    fn entries(&self, lane: Lane) -> usize {
-        self.lanes.entries(lane)
-    }
-
-    fn room(&mut self, to: u16, lane: Lane) -> usize {
-        self.lanes.room(to, lane)
-    }
-
-    fn ask_room(&mut self, to: u16, lane: Lane) -> usize {
-        self.requests.push((to, lane));
-        self.room(to, lane)
-    }
-}
-
-impl Edge for WakeRequests<'_> {
-    fn receive(&mut self, _: ConnKey, _: &mut [u8]) -> Received {
-        Received::Failed
-    }
-    fn send(&mut self, _: ConnKey, _: &[IoSlice<'_>]) -> Sent {
-        Sent::Failed
-    }
-    fn take_read_overhead(&mut self) -> usize {
-        0
-    }
-    fn buffered_bytes_sent(&self, _: ConnKey) -> u64 {
-        0
-    }
-    fn log_in(&mut self, _: ConnKey, _: &Credentials, _: Option<&Nonce>) -> Login {
-        unreachable!("there are no connections")
-    }
-    fn has_unsent(&self, _: ConnKey) -> bool {
-        false
-    }
-    fn arm_read(&mut self, _: ConnKey) {}
-    fn arm_write(&mut self, _: ConnKey) {}
-    fn ended(&mut self, _: ConnKey, _: CloseReason) {}
-    fn shutdown_write(&mut self, _: ConnKey) {}
-    fn cut(&mut self, _: ConnKey) {}
-    fn release(&mut self, _: ConnKey) {}
-}
+use crate::engine::{Batch, Lane, Lanes};
 
 /// Runs the last check of shard 0 before it sleeps. Returns whether the shard stays awake, and the
 /// lanes for which it requests a wake-up.
 fn prepare_sleep(s: &mut Shards) -> (bool, Vec<(u16, Lane)>) {
     let shard = s.test_shard(0);
-    let mut edge = WakeRequests {
-        lanes: &mut shard.sockets,
-        requests: Vec::new(),
-    };
-    (shard.engine.request_room(&mut edge), edge.requests)
+    shard.sockets.room_requests.clear();
+    let stays_awake = shard.engine.request_room(&mut shard.sockets);
+    (stays_awake, shard.sockets.room_requests.clone())
 }
 
 /// Checks rule K5 for shard 0, which must be idle and need room in `lane` to shard 1. Then runs

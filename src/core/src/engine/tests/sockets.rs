@@ -1,11 +1,14 @@
-//! Simulated sockets for tests of the engine.
+//! Simulated sockets and lanes for the engine.
 //!
 //! A test fails if the engine uses a socket incorrectly: after its release, with an empty buffer,
 //! or by closing it twice.
+//!
+//! The fuzz targets and the example `counts` include this file, too. It may therefore use only
+//! public items of this crate, and its reads and writes are part of the instruction counts.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::io::IoSlice;
+use std::io::{IoSlice, Read};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -15,11 +18,39 @@ use crate::engine::{Batch, Edge, EngineConfig, Lane, Lanes, LogLine, Ready, Rece
 use crate::interest::ConnKey;
 use crate::route::Dial;
 
+/// Input that a client sends again and again.
+#[derive(Debug, Default)]
+pub(super) struct RepeatedInput {
+    pub(super) bytes: Vec<u8>,
+    /// Position of the next byte in `bytes`.
+    pub(super) at: usize,
+    /// Number of bytes that the client has sent and the engine has not read yet.
+    pub(super) due: usize,
+}
+
+impl RepeatedInput {
+    /// Copies the bytes that are due, as far as they fit. Returns their number.
+    fn read(&mut self, into: &mut [u8]) -> usize {
+        let len = into.len().min(self.due);
+        let mut filled = 0;
+        while filled < len {
+            let some = (len - filled).min(self.bytes.len() - self.at);
+            into[filled..filled + some].copy_from_slice(&self.bytes[self.at..self.at + some]);
+            filled += some;
+            self.at = (self.at + some) % self.bytes.len();
+        }
+        self.due -= len;
+        len
+    }
+}
+
 /// Simulated socket of one connection.
 #[derive(Debug)]
 pub(super) struct MockSocket {
     /// Bytes that the client has sent and the engine has not read yet.
     pub(super) incoming: VecDeque<u8>,
+    /// Further input, which is read when `incoming` is empty.
+    pub(super) repeated: RepeatedInput,
     /// Maximum number of bytes that one read returns.
     pub(super) read_bytes_max: usize,
     /// Whether the client has closed its side.
@@ -35,6 +66,8 @@ pub(super) struct MockSocket {
     pub(super) is_room_unannounced: bool,
     /// Bytes that the engine has sent and the test has not checked yet.
     pub(super) outgoing: Vec<u8>,
+    /// Whether the socket accepts all writes without keeping their bytes in `outgoing`.
+    pub(super) is_output_dropped: bool,
     pub(super) is_read_armed: bool,
     pub(super) is_write_armed: bool,
     /// Total number of bytes that the engine has read.
@@ -55,6 +88,7 @@ impl MockSocket {
     fn new() -> Self {
         MockSocket {
             incoming: VecDeque::new(),
+            repeated: RepeatedInput::default(),
             read_bytes_max: usize::MAX,
             is_finished: false,
             is_broken: false,
@@ -62,6 +96,7 @@ impl MockSocket {
             room: usize::MAX,
             is_room_unannounced: false,
             outgoing: Vec::new(),
+            is_output_dropped: false,
             is_read_armed: false,
             is_write_armed: false,
             read_bytes: 0,
@@ -77,7 +112,8 @@ impl MockSocket {
 
     /// Returns which notifications are due, as `(readable, writable)`.
     fn readiness(&self) -> (bool, bool) {
-        let is_readable = !self.incoming.is_empty() || self.is_finished || self.is_broken;
+        let has_input = !self.incoming.is_empty() || self.repeated.due > 0;
+        let is_readable = has_input || self.is_finished || self.is_broken;
         let is_writable = self.room > 0 && !self.is_room_unannounced && !self.has_unsent
             || self.is_broken
             || self.is_write_broken;
@@ -106,6 +142,8 @@ pub(super) struct MockSockets {
     pub(super) next_config: Option<Arc<EngineConfig>>,
     /// Queues to and from the other shards. `None` in tests with a single shard.
     pub(super) ends: Option<LaneEnds>,
+    /// Lanes for which the engine has requested a wake-up, with their receiving shards.
+    pub(super) room_requests: Vec<(u16, Lane)>,
     /// Outbound route connections requested by the engine.
     pub(super) dials: Vec<Dial>,
     /// Client URLs most recently reported by the engine.
@@ -127,6 +165,7 @@ impl Default for MockSockets {
             logins: Vec::new(),
             next_config: None,
             ends: None,
+            room_requests: Vec::new(),
             dials: Vec::new(),
             client_urls: Vec::new(),
             log: Vec::new(),
@@ -194,6 +233,8 @@ impl MockSockets {
 pub(super) struct Mesh {
     /// Visible batches, indexed by sending shard, receiving shard and [`Lane::index`].
     queues: Vec<Vec<[VecDeque<Batch>; 2]>>,
+    /// Empty buffers that receivers have returned, indexed by [`Lane::index`].
+    spare: [Vec<Batch>; 2],
     capacity: usize,
     /// Total number of batches that were sent and received.
     transfers: u64,
@@ -215,6 +256,7 @@ impl LaneEnds {
         let queues = || (0..shards).map(|_| Default::default()).collect();
         let mesh = Rc::new(RefCell::new(Mesh {
             queues: (0..shards).map(|_| queues()).collect(),
+            spare: Default::default(),
             capacity,
             transfers: 0,
         }));
@@ -259,7 +301,8 @@ impl Lanes for MockSockets {
     fn push(&mut self, to: u16, lane: Lane, batch: &mut Batch) {
         assert!(self.room(to, lane) > 0, "a batch for a full lane");
         let ends = self.ends.as_mut().expect("a lane");
-        let entry = std::mem::take(batch);
+        let spare = ends.mesh.borrow_mut().spare[lane.index()].pop();
+        let entry = std::mem::replace(batch, spare.unwrap_or_default());
         ends.staged.push((usize::from(to), lane.index(), entry));
     }
 
@@ -289,8 +332,15 @@ impl Lanes for MockSockets {
         let ends = self.ends.as_ref().expect("a lane");
         let mut mesh = ends.mesh.borrow_mut();
         let taken = mesh.queues[usize::from(from)][ends.own][lane.index()].pop_front();
-        mesh.transfers += u64::from(taken.is_some());
-        taken.map(|entry| *batch = entry).is_some()
+        let Some(entry) = taken else { return false };
+        mesh.transfers += 1;
+        mesh.spare[lane.index()].push(std::mem::replace(batch, entry));
+        true
+    }
+
+    fn ask_room(&mut self, to: u16, lane: Lane) -> usize {
+        self.room_requests.push((to, lane));
+        self.room(to, lane)
     }
 }
 
@@ -314,20 +364,21 @@ impl Edge for MockSockets {
         if socket.is_broken {
             return Received::Failed;
         }
-        let n = socket
-            .incoming
-            .len()
-            .min(into.len())
-            .min(socket.read_bytes_max);
+        let len = into.len().min(socket.read_bytes_max);
+        let into = &mut into[..len];
+        let n = if socket.incoming.is_empty() {
+            socket.repeated.read(into)
+        } else {
+            let n = len.min(socket.incoming.len());
+            socket.incoming.read_exact(&mut into[..n]).expect("n bytes");
+            n
+        };
         if n == 0 {
             return if socket.is_finished {
                 Received::Eof
             } else {
                 Received::Blocked
             };
-        }
-        for (byte, sent) in into.iter_mut().zip(socket.incoming.drain(..n)) {
-            *byte = sent;
         }
         socket.read_bytes += n;
         Received::Bytes(n)
@@ -343,8 +394,11 @@ impl Edge for MockSockets {
             !socket.is_cut && !socket.is_sending_finished,
             "write after the end"
         );
-        assert!(slices.iter().any(|s| !s.is_empty()), "write of nothing");
-
+        let len = slices.iter().map(|slice| slice.len()).sum();
+        assert!(len > 0, "write of nothing");
+        if socket.is_output_dropped {
+            return Sent::Bytes(len);
+        }
         if socket.is_broken || socket.is_write_broken {
             return Sent::Failed;
         }

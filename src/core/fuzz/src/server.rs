@@ -1,0 +1,138 @@
+//! Server with simulated sockets and lanes, and a clock that stands still.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use gnatsd_core::client::CloseReason;
+use gnatsd_core::engine::{Engine, EngineConfig, NewConnection, Next, Setup};
+use gnatsd_core::interest::ConnKey;
+use gnatsd_core::time::Time;
+
+use crate::sockets::{LaneEnds, MockSocket, MockSockets};
+
+/// Capacity of each lane, in batches.
+const LANE_BATCHES: usize = 4;
+/// Maximum number of rounds that the shards may take to become idle.
+const ROUNDS_MAX: usize = 100_000;
+
+/// Shard and key of a connection. Open all connections before one can end, because the key of a
+/// closed connection is used again.
+#[derive(Clone, Copy)]
+pub struct Conn(usize, ConnKey);
+
+/// Engines of all shards with their sockets.
+pub struct Server {
+    shards: Vec<(Engine, MockSockets)>,
+    connections: Vec<Conn>,
+    /// Number of bytes that a socket accepts in each turn.
+    room: usize,
+}
+
+impl Server {
+    /// Creates a server with one shard for clients. If `config` has a cluster, shard 1 owns the
+    /// routes. Each socket accepts `room` bytes in a turn.
+    pub fn new(config: EngineConfig, room: usize) -> Self {
+        let cluster_shard = config.cluster.as_ref().map(|_| 1);
+        let count = 1 + u16::from(cluster_shard.is_some());
+        let config = Arc::new(config);
+        let ends = LaneEnds::all(count.into(), LANE_BATCHES);
+        let shards = (0..).zip(ends).map(|(shard, ends)| {
+            let setup = Setup {
+                shard,
+                shards: count,
+                cluster_shard,
+                config: Arc::clone(&config),
+                seed: 1,
+                hash_seed: 1,
+                closed_max: 2,
+            };
+            let mut sockets = MockSockets::default();
+            sockets.ends = (count > 1).then_some(ends);
+            (Engine::new(setup, Time::ZERO), sockets)
+        });
+        Server {
+            shards: shards.collect(),
+            connections: Vec::new(),
+            room,
+        }
+    }
+
+    /// Opens a connection on a shard.
+    pub fn open(&mut self, shard: usize) -> Conn {
+        let (engine, sockets) = &mut self.shards[shard];
+        let conn = Conn(shard, sockets.open());
+        self.connections.push(conn);
+        let cid = self.connections.len() as u64;
+        let opening = NewConnection::new(cid, IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
+        engine.open(sockets, conn.1, opening, Time::ZERO);
+        conn
+    }
+
+    /// Sends a piece of input and runs the server until it is idle.
+    pub fn send(&mut self, conn: Conn, piece: &[u8]) {
+        self.socket(conn).incoming.extend(piece);
+        self.run_until_idle();
+    }
+
+    /// Closes the other side of all connections. Panics if the server does not release them.
+    pub fn finish(&mut self) {
+        for conn in self.connections.clone() {
+            self.socket(conn).is_finished = true;
+        }
+        self.run_until_idle();
+        for conn in self.connections.clone() {
+            assert!(self.socket(conn).is_released, "a connection stays open");
+        }
+    }
+
+    /// Returns the bytes that a connection has received since the last call.
+    pub fn take_output(&mut self, conn: Conn) -> Vec<u8> {
+        std::mem::take(&mut self.socket(conn).outgoing)
+    }
+
+    /// Returns why a connection has ended, or `None` if it is open.
+    pub fn ended(&mut self, conn: Conn) -> Option<CloseReason> {
+        self.socket(conn).ended
+    }
+
+    fn socket(&mut self, Conn(shard, key): Conn) -> &mut MockSocket {
+        self.shards[shard].1.peer(key)
+    }
+
+    /// Returns the total number of batches that the shards have sent and received.
+    fn transfers(&self) -> u64 {
+        let ends = self.shards[0].1.ends.as_ref();
+        ends.map_or(0, LaneEnds::transfers)
+    }
+
+    fn run_until_idle(&mut self) {
+        for _ in 0..ROUNDS_MAX {
+            for &Conn(shard, key) in &self.connections {
+                self.shards[shard].1.peer(key).room = self.room;
+            }
+            let before = self.transfers();
+            let mut is_idle = true;
+            for (engine, sockets) in &mut self.shards {
+                let ready = sockets.take_ready();
+                let next = engine.turn(sockets, &ready, Time::ZERO);
+                sockets.log.clear();
+                engine.poll_log();
+                is_idle &= ready.is_empty() && matches!(next, Next::Park(_));
+            }
+            // A socket that was filled in this round gets room in the next one.
+            let is_waiting = |&Conn(shard, key): &Conn| {
+                let socket = self.shards[shard].1.peer(key);
+                socket.is_write_armed && !socket.is_cut
+            };
+            is_idle &= !self.connections.iter().any(is_waiting);
+            is_idle &= !self.shards.iter().any(|(_, sockets)| sockets.has_ready());
+            if is_idle && self.transfers() == before {
+                for (engine, _) in &self.shards {
+                    engine.check_invariants();
+                }
+                return;
+            }
+        }
+        panic!("the engines do not come to rest");
+    }
+}
