@@ -1,7 +1,7 @@
 //! Measures the cost of passing a batch from one shard to another.
 //!
 //! `scripts/instructions` counts the instructions. To measure the time, run `cargo run --release -p
-//! gnatsd-shards --example hop -- --time`.
+//! gnatsd-shards -F measurements --example hop -- --time`.
 //!
 //! The shards are started only to create their lanes, and have ended before the measurement. One
 //! thread then uses both ends of a lane, so that every run does the same and no thread has to be

@@ -1,7 +1,7 @@
 //! Stress test of the lanes: shards send as much as possible to each other and check order and
 //! content.
 //!
-//! `cargo run --release -p gnatsd-shards --example stress -- ITEMS SHARDS [DRIVER]`
+//! `cargo run --release -p gnatsd-shards -F measurements --example stress -- ITEMS SHARDS [DRIVER]`
 //!
 //! It is most useful with `ThreadSanitizer`, as described in the README of this crate. It runs in
 //! rounds and prints a total after each.

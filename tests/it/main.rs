@@ -3,7 +3,6 @@
 #[path = "../support/mod.rs"]
 mod support;
 
-mod clients;
 mod cluster;
 mod config;
 mod connections;

@@ -5,7 +5,6 @@
 //! of the tests. The passwords and hashes in these tests are not secret.
 
 mod before_connect;
-mod clients;
 mod delivery;
 mod hashes;
 mod login;
@@ -24,7 +23,8 @@ mod tls_records;
 
 use std::time::Duration;
 
-use crate::support::{Authority, Builder, Driver, RawClient, Server, TIMEOUT};
+use crate::support::certs::tls_builder;
+use crate::support::{RawClient, Server, TIMEOUT};
 
 /// Timeout for an expected log line, message or state of the server.
 const EVENT_TIMEOUT: Duration = TIMEOUT;
@@ -61,18 +61,6 @@ fn wait_log_line(server: &Server, client: &RawClient, level: &str, text: &str) {
 fn expect_login_refused(server: &Server, client: &mut RawClient, text: &str) {
     client.expect_last(AUTH_VIOLATION_ERROR);
     wait_log_line(server, client, "ERR", text);
-}
-
-/// Returns a builder for a server with TLS and a certificate from `authority`.
-///
-/// `more` is added to the `tls` block of the configuration, and `conf` is added after the block.
-fn tls_builder(driver: Driver, authority: &Authority, more: &str, conf: &str) -> Builder {
-    let builder = Server::with(driver).conf(&format!(
-        "tls {{\n cert_file: \"@DIR@/server-cert.pem\"\n key_file: \"@DIR@/server-key.pem\"\n \
-         ca_file: \"@DIR@/ca.pem\"\n timeout: 10\n {more}\n}}\n{conf}\n"
-    ));
-    let builder = authority.server().files(builder, "server");
-    builder.file("ca.pem", authority.pem())
 }
 
 /// Sends a PING and asserts that exactly `pieces` arrive before the PONG, in any order.

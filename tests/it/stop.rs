@@ -2,7 +2,6 @@
 
 mod delivery;
 mod lame_duck;
-mod moving_clients;
 mod service_manager;
 
 use std::time::Duration;

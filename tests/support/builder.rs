@@ -23,9 +23,6 @@ const SERVER_VARIABLE: &str = "GNATSD_UNDER_TEST";
 /// Environment variable that sets the default shard count for test servers.
 const CORES_VARIABLE: &str = "GNATSD_TEST_CORES";
 
-/// Path to the gnatsd binary that Cargo built for these tests.
-const OWN_BUILD: &str = env!("CARGO_BIN_EXE_gnatsd");
-
 /// How long to wait for a new server to accept connections.
 ///
 /// A failed start is detected earlier, because the process exits.
@@ -45,19 +42,30 @@ const CLIENT_ADDRESS_PREFIX: &str = "Listening for client connections on ";
 /// Prefix of the log message that announces the monitoring address.
 const MONITOR_ADDRESS_PREFIX: &str = "Starting http monitor on ";
 
+/// Returns the path of the gnatsd binary that Cargo has built.
+///
+/// Cargo only tells it to the tests of the server's package. The test program of another package
+/// is in `deps`, and uses the server in the folder above.
+fn own_build() -> PathBuf {
+    if let Some(path) = option_env!("CARGO_BIN_EXE_gnatsd") {
+        return path.into();
+    }
+    let program = env::current_exe().expect("the path of the test program");
+    program.with_file_name("../gnatsd")
+}
+
 /// Returns whether the server under test is something other than gnatsd.
 ///
-/// Other builds of the same gnatsd version, such as a release build, count as gnatsd because they
-/// also support `--driver` and `--cores`.
+/// Other builds of this server, such as a release build, count as gnatsd because they also
+/// support `--driver` and `--cores`.
 pub(crate) fn is_other_server() -> bool {
     static IS_FOREIGN: OnceLock<bool> = OnceLock::new();
     *IS_FOREIGN.get_or_init(|| {
         let Some(binary) = env::var_os(SERVER_VARIABLE) else {
             return false;
         };
-        let expected = format!("gnatsd: v{}\n", env!("CARGO_PKG_VERSION"));
         let version = Command::new(binary).arg("-v").output();
-        version.map_or(true, |output| output.stdout != expected.as_bytes())
+        version.map_or(true, |output| !output.stdout.starts_with(b"gnatsd: v"))
     })
 }
 
@@ -303,7 +311,7 @@ impl Builder {
     fn command(&self) -> Command {
         let other = env::var_os(SERVER_VARIABLE).filter(|_| !self.is_own_build);
         let is_other_server = other.is_some() && is_other_server();
-        let binary = other.map_or_else(|| PathBuf::from(OWN_BUILD), PathBuf::from);
+        let binary = other.map_or_else(own_build, PathBuf::from);
         let mut words = self.wrapper.clone();
         if !self.ulimits.is_empty() {
             // The shell sets the limits and then replaces itself with the server, which keeps the

@@ -14,6 +14,7 @@ use rcgen::{
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use super::builder::Builder;
+use super::driver::Driver;
 
 /// Names and addresses for which the test server's certificates are valid.
 const SERVER_NAMES: [&str; 2] = ["127.0.0.1", "localhost"];
@@ -219,4 +220,21 @@ fn server_params() -> CertificateParams {
     let name = &mut params.distinguished_name;
     name.push(DnType::CommonName, "server of a test");
     params
+}
+
+/// Returns a builder for a server with TLS and a certificate from `authority`.
+///
+/// `more` is added to the `tls` block of the configuration, and `conf` is added after the block.
+pub(crate) fn tls_builder(
+    driver: Driver,
+    authority: &Authority,
+    more: &str,
+    conf: &str,
+) -> Builder {
+    let builder = Builder::new(driver).conf(&format!(
+        "tls {{\n cert_file: \"@DIR@/server-cert.pem\"\n key_file: \"@DIR@/server-key.pem\"\n \
+         ca_file: \"@DIR@/ca.pem\"\n timeout: 10\n {more}\n}}\n{conf}\n"
+    ));
+    let builder = authority.server().files(builder, "server");
+    builder.file("ca.pem", authority.pem())
 }

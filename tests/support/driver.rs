@@ -1,4 +1,4 @@
-//! The drivers of the server, and a macro that runs a test on both.
+//! The drivers of the server, and whether this machine allows them.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -26,8 +26,8 @@ impl Driver {
     /// reason.
     ///
     /// The result is determined once per test binary by starting a server, because many containers
-    /// refuse io_uring. If the tested server is not gnatsd, only the tests for epoll run, without a
-    /// `--driver` flag.
+    /// refuse io_uring. If the tested server is not gnatsd, only epoll is available, and the
+    /// server gets no `--driver` flag.
     pub(crate) fn is_available(self) -> bool {
         static REFUSAL: OnceLock<Option<String>> = OnceLock::new();
         let refusal = match self {
@@ -63,37 +63,6 @@ fn is_refusal(line: &str) -> bool {
         || line.starts_with("gnatsd: ");
     is_severe && line.contains("io_uring")
 }
-
-/// Creates two tests from one body: one with io_uring and one with epoll as the server's I/O
-/// driver.
-///
-/// `both_drivers! { fn name(driver) { … } }` creates `name::uring` and `name::epoll`. A block can
-/// contain several functions. Attributes and doc comments apply to the body that both tests run.
-macro_rules! both_drivers {
-    ($($(#[$meta:meta])* fn $name:ident($driver:ident) $body:block)+) => {$(
-        mod $name {
-            #[allow(unused_imports, reason = "a body may use nothing from around it")]
-            use super::*;
-
-            $(#[$meta])*
-            fn run($driver: $crate::support::Driver) $body
-
-            #[test]
-            fn uring() {
-                if $crate::support::Driver::Uring.is_available() {
-                    run($crate::support::Driver::Uring);
-                }
-            }
-
-            #[test]
-            fn epoll() {
-                run($crate::support::Driver::Epoll);
-            }
-        }
-    )+};
-}
-
-pub(crate) use both_drivers;
 
 #[cfg(test)]
 mod tests {

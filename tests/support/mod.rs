@@ -7,13 +7,14 @@
 //! | --- | --- |
 //! | `server`, `builder` | start and stop the real binary on free ports, read its log |
 //! | `cluster` | members of a cluster, and waits for their routes and interest |
-//! | `driver` | the drivers, and a macro that runs a test on both |
+//! | `driver` | the drivers, and whether this machine allows them |
+//! | `matrix` | macros that run a test with several drivers and shard counts |
 //! | `client` | [`RawClient`], which sends and expects literal protocol text |
 //! | `wire` | client socket with optional TLS |
 //! | `certs`, `nkey` | certificate authorities, certificates and nkeys |
 //! | `message` | parser for `MSG` and `HMSG` |
 //! | `checker`, `ranges`, `crc32c` | numbered messages, and the counts of lost and wrong ones |
-//! | `shards` | a macro for tests with several shards, and clients on selected shards |
+//! | `shards` | statistics of the shards, and clients on selected shards |
 //! | `load` | publishers, and subscribers that read fast, slowly or not at all |
 //! | `background` | unchecked load with thousands of connections on two threads |
 //! | `watched_connections` | many connections on one thread, with the times of their replies |
@@ -28,8 +29,12 @@
 //! | `wait` | waits for a condition |
 //!
 //! # Environment variables
+//! - `GNATSD_TEST_ALL=1` selects the second tier, which runs each test with all its combinations
+//!   of driver and shard count.
+//! - `GNATSD_TEST_ONLY=epoll` or `GNATSD_TEST_ONLY=two,uring` runs exactly the combinations with
+//!   this driver and shard count. A test without such a combination passes without running.
 //! - `GNATSD_UNDER_TEST=/path/to/server` tests another server. If it is not gnatsd, it gets no
-//!   `--driver` flag, and each test runs only once.
+//!   `--driver` flag, and the tests have no combinations with io_uring.
 //! - `GNATSD_TEST_CORES=N` sets the number of shards for tests that do not set it.
 //! - `GNATSD_SOAK=1` selects the long version of tests that have one. `scripts/soak` sets it.
 
@@ -51,6 +56,7 @@ pub(crate) mod driver;
 pub(crate) mod heavy;
 pub(crate) mod http;
 pub(crate) mod load;
+pub(crate) mod matrix;
 pub(crate) mod message;
 pub(crate) mod nkey;
 pub(crate) mod ports;
@@ -70,14 +76,14 @@ pub(crate) use certs::{Authority, Identity};
 pub(crate) use checker::{Body, Checker, Counts, Report, WatchId};
 pub(crate) use client::RawClient;
 pub(crate) use delays::repeat_if_delayed;
-pub(crate) use driver::{Driver, both_drivers};
+pub(crate) use driver::Driver;
 pub(crate) use heavy::heavy;
 pub(crate) use http::Response;
+pub(crate) use matrix::{both_drivers, on_shards};
 pub(crate) use message::Message;
 pub(crate) use nkey::Nkey;
 pub(crate) use ports::reserve_port;
 pub(crate) use server::Server;
-pub(crate) use shards::on_shards;
 pub(crate) use soak::{Case, is_soak_run, long};
 pub(crate) use times::Times;
 pub(crate) use wait::{TIMEOUT, wait_until};

@@ -1,5 +1,4 @@
-//! Tests with several shards: a macro that runs a test with different numbers of shards, and
-//! clients on selected shards.
+//! Statistics of the shards, and clients on selected shards.
 //!
 //! The server does not report the shard of a connection. It assigns a new connection to the shard
 //! with the fewest connections, and `/varz` shows the number for each shard. A test that opens one
@@ -13,58 +12,6 @@ use super::wait::{TIMEOUT, wait_until};
 
 /// Maximum number of extra connections to open while trying to place clients on specific shards.
 const TRIES_MAX: usize = 2000;
-
-/// Shard counts that tests can run with. The function names appear in the generated test names.
-pub(crate) mod count {
-    /// One shard, so there is no cross-shard traffic.
-    pub(crate) const fn one() -> usize {
-        1
-    }
-
-    /// Two shards, the minimum for cross-shard traffic.
-    pub(crate) const fn two() -> usize {
-        2
-    }
-
-    /// Four shards, so that some take no part in a given delivery. This may exceed the number of
-    /// CPUs.
-    pub(crate) const fn four() -> usize {
-        4
-    }
-}
-
-/// Generates a test for each combination of I/O driver and shard count.
-///
-/// `on_shards! { fn name(driver, cores) on two, four { … } }` creates `name::two::uring`,
-/// `name::two::epoll`, `name::four::uring` and `name::four::epoll`. The numbers are functions of
-/// [`count`].
-macro_rules! on_shards {
-    ($($(#[$meta:meta])* fn $name:ident($driver:ident, $cores:ident) on $($count:ident),+ $body:block)+) => {$(
-        mod $name {
-            #[allow(unused_imports, reason = "a body may use nothing from around it")]
-            use super::*;
-
-            $(#[$meta])*
-            fn run($driver: $crate::support::Driver, $cores: usize) $body
-
-            $(mod $count {
-                #[test]
-                fn uring() {
-                    if $crate::support::Driver::Uring.is_available() {
-                        super::run($crate::support::Driver::Uring, $crate::support::shards::count::$count());
-                    }
-                }
-
-                #[test]
-                fn epoll() {
-                    super::run($crate::support::Driver::Epoll, $crate::support::shards::count::$count());
-                }
-            })+
-        }
-    )+};
-}
-
-pub(crate) use on_shards;
 
 /// Returns all ordered pairs of different shards.
 pub(crate) fn ordered_pairs(cores: usize) -> Vec<(usize, usize)> {

@@ -24,7 +24,7 @@ macro_rules! on_both_drivers {
     ($($name:ident),* $(,)?) => {
         mod uring {
             $(#[test] fn $name() {
-                if super::support::has_uring() {
+                if crate::support::has_uring() {
                     super::$name(gnatsd_shards::DriverChoice::Uring);
                 }
             })*

@@ -120,7 +120,7 @@ fn pairs() -> impl Strategy<Value = (Subject, Subject)> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 100_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(gnatsd_tiers::cases(100_000)))]
 
     #[test]
     fn subjects_and_user_names(

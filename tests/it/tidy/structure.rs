@@ -30,7 +30,7 @@ const LONG_FUNCTIONS: &[(&str, &str)] = &[
     ("src/config/options/permissions/tests.rs", "mistakes"),
     ("src/config/options/tls/tests.rs", "mistakes"),
     ("src/core/src/conf/error.rs", "fmt"),
-    ("tests/it/clients.rs", "main_job"),
+    ("tests/clients/rust/src/messaging.rs", "main_job"),
     ("tests/it/security/secrets.rs", "login_cases"),
     ("tests/it/shards/churn.rs", "run_s7"),
     ("tests/it/shards/ends.rs", "e3_suspended_under_load"),
@@ -38,7 +38,6 @@ const LONG_FUNCTIONS: &[(&str, &str)] = &[
     ("tests/it/shards/probe.rs", "probe_under_mixed_load"),
     ("tests/it/shards/stalled.rs", "run_s5"),
     ("tests/it/shards/wide.rs", "run_x2"),
-    ("tests/support/shards.rs", "run"),
 ];
 
 /// External crates, each paired with the only modules allowed to use it. Tests, examples and

@@ -16,7 +16,7 @@ use proptest::sample::Index;
 use crate::config::test_support::{is_security_option, resolve};
 use crate::config::{Authorization, Options, TlsOptions};
 
-/// Number of mutated configuration files to test by default.
+/// Number of mutated configuration files to test in the second tier.
 const CASES: u32 = 4000;
 
 /// Sample configuration files, each split into security settings and other settings. `^` marks the
@@ -285,15 +285,6 @@ fn security(text: impl AsRef<[u8]>) -> Result<Security, Vec<String>> {
     })
 }
 
-fn config() -> ProptestConfig {
-    let config = ProptestConfig::default();
-    let is_given = std::env::var_os("PROPTEST_CASES").is_some();
-    ProptestConfig {
-        cases: if is_given { config.cases } else { CASES },
-        ..config
-    }
-}
-
 #[test]
 fn the_files_require_a_login() {
     for parts in FILES {
@@ -306,7 +297,7 @@ fn the_files_require_a_login() {
 }
 
 proptest! {
-    #![proptest_config(config())]
+    #![proptest_config(ProptestConfig::with_cases(gnatsd_tiers::cases(CASES)))]
 
     #[test]
     fn no_edit_opens_the_server(

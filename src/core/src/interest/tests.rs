@@ -1,6 +1,9 @@
 //! Unit tests of the interest table: matching rules of the protocol, and updates of cached results.
 //!
-//! Random sequences of operations are tested in `tests/interest_props.rs` of this crate.
+//! Random sequences of operations are tested in [`plain_list`] and [`replicas`].
+
+mod plain_list;
+mod replicas;
 
 use super::*;
 use crate::subject::tests::MATCHING;

@@ -334,7 +334,9 @@ impl Tally {
 fn random_policies_are_answered_like_the_model() {
     // The number is set at compile time, because this crate does not read the environment.
     let policies = option_env!("PERMISSION_POLICIES")
-        .map_or(20_000, |count| count.parse().expect("a number of policies"));
+        .map_or(gnatsd_tiers::by_tier(2_000, 20_000), |count| {
+            count.parse().expect("a number of policies")
+        });
     let universe = Universe::new();
     let mut rng = Rng::new(2026);
     let mut tally = Tally::default();

@@ -84,8 +84,7 @@ impl PublishChecker {
     ///
     /// # Cost
     /// 2 ns for the subject that was allowed last, 15 ns for one of the 128 cached subjects, and 65
-    /// ns for a new one with 20 or 10 000 entries (`examples/permission_cost.rs`). Cached subjects
-    /// need no allocation.
+    /// ns for a new one with 20 or 10 000 entries. Cached subjects need no allocation.
     #[inline]
     pub fn allows(&mut self, subject: &[u8], now: Time) -> bool {
         self.last.get(..self.last_len) == Some(subject) || self.check_uncached(subject, now)

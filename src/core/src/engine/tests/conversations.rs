@@ -211,7 +211,7 @@ fn play(steps: &[Step], whole: bool) -> Result<[Vec<u8>; CLIENTS], String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(gnatsd_tiers::cases(400)))]
 
     #[test]
     fn clients_receive_what_the_model_predicts(steps in steps()) {

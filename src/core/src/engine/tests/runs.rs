@@ -181,7 +181,7 @@ fn play(
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(300))]
+    #![proptest_config(ProptestConfig::with_cases(gnatsd_tiers::cases(300)))]
     #[test]
     fn runs_are_delivered_like_single_messages(
         shards in 1..3u16,

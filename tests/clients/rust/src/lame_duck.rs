@@ -10,9 +10,8 @@ use futures_util::future::join_all;
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
 
-use super::LIMIT;
 use crate::support::{
-    Body, Case, Checker, Driver, Server, WatchId, both_drivers, heavy, long, wait_until,
+    Body, Case, Checker, Driver, Server, TIMEOUT, WatchId, both_drivers, heavy, long, wait_until,
 };
 
 /// Delay between a client's reconnect attempts.
@@ -146,7 +145,7 @@ both_drivers! {
         let mut first = start(driver, None, duration, grace);
         let second = start(driver, Some(&first), duration, grace);
         let address = second.address().to_string();
-        wait_until(LIMIT, "the address of the second server", || {
+        wait_until(TIMEOUT, "the address of the second server", || {
             first.bare_client().info()["connect_urls"].to_string().contains(&address)
         });
 
@@ -175,17 +174,17 @@ both_drivers! {
             let (checker, is_over) = (Arc::clone(&checker), Arc::clone(&is_over));
             runtime.spawn(publish(client.clone(), number, run, checker, watch, pause, is_over))
         }).collect();
-        wait_until(LIMIT, "the first messages", || lock(&checker).received_count() > clients);
+        wait_until(TIMEOUT, "the first messages", || lock(&checker).received_count() > clients);
 
         let begin = Instant::now();
         first.signal(Signal::USR2);
-        assert_eq!(first.wait_exit(duration + LIMIT), Some(0), "{}", first.log());
+        assert_eq!(first.wait_exit(duration + TIMEOUT), Some(0), "{}", first.log());
         let id = second.bare_client().info()["server_id"].clone();
-        wait_until(LIMIT, "all clients on the second server", || {
+        wait_until(TIMEOUT, "all clients on the second server", || {
             connections.iter().all(|client| id == client.server_info().server_id)
         });
         let moved = lock(&checker).received_count();
-        wait_until(LIMIT, "more messages", || lock(&checker).received_count() > moved + clients);
+        wait_until(TIMEOUT, "more messages", || lock(&checker).received_count() > moved + clients);
         is_over.store(true, Ordering::Relaxed);
         runtime.block_on(join_all(publishing)).into_iter().for_each(|end| end.expect("a publisher"));
         // Messages from another shard arrive before the second reply.

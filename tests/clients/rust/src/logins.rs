@@ -1,24 +1,16 @@
 //! Logins with async-nats: all authentication methods, and the errors for refused logins.
 
-use std::future::Future;
-
 use async_nats::{Client, ConnectErrorKind, ConnectOptions, Event};
 use futures_util::StreamExt;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::hashes::HASH;
-use super::{EVENT_TIMEOUT, tls_builder};
-use crate::support::certs::Subject;
-use crate::support::{Authority, Nkey, Server, both_drivers};
+use crate::block_on;
+use crate::support::certs::{Subject, tls_builder};
+use crate::support::{Authority, Nkey, Server, TIMEOUT, both_drivers};
 
-fn block_on<F: Future>(body: F) -> F::Output {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build();
-    runtime.expect("a runtime").block_on(body)
-}
+/// bcrypt hash of `s3cret` with the minimum cost of 4.
+const HASH: &str = "$2a$04$abcdefghijklmnopqrstuuLZYjhNQAOdpbzt4WxWlUHjv1wsyH5DG";
 
 /// Checks that the client can subscribe, publish and receive.
 async fn check_messaging(client: Client) {
@@ -27,7 +19,7 @@ async fn check_messaging(client: Client) {
         .publish("use.it", "hello".into())
         .await
         .expect("publish");
-    let message = timeout(EVENT_TIMEOUT, subscriber.next())
+    let message = timeout(TIMEOUT, subscriber.next())
         .await
         .expect("a message in time");
     assert_eq!(message.expect("a living subscription").payload, "hello");
@@ -36,14 +28,14 @@ async fn check_messaging(client: Client) {
 
 /// Connects to the server. Panics if the login fails.
 async fn expect_login(server: &Server, options: ConnectOptions) -> Client {
-    let options = options.connection_timeout(EVENT_TIMEOUT);
+    let options = options.connection_timeout(TIMEOUT);
     let client = options.connect(server.address().to_string()).await;
     client.unwrap_or_else(|error| panic!("not let in: {error:?}"))
 }
 
 /// Checks that connecting to the server fails with this kind of error.
 async fn expect_error(server: &Server, options: ConnectOptions, kind: ConnectErrorKind) {
-    let options = options.connection_timeout(EVENT_TIMEOUT);
+    let options = options.connection_timeout(TIMEOUT);
     let client = options.connect(server.address().to_string()).await;
     let error = client.map(drop).expect_err("an error");
     assert_eq!(error.kind(), kind, "{error:?}");
@@ -61,7 +53,7 @@ both_drivers! {
             let conf = format!("authorization {{ user: derek, password: \"{password}\" }}");
             let server = Server::with(driver).conf(&conf).start();
             let right = if password == HASH { "s3cret" } else { password };
-            block_on(async {
+            block_on(1, async {
                 check_messaging(expect_login(&server, user_options("derek", right)).await).await;
                 expect_error(&server, user_options("derek", "wrong"), VIOLATION).await;
                 expect_error(&server, user_options("nobody", right), VIOLATION).await;
@@ -73,7 +65,7 @@ both_drivers! {
 
     fn login_by_token(driver) {
         let server = Server::with(driver).args(&["--auth", "S3Cr3T0k3n!"]).start();
-        block_on(async {
+        block_on(1, async {
             let token = |text: &str| ConnectOptions::with_token(text.to_owned());
             check_messaging(expect_login(&server, token("S3Cr3T0k3n!")).await).await;
             expect_error(&server, token("S3Cr3T0k3n"), VIOLATION).await;
@@ -85,7 +77,7 @@ both_drivers! {
     fn login_by_nkey(driver) {
         let conf = format!("authorization {{ users = [{{nkey: {}}}] }}", Nkey::new(1).public());
         let server = Server::with(driver).conf(&conf).start();
-        block_on(async {
+        block_on(1, async {
             let nkey = |number| ConnectOptions::with_nkey(Nkey::new(number).seed());
             check_messaging(expect_login(&server, nkey(1)).await).await;
             expect_error(&server, nkey(2), VIOLATION).await;
@@ -106,7 +98,7 @@ both_drivers! {
                 let options = user_options(name, password).add_root_certificates(root.clone()).require_tls(true);
                 if is_first { options.tls_first() } else { options }
             };
-            block_on(async {
+            block_on(1, async {
                 check_messaging(expect_login(&server, options("u", "p")).await).await;
                 expect_error(&server, options("u", "x"), VIOLATION).await;
                 // This client does not know the authority that signed the server's certificate.
@@ -136,7 +128,7 @@ both_drivers! {
                     .add_root_certificates(file("ca.pem"))
                     .add_client_certificate(file(&format!("{name}-cert.pem")), file(&format!("{name}-key.pem")))
             };
-            block_on(async {
+            block_on(1, async {
                 check_messaging(expect_login(&server, with("ann")).await).await;
                 expect_error(&server, with("other"), ConnectErrorKind::Io).await;
                 let none = ConnectOptions::new().add_root_certificates(file("ca.pem"));
@@ -158,7 +150,7 @@ both_drivers! {
                 publish: [\"use.>\"], subscribe: [\"use.>\", \"_INBOX.>\"]
             }}] }")
             .start();
-        block_on(async {
+        block_on(1, async {
             let (send, mut events) = mpsc::unbounded_channel();
             let options = user_options("u", "p").event_callback(move |event| {
                 let send = send.clone();
@@ -169,7 +161,7 @@ both_drivers! {
             let _kept = client.subscribe("secret").await.expect("subscribe");
             let mut texts = Vec::new();
             while texts.len() < 2 {
-                let event = timeout(EVENT_TIMEOUT, events.recv()).await.expect("an event in time");
+                let event = timeout(TIMEOUT, events.recv()).await.expect("an event in time");
                 if let Event::ServerError(error) = event.expect("a client that lives") {
                     texts.push(error.to_string().to_lowercase());
                 }

@@ -10,14 +10,15 @@
 
 use std::sync::Arc;
 
-use gnatsd_core::interest::{
-    CacheLimits, ConnKey, ConnSubs, Inserted, Interest, MatchHint, MatchRef, SearchId, SubId,
-};
-use gnatsd_core::meter::Meter;
-use gnatsd_core::permissions::{AccessLists, DeliveryFilter, Entry, Permissions, Rules};
-use gnatsd_core::subject;
 use proptest::collection::vec;
 use proptest::prelude::*;
+
+use crate::interest::{
+    CacheLimits, ConnKey, ConnSubs, Inserted, Interest, MatchHint, MatchRef, SearchId, SubId,
+};
+use crate::meter::Meter;
+use crate::permissions::{AccessLists, DeliveryFilter, Entry, Permissions, Rules};
+use crate::subject;
 
 const CONNS: usize = 3;
 
@@ -382,7 +383,7 @@ impl TestTable {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 3000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: gnatsd_tiers::cases(3000), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn agrees_with_a_plain_list(seed: u64, limits in limits(), steps in steps()) {

@@ -1,7 +1,5 @@
 //! Tests of readiness, deadlines and wake-ups. Each test runs on both drivers.
 
-mod support;
-
 use std::collections::{HashMap, HashSet};
 use std::io::{ErrorKind, IoSlice, Read, Write};
 use std::net::Shutdown;
@@ -14,7 +12,10 @@ use std::time::{Duration, Instant};
 use gnatsd_shards::{
     DriverChoice, Io, Next, Service, ShardEnded, ShardId, SocketWrite, StartError, start,
 };
-use support::{Echo, EchoControl, RunStep, TIMEOUT, config, fill, pair, pairs, script, stop};
+
+use crate::support::{
+    self, Echo, EchoControl, RunStep, TIMEOUT, config, fill, pair, pairs, script, stop,
+};
 
 support::on_both_drivers!(
     echoes_over_200_connections,

@@ -1,7 +1,7 @@
-//! Tests with async-nats, a common client library.
+//! Messages, requests and reconnects with async-nats.
 //!
 //! The largest test sends a million messages of all kinds over several connections. The others
-//! cover features that every client uses. Tests with literal protocol text are in `protocol`.
+//! cover features that every client uses. Tests with literal protocol text are in `tests/it`.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -17,6 +17,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
+use crate::block_on;
 use crate::support::{
     Body, Checker, Driver, Server, TIMEOUT, WatchId, both_drivers, heavy, long, on_shards,
     reserve_port,
@@ -24,15 +25,6 @@ use crate::support::{
 
 /// Timeout for any expected event.
 const LIMIT: Duration = TIMEOUT;
-
-/// Runs a future on a new runtime with `threads` worker threads.
-fn block_on<F: Future>(threads: usize, body: F) -> F::Output {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(threads)
-        .enable_all()
-        .build();
-    runtime.expect("a runtime").block_on(body)
-}
 
 async fn connect(address: SocketAddr) -> Client {
     ConnectOptions::new()

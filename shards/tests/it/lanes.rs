@@ -1,8 +1,6 @@
 //! Tests that all entries of the lanes arrive in order, and that no shard sleeps while it has some.
 //! Each test runs on both drivers.
 
-mod support;
-
 use std::sync::mpsc;
 use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
@@ -10,7 +8,8 @@ use std::time::{Duration, Instant};
 use gnatsd_shards::{
     Config, DriverChoice, Io, LaneConfig, Lanes, LoopStats, Next, Service, ShardId, start,
 };
-use support::{TIMEOUT, config};
+
+use crate::support::{self, TIMEOUT, config};
 
 support::on_both_drivers!(
     a_token_goes_round_sleeping_shards,

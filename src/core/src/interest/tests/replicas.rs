@@ -6,11 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use gnatsd_core::interest::{ConnKey, ConnSubs, Inserted, Interest, MatchHint, SearchId, SubId};
-use gnatsd_core::meter::Meter;
-use gnatsd_core::subject;
 use proptest::collection::vec;
 use proptest::prelude::*;
+
+use crate::interest::{ConnKey, ConnSubs, Inserted, Interest, MatchHint, SearchId, SubId};
+use crate::meter::Meter;
+use crate::subject;
 
 const SHARDS: u16 = 3;
 const SUBJECTS: [&str; 6] = ["a", "b", "a.b", "b.a", "a.a.b", "c"];
@@ -247,7 +248,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(400))]
+    #![proptest_config(ProptestConfig::with_cases(gnatsd_tiers::cases(400)))]
 
     #[test]
     fn other_shards_know_the_interest(steps in steps()) {

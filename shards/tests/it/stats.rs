@@ -1,13 +1,12 @@
 //! Tests of the loop statistics. Each test runs on both drivers.
 
-mod support;
-
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use gnatsd_shards::{DriverChoice, Io, LONG_TURN, LoopStats, Next, Service, TURN_LIMITS, start};
-use support::{RunStep, TIMEOUT, config, script, stop};
+
+use crate::support::{self, RunStep, TIMEOUT, config, script, stop};
 
 support::on_both_drivers!(
     a_long_turn_is_counted_and_reported,
