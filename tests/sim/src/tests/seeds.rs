@@ -1,0 +1,66 @@
+//! Tests with many seeds. They must not find faults, and each seed must always give the same
+//! result.
+
+use gnatsd_tiers::by_tier;
+
+use crate::{Options, run, run_many};
+
+#[test]
+fn promises_hold() {
+    let seeds = by_tier(100, 600);
+    let summary = run_many(1, seeds, 2, 3, &Options::default());
+    let failures: Vec<String> = summary.failures.iter().map(ToString::to_string).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    assert_eq!(summary.seeds, seeds);
+    // The simulations must contain the situations that they are meant to test.
+    let tally = summary.tally;
+    assert!(tally.crossed > 10_000 * seeds / 600, "{tally:?}");
+    assert!(tally.lane_stalls > 1_000 * seeds / 600, "{tally:?}");
+    assert!(tally.rechosen > 50 * seeds / 600, "{tally:?}");
+    assert!(tally.slowed > 30 * seeds / 600, "{tally:?}");
+}
+
+/// Replays seeds that exposed past bugs: a shard that never slept, a queue message redirected using
+/// stale subscriptions, and a spurious 503 status. The seeds only cover these bugs as long as the
+/// simulator's random choices stay the same.
+#[test]
+fn seeds_of_fixed_faults_pass() {
+    for seed in [226, 1808, 2808, 29_188, 43_685] {
+        if let Err(failure) = run(seed, &Options::default()) {
+            panic!("{failure}");
+        }
+    }
+}
+
+#[test]
+fn promises_hold_with_one_shard() {
+    let options = Options {
+        shards: Some(1),
+        ..Options::default()
+    };
+    let summary = run_many(1, by_tier(20, 100), 2, 3, &options);
+    let failures: Vec<String> = summary.failures.iter().map(ToString::to_string).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    assert_eq!(summary.tally.crossed, 0);
+}
+
+#[test]
+fn a_seed_replays_exactly() {
+    for seed in 1..by_tier(10, 40) {
+        let [first, second] = [0; 2].map(|_| run(seed, &Options::default()).map(|t| t.digest));
+        assert_eq!(first.unwrap(), second.unwrap(), "seed {seed}");
+    }
+}
+
+#[test]
+fn promises_hold_if_every_long_operation_is_split() {
+    let options = Options {
+        split: true,
+        ..Options::default()
+    };
+    let summary = run_many(1, 64, 2, 3, &options);
+    let failures: Vec<String> = summary.failures.iter().map(ToString::to_string).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    let splits = summary.tally.splits;
+    assert!(splits.iter().all(|&turns| turns > 10), "{splits:?}");
+}
