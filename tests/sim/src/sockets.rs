@@ -23,6 +23,8 @@ pub(crate) struct Socket {
     pub(crate) outgoing: VecDeque<u8>,
     /// Whether the client has closed the connection. Data that it has already sent still arrives.
     pub(crate) is_closed: bool,
+    /// Number of further arrivals before the server sees that the client has closed the connection.
+    pub(crate) eof_delay: usize,
     /// Data that has reached the server but has not been read yet.
     pub(crate) arrived: VecDeque<u8>,
     arrived_max: usize,
@@ -76,7 +78,10 @@ impl Socket {
     pub(crate) fn arrive(&mut self, bytes: usize) {
         let n = bytes.min(self.arrivals());
         self.arrived.extend(self.outgoing.drain(..n));
-        self.is_finished |= self.is_closed && self.outgoing.is_empty();
+        if self.is_closed && self.outgoing.is_empty() {
+            self.is_finished |= self.eof_delay == 0;
+            self.eof_delay = self.eof_delay.saturating_sub(1);
+        }
     }
 
     /// Reads up to `bytes` bytes on the client side and appends them to `into`.

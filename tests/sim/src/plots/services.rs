@@ -2,7 +2,7 @@
 
 use super::PlotBuilder;
 use crate::history::ConnKind;
-use crate::scenario::{Action, ClientId, Trigger, publish, queue_sub, random_kind, sub};
+use crate::scenario::{Action, ClientId, Trigger, queue_sub, random_kind, sub};
 
 impl PlotBuilder<'_> {
     /// Adds workers that need reply permits or are denied a subject, and pipelined requests.
@@ -114,44 +114,50 @@ impl PlotBuilder<'_> {
         "failing-subscribers"
     }
 
-    /// Adds a publisher that loses a subscription while a lagging subscriber throttles it.
+    /// Adds a publisher that loses a subscription during a long delivery to a lagging subscriber.
     pub(super) fn throttled_review(&mut self) -> &'static str {
-        const COPIES: usize = 10;
+        /// Number of copies of each message, which take up most of `max_pending`.
+        const COPIES: usize = 60;
         self.scenario.has_permissions = true;
-        self.scenario.pending_bytes_max = Some(40_000);
-        let (wide, revoked) = (self.name("wide"), self.name("revoked"));
-        let shard = self.rng.below(self.shards);
-        let writer = self.scenario.add_client(shard, ConnKind::default());
-        let kind = ConnKind {
-            may_be_cut: true,
-            ..ConnKind::default()
-        };
-        let reader = self.scenario.add_client(shard, kind);
-        let witness = self.client(ConnKind::default());
+        self.scenario.pending_bytes_max = Some(8_000);
+        let (wide, shard) = (self.name("wide"), self.rng.below(self.shards));
+        let [writer, witness, reader] = [false, false, true].map(|may_be_cut| {
+            let kind = ConnKind {
+                may_be_cut,
+                ..ConnKind::default()
+            };
+            self.scenario.add_client(shard, kind)
+        });
+        self.push_action(witness, sub(wide.as_str()));
+        self.wait_until_idle(&[writer, witness, reader]);
         for _ in 0..COPIES {
             self.push_action(reader, sub(wide.as_str()));
         }
         for n in 0..self.rng.between(20, 80) {
             self.push_action(writer, sub(self.name(&format!("other{n}"))));
         }
-        for client in [writer, witness] {
-            self.push_action(client, sub(revoked.as_str()));
+        let revoked = [0, 1].map(|n| self.name(&format!("revoked{n}")));
+        for subject in &revoked {
+            self.push_action(writer, sub(subject.as_str()));
+            self.push_action(witness, sub(subject.as_str()));
         }
-        self.wait_until_idle(&[writer, reader, witness]);
-        self.push_action(reader, Action::PauseReading);
-        let revoked_after = self.rng.between(2, 6);
-        for n in 0..8 {
-            let (subject, len) = (wide.clone(), self.rng.between(400, 1200));
-            self.push_action(writer, Action::Publish { subject, len });
-            if n == revoked_after {
-                self.push_action(writer, Action::Ping(1));
-            }
+        self.wait_until_idle(&[writer, witness, reader]);
+        for subject in revoked {
+            let len = self.rng.between(90, 110);
+            let message = Action::Publish {
+                subject: wide.clone(),
+                len,
+            };
+            self.push_action(writer, message);
+            let reaction = vec![
+                (reader, Action::PauseReading),
+                (witness, Action::Revoke(subject.clone())),
+            ];
+            let trigger = Trigger::Message(wide.clone());
+            self.scenario.react(witness, trigger, reaction);
+            self.wait_until_idle(&[writer, witness]);
+            self.publish(witness, &subject);
         }
-        let revoke = vec![(writer, Action::Revoke(revoked.clone()))];
-        self.scenario.react(writer, Trigger::Pong(1), revoke);
-        self.push_action(witness, Action::AwaitIdle);
-        let late = publish(self.rng, revoked);
-        self.push_action(witness, late);
         "throttled-review"
     }
 }

@@ -183,3 +183,28 @@ fn announcing_an_unsub_at_once_is_needed() {
 fn reporting_unanswered_requests_is_needed() {
     assert_found(Mutant::UnreportedRequest, 55, &[Fault::MissingNoResponders]);
 }
+
+#[test]
+fn dropping_released_connections_from_the_removals_is_needed() {
+    assert_found(Mutant::StaleRemoval, 1_930, &[Fault::EndlessTurn]);
+}
+
+#[test]
+fn permitting_the_reply_of_the_received_request_is_needed() {
+    assert_found(Mutant::PermitForFirst, 310, &[Fault::WrongPermit]);
+}
+
+#[test]
+fn recognizing_the_steps_of_a_request_is_needed() {
+    assert_found(Mutant::PermitForEachStep, 15, &[Fault::WrongPermit]);
+}
+
+#[test]
+fn keeping_the_review_of_a_throttled_publisher_is_needed() {
+    assert_found(Mutant::ForgottenReview, 130, &[Fault::OldOptions]);
+}
+
+#[test]
+fn confirming_before_the_own_copy_is_needed() {
+    assert_found(Mutant::LateOk, 810, &[Fault::Reorder]);
+}

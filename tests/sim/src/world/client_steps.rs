@@ -158,6 +158,7 @@ impl World {
                 } else {
                     if *act == Action::Fail {
                         shared.sockets.all[id].outgoing.extend(b"BAD\r\n");
+                        shared.sockets.all[id].eof_delay = self.rng.below(60);
                     }
                     shared.sockets.all[id].is_closed = true;
                     client.closing_sockets.push(id);
