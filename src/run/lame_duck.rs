@@ -24,6 +24,9 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Minimum interval between disconnects in lame duck mode. With many clients, several are closed at
 /// a time.
 const STEP_MIN: Duration = Duration::from_millis(5);
+/// Maximum interval between disconnects, so that a server with few clients ends early. Source:
+/// nats-server 2.15.
+const STEP_MAX: Duration = Duration::from_secs(1);
 
 /// State of lame duck mode, in which the server gradually disconnects its clients before exiting.
 #[derive(Debug)]
@@ -142,10 +145,10 @@ impl Closes {
 }
 
 /// Returns when to disconnect the client at index `at`, spreading `count` clients evenly over
-/// `duration`.
+/// `duration` or less.
 fn close_time(start: Instant, duration: Duration, at: usize, count: usize) -> Instant {
     let part = at as f64 / count.max(1) as f64;
-    start + duration.mul_f64(part)
+    start + duration.mul_f64(part).min(STEP_MAX.mul_f64(at as f64))
 }
 
 /// Returns the shard index and connection ID of every client, in random order.
@@ -174,9 +177,16 @@ mod tests {
     #[test]
     fn closes_are_spread_evenly() {
         let start = Instant::now();
-        let time = |at| close_time(start, Duration::from_secs(110), at, 11) - start;
+        let time = |at| close_time(start, Duration::from_secs(110), at, 1100) - start;
         for at in 0..11 {
-            assert_eq!(time(at).as_secs_f64().round() as usize, at * 10);
+            assert_eq!(time(at * 100).as_secs_f64().round() as usize, at * 10);
         }
+    }
+
+    #[test]
+    fn few_clients_are_closed_a_second_apart() {
+        let start = Instant::now();
+        let times = [0, 1, 3].map(|at| close_time(start, Duration::from_secs(110), at, 4) - start);
+        assert_eq!(times.map(|time| time.as_millis()), [0, 1000, 3000]);
     }
 }

@@ -356,7 +356,8 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     Opt {
         keys: &["lame_duck_duration"],
         is_duration: true,
-        about: "Time in which a server in lame duck mode closes all clients, with the grace period.",
+        about: "Longest time in which a server in lame duck mode closes all clients, with the grace \
+                period. It waits at most 1 s between two clients.",
         default: "120s",
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
