@@ -211,6 +211,10 @@ pub(super) fn cluster_config(
             cluster_dynamic: cluster.name.is_none(),
             connect_urls: client_urls.to_vec(),
             bilingual: true,
+            via: true,
+            lnoc: true,
+            lnocu: true,
+            ln: true,
             import: cluster.import(),
             export: cluster.export(),
             ..RouteInfo::default()

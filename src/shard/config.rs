@@ -10,6 +10,9 @@ use crate::auth::Authenticator;
 use crate::config::{self, Options, Prepared};
 use crate::tls::{HandshakeFirst, RouteTls, TlsServer};
 
+/// Shortest write deadline of a route, unless the `cluster` block sets one. Source: nats-server 2.x.
+const ROUTE_WRITE_DEADLINE: Duration = Duration::from_secs(10);
+
 /// Runtime configuration for the shards, derived from the server options.
 ///
 /// All shards share one immutable instance, which is replaced as a whole. Clients therefore never
@@ -101,7 +104,8 @@ impl ShardConfig {
         if let Some(options) = options {
             limits.ping_interval = options.ping_interval.unwrap_or(limits.ping_interval);
             limits.ping_max = options.ping_max.unwrap_or(limits.ping_max);
-            limits.write_deadline = options.write_deadline.unwrap_or(limits.write_deadline);
+            limits.write_deadline =
+                (options.write_deadline).unwrap_or(limits.write_deadline.max(ROUTE_WRITE_DEADLINE));
         }
         let engine = EngineConfig {
             limits,

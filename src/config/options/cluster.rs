@@ -629,7 +629,8 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
     Opt {
         keys: &["write_deadline"],
         is_duration: true,
-        about: "Time limit for writing to another server. Without it, that of clients applies.",
+        about: "A route is closed if its socket takes nothing in the second half of this time. Without \
+                it, that of clients applies, but at least 10 s.",
         example: "\"10s\"",
         change: Change::Live,
         effect: Effect::Set(|cluster, value| {

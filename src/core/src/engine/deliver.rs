@@ -17,6 +17,7 @@ use super::requests::RequestId;
 use super::rights::is_reserved_reply;
 use super::runs::LastPublish;
 use super::shared_message::{SharedMessage, body_of};
+use super::tail::shown_reply;
 use super::{Edge, Engine, Mutant};
 use crate::bytes::bytes_equal;
 use crate::client::CloseReason;
@@ -339,7 +340,7 @@ impl Engine {
         let duplicate_check = self.deferred.duplicate_check;
         let reply = publish.reply.filter(|_| source.permits_reply);
         let reply_len = publish.reply.map_or(0, <[u8]>::len);
-        let mut reply_subject = reply.map(ReplySubject::new);
+        let mut reply_subject = reply.map(shown_reply).map(ReplySubject::new);
         for id in watched.drain(..) {
             let sub = self.interest.sub(id);
             let receiver = self.connections.find_mut(sub.conn());

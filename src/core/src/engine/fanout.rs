@@ -11,7 +11,7 @@ use super::queues::WriteQueue;
 use super::records::{Groups, Message};
 use super::requests::{RequestId, Requests};
 use super::shared_message::SharedMessage;
-use super::tail::write_tail;
+use super::tail::{shown_subject, write_tail};
 use super::{Deferred, Engine, Limits, Mutant};
 use crate::client::ChunkPool;
 use crate::interest::{ConnKey, MatchRef, MatchSet, Subs, Target};
@@ -292,12 +292,27 @@ impl Fanout<'_> {
         let was_here = self.tally.copies > copies_before || !self.deferred.groups.is_empty();
         let wants_no_responders = self.wants_no_responders && !was_here;
         self.tally.request = None;
-        if set.may_deliver_twice() || wants_no_responders && !shards.is_one() {
+        if set.may_deliver_twice()
+            || wants_no_responders && !shards.is_one()
+            || self.crossing.cluster_shard.is_some() && self.has_rules_for_return()
+        {
             self.tally.request = self.requests.next_id(shards.iter().count());
         }
         for shard in shards.iter() {
             self.push_to_shard(shard, outgoing, wants_no_responders);
         }
+    }
+
+    /// Returns whether the publisher matters if another server passes a message back for a queue
+    /// group: it must not receive the message, or the message must not grant a reply permit.
+    fn has_rules_for_return(&self) -> bool {
+        let has_permits = || {
+            self.connections
+                .find(self.publisher)
+                .is_some_and(|p| p.is_watched && p.rights.is_some())
+        };
+        !self.set.groups.is_empty()
+            && (self.no_echo_to.is_some() || !self.permits_reply || has_permits())
     }
 
     /// Appends a message to the batch for another shard.
@@ -510,6 +525,11 @@ impl Outgoing<'_> {
     ) -> usize {
         let accepts_headers = connection.client.headers;
         let mut shared_body = None;
+        let subject = match *self {
+            Outgoing::Verbatim { .. } => None,
+            Outgoing::Reencoded(Reencoded { publish, .. }) => shown_subject(publish),
+            Outgoing::Shared(shared) => shared.shown_subject(),
+        };
         let (has_headers, tail, body_len) = match self {
             Outgoing::Verbatim { tail, payload_len } => (false, *tail, *payload_len),
             Outgoing::Reencoded(reencoded)
@@ -533,7 +553,12 @@ impl Outgoing<'_> {
         };
         // Without its first letter, the start of an HMSG line is that of a MSG line.
         let (outbox, from) = (&mut connection.outbox, usize::from(!has_headers));
-        if start.is_empty() {
+        if let Some(subject) = subject {
+            let before_sid = memchr::memrchr(b' ', &prefix[..prefix.len() - 1]);
+            outbox.push(pool, &b"HMSG "[from..], subject);
+            outbox.push(pool, b" ", &prefix[before_sid.map_or(0, |at| at + 1)..]);
+            outbox.push(pool, tail, &[]);
+        } else if start.is_empty() {
             outbox.push(pool, &prefix[from..], tail);
         } else {
             outbox.push(pool, &start[from..], prefix);

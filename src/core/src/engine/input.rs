@@ -224,6 +224,10 @@ impl Engine {
     ) -> Handled {
         let rest = &input[at..];
         match proto::parse(rest, limits) {
+            Ok(Parsed::Op(Op::Publish(publish), len)) if publish.has_line_break() => {
+                self.drop_invalid_publish(key, &publish);
+                Handled::Complete(len, Flow::Continue)
+            }
             Ok(Parsed::Op(Op::Publish(publish), len)) => {
                 let (len, flow) = self.publish_at(edge, key, &publish, rest, len, limits);
                 Handled::Complete(len, flow)

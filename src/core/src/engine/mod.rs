@@ -352,7 +352,7 @@ impl Engine {
             quiet_clients_until: Time::ZERO,
             writes: WriteQueue::default(),
             deferred: Deferred::default(),
-            requests: Requests::new(setup.shard),
+            requests: Requests::new(setup.shard, setup.seed),
             long_fanouts: LongFanouts::default(),
             pending_matches: PendingMatches::default(),
             pending_statuses: PendingStatuses::default(),

@@ -226,6 +226,14 @@ impl Engine {
         (0, Flow::Continue)
     }
 
+    /// Rejects a publish whose subject or reply subject contains a CR.
+    #[cold]
+    pub(super) fn drop_invalid_publish(&mut self, key: ConnKey, publish: &Publish<'_>) {
+        self.handle_special_publish(key, publish, false);
+        self.enqueue_error(key, ProtocolError::InvalidPublishSubject.wire_text());
+        self.count_received(key, 1, publish.body.len() as u64);
+    }
+
     /// Charges the work done by the subscription table since the last call to the turn's budget.
     #[inline]
     pub(super) fn charge_interest(&mut self) {

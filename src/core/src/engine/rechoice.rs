@@ -29,7 +29,7 @@ use crate::shard_set::ShardSet;
 
 /// Maximum number of times a queue group message is forwarded between shards. It is reached only if
 /// members keep joining and leaving just ahead of the message.
-const FORWARDS_MAX: u16 = 100;
+pub(super) const FORWARDS_MAX: u16 = 100;
 /// Maximum number of queue group members to examine when looking for ended subscriptions.
 const SEARCHED_MEMBERS_MAX: usize = 256;
 /// Work limit for looking up the queue group members to forward a message to.
@@ -78,10 +78,6 @@ impl Engine {
             .is_some_and(|found| self.announce_absence(edge, found, message.subject, unserved))
         {
             rechosen.tried.insert(self.shard);
-        }
-        if self.crossing.cluster_shard == Some(rechosen.origin.shard) {
-            // A message of another server must not be sent to a server again.
-            rechosen.tried.insert(rechosen.origin.shard);
         }
         let message = Message {
             to_plain: false,
@@ -192,6 +188,10 @@ impl Engine {
         self.budget
             .charge(message.groups.iter().len() * CHOICE_WORK);
         let (set, _) = self.interest.matched(found);
+        // A message of another server goes to a third one only if no member is left here.
+        let origin = message.rechosen.map(|rechosen| rechosen.origin.shard);
+        let route_shard = origin.filter(|_| origin == self.crossing.cluster_shard);
+        let tried_first = route_shard.map_or(tried, |shard| tried | ShardSet::one(shard));
         // Groups that still have a member on a shard that may be tried.
         let mut groups = GroupList::default();
         let mut chosen = None;
@@ -200,13 +200,20 @@ impl Engine {
                 continue;
             };
             self.budget.charge(group.remote.len() * VISIT_WORK);
-            let weights = group.untried(tried).map(|remote| remote.weight as usize);
-            let weight: usize = weights.sum();
+            let weight_without = |shards| -> usize {
+                let untried = group.untried(shards);
+                untried.map(|remote| remote.weight as usize).sum()
+            };
+            let weight = weight_without(tried);
             if weight == 0 {
                 continue;
             }
             if chosen.is_none() {
-                chosen = group.pick_remote(self.rng.below(weight), tried);
+                let (weight, skipped) = match weight_without(tried_first) {
+                    0 => (weight, tried),
+                    weight => (weight, tried_first),
+                };
+                chosen = group.pick_remote(self.rng.below(weight), skipped);
             }
             groups.push(name_hash);
         }

@@ -39,6 +39,7 @@ use super::Batch;
 use super::requests::RequestId;
 use crate::bytes::take;
 use crate::interest::{ClientChange, ConnKey, client_changes};
+use crate::proto::route::split_stream_reply;
 use crate::proto::{Headers, Publish, Run};
 use crate::shard_set::ShardSet;
 
@@ -289,7 +290,7 @@ pub(super) fn push_unanswered(
     reply: &[u8],
 ) {
     push_key(out, UNANSWERED, key);
-    out.extend_from_slice(&RequestId::encode(request));
+    out.extend_from_slice(&RequestId::encode(request).to_le_bytes());
     push_len(out, subject.len());
     push_len(out, reply.len());
     out.extend_from_slice(subject);
@@ -407,7 +408,7 @@ impl<'a> Message<'a> {
             out.extend_from_slice(&(forwards | origin).to_le_bytes());
         }
         if self.has_groups_field() {
-            out.extend_from_slice(&RequestId::encode(self.request));
+            out.extend_from_slice(&RequestId::encode(self.request).to_le_bytes());
             // A shard has fewer than 2^31 subscriptions, and each group has at least one.
             push_len(out, self.groups.bytes.len() / HASH_BYTES);
             out.extend_from_slice(self.groups.bytes);
@@ -429,13 +430,14 @@ impl<'a> Message<'a> {
             None => (&self.tail[body_at..body_end], Some(self.tail)),
             Some(body) => (&body[..self.body_len], None),
         };
+        let reply = words.next();
         Publish {
             subject: self.subject,
-            reply: words.next(),
+            reply,
             headers,
             size_text,
             body,
-            tail,
+            tail: tail.filter(|_| reply.and_then(split_stream_reply).is_none()),
         }
     }
 }
@@ -464,7 +466,7 @@ impl<'a> Record<'a> {
             UNANSWERED => {
                 let bytes = take(batch, 5)?;
                 let key = ConnKey(u32::from_le_bytes(bytes[1..].try_into().ok()?));
-                let request = RequestId::decode(take(batch, 8)?.try_into().ok()?);
+                let request = RequestId::decode(take_u64(batch)?);
                 let (subject_len, reply_len) = (take_len(batch)?, take_len(batch)?);
                 Some(Record::Unanswered {
                     key,
@@ -539,8 +541,8 @@ fn read_optional_fields<'a>(
         message.headers_len = Some(take_len(batch)?);
     }
     if flags & RECHOSEN != 0 {
-        let tried = u64::from_le_bytes(take(batch, 8)?.try_into().ok()?);
-        let origin = u64::from_le_bytes(take(batch, 8)?.try_into().ok()?);
+        let tried = take_u64(batch)?;
+        let origin = take_u64(batch)?;
         message.rechosen = Some(Rechosen {
             tried: ShardSet::from_bits(tried),
             forwards: (origin >> 48) as u16,
@@ -551,7 +553,7 @@ fn read_optional_fields<'a>(
         });
     }
     if flags & GROUPS != 0 {
-        message.request = RequestId::decode(take(batch, 8)?.try_into().ok()?);
+        message.request = RequestId::decode(take_u64(batch)?);
         let count = take_len(batch)?;
         let bytes = take(batch, count * HASH_BYTES)?;
         message.groups = Groups { bytes };
@@ -563,6 +565,10 @@ fn read_optional_fields<'a>(
 fn push_len(out: &mut Vec<u8>, len: usize) {
     // The parts of an operation are shorter than 4 GiB, so the length fits into 32 bits.
     out.extend_from_slice(&(len as u32).to_le_bytes());
+}
+
+fn take_u64(batch: &mut &[u8]) -> Option<u64> {
+    Some(u64::from_le_bytes(take(batch, 8)?.try_into().ok()?))
 }
 
 fn take_len(batch: &mut &[u8]) -> Option<usize> {
@@ -612,7 +618,7 @@ mod tests {
                 key: ConnKey(9),
             },
         };
-        let request = RequestId::decode([1, 2, 3, 4, 5, 6, 7, 8]);
+        let request = RequestId::decode(u64::MAX - 1);
         let mut batch = Batch::default();
         push_publisher(&mut batch.bytes, ConnKey(4));
         message(&none, b"a.b", b"reply 3\r\nxyz\r\n").write(&mut batch);

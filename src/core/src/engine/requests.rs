@@ -1,11 +1,12 @@
 //! Recognizes the copies of one request.
 //!
 //! A request is usually delivered at once. But its delivery can take several steps, it can go to
-//! several shards, and it can be forwarded for a queue group. Its copies then carry a
-//! [`RequestId`], for two rules:
+//! several shards, and it can be forwarded for a queue group, also to other servers. Its copies then
+//! carry a [`RequestId`], for three rules:
 //!
 //! - A connection gets one reply permit for the request, however many copies it receives.
 //! - The publisher gets the status 503 when each shard has reported that nobody received its copy.
+//! - A message that another server passes back still follows the options of its publisher.
 //!
 //! No shard knows when the last copy has arrived, so only recent requests are remembered. A
 //! forgotten request can grant a second permit for its reply subject, or miss its status.
@@ -17,24 +18,24 @@ use std::num::NonZeroU64;
 /// 1 MiB. A full lane holds about 6000 of the shortest requests.
 const REMEMBERED_MIN: usize = 16 * 1024;
 
-/// Identifies a message among all shards of a server.
+/// Identifies a message among all shards of a cluster.
 ///
 /// From the lowest bit, it holds the number of shards that got a copy (8 bits), the shard of the
-/// publisher (8 bits), and a serial number of that shard.
+/// publisher (8 bits), and a serial number of that shard, which starts at a random value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct RequestId(NonZeroU64);
 
 impl RequestId {
-    /// Encodes an optional id for a record in a batch.
+    /// Returns an optional id as a number for other shards and servers. `None` becomes 0.
     #[inline]
-    pub(super) fn encode(id: Option<Self>) -> [u8; 8] {
-        id.map_or(0, |id| id.0.get()).to_le_bytes()
+    pub(super) fn encode(id: Option<Self>) -> u64 {
+        id.map_or(0, |id| id.0.get())
     }
 
     /// Decodes the result of [`encode`](Self::encode).
     #[inline]
-    pub(super) fn decode(bytes: [u8; 8]) -> Option<Self> {
-        NonZeroU64::new(u64::from_le_bytes(bytes)).map(RequestId)
+    pub(super) fn decode(number: u64) -> Option<Self> {
+        NonZeroU64::new(number).map(RequestId)
     }
 
     fn shards(self) -> u8 {
@@ -51,22 +52,48 @@ enum Event {
     Unanswered,
 }
 
+/// Map that keeps at least its latest [`REMEMBERED_MIN`] entries.
+#[derive(Debug)]
+pub(super) struct Recent<K, V> {
+    newer: BTreeMap<K, V>,
+    /// Previous content of `newer`, which is dropped when `newer` is full again.
+    older: BTreeMap<K, V>,
+}
+
+impl<K: Ord, V: Copy> Recent<K, V> {
+    pub(super) fn new() -> Self {
+        Recent {
+            newer: BTreeMap::new(),
+            older: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn find(&self, key: &K) -> Option<V> {
+        self.newer.get(key).or_else(|| self.older.get(key)).copied()
+    }
+
+    pub(super) fn insert(&mut self, key: K, value: V) {
+        if self.newer.len() >= REMEMBERED_MIN {
+            self.older = std::mem::take(&mut self.newer);
+        }
+        self.newer.insert(key, value);
+    }
+}
+
 /// Creates the ids of a shard's requests, and counts what happened to recent requests.
 #[derive(Debug)]
 pub(super) struct Requests {
     /// Last id, without the number of shards.
     last: u64,
-    newer: BTreeMap<(RequestId, Event), u8>,
-    /// Previous content of `newer`, which is dropped when `newer` is full again.
-    older: BTreeMap<(RequestId, Event), u8>,
+    counts: Recent<(RequestId, Event), u8>,
 }
 
 impl Requests {
-    pub(super) fn new(shard: u16) -> Self {
+    pub(super) fn new(shard: u16, seed: u64) -> Self {
         Requests {
-            last: u64::from(shard) << 8,
-            newer: BTreeMap::new(),
-            older: BTreeMap::new(),
+            // The multiplication separates similar seeds.
+            last: (seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16) << 16 | u64::from(shard) << 8,
+            counts: Recent::new(),
         }
     }
 
@@ -91,13 +118,13 @@ impl Requests {
 
     /// Counts an event, and returns how often it has happened.
     fn count(&mut self, id: RequestId, event: Event) -> u8 {
-        if self.newer.len() >= REMEMBERED_MIN {
-            self.older = std::mem::take(&mut self.newer);
-        }
-        let before = || self.older.get(&(id, event)).copied().unwrap_or(0);
-        let count = self.newer.entry((id, event)).or_insert_with(before);
-        *count = count.saturating_add(1);
-        *count
+        let count = self
+            .counts
+            .find(&(id, event))
+            .unwrap_or(0)
+            .saturating_add(1);
+        self.counts.insert((id, event), count);
+        count
     }
 }
 
@@ -107,7 +134,7 @@ mod tests {
 
     #[test]
     fn status_needs_a_report_of_each_shard() {
-        let mut requests = Requests::new(3);
+        let mut requests = Requests::new(3, 7);
         let (wide, single) = (requests.next_id(3).unwrap(), requests.next_id(1).unwrap());
         let reports = [wide, single, wide, wide].map(|id| requests.is_unanswered_everywhere(id));
         assert_eq!(reports, [false, true, false, true]);
@@ -115,13 +142,14 @@ mod tests {
 
     #[test]
     fn recent_copies_are_remembered_in_bounded_memory() {
-        let mut requests = Requests::new(0);
+        let mut requests = Requests::new(0, 7);
         let mut ids = Vec::new();
         for at in 0..3 * REMEMBERED_MIN {
             ids.push(requests.next_id(0).unwrap());
             assert!(requests.is_first_copy(ids[at], 7));
             assert!(!requests.is_first_copy(ids[at.saturating_sub(1000)], 7));
-            assert!(requests.newer.len() + requests.older.len() <= 2 * REMEMBERED_MIN);
+            let Recent { newer, older } = &requests.counts;
+            assert!(newer.len() + older.len() <= 2 * REMEMBERED_MIN);
         }
         assert!(requests.is_first_copy(ids[ids.len() - 1], 8));
     }

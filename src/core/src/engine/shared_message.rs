@@ -12,7 +12,7 @@
 use bytes::Bytes;
 
 use super::records::Message;
-use super::tail::write_tail_line;
+use super::tail::{shown_subject, write_tail_line};
 use super::{Engine, Limits};
 use crate::proto::Publish;
 use crate::shard_set::ShardSet;
@@ -44,6 +44,8 @@ pub(super) struct SharedMessage {
     line: Vec<u8>,
     /// Protocol line after the sid, for receivers that do not support headers.
     plain_line: Vec<u8>,
+    /// Result of [`shown_subject`].
+    shown_subject: Option<Box<[u8]>>,
 }
 
 impl SharedMessage {
@@ -58,6 +60,7 @@ impl SharedMessage {
             headers_len: publish.headers.map_or(0, |headers| headers.len),
             line,
             plain_line,
+            shown_subject: shown_subject(publish).map(Box::from),
         }
     }
 
@@ -69,6 +72,11 @@ impl SharedMessage {
             shared_body: Some(&self.body),
             ..Message::plain(subject, &self.line, self.body.len() - 2)
         }
+    }
+
+    /// Returns the subject that receivers see, if it is not the one that they match.
+    pub(super) fn shown_subject(&self) -> Option<&[u8]> {
+        self.shown_subject.as_deref()
     }
 
     /// Returns the headers, the payload and the final CR LF.

@@ -1,7 +1,23 @@
 //! Encodes the tail of a message, which is the part after the subject, if the bytes of the
 //! publisher cannot be used.
 
+use crate::proto::route::split_stream_reply;
 use crate::proto::{Publish, encode};
+
+/// Returns the reply subject that the receivers of a message see.
+#[inline]
+pub(super) fn shown_reply(reply: &[u8]) -> &[u8] {
+    split_stream_reply(reply).map_or(reply, |(reply, _)| reply)
+}
+
+/// Returns the subject that the receivers of a message see, if it is not the one that they match.
+#[inline]
+pub(super) fn shown_subject<'a>(publish: &Publish<'a>) -> Option<&'a [u8]> {
+    publish
+        .reply
+        .and_then(split_stream_reply)
+        .map(|(_, subject)| subject)
+}
 
 /// Encodes the part of a message after the subject. The header block is left out if `with_headers`
 /// is `false`.
@@ -22,7 +38,7 @@ pub(super) fn write_tail_line<'a>(
 ) -> &'a [u8] {
     out.clear();
     if let Some(reply) = publish.reply {
-        out.extend_from_slice(reply);
+        out.extend_from_slice(shown_reply(reply));
         out.push(b' ');
     }
     let body = match publish.headers {

@@ -237,7 +237,8 @@ impl Engine {
         let accepted = before.saturating_sub(connection.outbox.pending_bytes());
         let sent = edge.buffered_bytes_sent(key).saturating_sub(sent_before);
         let accepted = accepted.max(usize::try_from(sent).unwrap_or(usize::MAX));
-        accepted >= before.min(LAST_WRITE_BYTES_MIN)
+        // The end of a route loses the messages of many clients, so any progress keeps it open.
+        accepted >= before.min(LAST_WRITE_BYTES_MIN) || accepted > 0 && connection.peer.is_route()
     }
 
     fn run_ping_timer(&mut self, edge: &mut impl Edge, key: ConnKey, at: Time) {

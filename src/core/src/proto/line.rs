@@ -158,15 +158,28 @@ fn take_argument<'a>(
     }))
 }
 
-/// Splits `arg` on whitespace and returns the first four fields and the total field count. As in
-/// the Go server, an embedded CR counts as whitespace.
+/// Splits the argument of SUB or UNSUB into fields. As in the Go server, an embedded CR counts as
+/// whitespace.
 fn split_arguments(arg: &[u8]) -> ([&[u8]; 4], usize) {
+    first_fields(arg.split(|b| matches!(b, b' ' | b'\t' | b'\r')))
+}
+
+/// Splits the argument of PUB or HPUB into fields. A CR within a field stays there, as in
+/// nats-server, so that the message does not get a subject that its publisher has not meant.
+fn split_publish_arguments(arg: &[u8]) -> ([&[u8]; 4], usize) {
+    first_fields(arg.split(|b| matches!(b, b' ' | b'\t')).map(|mut field| {
+        while let [b'\r', rest @ ..] | [rest @ .., b'\r'] = field {
+            field = rest;
+        }
+        field
+    }))
+}
+
+/// Returns the first four fields that are not empty, and the number of all such fields.
+fn first_fields<'a>(fields: impl Iterator<Item = &'a [u8]>) -> ([&'a [u8]; 4], usize) {
     let mut args: [&[u8]; 4] = [&[]; 4];
     let mut count = 0;
-    for token in arg
-        .split(|b| matches!(b, b' ' | b'\t' | b'\r'))
-        .filter(|t| !t.is_empty())
-    {
+    for token in fields.filter(|t| !t.is_empty()) {
         if let Some(slot) = args.get_mut(count) {
             *slot = token;
         }
@@ -215,7 +228,7 @@ fn publish_line<'a>(
     body_at: usize,
     line: &'a [u8],
 ) -> Result<PublishLine<'a>, ParseError> {
-    let (subject, reply, size_text) = match split_arguments(arg) {
+    let (subject, reply, size_text) = match split_publish_arguments(arg) {
         ([subject, size, ..], 2) => (subject, None, size),
         ([subject, reply, size, _], 3) => (subject, Some(reply), size),
         _ => return Err(bad_arguments("processPub Parse Error", arg)),
@@ -241,7 +254,7 @@ fn header_publish_line<'a>(
     body_at: usize,
     line: &'a [u8],
 ) -> Result<PublishLine<'a>, ParseError> {
-    let (subject, reply, header_text, size_text) = match split_arguments(arg) {
+    let (subject, reply, header_text, size_text) = match split_publish_arguments(arg) {
         ([subject, header, size, _], 3) => (subject, None, header, size),
         ([subject, reply, header, size], 4) => (subject, Some(reply), header, size),
         _ => return Err(bad_arguments("processHeaderPub Parse Error", arg)),

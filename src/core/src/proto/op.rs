@@ -67,6 +67,15 @@ pub struct Headers<'a> {
 }
 
 impl Publish<'_> {
+    /// Returns whether the subject or the reply subject contains a CR. Other servers would read it
+    /// as a separator.
+    #[inline]
+    pub fn has_line_break(&self) -> bool {
+        // A line with a CR inside is never canonical.
+        self.tail.is_none()
+            && (self.subject.contains(&b'\r') || self.reply.is_some_and(|r| r.contains(&b'\r')))
+    }
+
     /// Returns whether the message is delivered with headers. An `HPUB` with an empty header block
     /// counts as a plain message.
     pub fn has_headers(&self) -> bool {

@@ -1,21 +1,25 @@
 //! Passes messages of other servers to the shards of the clients that receive them.
 
+use bytes::Bytes;
+
 use super::Engine;
-use crate::engine::Edge;
+use crate::engine::amounts::QUOTED_BYTE_WORK;
 use crate::engine::flow::Flow;
-use crate::engine::records::Message;
+use crate::engine::records::{GroupList, Message, Origin};
+use crate::engine::requests::RequestId;
 use crate::engine::shared_message::{body_of, is_large};
-use crate::interest::ConnKey;
+use crate::engine::{Edge, Level};
+use crate::interest::{ConnKey, MatchRef};
 use crate::proto::encode::push_decimal;
-use crate::proto::route::{GLOBAL_ACCOUNT, Recipients, RoutedMessage};
+use crate::proto::route::{GLOBAL_ACCOUNT, Recipients, RoutedMessage, split_stream_reply};
+use crate::quote::Quoted;
 use crate::shard_set::ShardSet;
 
 /// Prefix of queue subscription ids in the gnatsd 1.x route protocol.
 const QUEUE_SID_PREFIX: &[u8] = b"QRSID:";
 
 impl Engine {
-    /// Delivers a message from a peer server to local clients. It is never forwarded to other
-    /// routes. `op` holds the complete operation.
+    /// Delivers a message from a peer server to local clients. `op` holds the complete operation.
     pub(super) fn handle_routed_message(
         &mut self,
         edge: &mut impl Edge,
@@ -38,7 +42,7 @@ impl Engine {
         }
         self.count_received(key, 1, message.body.len() as u64);
         self.charge_interest();
-        if !self.may_import(message) {
+        if self.has_line_break(key, message) || !self.may_import(message) {
             return Flow::Continue;
         }
         let queues = match message.recipients {
@@ -56,13 +60,40 @@ impl Engine {
             },
         };
         let is_for_one = matches!(message.recipients, Recipients::Sid(_)) && !queues.is_empty();
-        if !shards.is_empty() {
-            self.send_to_client_shards(key, found, message, op, &queues, !is_for_one);
-        }
+        let is_passed_on = message.via.is_some_and(|via| via.forwards > 0);
+        self.send_to_receivers(
+            edge,
+            key,
+            found,
+            message,
+            op,
+            (&queues, !is_for_one && !is_passed_on),
+        );
         if !self.crossing.full.is_empty() {
             self.publish(edge);
         }
         Flow::Continue
+    }
+
+    /// Returns whether a message must be dropped, because clients could read other subjects in its
+    /// protocol line. A nats-server lets its clients publish such messages.
+    fn has_line_break(&mut self, key: ConnKey, message: &RoutedMessage<'_>) -> bool {
+        let subjects = [message.subject, message.reply.unwrap_or_default()];
+        let Some(subject) = subjects
+            .into_iter()
+            .find(|subject| subject.contains(&b'\r'))
+        else {
+            return false;
+        };
+        if let Some(connection) = self.connections.find(key) {
+            let text = format_args!(
+                "Ignoring a message with invalid subject {}",
+                Quoted(subject)
+            );
+            self.log.add(Level::Warn, &connection.peer, text);
+            self.budget.charge(subject.len() * QUOTED_BYTE_WORK);
+        }
+        true
     }
 
     /// Returns whether the route permissions allow importing a message from another server.
@@ -93,15 +124,15 @@ impl Engine {
     }
 
     /// Sends a message from a peer server to each shard with matching subscribers. `queues` names
-    /// the queue groups to deliver to.
-    fn send_to_client_shards(
+    /// the queue groups to deliver to. For groups without a member here, the message is passed on.
+    fn send_to_receivers(
         &mut self,
+        edge: &mut impl Edge,
         key: ConnKey,
-        found: crate::interest::MatchRef,
+        found: MatchRef,
         message: &RoutedMessage<'_>,
         op: &[u8],
-        queues: &[Vec<u8>],
-        to_plain: bool,
+        (queues, to_plain): (&[Vec<u8>], bool),
     ) {
         let (set, _) = self.interest.matched(found);
         let plain = if to_plain {
@@ -109,64 +140,84 @@ impl Engine {
         } else {
             ShardSet::NONE
         };
-        let mut shards = plain;
-        for queue in queues {
-            // A group without members on this server is ignored. Passing the message on to another
-            // server could deliver it twice.
-            let Some(group) = set.group_named(queue) else {
-                continue;
-            };
+        let (mut shards, mut unserved) = (plain, GroupList::default());
+        for group in queues.iter().filter_map(|queue| set.group_named(queue)) {
             let pick = self.rng.below(group.remote_weight as usize);
             if let Some(shard) = group.pick_remote(pick, ShardSet::NONE) {
                 shards.insert(shard);
                 self.crossing.choose(shard, group.name_hash);
+            } else {
+                unserved.push(group.name_hash);
             }
         }
-        let request = set
-            .may_deliver_twice()
-            .then(|| self.requests.next_id(0))
-            .flatten();
+        if shards.is_empty() && unserved.len() == 0 {
+            return;
+        }
+        let mut request = message.via.and_then(|via| RequestId::decode(via.request));
+        if request.is_none() && !queues.is_empty() && set.may_deliver_twice() {
+            request = self.requests.next_id(0);
+        }
         let is_shared =
             is_large(op.len(), &self.config.limits) && self.is_worth_sharing(op, shards);
         let shared_body = is_shared.then(|| body_of(&self.share_input(op), message.body.len()));
-        let written;
-        let tail = match (&shared_body, message.tail) {
-            (None, Some(tail)) => tail,
-            (shared_body, _) => {
-                let body = &op[op.len() - message.body.len() - 2..];
-                written = tail_of(message, if shared_body.is_some() { &[] } else { body });
-                &written[..]
-            }
+        let mut buffer = Vec::new();
+        let mut record = Message {
+            request,
+            ..record_of(message, op, shared_body.as_ref(), &mut buffer)
         };
+        let origin = Origin {
+            shard: self.shard,
+            key,
+        };
+        if let (Some(via), Some(routes)) = (message.via, &self.routes) {
+            routes.passing.restore(&mut record, via, origin);
+        }
         for shard in shards.iter() {
-            let record = Message {
-                to_plain: plain.contains(shard),
-                request,
-                headers_len: message.headers_len,
-                shared_body: shared_body.as_ref(),
-                ..Message::plain(message.subject, tail, message.body.len())
-            };
+            record.to_plain = plain.contains(shard);
             self.budget
                 .charge(self.crossing.push_chosen(shard, key, &record));
             self.stats.crossed_out += 1;
         }
+        if unserved.len() > 0 {
+            self.pass_on(edge, origin, &record, &unserved);
+        }
     }
 }
 
-/// Encodes the protocol line of a message after the subject, as in a PUB or HPUB operation, and
-/// appends `rest`.
-fn tail_of(message: &RoutedMessage<'_>, rest: &[u8]) -> Vec<u8> {
-    let mut tail = Vec::with_capacity(rest.len() + 64);
-    if let Some(reply) = message.reply {
-        tail.extend_from_slice(reply);
-        tail.push(b' ');
+/// Returns a message as a record for other shards, without its receivers. `op` holds the complete
+/// operation. `buffer` is only used if the message must be re-encoded.
+fn record_of<'a>(
+    message: &RoutedMessage<'a>,
+    op: &[u8],
+    shared_body: Option<&'a Bytes>,
+    buffer: &'a mut Vec<u8>,
+) -> Message<'a> {
+    // Receivers never get the bytes of a message with a header size as they are. The message of a
+    // stream needs this, because its subject changes.
+    let is_from_stream = message.reply.and_then(split_stream_reply).is_some();
+    let headers_len = message.headers_len.or(is_from_stream.then_some(0));
+    let tail = match message.tail {
+        Some(tail) if shared_body.is_none() && headers_len == message.headers_len => tail,
+        _ => {
+            if let Some(reply) = message.reply {
+                buffer.extend_from_slice(reply);
+                buffer.push(b' ');
+            }
+            if let Some(len) = headers_len {
+                push_decimal(buffer, len);
+                buffer.push(b' ');
+            }
+            push_decimal(buffer, message.body.len());
+            buffer.extend_from_slice(b"\r\n");
+            if shared_body.is_none() {
+                buffer.extend_from_slice(&op[op.len() - message.body.len() - 2..]);
+            }
+            buffer
+        }
+    };
+    Message {
+        headers_len,
+        shared_body,
+        ..Message::plain(message.subject, tail, message.body.len())
     }
-    if let Some(len) = message.headers_len {
-        push_decimal(&mut tail, len);
-        tail.push(b' ');
-    }
-    push_decimal(&mut tail, message.body.len());
-    tail.extend_from_slice(b"\r\n");
-    tail.extend_from_slice(rest);
-    tail
 }

@@ -6,24 +6,29 @@ use super::session::Stage;
 use super::{Engine, interest_sid};
 use crate::auth::Refusal;
 use crate::client::CloseReason;
-use crate::engine::amounts::SUBSCRIPTION_WORK;
+use crate::engine::amounts::{QUOTED_BYTE_WORK, SUBSCRIPTION_WORK};
 use crate::engine::connection::LoginGate;
 use crate::engine::flow::{Flow, Wait};
 use crate::engine::input::{Rest, may_be_complete};
-use crate::engine::{Edge, Level};
+use crate::engine::{Edge, Level, Limits};
 use crate::interest::ConnKey;
 use crate::permissions::DeliveryFilter;
 use crate::proto::route::{GLOBAL_ACCOUNT, ParsedRoute, RouteLimits, RouteOp, parse_route};
 use crate::proto::{ProtocolError, encode};
-use crate::quote::Printable;
+use crate::quote::{Printable, Quoted};
 use crate::subject::is_valid_subscription;
 
-/// Parser limits for an authenticated peer server. They are generous, because the peer's INFO can
-/// list many addresses and the peer has its own `max_payload`.
-const LIMITS: RouteLimits = RouteLimits {
+/// Length of a protocol line that a peer server may send, as a multiple of `max_control_line`. The
+/// line of a message also names its queue groups. Source: nats-server 2.14.
+const LINE_MULTIPLE: usize = 16;
+/// Parser limits for an authenticated peer server if the options need no higher ones. They are
+/// generous, because the peer's INFO can list many addresses and the peer has its own `max_payload`.
+const LIMITS_MIN: RouteLimits = RouteLimits {
     line_bytes_max: 64 * 1024,
-    message_bytes_max: 64 * 1024 * 1024 + 64 * 1024,
+    message_bytes_max: 64 * 1024 * 1024 + ADDED_HEADER_BYTES_MAX,
 };
+/// Room for the headers that a nats-server adds to the message of a client, in bytes.
+const ADDED_HEADER_BYTES_MAX: usize = 64 * 1024;
 /// Parser limits for a peer server that has not authenticated yet.
 const LIMITS_BEFORE_LOGIN: RouteLimits = RouteLimits {
     line_bytes_max: 4 * 1024,
@@ -36,6 +41,19 @@ const GROUP_MEMBERS_MAX: u32 = 4096;
 /// Groups with very long strings are tracked with fewer members, so that a single line from a peer
 /// cannot consume hundreds of megabytes.
 const GROUP_TEXT_BYTES_MAX: u32 = 1024 * 1024;
+
+/// Returns the parser limits for an authenticated peer server. It may send everything that a server
+/// with the options `limits` accepts from its clients.
+fn route_limits(limits: &Limits) -> RouteLimits {
+    let line_bytes_max = limits.control_line_bytes_max.saturating_mul(LINE_MULTIPLE);
+    // Without a limit, a payload can have the largest size that `max_payload` can be set to.
+    let payload_bytes_max = usize::try_from(limits.payload_bytes_max).unwrap_or(i32::MAX as usize);
+    RouteLimits {
+        line_bytes_max: line_bytes_max.max(LIMITS_MIN.line_bytes_max),
+        message_bytes_max: (payload_bytes_max + ADDED_HEADER_BYTES_MAX)
+            .max(LIMITS_MIN.message_bytes_max),
+    }
+}
 
 impl Engine {
     /// Processes all complete operations in a peer server's `input` and buffers the remainder.
@@ -75,6 +93,7 @@ impl Engine {
         input: &[u8],
         rest: &mut Rest,
     ) -> bool {
+        let limits_after_login = route_limits(&self.config.limits);
         while rest.at < input.len() {
             let unhandled = &input[rest.at..];
             let has_login = self.has_route_login(key);
@@ -83,7 +102,7 @@ impl Engine {
                 return false;
             }
             let limits = if has_login {
-                &LIMITS
+                &limits_after_login
             } else {
                 &LIMITS_BEFORE_LOGIN
             };
@@ -178,25 +197,49 @@ impl Engine {
                 Flow::Continue
             }
             RouteOp::AddInterest {
+                origin,
                 account,
                 subject,
                 queue,
-            } if account == GLOBAL_ACCOUNT => {
+            } => {
                 if !self.may_export(subject, queue.map(|(name, _)| name)) {
                     return Flow::Continue;
                 }
-                self.set_route_weight(edge, key, subject, queue.unwrap_or((b"", 1)))
+                let is_apart = !origin.is_empty() && self.counts_origins_apart(key);
+                let origin = if is_apart { origin } else { &[] };
+                self.set_route_weight(
+                    edge,
+                    key,
+                    [origin, account, subject],
+                    queue.unwrap_or((b"", 1)),
+                )
             }
             RouteOp::RemoveInterest {
                 account,
                 subject,
                 queue,
-            } if account == GLOBAL_ACCOUNT => {
-                self.set_route_weight(edge, key, subject, (queue.unwrap_or_default(), 0))
+            } => self.set_route_weight(
+                edge,
+                key,
+                [b"", account, subject],
+                (queue.unwrap_or_default(), 0),
+            ),
+            RouteOp::RemoveLeafInterest(arguments) => {
+                let [first, second, third, fourth] = arguments.map(Option::unwrap_or_default);
+                if self.counts_origins_apart(key) {
+                    self.set_route_weight(edge, key, [first, second, third], (fourth, 0))
+                } else {
+                    self.set_route_weight(edge, key, [b"", first, second], (third, 0))
+                }
             }
-            // Clients of other accounts do not exchange messages with those of this server.
-            RouteOp::AddInterest { .. } | RouteOp::RemoveInterest { .. } => Flow::Continue,
         }
+    }
+
+    /// Returns whether a peer announces the interest of each leaf node cluster apart from that of
+    /// its clients. Older servers have one count for all, and may end an `RS+` with `LS-`.
+    fn counts_origins_apart(&self, key: ConnKey) -> bool {
+        let info = self.routes.as_ref().and_then(|r| r.mesh.info(key));
+        info.is_some_and(|info| info.lnocu || info.ln)
     }
 
     /// Logs an `-ERR` of another server, which closes the connection itself if it has to.
@@ -272,7 +315,10 @@ impl Engine {
             filter,
         );
         if added.is_err() {
-            self.enqueue_error(key, ProtocolError::InvalidSubject.wire_text());
+            // A Go server closes a route on which it gets `-ERR`, and announces the subject again.
+            let text = format_args!("Ignoring interest in invalid subject {}", Quoted(subject));
+            self.log.add(Level::Warn, &connection.peer, text);
+            self.budget.charge(subject.len() * QUOTED_BYTE_WORK);
         }
         Flow::Continue
     }
@@ -291,7 +337,7 @@ impl Engine {
     }
 
     /// Sets how many subscriptions a peer server has for a subject and queue group. An empty
-    /// `queue` means no group.
+    /// `queue` means no group. `origin` is empty, or names a cluster of leaf nodes.
     ///
     /// Each member is stored as a separate subscription, so that members on all servers are equally
     /// likely to be chosen.
@@ -302,20 +348,22 @@ impl Engine {
         &mut self,
         edge: &mut impl Edge,
         key: ConnKey,
-        subject: &[u8],
+        [origin, account, subject]: [&[u8]; 3],
         (queue, weight): (&[u8], u32),
     ) -> Flow {
+        // Clients of other accounts do not exchange messages with those of this server.
+        if account != GLOBAL_ACCOUNT {
+            return Flow::Continue;
+        }
+        let sid = |number| [origin, &interest_sid(subject, queue, number)].concat();
         // Without a queue group there is one subscription. A server may announce it repeatedly.
         let members_max = match queue {
             b"" => 1,
-            _ => (GROUP_TEXT_BYTES_MAX / (subject.len() + queue.len()) as u32)
+            _ => (GROUP_TEXT_BYTES_MAX / (origin.len() + subject.len() + queue.len()) as u32)
                 .clamp(1, GROUP_MEMBERS_MAX),
         };
         let weight = weight.min(members_max);
-        let has = |engine: &Engine, number| {
-            let sid = interest_sid(subject, queue, number);
-            engine.interest.find(key, &sid).is_some()
-        };
+        let has = |engine: &Engine, number| engine.interest.find(key, &sid(number)).is_some();
         // The members have consecutive numbers, so their number is found by bisection.
         let (mut known, mut end) = (0, members_max);
         while known < end {
@@ -328,8 +376,7 @@ impl Engine {
         }
         let group = (!queue.is_empty()).then_some(queue);
         for number in known..weight {
-            let sid = interest_sid(subject, queue, number);
-            let flow = self.add_route_interest(edge, key, subject, group, &sid);
+            let flow = self.add_route_interest(edge, key, subject, group, &sid(number));
             if flow != Flow::Continue {
                 return flow;
             }
@@ -339,7 +386,7 @@ impl Engine {
             }
         }
         for number in weight..known {
-            self.remove_route_interest(key, &interest_sid(subject, queue, number));
+            self.remove_route_interest(key, &sid(number));
         }
         Flow::Continue
     }

@@ -9,8 +9,8 @@
 //!   other server -> route -> cluster shard -> lane -> shard -> clients      (from_routes.rs)
 //! ```
 //!
-//! A message that has arrived on a route is never sent to another route. Every server has a route
-//! to every other one, so that each message needs only one hop.
+//! Every server has a route to every other one, so that a message needs only one hop. It is sent to
+//! another route only for a queue group that has no member left here (`passing.rs`).
 //!
 //! - `input.rs` parses the operations of other servers.
 //! - `session.rs` handles the start and the end of a route.
@@ -19,6 +19,7 @@
 
 mod from_routes;
 mod input;
+mod passing;
 mod reload;
 mod session;
 mod to_routes;
@@ -35,6 +36,7 @@ use crate::permissions::Permissions;
 use crate::proto::route::{RouteInfo, write};
 use crate::route::{Address, DialId, Mesh, MeshConfig};
 use crate::time::Time;
+use passing::Passing;
 use session::Stage;
 use to_routes::{Receiver, SentLine};
 pub(super) use trace::trace_sent;
@@ -89,6 +91,7 @@ pub(super) struct Routes {
     are_urls_changed: bool,
     /// Client URLs of the peer servers, as last reported to the I/O layer.
     client_urls: Vec<String>,
+    passing: Passing,
     /// Reusable list of the remote subscriptions that receive the current message.
     receivers: Vec<Receiver>,
     /// Reusable buffer for building a protocol line prefix.
@@ -136,6 +139,7 @@ impl Routes {
             has_more_to_announce: false,
             are_urls_changed: false,
             client_urls: Vec::new(),
+            passing: Passing::new(),
             receivers: Vec::new(),
             line: Vec::new(),
             sent_lines: Vec::new(),

@@ -4,6 +4,7 @@
 //! its members was chosen. A server of dialect one gets it once for its subscriptions outside queue
 //! groups, and once more for each chosen member.
 
+use super::passing::via_of;
 use super::{Engine, Routes, trace_sent};
 use crate::client::ChunkPool;
 use crate::client::outbox::Outbox;
@@ -12,10 +13,10 @@ use crate::engine::connection::Peer;
 use crate::engine::fanout::Fanout;
 use crate::engine::records::{GroupList, Message, Origin};
 use crate::engine::tail::{write_tail, write_tail_line};
-use crate::interest::{ConnKey, Target};
+use crate::interest::{ConnKey, Group, Target};
 use crate::meter::CHOICE_WORK;
 use crate::proto::Run;
-use crate::proto::route::{Dialect, GLOBAL_ACCOUNT};
+use crate::proto::route::{Dialect, GLOBAL_ACCOUNT, write};
 
 /// Subscription on a peer server that receives the current message.
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +59,10 @@ impl Engine {
         message: &Message<'_>,
         run: &mut Option<Run<'_>>,
     ) -> Option<ConnKey> {
+        if message.rechosen.is_some() {
+            // The shard that has forwarded the message has also announced that its members left.
+            self.apply_interest(edge);
+        }
         // Another server must know the subscription for a reply before it gets the request.
         if self
             .interest
@@ -70,11 +75,17 @@ impl Engine {
         let hint = &mut self.peer_hints[usize::from(origin.shard)];
         let found = self.interest.match_subject(message.subject, hint);
         let lag_bytes = self.config.limits.pending_bytes_max / 2;
+        let is_from_route = message
+            .rechosen
+            .is_some_and(|r| r.origin.shard == self.shard);
         let mut fanout = self.fanout(found, origin.key, None);
         fanout.lag_bytes = lag_bytes;
         // Queue groups without a member on any route.
         let mut unserved = GroupList::default();
-        routes.choose_receivers(&mut fanout, message, &mut unserved);
+        routes.choose_receivers(&mut fanout, message, is_from_route, &mut unserved);
+        if !message.groups.is_empty() {
+            routes.passing.remember(message, origin);
+        }
         let messages = match run.take() {
             None => {
                 routes.send(&mut fanout, message);
@@ -114,6 +125,7 @@ impl Routes {
         &mut self,
         fanout: &mut Fanout<'_>,
         message: &Message<'_>,
+        is_from_route: bool,
         unserved: &mut GroupList,
     ) {
         let set = fanout.set;
@@ -130,22 +142,47 @@ impl Routes {
             fanout.tally.meter.charge(CHOICE_WORK);
             let at = set.group_position(name_hash);
             let member = at.and_then(|at| {
-                let members = &set.groups[at].members;
-                members.get(fanout.rng.below(members.len()))
+                let group = &set.groups[at];
+                let first = fanout.rng.below(group.members.len());
+                match message.rechosen {
+                    None => group.members.get(first),
+                    Some(_) => self.find_next_member(fanout, group, first, is_from_route),
+                }
             });
-            // A forwarded message is only for its queue group. Dialect two cannot express that, so
-            // a server with other subscriptions to the subject would deliver it to these, too.
-            let meter = &mut fanout.tally.meter;
-            let mut is_plain = |conn| set.plain.position(meter, |t| t.conn == conn).is_some();
-            let is_allowed =
-                |member: &&Target| message.rechosen.is_none() || !is_plain(member.conn);
-            match member.filter(is_allowed) {
+            match member {
                 Some(&target) => self.receivers.push(Receiver { target, group: at }),
                 None => unserved.push(name_hash),
             }
         }
         self.receivers
             .sort_by_key(|receiver| (receiver.target.conn.0, receiver.group));
+    }
+
+    /// Returns the first member from the index `first` on whose server can take a message that is
+    /// only for this group. The module [`passing`](super::passing) has the rules.
+    #[cold]
+    fn find_next_member<'a>(
+        &self,
+        fanout: &mut Fanout<'_>,
+        group: &'a Group,
+        first: usize,
+        is_from_route: bool,
+    ) -> Option<&'a Target> {
+        let (set, meter) = (fanout.set, &mut fanout.tally.meter);
+        let (before, after) = group.members.walk(meter).split_at(first);
+        let mut refused = None;
+        after.iter().chain(before).find(|member| {
+            let is_new = refused.replace(member.conn) != Some(member.conn);
+            let info = is_new.then(|| self.mesh.info(member.conn)).flatten();
+            info.is_some_and(|info| {
+                let is_plain = |target: &Target| target.conn == member.conn;
+                let may_return = is_from_route && group.remote_weight > 0;
+                let mut is_exact = || {
+                    info.dialect() == Dialect::One || set.plain.position(meter, is_plain).is_none()
+                };
+                info.via || !may_return && is_exact()
+            })
+        })
     }
 
     /// Sends a message to the previously selected routes.
@@ -190,6 +227,14 @@ impl Routes {
                 }
                 Dialect::Two => {
                     self.line.clear();
+                    if let Some(via) = via_of(message)
+                        && self
+                            .mesh
+                            .info(receivers[0].target.conn)
+                            .is_some_and(|info| info.via)
+                    {
+                        write::via(&mut self.line, via);
+                    }
                     let verb: &[u8] = if keeps_headers { b"HMSG " } else { b"RMSG " };
                     for part in [verb, GLOBAL_ACCOUNT, b" ", message.subject, b" "] {
                         self.line.extend_from_slice(part);

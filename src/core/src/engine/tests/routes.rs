@@ -2,6 +2,7 @@
 //! shard.
 
 mod full_lanes;
+mod go_members;
 mod permissions;
 mod rechoice;
 mod reload;
@@ -154,6 +155,7 @@ fn server_with(at: usize, seeds: &[usize], config: EngineConfig) -> Shards {
             proto: 2,
             headers: true,
             bilingual: true,
+            via: true,
             ip: format!("nats-route://{host}:{port}/"),
             connect_urls: vec![format!("{host}:4222")],
             host,

@@ -74,6 +74,20 @@ pub struct RouteInfo {
     /// this implementation sends the field.
     #[serde(skip_serializing_if = "is_false")]
     pub bilingual: bool,
+    /// Whether the server understands the operation [`Via`](super::Via). Only this implementation
+    /// sends the field.
+    #[serde(skip_serializing_if = "is_false")]
+    pub via: bool,
+    /// Whether the server understands `LS+`, `LS-` and `LMSG`.
+    #[serde(skip_serializing_if = "is_false")]
+    pub lnoc: bool,
+    /// Whether the server names the origin in `LS-`, too, and counts each origin apart.
+    #[serde(skip_serializing_if = "is_false")]
+    pub lnocu: bool,
+    /// Whether the server uses the origin `_` for leaf nodes without a cluster. This includes
+    /// `lnoc` and `lnocu`.
+    #[serde(skip_serializing_if = "is_false")]
+    pub ln: bool,
     /// Permissions that select which client subscriptions the server announces to its peers. `None`
     /// allows all.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -187,6 +201,8 @@ impl RouteConnect {
             cluster: &'a str,
             #[serde(skip_serializing_if = "is_false")]
             cluster_dynamic: bool,
+            lnoc: bool,
+            ln: bool,
         }
         let line = Line {
             echo: true,
@@ -199,6 +215,8 @@ impl RouteConnect {
             name: &self.name,
             cluster: &self.cluster,
             cluster_dynamic: self.cluster_dynamic,
+            lnoc: true,
+            ln: true,
         };
         let json = serde_json::to_string(&line).unwrap_or_else(|_| "{}".to_owned());
         format!("CONNECT {json}\r\n").into_bytes()

@@ -1,4 +1,4 @@
-//! Messages between servers: `MSG`, `RMSG` and `HMSG`.
+//! Messages between servers: `MSG`, `RMSG`, `HMSG`, `LMSG` and `VIA`.
 
 use std::ops::Range;
 
@@ -24,6 +24,42 @@ pub struct RoutedMessage<'a> {
     /// Raw trailing bytes of the operation, if they have the same layout as in a client's PUB or
     /// HPUB: `[reply ][hdr ]size␍␊body␍␊`.
     pub tail: Option<&'a [u8]>,
+    /// Identity and history of the message, if its sender has passed them on.
+    pub via: Option<Via>,
+}
+
+/// Start of the operation `VIA <request> <forwards> RMSG …` or `… HMSG …`, which only a server with
+/// `via` in its INFO receives.
+///
+/// It lets a server pass a message on for a queue group whose members have left. With `RMSG` alone,
+/// the next server would also deliver it to subscriptions outside of the group, a second time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Via {
+    /// Number that is the same in all copies of the message, or 0.
+    pub request: u64,
+    /// Measure of how often the message was passed on. If it is not 0, the message is only for the
+    /// queue groups that it names.
+    pub forwards: u16,
+}
+
+/// Start of the reply subject of a message that a JetStream consumer delivers.
+const STREAM_REPLY_PREFIX: &[u8] = b"$JS.ACK.";
+/// Minimum number of dots in such a reply subject.
+const STREAM_REPLY_DOTS_MIN: usize = 8;
+
+/// Splits `$JS.ACK.…@<subject>` into the reply subject and the subject that receivers must see.
+/// Returns `None` for other reply subjects.
+///
+/// A JetStream consumer sends its messages over a route in this form. The names of the stream and
+/// the consumer can contain `@`, too.
+#[inline]
+pub fn split_stream_reply(reply: &[u8]) -> Option<(&[u8], &[u8])> {
+    if !reply.starts_with(STREAM_REPLY_PREFIX) {
+        return None;
+    }
+    let last_dot = memchr::memchr_iter(b'.', reply).nth(STREAM_REPLY_DOTS_MIN - 1)?;
+    let at = last_dot + memchr::memchr(b'@', &reply[last_dot..])?;
+    Some((&reply[..at], &reply[at + 1..])).filter(|(_, subject)| !subject.is_empty())
 }
 
 /// Specifies which subscriptions receive a message from a cluster peer.
@@ -68,6 +104,10 @@ pub(super) enum Form {
     Plain,
     /// `HMSG <account> <subject> [receivers] <header size> <total size>`
     Headers,
+    /// `LMSG <origin> <account> <subject> [receivers] <header size or 0> <total size>`
+    Leaf,
+    /// `VIA <request> <forwards>`, followed by `RMSG` or `HMSG` with its arguments.
+    Via,
 }
 
 impl Form {
@@ -116,7 +156,10 @@ pub(super) fn parse<'a>(
         Some(_) => return Err(unknown_operation(buf, 0, end_at + 1)),
     }
     let tail_at = line.start + header.tail_at;
+    // A message of a leaf node always has a header size.
+    let is_without_headers = form == Form::Leaf && headers_len == Some(0);
     let is_canonical = header.queues.is_empty()
+        && !is_without_headers
         && is_canonical(
             &buf[tail_at.min(line.end)..line.end],
             header.tail_line_len(),
@@ -131,7 +174,8 @@ pub(super) fn parse<'a>(
             },
         },
         reply: header.reply,
-        headers_len,
+        via: header.via,
+        headers_len: headers_len.filter(|_| !is_without_headers),
         body: &buf[line.end..end_at],
         tail: is_canonical.then(|| &buf[tail_at..needed]),
     };
@@ -150,11 +194,28 @@ struct Header<'a> {
     size_text: &'a [u8],
     /// Offset of the arguments that follow the subject and the subscription ID or account.
     tail_at: usize,
+    via: Option<Via>,
 }
 
 impl<'a> Header<'a> {
-    fn read(arguments: &'a [u8], form: Form) -> Option<Self> {
+    fn read(arguments: &'a [u8], mut form: Form) -> Option<Self> {
         let mut words = Words::new(arguments);
+        let mut via = None;
+        if form == Form::Via {
+            via = Some(Via {
+                request: number(words.next()?)? as u64,
+                forwards: u16::try_from(number(words.next()?)?).ok()?,
+            });
+            form = match words.next()? {
+                b"RMSG" => Form::Plain,
+                b"HMSG" => Form::Headers,
+                _ => return None,
+            };
+        } else if form == Form::Leaf {
+            // The origin only matters to a server that has leaf nodes itself.
+            words.next()?;
+            form = Form::Headers;
+        }
         let (first, second) = (words.next()?, words.next()?);
         let tail_at = words.start + 1;
         let size_text = words.next_back()?;
@@ -175,6 +236,7 @@ impl<'a> Header<'a> {
             headers_text,
             size_text,
             tail_at,
+            via,
         })
     }
 

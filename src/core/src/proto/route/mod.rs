@@ -8,6 +8,9 @@
 //! | [`Dialect::Two`] | nats-server 2.x, and this server | `RS+`, `RS-`: every subject | `RMSG`,
 //! `HMSG` |
 //!
+//! A nats-server uses `LS+`, `LS-` and `LMSG` for the clients of its leaf nodes. Two servers of
+//! this implementation can put a [`Via`] in front of a message.
+//!
 //! Like the parser for clients, [`parse_route`] keeps no state between calls, and its results
 //! borrow from the receive buffer.
 
@@ -19,10 +22,11 @@ mod words;
 pub mod write;
 
 pub use info::{Dialect, RouteConnect, RouteInfo, SubjectLists};
-pub use message::{Queues, Recipients, RoutedMessage};
+pub use message::{Queues, Recipients, RoutedMessage, Via, split_stream_reply};
 
 use super::error::ParseError;
 use super::parser::{find_line_end, unknown_operation};
+use message::Form;
 use words::{Words, is_blank};
 
 /// Name of the global account, which all local clients belong to. Servers that support multiple
@@ -77,8 +81,11 @@ pub enum RouteOp<'a> {
         /// Identifier of the subscription on this route.
         sid: &'a [u8],
     },
-    /// The peer has subscribers for a subject: `RS+ <account> <subject> [queue weight]`.
+    /// The peer has subscribers for a subject: `RS+ <account> <subject> [queue weight]`. With
+    /// `LS+ <origin> …`, they are clients of its leaf nodes.
     AddInterest {
+        /// Cluster of the leaf nodes, or `_` if they have none. Empty for the peer's own clients.
+        origin: &'a [u8],
         /// Account that the subscriptions belong to.
         account: &'a [u8],
         /// Subject or wildcard pattern. It has not been validated.
@@ -95,6 +102,9 @@ pub enum RouteOp<'a> {
         /// Name of the queue group, if there is one.
         queue: Option<&'a [u8]>,
     },
+    /// Leaf nodes of the peer no longer have subscribers for a subject: `LS- [origin] <account>
+    /// <subject> [queue]`. The INFO of the peer tells whether the origin is there.
+    RemoveLeafInterest([Option<&'a [u8]>; 4]),
     /// A message to deliver to local clients.
     Message(RoutedMessage<'a>),
     /// Operation that has no effect, such as `+OK`.
@@ -116,10 +126,14 @@ enum Verb {
     RouteUnsub,
     RouteMsg,
     HeaderMsg,
+    LeafSub,
+    LeafUnsub,
+    LeafMsg,
+    Via,
     Account,
 }
 
-const VERBS: [(Verb, &[u8]); 15] = [
+const VERBS: [(Verb, &[u8]); 19] = [
     (Verb::RouteMsg, b"RMSG"),
     (Verb::HeaderMsg, b"HMSG"),
     (Verb::Msg, b"MSG"),
@@ -133,6 +147,10 @@ const VERBS: [(Verb, &[u8]); 15] = [
     (Verb::Connect, b"CONNECT"),
     (Verb::Okay, b"+OK"),
     (Verb::Error, b"-ERR"),
+    (Verb::Via, b"VIA"),
+    (Verb::LeafMsg, b"LMSG"),
+    (Verb::LeafSub, b"LS+"),
+    (Verb::LeafUnsub, b"LS-"),
     (Verb::Account, b"A+"),
     (Verb::Account, b"A-"),
 ];
@@ -161,7 +179,7 @@ pub fn parse_route<'a>(buf: &'a [u8], limits: &RouteLimits) -> Result<ParsedRout
     }
     let line = &buf[verb_len..line_len];
     let has_arguments = !matches!(verb, Verb::Ping | Verb::Pong | Verb::Okay);
-    if has_arguments && !line.first().is_some_and(|&b| is_blank(b)) {
+    if has_arguments && !line.first().is_some_and(|&b| is_blank(b) || b == b'\r') {
         return Err(unknown_operation(buf, 0, verb_len));
     }
     let line_len = line_len + 1;
@@ -175,18 +193,19 @@ pub fn parse_route<'a>(buf: &'a [u8], limits: &RouteLimits) -> Result<ParsedRout
         Verb::Error => RouteOp::Error(words.rest()),
         Verb::Sub => subscribe(&mut words).ok_or_else(|| invalid("processSub", line))?,
         Verb::Unsub => unsubscribe(&mut words).ok_or_else(|| invalid("processUnsub", line))?,
-        Verb::RouteSub => add_interest(&mut words).ok_or_else(|| invalid("processRS+", line))?,
+        Verb::RouteSub | Verb::LeafSub => add_interest(&mut words, verb == Verb::LeafSub)
+            .ok_or_else(|| invalid("processRS+", line))?,
         Verb::RouteUnsub => {
             remove_interest(&mut words).ok_or_else(|| invalid("processRS-", line))?
         }
-        Verb::Msg | Verb::RouteMsg | Verb::HeaderMsg => {
-            let form = match verb {
-                Verb::Msg => message::Form::Sid,
-                Verb::RouteMsg => message::Form::Plain,
-                _ => message::Form::Headers,
-            };
-            return message::parse(buf, verb_len..line_len, form, limits);
+        Verb::LeafUnsub => {
+            remove_leaf_interest(&mut words).ok_or_else(|| invalid("processRS-", line))?
         }
+        Verb::Msg => return message::parse(buf, verb_len..line_len, Form::Sid, limits),
+        Verb::RouteMsg => return message::parse(buf, verb_len..line_len, Form::Plain, limits),
+        Verb::HeaderMsg => return message::parse(buf, verb_len..line_len, Form::Headers, limits),
+        Verb::LeafMsg => return message::parse(buf, verb_len..line_len, Form::Leaf, limits),
+        Verb::Via => return message::parse(buf, verb_len..line_len, Form::Via, limits),
     };
     Ok(ParsedRoute::Op(op, line_len))
 }
@@ -242,7 +261,8 @@ fn unsubscribe<'a>(words: &mut Words<'a>) -> Option<RouteOp<'a>> {
     words.is_empty().then_some(RouteOp::Unsubscribe { sid })
 }
 
-fn add_interest<'a>(words: &mut Words<'a>) -> Option<RouteOp<'a>> {
+fn add_interest<'a>(words: &mut Words<'a>, is_leaf: bool) -> Option<RouteOp<'a>> {
+    let origin = if is_leaf { words.next()? } else { &[] };
     let (account, subject) = (words.next()?, words.next()?);
     let queue = match words.next() {
         None => None,
@@ -253,6 +273,7 @@ fn add_interest<'a>(words: &mut Words<'a>) -> Option<RouteOp<'a>> {
         }
     };
     words.is_empty().then_some(RouteOp::AddInterest {
+        origin,
         account,
         subject,
         queue,
@@ -266,4 +287,9 @@ fn remove_interest<'a>(words: &mut Words<'a>) -> Option<RouteOp<'a>> {
         subject,
         queue,
     })
+}
+
+fn remove_leaf_interest<'a>(words: &mut Words<'a>) -> Option<RouteOp<'a>> {
+    let arguments = [words.next(), words.next(), words.next(), words.next()];
+    (arguments[1].is_some() && words.is_empty()).then_some(RouteOp::RemoveLeafInterest(arguments))
 }

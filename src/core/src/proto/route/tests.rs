@@ -76,6 +76,7 @@ fn interest_of_gnatsd_1() {
 fn interest_of_nats_server_2() {
     let (account, subject): (&[u8], &[u8]) = (b"$G", b"foo.*");
     let add = |queue| RouteOp::AddInterest {
+        origin: b"",
         account,
         subject,
         queue,
@@ -171,7 +172,7 @@ fn wrong_arguments_are_refused() {
         let is_refused = matches!(result, Err(ParseError::Arguments { .. }));
         assert_eq!(is_refused, !is_reply, "{text:?}: {result:?}");
     }
-    for text in ["PUB foo 1\r\n", "LS+ x\r\n", "X", "MSG:\n", "\r\n"] {
+    for text in ["PUB foo 1\r\n", "LS* x\r\n", "X", "MSG:\n", "\r\n"] {
         let result = parse_route(text.as_bytes(), &LIMITS);
         let is_unknown = matches!(result, Err(ParseError::UnknownOperation { .. }));
         assert!(is_unknown, "{text:?}: {result:?}");

@@ -11,13 +11,12 @@ pub(super) struct Words<'a> {
 
 impl<'a> Words<'a> {
     pub(super) fn new(line: &'a [u8]) -> Self {
-        let mut words = Words {
+        let is_text = |&byte: &u8| !is_blank(byte) && byte != b'\r';
+        Words {
             line,
             start: 0,
-            end: line.len(),
-        };
-        words.trim_end();
-        words
+            end: line.iter().rposition(is_text).map_or(0, |last| last + 1),
+        }
     }
 
     fn trim_end(&mut self) {
@@ -62,10 +61,11 @@ impl<'a> Words<'a> {
     }
 }
 
-/// Returns whether a byte separates arguments. A CR within a line is a separator, as in the Go
-/// server.
+/// Returns whether a byte separates arguments.
+///
+/// A CR within a line does not, because nats-server lets its clients publish to a subject with one.
 pub(super) fn is_blank(byte: u8) -> bool {
-    matches!(byte, b' ' | b'\t' | b'\r')
+    matches!(byte, b' ' | b'\t')
 }
 
 /// Parses a decimal number, returning `None` if `text` is not one. Saturates at `usize::MAX`, which

@@ -1,6 +1,6 @@
 //! Lines that this server sends to other servers.
 
-use super::GLOBAL_ACCOUNT;
+use super::{GLOBAL_ACCOUNT, Via};
 use crate::proto::encode::push_decimal;
 
 /// Appends an `RS+` or `RS-` subscription update for a [`Dialect::Two`](super::Dialect::Two) peer.
@@ -19,6 +19,15 @@ pub fn interest(out: &mut Vec<u8>, subject: &[u8], queue: &[u8], weight: u32) {
         }
     }
     out.extend_from_slice(b"\r\n");
+}
+
+/// Appends the start of a `VIA` operation, which `RMSG` or `HMSG` must follow.
+pub fn via(out: &mut Vec<u8>, via: Via) {
+    out.extend_from_slice(b"VIA ");
+    push_decimal(out, via.request as usize);
+    out.push(b' ');
+    push_decimal(out, usize::from(via.forwards));
+    out.push(b' ');
 }
 
 /// Appends a `SUB` line announcing client `cid`'s subscription to a

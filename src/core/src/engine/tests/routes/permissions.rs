@@ -112,7 +112,7 @@ fn only_allowed_subscriptions_of_other_servers_are_accepted() {
             "PUB foo.a 1\r\na\r\nPUB foo.secret 1\r\nb\r\nPUB x 1\r\nc\r\n",
         );
         let got = cluster.cluster_shard(0).received(route);
-        assert!(got.starts_with("-ERR 'Invalid Subject'\r\n"), "{got}");
+        assert!(!got.contains("-ERR"), "{got}");
         assert_eq!(got.matches("MSG").count(), 1, "{got}");
         assert!(got.ends_with("1\r\na\r\n"), "{got}");
         cluster.cluster_shard(0).send(route, unsubscribe);

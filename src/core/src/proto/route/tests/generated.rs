@@ -118,6 +118,7 @@ fn actual(verb: &str, text: &[u8]) -> Outcome {
             account,
             subject,
             queue,
+            ..
         } => {
             let (queue, weight) = queue.unwrap_or((b"", 1));
             list(&[account, subject, queue, weight.to_string().as_bytes()])
