@@ -176,10 +176,7 @@ impl Server {
         };
         let mut monitor = Monitor::new(active, &clock, runtime.handles());
         monitor.set_port(monitoring_port)?;
-        debug!("Server id is {}", info.server_id);
-        // Some scripts wait for the port and then read the log, and others wait for the line about
-        // the port and then connect. All earlier lines are therefore written before `listen`.
-        log::logger().flush();
+        log_server_id(&info.server_id);
         let listener = bound
             .listen()
             .map_err(|e| format!("Error listening on port: {address}, \"{}\"", error_text(&e)))?;
@@ -329,6 +326,15 @@ fn log_shards(runtime: &Runtime<Control>, shards: usize) {
     }
     let driver = runtime.driver();
     debug!("Using the {driver} driver on {shards} shard(s)");
+}
+
+/// Logs the server id, and waits until all lines so far are written. Call this before `listen`.
+///
+/// Some scripts wait for the port and then read the log. Others wait for the line about the port
+/// and then connect, so that line must follow `listen`.
+fn log_server_id(id: &str) {
+    debug!("Server id is {id}");
+    log::logger().flush();
 }
 
 /// Logs how clients can connect.

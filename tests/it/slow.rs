@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use gnatsd_tiers::by_tier;
 use serde_json::Value;
 
 use crate::shards::readers::{assert_not_stalled, publish_in_turn, read_then_check};
@@ -108,12 +109,13 @@ fn run_s9(driver: Driver, pace_max: f64) -> Option<u64> {
     let (bytes, max_pending) = (4 * KIB, 8 * MIB);
     let server = server(driver, &format!("max_pending: {max_pending}"));
     let run = u64::from(server.pid());
-    let free = publish_all(server.address(), run, "nobody", 32 * 1024, bytes);
-    let speed = (32 * 1024 * bytes) as f64 / free.as_secs_f64();
+    let unheard = by_tier(8 * 1024, 32 * 1024);
+    let free = publish_all(server.address(), run, "nobody", unheard as u64, bytes);
+    let speed = (unheard * bytes) as f64 / free.as_secs_f64();
     // On a busy machine, the subscribers read more slowly than this, because they also check the
     // messages.
     let pace = (speed / 2.0).min(pace_max);
-    let count = (192 * MIB / bytes) as u64;
+    let count = (by_tier(48, 192) * MIB / bytes) as u64;
     let base = server.rss_bytes();
     let mut readers = [
         reader(server.address(), "s9"),
@@ -314,8 +316,9 @@ both_drivers! {
     fn s9_publisher_is_slowed(driver) {
         let _alone = heavy();
         // On a busy machine, the publisher may be too slow or the subscribers may stop for too
-        // long.
-        let is_slowed = (0..ATTEMPTS).any(|_| run_s9(driver, 80.0 * MIB as f64) > Some(0));
+        // long. Each attempt therefore halves their speed.
+        let pace_max = |attempt: usize| ((by_tier(32, 80) * MIB) >> attempt) as f64;
+        let is_slowed = (0..ATTEMPTS).any(|attempt| run_s9(driver, pace_max(attempt)) > Some(0));
         assert!(is_slowed, "the publisher was never slowed");
     }
 

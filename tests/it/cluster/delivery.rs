@@ -4,6 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use gnatsd_tiers::by_tier;
+
 use super::{EVENT_TIMEOUT, Group};
 use crate::support::cluster::cluster_conf;
 use crate::support::load::{Publisher, StopOnDrop, publication};
@@ -66,7 +68,7 @@ on_shards! {
     /// one write.
     fn l7_requests_get_their_replies(driver, cores) on two {
         let _alone = heavy();
-        let requests: u64 = long(2_000, 100_000);
+        let requests: u64 = long(by_tier(200, 2_000), 100_000);
         let group = Group::start(driver, cores, 3);
         let mut responders = [1, 2].map(|at| group.servers[at].raw_client());
         for responder in &mut responders {

@@ -12,6 +12,7 @@ mod server;
 
 use std::env;
 
+use gnatsd_tiers::by_tier;
 use options::{Config, Random};
 use probes::{Answers, answers, difference_of_early, early_clients};
 use server::{Files, Subject};
@@ -30,7 +31,7 @@ both_drivers! {
         let files = Files::new();
         let mut random = Random(number("GNATSD_RELOAD_SEED", 1));
         let (mut pairs, mut probes, mut failures) = (0, 0, Vec::new());
-        let count = number("GNATSD_RELOAD_PAIRS", long(8, 500));
+        let count = number("GNATSD_RELOAD_PAIRS", long(by_tier(3, 8), 500));
         while pairs < count {
             let has_cluster = random.below(3) == 0;
             let mut reloaded = None;

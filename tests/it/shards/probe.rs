@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use gnatsd_tiers::by_tier;
+
 use super::{LIMIT, run_id, server};
 use crate::support::load::{Publisher, StopOnDrop};
 use crate::support::soak::long_time;
@@ -118,9 +120,9 @@ impl MixedLoad<'_> {
         }
     }
 
-    /// Echoes each request's payload until the test stops.
-    fn reply_until_stopped(&self, client: &mut RawClient) {
-        while !self.is_stopped() {
+    /// Echoes each request's payload until all probes have ended.
+    fn reply_until_over(&self, client: &mut RawClient) {
+        while !self.is_over.load(Ordering::Acquire) {
             if let Some(request) = client.message_within(STOP_CHECK_INTERVAL) {
                 let reply = request.reply.expect("a request has a reply subject");
                 let mut out = format!("PUB {reply} {}\r\n", request.payload.len()).into_bytes();
@@ -172,7 +174,7 @@ impl MixedLoad<'_> {
 on_shards! {
     fn probe_under_mixed_load(driver, cores) on four {
         let _alone = heavy();
-        let time = long_time(Duration::from_secs(3), 10.0);
+        let time = long_time(Duration::from_secs(by_tier(1, 3)), 10.0);
         let server = server(driver, cores);
         let shards: Vec<usize> = (0..cores).collect();
         let next: Vec<usize> = shards.iter().map(|shard| (shard + 1) % cores).collect();
@@ -204,7 +206,7 @@ on_shards! {
             let reading: Vec<_> =
                 readers.iter_mut().map(|client| scope.spawn(move || load.read(client))).collect();
             for client in &mut responders {
-                scope.spawn(move || load.reply_until_stopped(client));
+                scope.spawn(move || load.reply_until_over(client));
             }
             let churning = scope.spawn(move || load.churn());
             let asking: Vec<_> = (0..)
@@ -220,7 +222,6 @@ on_shards! {
             for publisher in publishing {
                 publisher.join().expect("a publisher");
             }
-            load.is_over.store(true, Ordering::Release);
             churning.join().expect("connections that come and go");
             let mut result = ProbeResult::default();
             for probe in asking {
@@ -229,6 +230,7 @@ on_shards! {
                 result.unanswered += probe.unanswered;
                 result.times.extend(probe.times);
             }
+            load.is_over.store(true, Ordering::Release);
             let reports = reading.into_iter().map(|reader| reader.join().expect("a reader"));
             (Report::sum(reports), result)
         });

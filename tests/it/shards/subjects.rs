@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use gnatsd_tiers::by_tier;
+
 use super::{LIMIT, SLACK_BYTES, server};
 use crate::support::load::StopOnDrop;
 use crate::support::sink::sink;
@@ -42,7 +44,7 @@ fn publish_once_each(client: &mut RawClient, prefix: &str, count: u64) -> u64 {
 on_shards! {
     fn s6_distinct_subjects(driver, cores) on one, two {
         let _alone = heavy();
-        let count: u64 = long(1_000_000, 10_000_000);
+        let count: u64 = long(by_tier(200_000, 1_000_000), 10_000_000);
         let server = server(driver, cores);
         let mut publisher = server.client_on(0);
         let mut probe = server.client_on(0);

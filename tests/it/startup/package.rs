@@ -83,7 +83,13 @@ fn packages_contain_a_server_that_starts() {
     let folder = directory.path();
     let programs = Path::new(env!("CARGO_BIN_EXE_gnatsd")).parent().unwrap();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/package");
-    let printed = run(Command::new(script).arg(folder).env("SERVER_DIR", programs));
+    let mut command = Command::new(script);
+    command.arg(folder).env("SERVER_DIR", programs);
+    if !gnatsd_tiers::is_second_tier() {
+        // Compressing a debug build takes much longer than the rest of the test.
+        command.env("DPKG_DEB_COMPRESSOR_TYPE", "none");
+    }
+    let printed = run(&mut command);
     let created = |end: &str| {
         let mut lines = printed.lines();
         let line = lines.find(|line| line.ends_with(end));

@@ -576,6 +576,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(gnatsd_tiers::cases(256)))]
+
         #[test]
         fn output_equals_input(
             steps in prop::collection::vec(

@@ -1,7 +1,7 @@
 //! Tests of servers that reload their options or stop while they are busy. No connection that stays
 //! open may notice a reload, and no confirmed message may be lost.
 
-use gnatsd_tiers::by_tier;
+use gnatsd_tiers::{by_tier, is_second_tier};
 
 use crate::{Event, Moment, Options, Summary, run, run_each_step, run_many};
 
@@ -14,15 +14,15 @@ fn assert_without_faults(summary: &Summary) {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-/// Asserts that the injected reloads or shutdowns hit every event loop step on every shard, and
-/// every kind of unfinished operation.
+/// Asserts that the injected reloads or shutdowns hit every kind of unfinished operation. The
+/// seeds of the second tier must also hit every event loop step on every shard.
 #[track_caller]
 fn assert_covered(summary: &Summary) {
     let coverage = summary.tally.coverage;
     let mut missing = coverage.missing_steps(SHARDS_MAX);
     // A shard only asks for room just before it sleeps.
     missing.retain(|step| *step != "Ask");
-    assert!(missing.is_empty(), "{missing:?}");
+    assert!(missing.is_empty() || !is_second_tier(), "{missing:?}");
     let suspended = [coverage.waits, coverage.deliveries, coverage.batches];
     assert!(suspended.iter().all(|&count| count > 0), "{coverage:?}");
 }

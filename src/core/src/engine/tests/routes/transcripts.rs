@@ -233,14 +233,13 @@ fn check_wrong(talk: &mut Talk, input: &[u8]) {
 
 #[test]
 fn generated_input_affects_only_its_connection() {
-    /// Number of random mutations to try per operation.
-    const INPUTS: usize = 1000;
+    let inputs_per_operation = gnatsd_tiers::by_tier(50, 1000);
     let mut rng = Rng::new(3);
     for (proto, operations) in dialects() {
         let mut talk = Talk::new(proto);
         for text in operations {
             let mut route = talk.join();
-            for _ in 0..INPUTS {
+            for _ in 0..inputs_per_operation {
                 let mut input = text.as_bytes().to_vec();
                 for _ in 0..=rng.below(3) {
                     let at = rng.below(input.len());
