@@ -314,13 +314,13 @@ fn health_and_threads() {
 fn a_callback_wraps_pages_but_not_errors() {
     let (addr, _) = serve(FakeShards::default());
     for path in ["/varz", "/connz", "/routez", "/subsz", "/healthz"] {
-        let (status, kind, body) = get(addr, &format!("{path}?callback=a%3Cb%3E"));
+        let (status, kind, body) = get(addr, &format!("{path}?callback=a.b"));
         assert_eq!(
             (status, kind.as_str()),
             (200, "application/javascript"),
             "{path}"
         );
-        assert!(body.starts_with("a<b>({") && body.ends_with("})"), "{body}");
+        assert!(body.starts_with("a.b({") && body.ends_with("})"), "{body}");
     }
     let (status, kind, body) = get(addr, "/connz?callback=f&state=ajar");
     assert_eq!((status, kind.as_str()), (400, "text/plain; charset=utf-8"));

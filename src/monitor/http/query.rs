@@ -12,6 +12,17 @@ use super::target::unescape;
 /// Default value of the `limit` pagination parameter. Source: gnatsd 1.2.0.
 const LIMIT_DEFAULT: u64 = 1024;
 
+/// Name of the parameter that asks for JSONP.
+const CALLBACK: &str = "callback";
+
+/// Returns whether `text` consists of ASCII identifiers of JavaScript, separated by dots.
+fn is_function_name(text: &[u8]) -> bool {
+    let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$');
+    text.split(|&byte| byte == b'.').all(|name| {
+        name.first().is_some_and(|first| !first.is_ascii_digit()) && name.iter().all(is_part)
+    })
+}
+
 /// Error for an invalid query parameter. Holds the body of the 400 response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::monitor) struct InvalidParameter(pub(in crate::monitor) Vec<u8>);
@@ -26,27 +37,51 @@ impl InvalidParameter {
 
 /// Decoded names and values of the request parameters.
 #[derive(Debug)]
-pub(in crate::monitor) struct Query(Vec<(Vec<u8>, Vec<u8>)>);
+pub(in crate::monitor) struct Query {
+    pairs: Vec<(Vec<u8>, Vec<u8>)>,
+    /// Whether any `callback` parameter is neither empty nor a name, or cannot be decoded.
+    has_invalid_callback: bool,
+}
 
 impl Query {
-    /// Decodes the query string of a URL. Parameters with an invalid escape are ignored.
+    /// Decodes the query string of a URL. Parameters with an invalid escape or a semicolon are
+    /// ignored, except by [`callback`](Self::callback).
     pub(in crate::monitor) fn parse(raw: &[u8]) -> Self {
-        let pairs = raw
-            .split(|&b| b == b'&')
-            .filter(|pair| !pair.is_empty() && !pair.contains(&b';'));
-        let decoded = pairs.filter_map(|pair| {
+        let (mut pairs, mut has_invalid_callback) = (Vec::new(), false);
+        for pair in raw.split(|&b| b == b'&').filter(|pair| !pair.is_empty()) {
             let mut parts = pair.splitn(2, |&b| b == b'=');
-            let name = parts.next().unwrap_or_default();
-            let value = parts.next().unwrap_or_default();
-            Some((unescape(name, true)?, unescape(value, true)?))
-        });
-        Query(decoded.collect())
+            let name = unescape(parts.next().unwrap_or_default(), true);
+            let value = unescape(parts.next().unwrap_or_default(), true);
+            if name.as_deref() == Some(CALLBACK.as_bytes()) {
+                let is_valid = |value: &[u8]| value.is_empty() || is_function_name(value);
+                has_invalid_callback |= !value.as_deref().is_some_and(is_valid);
+            }
+            pairs.extend(name.zip(value).filter(|_| !pair.contains(&b';')));
+        }
+        Query {
+            pairs,
+            has_invalid_callback,
+        }
     }
 
     /// Returns the first value of a parameter. An empty value counts as missing.
     pub(in crate::monitor) fn text(&self, name: &str) -> Option<&[u8]> {
-        let (_, value) = self.0.iter().find(|(key, _)| key == name.as_bytes())?;
+        let (_, value) = self.pairs.iter().find(|(key, _)| key == name.as_bytes())?;
         Some(value.as_slice()).filter(|value| !value.is_empty())
+    }
+
+    /// Returns the name of the JSONP function, or `None` if the request asks for plain JSON.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the value is not a name, because a browser would run it as code. The
+    /// error does not repeat the value.
+    pub(in crate::monitor) fn callback(&self) -> Result<Option<&[u8]>, InvalidParameter> {
+        if self.has_invalid_callback {
+            let text = "Error decoding callback: expected a name such as fn_1 or a.b";
+            return Err(InvalidParameter(text.into()));
+        }
+        Ok(self.text(CALLBACK))
     }
 
     /// Returns a boolean parameter, or `false` if it is missing.

@@ -57,8 +57,8 @@ impl HttpResponse {
         HttpResponse::new(503, JSON, body.to_vec())
     }
 
-    /// Creates a 200 JSONP response that passes `json` to `callback`. The callback name is not
-    /// escaped.
+    /// Creates a 200 JSONP response that passes `json` to `callback`. The callback is not
+    /// escaped, so it must come from [`Query::callback`](super::Query::callback).
     pub(in crate::monitor) fn jsonp(callback: &[u8], json: &[u8]) -> Self {
         HttpResponse::new(
             200,

@@ -136,6 +136,8 @@ enum Counted {
 /// Monitoring request, with the server state needed to answer it.
 struct Request<'a> {
     query: &'a Query,
+    /// Name of the JSONP function, or `None` for plain JSON.
+    callback: Option<&'a [u8]>,
     /// Snapshot of the server configuration, used for the entire request.
     config: Arc<ActiveConfig>,
     pages: &'a Pages,
@@ -149,7 +151,7 @@ impl Request<'_> {
 
     /// Wraps serialized JSON in a response, using JSONP if the request has a `callback` parameter.
     fn json_text(&self, text: Vec<u8>) -> HttpResponse {
-        match self.query.text("callback") {
+        match self.callback {
             Some(callback) => HttpResponse::jsonp(callback, &text),
             None => HttpResponse::json(text),
         }
@@ -252,8 +254,13 @@ impl Site for Pages {
         if is_counted {
             self.request_counts[at].fetch_add(1, Relaxed);
         }
+        let callback = match query.callback() {
+            Ok(callback) => callback,
+            Err(error) => return HttpResponse::bad_request(error),
+        };
         let request = Request {
             query,
+            callback,
             config: self.config.read(),
             pages: self,
         };
@@ -294,6 +301,43 @@ mod tests {
         let link = "<li><a href=\"/newz\">newz</a> a new page</li>";
         assert!(get(addr, "/").2.contains(link));
         assert_eq!(get(addr, "/varz").0, 404);
+    }
+
+    #[test]
+    fn every_page_refuses_a_callback_that_is_not_a_name() {
+        let (addr, _) = serve(FakeShards::default());
+        for page in PAGES {
+            let (status, _, body) = get(addr, &format!("{}?callback=alert(1)//", page.path));
+            assert_eq!(status, 400, "{}", page.path);
+            assert!(!body.contains("alert"), "{body}");
+        }
+        for value in [
+            "a%3Cb%3E",
+            "a+b",
+            "a%0A",
+            "a%00",
+            "1a",
+            "a.1",
+            "a.",
+            ".a",
+            "a..b",
+            "a[0]",
+            "a-b",
+            "%C3%A4",
+            "a;b",
+            "a%zz",
+            "a=b",
+            "f&callback=a()",
+            "&callback=a()",
+        ] {
+            let (status, ..) = get(addr, &format!("/healthz?callback={value}"));
+            assert_eq!(status, 400, "{value}");
+        }
+        for name in ["fn_1", "a.b", "$", "_.$1.jQuery37_1"] {
+            let (_, _, body) = get(addr, &format!("/healthz?callback={name}"));
+            assert_eq!(body, format!("{name}({{\"status\":\"ok\"}})"));
+        }
+        assert_eq!(get(addr, "/healthz?callback=").1, "application/json");
     }
 
     #[test]

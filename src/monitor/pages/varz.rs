@@ -400,6 +400,7 @@ mod tests {
         let pages = tests::pages();
         let query = Query::parse(b"");
         let request = Request {
+            callback: None,
             query: &query,
             config: pages.config.read(),
             pages: &pages,
