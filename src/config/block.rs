@@ -3,6 +3,7 @@
 //!
 //! Each option is defined by one [`Opt`] in a table below `options/`.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 
 use gnatsd_core::conf::{Entry, Located, Map, Position, Value};
@@ -41,6 +42,9 @@ pub(super) struct Opt<T: 'static> {
     /// Whether the value is a duration. If so, an unquoted number with a suffix, such as `2m`,
     /// triggers a warning.
     pub(super) is_duration: bool,
+    /// Returns whether a value means that the option is not set. Templates write such values, for
+    /// example `""`. The entry is then treated as absent, so it does not replace an earlier one.
+    pub(super) is_unset: fn(&Value) -> bool,
     /// Resolves the keys nested in this option, if it is a block. When set, repeated occurrences of
     /// the block are merged.
     pub(super) inside: Option<NameOf>,
@@ -62,6 +66,7 @@ impl<T> Opt<T> {
         example: "",
         is_secret: false,
         is_duration: false,
+        is_unset: |_| false,
         inside: None,
         change: Change::Restart,
         effect: Effect::Unsupported,
@@ -125,6 +130,7 @@ pub(super) fn apply<T>(
     into: &mut T,
     findings: &mut Findings,
 ) -> Positions {
+    let map = &*without_unset(tables, map);
     let map = &*merge_blocks(tables, map, findings);
     warn_about_duplicates(tables, map, findings);
     let mut positions = Positions::new();
@@ -146,6 +152,21 @@ pub(super) fn apply<T>(
         }
     }
     positions
+}
+
+/// Removes the entries whose values mean that the option is not set. See [`Opt::is_unset`].
+fn without_unset<'a, T>(tables: &[&'static [Opt<T>]], map: &'a Map) -> Cow<'a, Map> {
+    let is_set = |entry: &&Entry| {
+        find_option(tables, &entry.key).is_none_or(|option| !(option.is_unset)(&entry.value.value))
+    };
+    if map.iter_all().all(|entry| is_set(&entry)) {
+        return Cow::Borrowed(map);
+    }
+    let mut rest = Map::default();
+    for entry in map.iter_all().filter(is_set) {
+        rest.insert(entry.clone());
+    }
+    Cow::Owned(rest)
 }
 
 /// Returns whether a variable that shares its name with an option should leave that option

@@ -18,6 +18,21 @@ pub(super) fn is_zero_value(value: &Value) -> bool {
     }
 }
 
+/// Returns whether the value is an empty string or 0. For a boolean option, these mean "not set".
+pub(super) fn is_empty_or_0(value: &Value) -> bool {
+    is_zero_value(value) && !matches!(value, Value::Bool(_))
+}
+
+/// Returns whether the value is an empty string or `false`. For a number, these mean "not set".
+pub(super) fn is_empty_or_false(value: &Value) -> bool {
+    is_zero_value(value) && !matches!(value, Value::Integer(_))
+}
+
+/// Returns whether the value is `false` or 0. For a string option, these mean "not set".
+pub(super) fn is_false_or_0(value: &Value) -> bool {
+    is_zero_value(value) && !matches!(value, Value::String(_))
+}
+
 /// Returns whether the value disables a service, as in `jetstream: disabled`.
 pub(super) fn is_disabled(value: &Value) -> bool {
     let is_off = |text: &str| ["disable", "disabled"].contains(&text.to_lowercase().as_str());

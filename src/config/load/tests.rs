@@ -9,6 +9,7 @@ use super::*;
 use crate::config::{Advertise, Authorization, PORT_DEFAULT, PORT_RANDOM, Pin, TlsOptions};
 
 mod edits;
+mod empty_values;
 mod readme;
 mod security;
 

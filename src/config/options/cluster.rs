@@ -29,6 +29,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         about: "Connections to other servers. Without a port for them, the server runs alone. A reload can change \
                 most options of a cluster, but it cannot add or remove the cluster.",
         inside: Some(|key| block::option_name(&[BLOCK], key)),
+        is_unset: values::is_zero_value,
         effect: Effect::Read(|draft, entry, findings| {
             let value = &entry.value;
             let Some(map) = findings.take(&value.position, values::map(&value.value)) else {

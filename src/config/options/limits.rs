@@ -11,7 +11,7 @@ use crate::config::draft::Draft;
 use crate::config::error::Reason;
 #[cfg(test)]
 use crate::config::test_support::{does_nothing, fails, reads, warns};
-use crate::config::values::{bool, duration_or, int, positive_or, seconds_or, text};
+use crate::config::values::{self, bool, duration_or, int, positive_or, seconds_or, text};
 
 /// Upper bound for `max_payload`. Source: nats-server 2.x, which stores it as a signed 32-bit
 /// integer.
@@ -157,6 +157,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
                 have the same effect, and retry does not exist.",
         default: "default",
         change: Change::Live,
+        is_unset: values::is_zero_value,
         effect: Effect::Read(|_, entry, findings| {
             let position = &entry.value.position;
             match findings.take(position, text(&entry.value.value)) {
@@ -244,6 +245,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
                 bytes. 0 means no limit.",
         default: "1gb",
         change: Change::Live,
+        is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
             draft.options.limits.subscription_bytes_max = positive_or(int(value)?.max(0), 0)?;
             Ok(())
@@ -270,6 +272,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
                 means no limit.",
         default: "0",
         change: Change::Live,
+        is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
             draft.options.max_client_memory = int(value)?;
             Ok(())
@@ -359,6 +362,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         about: "Time in which a server in lame duck mode closes all clients, with the grace period.",
         default: "120s",
         change: Change::Live,
+        is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
             let default = Duration::from_secs(120);
             draft.options.lame_duck_duration =
@@ -382,6 +386,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         about: "Time in lame duck mode before the first client is closed.",
         default: "10s",
         change: Change::Live,
+        is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
             let default = Duration::from_secs(10);
             draft.options.lame_duck_grace_period =

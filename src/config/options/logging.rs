@@ -6,7 +6,7 @@ use crate::config::draft::Draft;
 use crate::config::flags::{Flag, Section};
 #[cfg(test)]
 use crate::config::test_support::{fails, reads, warns};
-use crate::config::values::{bool, int, path, positive_or, text};
+use crate::config::values::{self, bool, int, path, positive_or, text};
 
 /// Logging options.
 pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
@@ -47,6 +47,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         about: "Size in bytes at which the log file is rotated. 0 means no limit.",
         default: "0",
         change: Change::Live,
+        is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
             draft.options.log_size_limit = positive_or(int(value)?, 0)?;
             Ok(())
@@ -64,6 +65,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         about: "Number of log files that rotation keeps. 0 means no limit.",
         default: "0",
         change: Change::Live,
+        is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
             draft.options.log_files_max = positive_or(int(value)?, 0)?;
             Ok(())
@@ -84,6 +86,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         about: "Whether to log to the syslog daemon of the machine. A log file takes precedence.",
         default: "false",
         change: Change::Live,
+        is_unset: values::is_empty_or_0,
         effect: Effect::Set(|draft, value| {
             draft.options.syslog = bool(value)?;
             Ok(())
@@ -108,6 +111,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
                 precedence.",
         example: "\"udp://localhost:514\"",
         change: Change::Live,
+        is_unset: values::is_false_or_0,
         effect: Effect::Set(|draft, value| {
             let address = text(value)?;
             draft.options.remote_syslog = (!address.is_empty()).then(|| address.to_owned());
@@ -210,6 +214,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
                 trace_verbose adds nothing.",
         default: "false",
         change: Change::Live,
+        is_unset: values::is_empty_or_0,
         effect: Effect::Set(|draft, value| {
             draft.options.trace = bool(value)?;
             Ok(())
@@ -261,6 +266,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         about: "Maximum length of a message in the trace, in bytes. 0 means no limit.",
         default: "0",
         change: Change::Live,
+        is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
             draft.options.traced_bytes_max = positive_or(int(value)?, 0)?;
             Ok(())

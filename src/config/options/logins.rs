@@ -498,6 +498,7 @@ pub(in crate::config) const USER: &[Opt<UserDraft>] = &[
                 cannot log in.",
         example: "[\"STANDARD\"]",
         change: Change::Live,
+        is_unset: values::is_zero_value,
         effect: Effect::Read(|user, entry, findings| {
             let value = &entry.value;
             if let Some(types) = findings.take(&value.position, connection_types(&value.value)) {

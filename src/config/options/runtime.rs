@@ -12,7 +12,7 @@ use crate::config::error::Reason;
 use crate::config::flags::{Flag, Section};
 #[cfg(test)]
 use crate::config::test_support::{does_nothing, fails, reads, warns};
-use crate::config::values::{int, path, text};
+use crate::config::values::{self, int, path, text};
 
 /// Options for the process, its files and its threads.
 pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
@@ -52,6 +52,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
                 `gnatsd_<pid>.ports`.",
         example: "\"/run/gnatsd\"",
         change: Change::Live,
+        is_unset: values::is_false_or_0,
         effect: Effect::Set(|draft, value| {
             draft.options.ports_file_dir = path(text(value)?);
             Ok(())
@@ -110,6 +111,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
                 if they use all CPUs that the process may use, and neither a CPU quota nor a filter for \
                 system calls applies.",
         default: "auto",
+        is_unset: values::is_empty_or_0,
         effect: Effect::Set(|draft, value| {
             draft.options.pin = match value {
                 // `on` and `off` without quotes are booleans.

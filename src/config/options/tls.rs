@@ -343,6 +343,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
         about: "Oldest version of TLS that clients may use: 1.2 or 1.3.",
         default: "\"1.2\"",
         change: Change::NewConnections,
+        is_unset: values::is_zero_value,
         effect: Effect::Set(|tls, value| {
             tls.min_version = min_version(value)?;
             Ok(())
@@ -461,6 +462,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
         about: "Must be `false`. nats-server supports it only for connections between servers.",
         default: "false",
         change: Change::NewConnections,
+        is_unset: values::is_empty_or_0,
         effect: Effect::Set(|_, value| {
             let key = "verify_cert_and_check_known_urls";
             if boolean(key, value)? {
