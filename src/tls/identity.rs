@@ -183,7 +183,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
 /// Decodes an attribute value, or returns `None` if it is not a valid string.
 ///
 /// As in Go, T61String is decoded as Latin-1, which is how tools encode it in practice.
-fn text_of<'a>(attribute: &'a AttributeTypeAndValue<'_>) -> Option<Cow<'a, str>> {
+pub(super) fn text_of<'a>(attribute: &'a AttributeTypeAndValue<'_>) -> Option<Cow<'a, str>> {
     let value = attribute.attr_value();
     match value.tag() {
         Tag::T61String => Some(value.data.iter().copied().map(char::from).collect()),

@@ -17,6 +17,8 @@ mod endpoint;
 mod expiry;
 mod failure;
 mod files;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzing;
 mod identity;
 mod names;
 mod odd_names;

@@ -10,8 +10,11 @@
 //!
 //! nats-server 2.15 gives the same results, except for those in [`DIFFERENCES`].
 
+mod constraints;
 mod costs;
 mod drafts;
+mod policies;
+mod webpki;
 
 use std::sync::Arc;
 

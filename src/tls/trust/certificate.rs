@@ -2,12 +2,13 @@
 
 use rustls::pki_types::SignatureVerificationAlgorithm;
 use x509_parser::asn1_rs::Any;
-use x509_parser::extensions::{NameConstraints, ParsedExtension};
+use x509_parser::extensions::{ParsedExtension, X509Extension};
+use x509_parser::oid_registry::OID_X509_EXT_NAME_CONSTRAINTS;
 use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 use x509_parser::public_key::PublicKey;
 
 use super::refusal::Flaw;
-use super::{Purpose, Rules};
+use super::{Purpose, Rules, der};
 
 /// Minimum RSA key size in bits. The crypto library cannot verify signatures made with shorter
 /// keys.
@@ -84,9 +85,12 @@ impl<'a> Certificate<'a> {
         is_ca && may_sign
     }
 
-    /// Runs the checks that do not depend on the issuer: validity period, purpose, key size and
-    /// unknown critical extensions.
+    /// Runs the checks that do not depend on the issuer: validity period, purpose, key size, and
+    /// extensions that are damaged, or critical and unknown.
     pub(super) fn check(&self, rules: &Rules<'_>) -> Result<(), Flaw> {
+        if !self.is_fully_parsed() {
+            return Err(Flaw::Malformed);
+        }
         let extensions = self.x509.extensions().iter();
         let mut critical = extensions.filter(|extension| extension.critical);
         if !critical.all(|extension| is_known(extension.parsed_extension())) {
@@ -127,21 +131,29 @@ impl<'a> Certificate<'a> {
         }
     }
 
-    /// Rejects the certificate if it requires an explicit policy for itself or any certificate
-    /// below it in the chain.
-    ///
-    /// As in Go, policy constraints on a trusted root are ignored.
-    pub(super) fn check_policies(&self, certificates_below: usize) -> Result<(), Flaw> {
-        let skipped = self
-            .parsed_extensions()
-            .find_map(|extension| match extension {
-                ParsedExtension::PolicyConstraints(policies) => policies.require_explicit_policy,
-                _ => None,
-            });
-        match skipped.map(usize::try_from) {
-            Some(Ok(skipped)) if skipped <= certificates_below => Err(Flaw::Policy),
-            _ => Ok(()),
-        }
+    /// Returns whether the extensions with names and limits have been parsed to their last byte.
+    /// The module `constraints` does this for name constraints.
+    fn is_fully_parsed(&self) -> bool {
+        let extensions = self.x509.extensions();
+        let is_complete = |extension: &X509Extension<'_>| {
+            let count = || der::sequence(extension.value).map(|items| items.len());
+            match extension.parsed_extension() {
+                ParsedExtension::BasicConstraints(basic) => {
+                    let count_max = 1 + usize::from(basic.path_len_constraint.is_some());
+                    count().is_some_and(|count| count <= count_max)
+                }
+                ParsedExtension::SubjectAlternativeName(_)
+                | ParsedExtension::ExtendedKeyUsage(_)
+                | ParsedExtension::PolicyConstraints(_) => count().is_some(),
+                ParsedExtension::KeyUsage(_) => {
+                    der::elements(extension.value).is_some_and(|items| items.len() == 1)
+                }
+                _ => true,
+            }
+        };
+        // Only version 3 has extensions.
+        (self.x509.version == X509Version::V3 || extensions.is_empty())
+            && extensions.iter().all(is_complete)
     }
 
     /// Returns whether the certificate's authority key identifier differs from the key identifier
@@ -163,15 +175,12 @@ impl<'a> Certificate<'a> {
     }
 
     /// Returns the certificate's name constraints extension, if any.
-    pub(super) fn name_constraints(&self) -> Option<&NameConstraints<'a>> {
-        self.parsed_extensions()
-            .find_map(|extension| match extension {
-                ParsedExtension::NameConstraints(constraints) => Some(constraints),
-                _ => None,
-            })
+    pub(super) fn name_constraints(&self) -> Option<&X509Extension<'a>> {
+        let mut extensions = self.x509.extensions().iter();
+        extensions.find(|extension| extension.oid == OID_X509_EXT_NAME_CONSTRAINTS)
     }
 
-    fn parsed_extensions(&self) -> impl Iterator<Item = &ParsedExtension<'a>> {
+    pub(super) fn parsed_extensions(&self) -> impl Iterator<Item = &ParsedExtension<'a>> {
         let extensions = self.x509.extensions().iter();
         extensions.map(|extension| extension.parsed_extension())
     }
@@ -271,8 +280,8 @@ pub(in crate::tls) fn verify_signature(
 /// Returns whether a certificate extension is supported or safe to ignore. Any other extension
 /// causes rejection if marked critical.
 ///
-/// Policy extensions are accepted unless they require a policy; see
-/// [`Certificate::check_policies`]. As in Go, CRL distribution points are ignored.
+/// The module `policies` checks the policy extensions. As in Go, CRL distribution points are
+/// ignored.
 fn is_known(extension: &ParsedExtension<'_>) -> bool {
     matches!(
         extension,

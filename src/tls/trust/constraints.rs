@@ -1,84 +1,147 @@
 //! Name constraints: names for which an authority may sign certificates.
 //!
-//! The rules are those of Go's crypto/x509. They apply to the alternative names and not to the
-//! subject.
+//! The constraints apply to the alternative names of all certificates below the authority. Only a
+//! constraint with a directory name applies to their subjects, too. Constraints and names that are
+//! not understood lead to a refusal.
 
 use std::mem::discriminant;
-use std::net::IpAddr;
 
-use x509_parser::extensions::{GeneralName, GeneralSubtree};
+use x509_parser::asn1_rs::FromDer;
+use x509_parser::extensions::GeneralName;
 
 use super::certificate::Certificate;
-use super::refusal::{Flaw, printable};
+use super::der::{self, SEQUENCE};
+use super::names::{self, Name};
+use super::refusal::{Flaw, printable, subject_text};
 
 /// Maximum number of name constraint comparisons per chain. Keeps the check under 1 ms.
 const COMPARISONS_MAX: usize = 10_000;
 
+/// DER tag of the list of permitted subtrees.
+const PERMITTED: u8 = 0xa0;
+
+/// DER tag of the list of excluded subtrees.
+const EXCLUDED: u8 = 0xa1;
+
+/// DER tags of the nine kinds of names in RFC 5280.
+const NAME_TAGS: [u8; 9] = [0xa0, 0x81, 0x82, 0xa3, 0xa4, 0xa5, 0x86, 0x87, 0x88];
+
 /// Checks each certificate in a chain against the name constraints of the CAs above it. `chain` is
 /// ordered from leaf to root.
-pub(super) fn check(chain: &[&Certificate<'_>]) -> Result<(), Flaw> {
+///
+/// # Errors
+///
+/// Returns the flaw, and the index of the CA that has the constraints.
+pub(super) fn check(chain: &[&Certificate<'_>]) -> Result<(), (Flaw, usize)> {
     let mut comparisons = 0;
     for (at, authority) in chain.iter().enumerate().skip(1) {
-        let Some(constraints) = authority.name_constraints() else {
+        let Some(extension) = authority.name_constraints() else {
             continue;
         };
-        let subtrees = |trees: &Option<Vec<_>>| trees.as_ref().map_or(0, Vec::len);
-        let len =
-            subtrees(&constraints.permitted_subtrees) + subtrees(&constraints.excluded_subtrees);
-        let permitted = constraints
-            .permitted_subtrees
-            .as_deref()
-            .unwrap_or_default();
-        let excluded = constraints.excluded_subtrees.as_deref().unwrap_or_default();
-        if !permitted.iter().chain(excluded).all(is_supported) {
-            return Err(Flaw::CriticalExtension);
+        let constraints = Constraints::read(extension.value).ok_or((Flaw::Constraints, at))?;
+        // Go refuses these kinds in a critical extension, and ignores them otherwise.
+        let is_rare = |base: &Name<'_>| matches!(base, Name::Directory(_) | Name::Other(_));
+        if extension.critical && constraints.bases().any(is_rare) {
+            return Err((Flaw::CriticalExtension, at));
         }
         for certificate in &chain[..at] {
-            let names = certificate.x509.subject_alternative_name();
-            let Some(names) = names.map_err(|_| Flaw::Malformed)? else {
-                continue;
-            };
-            for name in &names.value.general_names {
-                comparisons += len;
-                if comparisons > COMPARISONS_MAX {
-                    return Err(Flaw::TooLong);
-                }
-                if !is_allowed(name, permitted, excluded) {
-                    return Err(Flaw::Name(printable(&name_text(name))));
-                }
-            }
+            let result = constraints.check(certificate, &mut comparisons);
+            result.map_err(|flaw| (flaw, at))?;
         }
     }
     Ok(())
 }
 
-/// Returns whether this type of name constraint is supported.
-fn is_supported(subtree: &GeneralSubtree<'_>) -> bool {
-    match &subtree.base {
-        GeneralName::DNSName(_) | GeneralName::RFC822Name(_) | GeneralName::URI(_) => true,
-        GeneralName::IPAddress(range) => matches!(range.len(), 8 | 32),
-        _ => false,
+/// Name constraints of one authority.
+struct Constraints<'a> {
+    permitted: Vec<Name<'a>>,
+    excluded: Vec<Name<'a>>,
+}
+
+impl<'a> Constraints<'a> {
+    /// Reads the value of the extension to its last byte. Returns `None` if any part is invalid, or
+    /// if there is no constraint.
+    fn read(value: &'a [u8]) -> Option<Self> {
+        let (permitted, excluded) = match der::sequence(value)?[..] {
+            [(PERMITTED, permitted), (EXCLUDED, excluded)] => (permitted, excluded),
+            [(PERMITTED, permitted)] => (permitted, &[][..]),
+            [(EXCLUDED, excluded)] => (&[][..], excluded),
+            _ => return None,
+        };
+        let bases =
+            |list| -> Option<Vec<_>> { der::elements(list)?.into_iter().map(read_base).collect() };
+        let constraints = Constraints {
+            permitted: bases(permitted)?,
+            excluded: bases(excluded)?,
+        };
+        (!permitted.is_empty() || !excluded.is_empty()).then_some(constraints)
+    }
+
+    fn bases(&self) -> impl Iterator<Item = &Name<'a>> {
+        self.permitted.iter().chain(&self.excluded)
+    }
+
+    /// Checks the names of a certificate, and adds the work to `comparisons`.
+    fn check(&self, certificate: &Certificate<'_>, comparisons: &mut usize) -> Result<(), Flaw> {
+        let mut is_allowed = |name: Option<Name<'_>>| {
+            *comparisons += self.permitted.len() + self.excluded.len();
+            match name {
+                _ if *comparisons > COMPARISONS_MAX => Err(Flaw::TooLong),
+                Some(name) => self.allows(&name),
+                None => Ok(false),
+            }
+        };
+        let subject = &certificate.x509.subject;
+        let limits_subjects = self.bases().any(|base| matches!(base, Name::Directory(_)));
+        // RFC 5280 exempts an empty subject, which names nobody.
+        if limits_subjects
+            && subject.iter().next().is_some()
+            && !is_allowed(Name::directory(subject))?
+        {
+            return Err(Flaw::Name(subject_text(subject)));
+        }
+        let names = certificate.x509.subject_alternative_name();
+        let names = names.map_err(|_| Flaw::Malformed)?;
+        for name in names.iter().flat_map(|names| &names.value.general_names) {
+            if !is_allowed(Name::of(name))? {
+                return Err(Flaw::Name(printable(&names::text(name))));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the constraints allow a name.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if there is a constraint for the name's kind, but no way to compare them.
+    fn allows(&self, name: &Name<'_>) -> Result<bool, Flaw> {
+        if let Name::Other(_) = name {
+            let is_limited = self.bases().any(|base| base == name);
+            return if is_limited {
+                Err(Flaw::Constraints)
+            } else {
+                Ok(true)
+            };
+        }
+        let is_same_kind = |base: &Name<'_>| discriminant(base) == discriminant(name);
+        let is_in =
+            |bases: &[Name<'_>], subtree| bases.iter().any(|base| covers(base, name, subtree));
+        let is_permitted =
+            !self.permitted.iter().any(is_same_kind) || is_in(&self.permitted, Subtree::Permitted);
+        Ok(is_permitted && !is_in(&self.excluded, Subtree::Excluded))
     }
 }
 
-fn is_allowed(
-    name: &GeneralName<'_>,
-    permitted: &[GeneralSubtree<'_>],
-    excluded: &[GeneralSubtree<'_>],
-) -> bool {
-    let is_same_kind = |tree: &GeneralSubtree<'_>| discriminant(&tree.base) == discriminant(name);
-    let mut permitted = permitted
-        .iter()
-        .filter(|tree| is_same_kind(tree))
-        .peekable();
-    let mut excluded = excluded.iter().filter(|tree| is_same_kind(tree)).peekable();
-    if permitted.peek().is_none() && excluded.peek().is_none() {
-        // A name that cannot be read could be of any kind.
-        return !matches!(name, GeneralName::Invalid(..));
+/// Reads a subtree. Returns `None` if it is invalid or has a minimum or maximum, which RFC 5280
+/// does not allow.
+fn read_base((tag, subtree): der::Element<'_>) -> Option<Name<'_>> {
+    match der::elements(subtree)?[..] {
+        [(kind, _)] if tag == SEQUENCE && NAME_TAGS.contains(&kind) => {
+            Name::of_constraint(&GeneralName::from_der(subtree).ok()?.1)
+        }
+        _ => None,
     }
-    let is_permitted = permitted.peek().is_none()
-        || permitted.any(|tree| matches(name, &tree.base, Subtree::Permitted) == Some(true));
-    is_permitted && excluded.all(|tree| matches(name, &tree.base, Subtree::Excluded) == Some(false))
 }
 
 /// Whether a constraint permits or excludes names.
@@ -88,38 +151,40 @@ enum Subtree {
     Excluded,
 }
 
-/// Returns whether a constraint covers a name of the same kind, or `None` if the name is invalid.
-fn matches(name: &GeneralName<'_>, constraint: &GeneralName<'_>, subtree: Subtree) -> Option<bool> {
-    match (name, constraint) {
-        (GeneralName::DNSName(name), GeneralName::DNSName(constraint)) => {
-            is_host(name).then(|| is_within(name, constraint, subtree))
-        }
-        (GeneralName::RFC822Name(name), GeneralName::RFC822Name(constraint)) => {
-            let (mailbox, host) = name.rsplit_once('@')?;
-            is_host(host).then_some(())?;
-            Some(match constraint.rsplit_once('@') {
-                Some((box_allowed, host_allowed)) => {
-                    mailbox == box_allowed && host.eq_ignore_ascii_case(host_allowed)
-                }
-                None => is_within(host, constraint, subtree),
-            })
-        }
-        (GeneralName::URI(name), GeneralName::URI(constraint)) => {
-            let host = host_of(name)?;
-            Some(is_within(host, constraint, subtree))
-        }
-        (GeneralName::IPAddress(address), GeneralName::IPAddress(range)) => {
+/// Returns whether the base of a constraint covers a name. It covers no name of another kind.
+fn covers(base: &Name<'_>, name: &Name<'_>, subtree: Subtree) -> bool {
+    match (base, name) {
+        (Name::Dns(domain), Name::Dns(host))
+        | (Name::Uri(domain), Name::Uri(host))
+        | (
+            Name::Mail {
+                mailbox: None,
+                host: domain,
+            },
+            Name::Mail { host, .. },
+        ) => is_within(host, domain, subtree),
+        (
+            Name::Mail {
+                mailbox: only,
+                host: domain,
+            },
+            Name::Mail { mailbox, host },
+        ) => mailbox == only && host.eq_ignore_ascii_case(domain),
+        (Name::Ip(range), Name::Ip(address)) => {
             let (start, mask) = range.split_at(range.len() / 2);
-            if !matches!(address.len(), 4 | 16) {
-                return None;
-            }
             let mut bytes = address.iter().zip(start).zip(mask);
-            Some(
-                address.len() == start.len()
-                    && bytes.all(|((byte, start), mask)| byte & mask == start & mask),
-            )
+            address.len() == start.len()
+                && bytes.all(|((byte, start), mask)| byte & mask == start & mask)
         }
-        _ => None,
+        (Name::Directory(start), Name::Directory(parts)) => match subtree {
+            Subtree::Permitted => parts.starts_with(start),
+            // A subject identifies its user in any order of its components.
+            Subtree::Excluded => {
+                let has = |attribute| parts.iter().any(|part| part.contains(attribute));
+                start.iter().flatten().all(has)
+            }
+        },
+        _ => false,
     }
 }
 
@@ -137,45 +202,10 @@ fn is_within(host: &str, constraint: &str, subtree: Subtree) -> bool {
     };
     // `*.example.com` includes the excluded host `a.example.com`.
     let is_wildcard_for = |domain: &str| {
-        let excluded = constraint.split_once('.');
+        let excluded = constraint.trim_start_matches('.').split_once('.');
         excluded.is_some_and(|(_, excluded)| excluded == domain)
     };
     is_below || subtree == Subtree::Excluded && host.strip_prefix("*.").is_some_and(is_wildcard_for)
-}
-
-fn is_host(name: &str) -> bool {
-    let is_label =
-        |label: &str| !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_graphic());
-    name.split('.').all(is_label)
-}
-
-/// Extracts the host name from a URI for name constraint checks. Returns `None` if the host is
-/// missing or is an IP address, since neither can be matched against a constraint.
-fn host_of(uri: &str) -> Option<&str> {
-    let (_, rest) = uri.split_once("://")?;
-    let authority = rest.split(['/', '?', '#']).next()?;
-    let host = authority.rsplit('@').next()?;
-    if host.starts_with('[') {
-        return None;
-    }
-    let host = host.split(':').next()?;
-    (is_host(host) && host.parse::<IpAddr>().is_err()).then_some(host)
-}
-
-fn name_text(name: &GeneralName<'_>) -> String {
-    match name {
-        GeneralName::DNSName(text) | GeneralName::RFC822Name(text) | GeneralName::URI(text) => {
-            (*text).to_owned()
-        }
-        GeneralName::IPAddress(bytes) => match **bytes {
-            [a, b, c, d] => IpAddr::from([a, b, c, d]).to_string(),
-            _ => <[u8; 16]>::try_from(*bytes).map_or_else(
-                |_| "that is invalid".to_owned(),
-                |ip| IpAddr::from(ip).to_string(),
-            ),
-        },
-        _ => "that is invalid".to_owned(),
-    }
 }
 
 #[cfg(test)]
@@ -200,20 +230,6 @@ mod tests {
             let is = |subtree| is_within(host, constraint, subtree);
             assert_eq!(is(Subtree::Permitted), permitted, "{host} in {constraint}");
             assert_eq!(is(Subtree::Excluded), excluded, "{host} in {constraint}");
-        }
-    }
-
-    #[test]
-    fn hosts_of_uris() {
-        for (uri, host) in [
-            ("spiffe://a.test/ns/x", Some("a.test")),
-            ("https://u:p@a.test:8443?x", Some("a.test")),
-            ("https://10.0.0.1/", None),
-            ("https://[::1]/", None),
-            ("urn:x", None),
-            ("https:///x", None),
-        ] {
-            assert_eq!(host_of(uri), host, "{uri}");
         }
     }
 }

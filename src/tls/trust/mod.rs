@@ -1,8 +1,8 @@
 //! Decides which certificates of the other side are trusted.
 //!
-//! The rules are those of Go's crypto/x509, because the certificates of existing clients must keep
-//! working. They are stricter in two places: a certificate of version 1 is not an authority unless
-//! it is self-signed, and name constraints of an unsupported kind are never ignored.
+//! The rules follow Go's crypto/x509, because the certificates of existing clients must keep
+//! working. But whatever this module does not understand is refused, also where Go ignores it.
+//! `configs/certificates.md` lists the differences.
 //!
 //! Each certificate in a `ca_file` keeps its own limits. An expired authority is not trusted, for
 //! example. A certificate that is not an authority is trusted only as an exact, byte-for-byte
@@ -14,6 +14,9 @@
 
 mod certificate;
 mod constraints;
+mod der;
+mod names;
+mod policies;
 mod refusal;
 
 use std::collections::{HashMap, HashSet};
@@ -171,8 +174,6 @@ impl TrustStore {
         if self.listed.contains(der) {
             return Ok(());
         }
-        let needs_no_policy = certificate.check_policies(0);
-        needs_no_policy.map_err(|flaw| refuse(flaw, subject()))?;
         let sent: Vec<_> = sent
             .iter()
             .filter_map(|der| Certificate::parse(der).ok())
@@ -268,7 +269,10 @@ impl<'a> Search<'a> {
         for authority in authorities {
             match self.check_chain(chain, &authority) {
                 Ok(()) => return true,
-                Err(flaw) => self.note(flaw, &authority),
+                Err((flaw, 0)) => {
+                    self.flaw.get_or_insert((flaw, None));
+                }
+                Err((flaw, at)) => self.note(flaw, chain.get(at).copied().unwrap_or(&authority)),
             }
         }
         for candidate in self.sent {
@@ -298,25 +302,31 @@ impl<'a> Search<'a> {
     }
 
     /// Verifies a candidate chain whose issuer names lead to the trusted CA `authority`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the flaw, and the index of the certificate that has it. `authority` has the index
+    /// behind the last one of `chain`.
     fn check_chain(
         &mut self,
         chain: &[&Certificate<'_>],
         authority: &Certificate<'_>,
-    ) -> Result<(), Flaw> {
-        authority.check_authority(chain.len() - 1, self.rules)?;
+    ) -> Result<(), (Flaw, usize)> {
+        let is_valid = authority.check_authority(chain.len() - 1, self.rules);
+        is_valid.map_err(|flaw| (flaw, chain.len()))?;
         let mut issuer = authority;
-        for certificate in chain.iter().rev() {
+        for (at, certificate) in chain.iter().enumerate().rev() {
             if self.is_exhausted() {
-                return Err(Flaw::TooLong);
+                return Err((Flaw::TooLong, at));
             }
             self.signatures += 1;
-            let result = certificate.check_signature(issuer, self.rules.algorithms);
-            if result.is_err() {
+            if let Err(flaw) = certificate.check_signature(issuer, self.rules.algorithms) {
                 self.invalid_signatures += 1;
-                return result;
+                return Err((flaw, at));
             }
             issuer = certificate;
         }
+        policies::check(chain)?;
         let chain: Vec<_> = chain.iter().copied().chain([authority]).collect();
         constraints::check(&chain)
     }
@@ -347,6 +357,5 @@ fn check_intermediate(
     if !matches!(has_constraints, Ok(Some(_))) {
         return Err(Flaw::NoAuthority);
     }
-    certificate.check_policies(authorities_below + 1)?;
     certificate.check_authority(authorities_below, rules)
 }

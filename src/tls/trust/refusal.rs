@@ -36,7 +36,9 @@ pub(super) enum Flaw {
     PathLength,
     /// The given name violates a CA's name constraints.
     Name(String),
-    /// The leaf or an intermediate requires an explicit certificate policy, which is not supported.
+    /// A CA's name constraints are invalid, or cannot be compared with a name below it.
+    Constraints,
+    /// The leaf or an intermediate requires a certificate policy, and the chain has none in common.
     Policy,
     /// The chain has too many certificates or bytes, or its verification would take too long.
     TooLong,
@@ -76,7 +78,9 @@ impl Refusal {
         }
         match self.flaw {
             Flaw::Malformed => CertificateError::BadEncoding,
-            Flaw::CriticalExtension | Flaw::Policy => CertificateError::UnhandledCriticalExtension,
+            Flaw::CriticalExtension | Flaw::Constraints | Flaw::Policy => {
+                CertificateError::UnhandledCriticalExtension
+            }
             Flaw::NotYetValid(_) => CertificateError::NotValidYet,
             Flaw::Expired(_) => CertificateError::Expired,
             Flaw::Purpose | Flaw::ShortKey(_) | Flaw::Algorithm => CertificateError::InvalidPurpose,
@@ -125,7 +129,9 @@ impl Flaw {
             }
             Flaw::PathLength => "too many intermediates for path length constraint".to_owned(),
             Flaw::Name(name) => format!("authority is not allowed to sign for the name \"{name}\""),
-            Flaw::Policy => "certificate requires a policy, which is not supported".to_owned(),
+            Flaw::Constraints | Flaw::Policy => {
+                format!("certificate {}", self.text_for_authority())
+            }
             Flaw::TooLong => "certificate chain is too long".to_owned(),
         }
     }
@@ -142,7 +148,8 @@ impl Flaw {
             Flaw::NoAuthority => "is not authorized to sign other certificates".to_owned(),
             Flaw::PathLength => "allows fewer intermediates (path length constraint)".to_owned(),
             Flaw::CriticalExtension => "has an unhandled critical extension".to_owned(),
-            Flaw::Policy => "requires a policy, which is not supported".to_owned(),
+            Flaw::Constraints => "has invalid or unsupported name constraints".to_owned(),
+            Flaw::Policy => "requires a policy that is not in the whole chain".to_owned(),
             other => format!("is refused: {}", other.text(0)),
         }
     }
@@ -192,6 +199,7 @@ mod tests {
             Flaw::NoAuthority,
             Flaw::PathLength,
             Flaw::Name(name.clone()),
+            Flaw::Constraints,
             Flaw::Policy,
             Flaw::TooLong,
         ] {

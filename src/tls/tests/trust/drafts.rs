@@ -6,9 +6,11 @@ use rcgen::{
     DnValue, ExtendedKeyUsagePurpose as Usage, GeneralSubtree, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, NameConstraints, PublicKeyData, SignatureAlgorithm, SigningKey,
 };
-use rustls::pki_types::CertificateDer;
+use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::pki_types::{CertificateDer, UnixTime};
 
 use crate::tls::tests::der::{der, parts};
+use crate::tls::trust::{Purpose, Rules, TrustStore};
 
 /// DER-encoded fields of a certificate.
 pub(super) type Parts = Vec<Vec<u8>>;
@@ -103,10 +105,99 @@ pub(super) fn inhibit_policies(draft: &mut Draft) {
 }
 
 /// Adds a standard RFC 5280 extension, marked as critical.
-fn add_critical(draft: &mut Draft, kind: u64, content: &[u8]) {
+pub(super) fn add_critical(draft: &mut Draft, kind: u64, content: &[u8]) {
+    add_standard(draft, kind, content, true);
+}
+
+/// Adds the RFC 5280 extension with the OID 2.5.29.`kind`.
+pub(super) fn add_standard(draft: &mut Draft, kind: u64, content: &[u8], is_critical: bool) {
     let mut extension = CustomExtension::from_oid_content(&[2, 5, 29, kind], content.to_vec());
-    extension.set_criticality(true);
+    extension.set_criticality(is_critical);
     draft.params.custom_extensions.push(extension);
+}
+
+/// Last number in the OID of the extension with the alternative names.
+const ALTERNATIVE_NAMES: u64 = 17;
+
+/// Last number in the OID of the extension with the name constraints.
+pub(super) const NAME_CONSTRAINTS: u64 = 30;
+
+/// Encodes a DNS name.
+pub(super) fn dns(name: &str) -> Vec<u8> {
+    der(0x82, name.as_bytes())
+}
+
+/// Encodes a mail address.
+pub(super) fn email(name: &str) -> Vec<u8> {
+    der(0x81, name.as_bytes())
+}
+
+/// Encodes a URI.
+pub(super) fn uri(name: &str) -> Vec<u8> {
+    der(0x86, name.as_bytes())
+}
+
+/// Encodes an IP address, or an address and its mask.
+pub(super) fn ip(bytes: &[u8]) -> Vec<u8> {
+    der(0x87, bytes)
+}
+
+/// Encodes the name constraints with these encoded names. An empty list is left out.
+pub(super) fn subtrees(permitted: &[Vec<u8>], excluded: &[Vec<u8>]) -> Vec<u8> {
+    let mut lists = Vec::new();
+    for (tag, bases) in [(0xa0, permitted), (0xa1, excluded)] {
+        if !bases.is_empty() {
+            let list: Vec<u8> = bases.iter().flat_map(|base| der(0x30, base)).collect();
+            lists.extend(der(tag, &list));
+        }
+    }
+    der(0x30, &lists)
+}
+
+/// Returns a client certificate with these encoded alternative names.
+pub(super) fn client_with(names: &[Vec<u8>]) -> Draft {
+    let mut draft = Draft::client("client");
+    draft.params.subject_alt_names.clear();
+    add_standard(
+        &mut draft,
+        ALTERNATIVE_NAMES,
+        &der(0x30, &names.concat()),
+        false,
+    );
+    draft
+}
+
+/// Signed chain of a root, an intermediate and a client.
+pub(super) struct Chain {
+    pub(super) root: CertificateDer<'static>,
+    pub(super) middle: CertificateDer<'static>,
+    pub(super) client: CertificateDer<'static>,
+}
+
+impl Chain {
+    pub(super) fn new(root: Draft, middle: Draft, client: Draft) -> Chain {
+        let root = root.signed_by(None);
+        let middle = middle.signed_by(Some(&root));
+        Chain {
+            client: client.signed_by(Some(&middle)).der,
+            middle: middle.der,
+            root: root.der,
+        }
+    }
+
+    /// Verifies the client with the root as the only trusted certificate. Returns the text for the
+    /// log if it is refused.
+    pub(super) fn check(&self) -> Result<(), String> {
+        let mut store = TrustStore::default();
+        store.add(self.root.clone());
+        let rules = Rules {
+            purpose: Purpose::Client,
+            now: UnixTime::now().as_secs().try_into().unwrap(),
+            algorithms: default_provider().signature_verification_algorithms.all,
+        };
+        let result = store.check(&self.client, std::slice::from_ref(&self.middle), &rules);
+        result.map_err(|refusal| refusal.text(rules.now))
+    }
 }
 
 fn name(draft: &mut Draft, value: DnValue) {
