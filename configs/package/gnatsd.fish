@@ -37,7 +37,7 @@ reopen\t''
 reload\t''
 ldm\t''"
 complete -c gnatsd -l tls -d 'Enables TLS with the certificate that other flags name. `--tls=false` disables TLS.'
-complete -c gnatsd -l tlsverify -d 'Whether clients must present a certificate.'
+complete -c gnatsd -l tlsverify -d 'Whether clients must present a certificate. Routes always need one, and the monitoring port never asks for one.'
 complete -c gnatsd -s s -l syslog -d 'Whether to log to the syslog daemon of the machine. A log file takes precedence.'
 complete -c gnatsd -s T -l logtime -d 'Whether log lines start with the time.'
 complete -c gnatsd -l logtime_utc -d 'Whether the time in log lines is UTC instead of local time.'

@@ -91,6 +91,7 @@ impl Authenticator {
         let entry = match &self.method {
             Method::Open(_) => None,
             Method::Token(entry) => Some(entry),
+            Method::Route(login) => Some(&login.entry),
             Method::Users(users) => users.by_name(&user.name),
         };
         entry.filter(|entry| Arc::ptr_eq(&entry.user, user))

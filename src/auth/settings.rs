@@ -50,6 +50,13 @@ impl Default for Authorization {
 }
 
 impl Authorization {
+    /// Returns whether `verify_and_map` has users to identify: a list, or a single user without a
+    /// password. A single user with a password logs in with it, as in nats-server 2.x.
+    pub fn can_map_certificates(&self) -> bool {
+        self.users.is_some()
+            || !self.user.is_empty() && self.password.is_empty() && self.token.is_empty()
+    }
+
     /// Replaces all plaintext passwords and tokens with fingerprints. A fingerprint is enough to
     /// detect a change on reload, but cannot be used to log in.
     pub fn forget_secrets(&mut self) {

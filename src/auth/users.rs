@@ -75,16 +75,19 @@ impl Users {
     }
 
     /// Creates the look-up tables for a single user without any restrictions.
-    pub(super) fn single(name: &str, password: &Secret, digester: &Digester) -> Self {
-        let user = User {
-            name: name.into(),
+    pub(super) fn single(
+        name: &str,
+        password: &Secret,
+        maps_certificates: bool,
+        digester: &Digester,
+    ) -> Self {
+        let entry = UserEntry {
+            name: name.to_owned(),
+            password: password.clone(),
+            nkey: None,
             permissions: None,
         };
-        let entry = Entry::new(user, password, digester);
-        Users {
-            by_name: HashMap::from([(name.into(), entry)]),
-            ..Users::default()
-        }
+        Users::new(&[entry], maps_certificates, digester)
     }
 
     /// Returns whether any user has an nkey.

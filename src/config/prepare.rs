@@ -7,8 +7,8 @@
 
 use std::sync::Arc;
 
-use super::options::{Options, TlsOptions};
-use crate::auth::{Authenticator, Authorization};
+use super::options::{ClusterOptions, Options, TlsOptions};
+use crate::auth::{Authenticator, Authorization, RouteNames};
 use crate::system_memory;
 use crate::text::{SyslogAddress, log_error_line};
 use crate::tls::{CertificateWatch, RouteTls, TlsServer};
@@ -68,8 +68,8 @@ impl Prepared {
             warnings.extend(texts.iter().map(|text| tls.located(text)));
         }
         if let (Some(tls), Some(routes)) = (cluster_tls, &route_tls) {
-            let texts = routes.server.warnings().iter();
-            warnings.extend(texts.map(|text| tls.located(text)));
+            let texts = route_tls_warnings(&options, tls, routes);
+            warnings.extend(texts.iter().map(|text| tls.located(text)));
         }
         // With a log file, the address is not used.
         let address = options.remote_syslog.as_deref();
@@ -81,13 +81,7 @@ impl Prepared {
         let maps_certificates = tls.is_some_and(|tls| tls.verify_and_map);
         let authenticator = Authenticator::new(&options.authorization, maps_certificates);
         let route_authenticator = options.cluster.as_ref().and_then(|cluster| {
-            let authorization = Authorization {
-                user: cluster.user.clone(),
-                password: cluster.password.clone(),
-                timeout: cluster.timeout,
-                ..Authorization::default()
-            };
-            let authenticator = Authenticator::new(&authorization, false);
+            let authenticator = route_authenticator(cluster);
             authenticator.map_err(|error| errors.push(error)).ok()
         });
         options.authorization.forget_secrets();
@@ -110,6 +104,25 @@ impl Prepared {
             }
         }
     }
+}
+
+/// Builds the authenticator for the servers that connect to the port for routes.
+fn route_authenticator(cluster: &ClusterOptions) -> Result<Authenticator, String> {
+    let authorization = Authorization {
+        user: cluster.user.clone(),
+        password: cluster.password.clone(),
+        timeout: cluster.timeout,
+        ..Authorization::default()
+    };
+    let Some(tls) = cluster.tls.as_ref().filter(|tls| tls.uses_peer_names()) else {
+        return Authenticator::new(&authorization, false);
+    };
+    let known = cluster.routes.iter().filter(|_| tls.checks_known_urls);
+    let names = RouteNames {
+        maps_user: tls.verify_and_map,
+        hosts: known.map(|url| url.host.clone()).collect(),
+    };
+    Ok(Authenticator::for_routes(&authorization, names))
 }
 
 /// Resolves the `max_client_memory` setting to a limit in bytes.
@@ -163,6 +176,17 @@ pub(super) fn conflicts(options: &Options) -> Vec<String> {
             "Can't start monitoring: can't specify both HTTP ({http}) and HTTPs ({https}) ports"
         )),
     }
+    if let Some(cluster) = &options.cluster
+        && let Some(tls) = &cluster.tls
+        && tls.verify_and_map
+        && !tls.checks_known_urls
+        && cluster.user.is_empty()
+    {
+        errors.push(tls.located(
+            "verify_and_map needs the user that certificates must name, in the authorization block of the \
+             cluster",
+        ));
+    }
     errors
 }
 
@@ -174,6 +198,42 @@ fn tls_warnings(options: &Options, tls: &TlsOptions, server: &TlsServer) -> Vec<
     }
     if tls.verify && tls.ca_file.is_none() {
         let text = "Clients are verified with the authorities of the system, because there is no 'ca_file'";
+        warnings.push(text.into());
+    }
+    if tls.verify_and_map && !options.authorization.can_map_certificates() {
+        let text = "'verify_and_map' only verifies certificates, because there is no list of 'users' to map \
+                    them to";
+        warnings.push(text.into());
+    }
+    if !tls.pinned_certs.is_empty() && !tls.verify {
+        let text = "No client can connect with TLS, because 'pinned_certs' needs 'verify'";
+        warnings.push(text.into());
+    }
+    if tls.verify && options.https_port != 0 {
+        let text = "The monitoring port asks for no certificate: 'verify', 'verify_and_map' and \
+                    'pinned_certs' apply only to clients";
+        warnings.push(text.into());
+    }
+    warnings
+}
+
+/// Returns warnings about the TLS settings for routes.
+fn route_tls_warnings(options: &Options, tls: &TlsOptions, routes: &RouteTls) -> Vec<String> {
+    let mut warnings = routes.server.warnings().to_vec();
+    if tls.insecure {
+        // Source: nats-server 2.x, which does not name the key.
+        let text = "insecure: TLS certificate chain and hostname of solicited routes will not be verified. \
+                    DO NOT USE IN PRODUCTION!";
+        warnings.push(text.into());
+    }
+    if tls.ca_file.is_none() {
+        let text =
+            "Routes are verified with the authorities of the system, because there is no 'ca_file'";
+        warnings.push(text.into());
+    }
+    let mut clusters = options.cluster.iter();
+    if tls.checks_known_urls && clusters.any(|cluster| cluster.routes.is_empty()) {
+        let text = "'verify_cert_and_check_known_urls' accepts no certificate, because there are no 'routes'";
         warnings.push(text.into());
     }
     warnings

@@ -20,7 +20,7 @@ pub struct ShardConfig {
     pub engine: Arc<EngineConfig>,
     /// Verifies client credentials.
     pub(super) authenticator: Arc<Authenticator>,
-    /// Whether a client's certificate determines its user (`verify_and_map`).
+    /// Whether the names in a peer's certificate decide about its login.
     pub(super) maps_certificates: bool,
     /// TLS settings for the shard's connections. `None` disables TLS.
     pub(super) tls: Option<ConnectionTls>,
@@ -112,7 +112,7 @@ impl ShardConfig {
         let routes = ShardConfig {
             engine: Arc::new(engine),
             authenticator: Arc::clone(authenticator),
-            maps_certificates: false,
+            maps_certificates: tls.as_ref().is_some_and(|(_, tls)| tls.uses_peer_names()),
             tls: tls.map(|(routes, options)| ConnectionTls {
                 server: routes.server.clone(),
                 timeout: options.timeout,

@@ -23,6 +23,12 @@ pub struct TlsOptions {
     pub verify: bool,
     /// Whether to identify users by their client certificates. Implies `verify`.
     pub verify_and_map: bool,
+    /// Whether the certificate of an inbound route must name the host of a configured route
+    /// (`verify_cert_and_check_known_urls`).
+    pub checks_known_urls: bool,
+    /// Whether outbound routes skip the verification of the peer's chain and host name. Pinned keys
+    /// still apply, and inbound routes are still verified.
+    pub insecure: bool,
     /// TLS handshake timeout. If zero, every handshake fails.
     pub timeout: Duration,
     /// Cipher suites to enable, by Go name and in order of preference. If empty, the defaults are
@@ -49,6 +55,11 @@ pub struct TlsOptions {
 }
 
 impl TlsOptions {
+    /// Returns whether the names in a peer's certificate decide about its login.
+    pub fn uses_peer_names(&self) -> bool {
+        self.verify_and_map || self.checks_known_urls
+    }
+
     /// Prefixes `message` with the source position of the `tls` block. Returns it unchanged if the
     /// settings come from flags.
     pub fn located(&self, message: &str) -> String {
@@ -67,6 +78,8 @@ impl Default for TlsOptions {
             ca_file: None,
             verify: false,
             verify_and_map: false,
+            checks_known_urls: false,
+            insecure: false,
             timeout: TIMEOUT_DEFAULT,
             cipher_suites: Vec::new(),
             curve_preferences: Vec::new(),
@@ -89,6 +102,8 @@ impl PartialEq for TlsOptions {
             ca_file,
             verify,
             verify_and_map,
+            checks_known_urls,
+            insecure,
             timeout,
             cipher_suites,
             curve_preferences,
@@ -104,6 +119,8 @@ impl PartialEq for TlsOptions {
             && *ca_file == other.ca_file
             && *verify == other.verify
             && *verify_and_map == other.verify_and_map
+            && *checks_known_urls == other.checks_known_urls
+            && *insecure == other.insecure
             && *timeout == other.timeout
             && *cipher_suites == other.cipher_suites
             && *curve_preferences == other.curve_preferences
@@ -118,7 +135,7 @@ impl PartialEq for TlsOptions {
 impl Eq for TlsOptions {}
 
 /// TLS protocol version.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TlsVersion {
     /// TLS 1.2.
     #[default]

@@ -34,8 +34,8 @@ pub(super) struct Client {
 }
 
 impl RouteTls {
-    /// Loads the certificate, key and CAs for cluster routes. Peer certificates are always
-    /// verified, regardless of `options`.
+    /// Loads the certificate, key and CAs for cluster routes. Peer certificates are verified
+    /// regardless of `options.verify`. Only `options.insecure` skips this, for outbound routes.
     ///
     /// # Errors
     ///
@@ -49,7 +49,7 @@ impl RouteTls {
     }
 
     /// Creates a TLS session for an outbound route. The peer's certificate must be valid for
-    /// `host`, a DNS name or IP address.
+    /// `host`, a DNS name or IP address, unless the option `insecure` is set.
     ///
     /// # Errors
     ///
@@ -75,7 +75,8 @@ impl Client {
         let key = files::certified_key(options, &provider, &mut Vec::new())?;
         let trusted = files::trust_store(options.ca_file.as_deref(), &mut Vec::new())?;
         let algorithms = provider.signature_verification_algorithms;
-        let verifier = Verifier::new(Arc::new(trusted), algorithms);
+        let mut verifier = Verifier::new(Arc::new(trusted), algorithms);
+        verifier.accepts_any_server = options.insecure;
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(versions)
             .map_err(|error| error.to_string())?

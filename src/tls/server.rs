@@ -10,6 +10,7 @@ use rustls::sign::SingleCertAndKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{Error, ServerConfig, SupportedProtocolVersion};
 
+use super::endpoint::Endpoint;
 use super::session::Session;
 use super::trust::{self, Purpose};
 use super::verifier::{self, Verifier};
@@ -23,9 +24,9 @@ const TICKETS_PER_HANDSHAKE: usize = 1;
 /// Largest RSA key size, in bits, for which signing takes less than 1 ms.
 const FAST_RSA_BITS_MAX: usize = 2048;
 
-/// Warning that `verify_and_map` does not accept X.509 v1 certificates as CAs.
-const VERSION_1_WARNING: &str = "With verify_and_map, certificates of version 1 in ca_file cannot sign others: \
-    an authority needs CA:TRUE";
+/// Warning that X.509 v1 certificates are not accepted as CAs if names identify the peers.
+const VERSION_1_WARNING: &str = "With verify_and_map or verify_cert_and_check_known_urls, certificates of \
+    version 1 in ca_file cannot sign others: an authority needs CA:TRUE";
 
 /// Supported TLS versions. TLS 1.3 comes first, and its cipher suites are always enabled.
 static VERSIONS: [&SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
@@ -48,6 +49,8 @@ pub(super) struct Loaded {
     policy: Arc<CertificatePolicy>,
     /// Client certificate verifier, or `None` if client certificates are not required.
     verifier: Option<Arc<Verifier>>,
+    /// Whether the certificates of outbound routes are not verified.
+    is_insecure: bool,
     /// Expiry time of the server certificate, as a Unix timestamp.
     pub(super) not_after: i64,
     /// Whether a single handshake step can take more than 1 ms.
@@ -136,7 +139,7 @@ impl TlsServer {
         result.map_err(|reason| format!("tls: failed to verify client certificate: {reason}"))
     }
 
-    /// Re-verifies a connected client's certificate, which may have expired or had its CA removed.
+    /// Re-verifies a connected peer's certificate, which may have expired or had its CA removed.
     /// This costs as much as verifying it during a handshake.
     ///
     /// # Errors
@@ -150,7 +153,14 @@ impl TlsServer {
         let Some([certificate, sent @ ..]) = session.tls.peer_certificates() else {
             return Err(failure::NO_CERTIFICATE.to_owned());
         };
-        let result = verifier.check(certificate, sent, Purpose::Client, UnixTime::now());
+        let purpose = match session.tls {
+            Endpoint::Server(_) => Purpose::Client,
+            Endpoint::Client(_) if loaded.is_insecure => {
+                return session.check_pinned(&loaded.policy);
+            }
+            Endpoint::Client(_) => Purpose::Server,
+        };
+        let result = verifier.check(certificate, sent, purpose, UnixTime::now());
         result.map_err(|_| verifier::take_refusal().unwrap_or_default())?;
         session.check_pinned(&loaded.policy)
     }
@@ -191,7 +201,7 @@ impl Loaded {
             ca_file => Some(files::trust_store(ca_file.as_deref(), warnings)?),
         };
         let verifier = trusted.filter(|_| wants_certificate).map(|mut trusted| {
-            if options.verify_and_map && trusted.require_ca_flag() {
+            if options.uses_peer_names() && trusted.require_ca_flag() {
                 warnings.push(VERSION_1_WARNING.to_owned());
             }
             let algorithms = provider.signature_verification_algorithms;
@@ -208,10 +218,11 @@ impl Loaded {
             for_odd_names: config(for_odd_names)?,
             policy: Arc::new(CertificatePolicy {
                 wants_certificate,
-                maps: options.verify_and_map,
+                maps: options.uses_peer_names(),
                 pinned: options.pinned_certs.clone(),
             }),
             verifier,
+            is_insecure: options.insecure,
             not_after,
             is_slow,
         })

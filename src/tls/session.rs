@@ -295,7 +295,7 @@ impl Session {
         }
     }
 
-    /// Returns the names in the client certificate, or `None` if `verify_and_map` is disabled.
+    /// Returns the names in the client certificate, or `None` if no option uses them.
     pub fn peer_names(&self) -> Option<PeerNames> {
         if !self.trust.maps {
             return None;

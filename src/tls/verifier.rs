@@ -35,6 +35,9 @@ pub(super) fn take_refusal() -> Option<String> {
 pub(super) struct Verifier {
     trusted: Arc<TrustStore>,
     algorithms: WebPkiSupportedAlgorithms,
+    /// Whether any certificate of a server is accepted. The server must still prove that it has the
+    /// key of the certificate.
+    pub(super) accepts_any_server: bool,
 }
 
 impl Verifier {
@@ -42,6 +45,7 @@ impl Verifier {
         Verifier {
             trusted,
             algorithms,
+            accepts_any_server: false,
         }
     }
 
@@ -165,8 +169,10 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.check(certificate, sent, Purpose::Server, now)?;
-        verify_server_name(&ParsedCertificate::try_from(certificate)?, host)?;
+        if !self.accepts_any_server {
+            self.check(certificate, sent, Purpose::Server, now)?;
+            verify_server_name(&ParsedCertificate::try_from(certificate)?, host)?;
+        }
         Ok(ServerCertVerified::assertion())
     }
 

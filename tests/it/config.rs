@@ -1,6 +1,6 @@
-//! Configuration files of other servers.
+//! Configuration files of other servers, and keys that cause a warning.
 
-use crate::support::{Server, TIMEOUT, both_drivers};
+use crate::support::{Authority, Driver, Server, TIMEOUT, both_drivers};
 
 /// Configuration file from the Go server's official container image, modified only to use free
 /// monitoring and route ports.
@@ -74,5 +74,30 @@ both_drivers! {
         let expected = ["\"jetstream\"", "\"leafnodes\"", "\"mqtt\""];
         assert_eq!(names.collect::<Vec<_>>(), expected, "{warnings:?}");
         assert!(warnings[0].contains("key-value stores"), "{}", warnings[0]);
+    }
+}
+
+#[test]
+fn tls_keys_without_their_effect_are_named_in_the_log() {
+    let authority = Authority::new();
+    let pins = format!("pinned_certs: [\"a{}\"]", "0".repeat(63));
+    for (keys, more, warning) in [
+        (
+            "verify_and_map: true",
+            "",
+            "'verify_and_map' only verifies certificates",
+        ),
+        (
+            "verify: true",
+            "https: \"127.0.0.1:-1\"",
+            "The monitoring port asks for no certificate",
+        ),
+        (&pins, "", "'pinned_certs' needs 'verify'"),
+    ] {
+        let files = "cert_file: \"@DIR@/s-cert.pem\", key_file: \"@DIR@/s-key.pem\"";
+        let conf = format!("tls {{ {files}, ca_file: \"@DIR@/ca.pem\", {keys} }}\n{more}");
+        let builder = Server::with(Driver::Epoll).file("ca.pem", authority.pem());
+        let server = authority.server().files(builder, "s").conf(&conf).start();
+        assert!(server.log().contains(warning), "{}", server.log());
     }
 }

@@ -105,3 +105,73 @@ fn certificates_identify_only_listed_users() {
         None
     );
 }
+
+#[test]
+fn a_single_user_without_a_password_needs_its_certificate() {
+    let authenticator = Authenticator::new(&single("CN=derek", ""), true).unwrap();
+    let check = |subject| {
+        let named = certificate("", subject);
+        outcome(authenticator.check(&login("CN=derek", ""), None, Some(&named)))
+    };
+    assert_eq!(check("CN=derek"), granted("CN=derek"));
+    assert_eq!(check("CN=other"), Err(Some(CERTIFICATE_UNKNOWN)));
+}
+
+#[test]
+fn routes_need_a_certificate_with_a_required_name() {
+    let named = certificate("", "CN=broker");
+    let known = PeerNames {
+        dns: vec!["*.bus.test".to_owned()],
+        ..certificate("", "CN=other")
+    };
+    // Only DNS names are compared with the hosts.
+    let other = certificate("a.bus.test", "CN=a.bus.test");
+    // The user and password of the cluster, those in CONNECT, the options and who may log in.
+    for (own, shown, maps_user, has_hosts, expected) in [
+        (("CN=broker", ""), ("", ""), true, false, [true, false]),
+        (
+            ("CN=broker", ""),
+            ("CN=broker", ""),
+            true,
+            false,
+            [true, false],
+        ),
+        (("CN=broker", "p"), ("x", "p"), true, false, [true, false]),
+        (
+            ("CN=broker", "p"),
+            ("CN=broker", "q"),
+            true,
+            false,
+            [false, false],
+        ),
+        (("CN=broker", ""), ("", ""), true, true, [true, true]),
+        (("", ""), ("", ""), true, true, [false, true]),
+        (("", ""), ("", ""), false, true, [false, true]),
+        (("", ""), ("", ""), false, false, [false, false]),
+        (
+            ("CN=broker", "p"),
+            ("CN=broker", "p"),
+            false,
+            true,
+            [false, true],
+        ),
+        (("u", "p"), ("x", "p"), false, true, [false, false]),
+        (("u", "p"), ("u", "q"), false, true, [false, false]),
+        (("u", ""), ("x", ""), false, true, [false, false]),
+    ] {
+        let hosts = has_hosts.then(|| "a.bus.test".to_owned());
+        let names = RouteNames {
+            maps_user,
+            hosts: hosts.into_iter().collect(),
+        };
+        let authenticator = Authenticator::for_routes(&single(own.0, own.1), names);
+        let is_granted = |certificate| {
+            outcome(authenticator.check(&login(shown.0, shown.1), None, certificate)).is_ok()
+        };
+        assert_eq!(
+            [Some(&named), Some(&known), Some(&other), None].map(is_granted),
+            [expected[0], expected[1], false, false],
+            "{own:?}, {shown:?}, {maps_user}, {has_hosts}"
+        );
+    }
+}

@@ -150,7 +150,18 @@ impl ClusterDraft {
         match url {
             None => {}
             Some("") => cluster.port = 0,
-            Some(text) => cluster.listen_on(text)?,
+            Some(text) => {
+                let had_login = !cluster.user.is_empty();
+                cluster.listen_on(text)?;
+                if had_login
+                    && cluster.user.is_empty()
+                    && let Some(position) = &self.position
+                {
+                    let text =
+                        "--cluster has no user, and drops the user and password of this block";
+                    findings.warn(position, text);
+                }
+            }
         }
         let routes = self.routes.as_deref();
         if let Some(routes) = routes {
@@ -253,6 +264,19 @@ impl ClusterOptions {
     /// unrestricted. They limit which subscriptions are accepted from peers.
     pub fn export(&self) -> Option<SubjectLists> {
         subject_lists(&self.permissions.as_ref()?.subscribe)
+    }
+
+    /// Sets the permissions of routes, and warns about the parts that have no effect.
+    fn set_permissions(&mut self, rules: Rules, position: &Position, findings: &mut Findings) {
+        if rules.responses.is_some() {
+            let text = "\"allow_responses\" is not supported here: routes carry only the subjects in \
+                        import and export";
+            findings.warn(position, text);
+        }
+        if self.permissions.replace(rules).is_some() {
+            let text = "these permissions replace the earlier ones of the cluster";
+            findings.warn(position, text);
+        }
     }
 
     /// Sets the cluster listen address and credentials from a URL.
@@ -395,7 +419,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
             }
             if let Some(permissions) = logins.default_permissions() {
                 permissions.warn_for_routes(findings);
-                cluster.permissions = Some(permissions.rules.clone());
+                cluster.set_permissions(permissions.rules.clone(), &value.position, findings);
             }
             let authorization = logins.authorization;
             cluster.user = authorization.user;
@@ -463,17 +487,32 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
     },
     Opt {
         keys: &["tls"],
-        about: "TLS for routes.",
+        about: "TLS for routes, with the keys of the `tls` block.",
         change: Change::NewConnections,
         inside: Some(|key| block::option_name(&[tls::BLOCK], key)),
         effect: Effect::Read(|cluster, entry, findings| {
-            cluster.tls = tls::read_block(entry, findings);
+            cluster.tls = tls::read_block(entry, tls::Port::Routes, findings);
         }),
         #[cfg(test)]
-        tests: &[fails(
-            "cluster { tls { verify: 1 } }",
-            "1:25: error parsing tls config, expected 'verify' to be a boolean",
-        )],
+        tests: &[
+            fails(
+                "cluster { tls { verify: 1 } }",
+                "1:25: error parsing tls config, expected 'verify' to be a boolean",
+            ),
+            fails(
+                "cluster { port: 1, tls { verify_and_map: true } }",
+                "1:20: verify_and_map needs the user that certificates must name, in the authorization block \
+                 of the cluster",
+            ),
+            warns(
+                "cluster { tls { verify: false } }",
+                "routes always need a certificate",
+            ),
+            warns(
+                "cluster { tls { first: auto } }",
+                "routes always start with the handshake",
+            ),
+        ],
         ..Opt::NEW
     },
     Opt {
@@ -560,14 +599,24 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         change: Change::Live,
         inside: Some(|key| block::option_name(&[permissions::BLOCK], key)),
         effect: Effect::Read(|cluster, entry, findings| {
-            let permissions = Permissions::read(&entry.value, "cluster", findings);
-            cluster.permissions = permissions.map(Permissions::into_open_rules);
+            if let Some(permissions) = Permissions::read(&entry.value, "cluster", findings) {
+                let position = &entry.value.position;
+                cluster.set_permissions(permissions.into_open_rules(), position, findings);
+            }
         }),
         #[cfg(test)]
         tests: &[
             fails(
                 "cluster { permissions: 5 }",
                 "1:24: Expected cluster permissions to be a map/struct, got int64",
+            ),
+            warns(
+                "cluster { authorization { permissions { import: a } }, permissions { import: b } }",
+                "these permissions replace the earlier ones of the cluster",
+            ),
+            warns(
+                "cluster { permissions { import: a, allow_responses: true } }",
+                "\"allow_responses\" is not supported here: ",
             ),
             reads("cluster { port: 1, permissions { import: a } }", |o| {
                 let cluster = o.cluster.as_ref();

@@ -17,8 +17,10 @@ use crate::config::values::{self, bool, text};
 use crate::tls::{HANDSHAKE_FIRST_AUTO, TlsVersion, check_names};
 
 mod flags;
+mod port;
 
 pub(in crate::config) use flags::TlsFlags;
+pub(in crate::config) use port::Port;
 
 /// Top-level TLS options, including the `--tls` flag.
 pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
@@ -28,7 +30,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         inside: Some(|key| block::option_name(&[BLOCK], key)),
         change: Change::NewConnections,
         effect: Effect::Read(|draft, entry, findings| {
-            draft.options.tls = read_block(entry, findings);
+            draft.options.tls = read_block(entry, Port::Clients, findings);
         }),
         #[cfg(test)]
         tests: &[fails(
@@ -76,9 +78,13 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     },
 ];
 
-/// Reads a `tls` block. Returns `None` if the value is not a map. Invalid settings in the block are
-/// reported and skipped.
-pub(in crate::config) fn read_block(entry: &Entry, findings: &mut Findings) -> Option<TlsOptions> {
+/// Reads the `tls` block of a port. Returns `None` if the value is not a map. Invalid settings in
+/// the block are reported and skipped.
+pub(in crate::config) fn read_block(
+    entry: &Entry,
+    port: Port,
+    findings: &mut Findings,
+) -> Option<TlsOptions> {
     let position = &entry.value.position;
     let map = findings.take(position, values::map(&entry.value.value))?;
     let mut tls = TlsOptions {
@@ -86,7 +92,8 @@ pub(in crate::config) fn read_block(entry: &Entry, findings: &mut Findings) -> O
         ..TlsOptions::default()
     };
     let unknown = Unknown::Refuse(|key| Reason::Tls(TlsError::Field(key.to_owned())));
-    block::apply(&[BLOCK], unknown, map, &mut tls, findings);
+    let positions = block::apply(&[BLOCK], unknown, map, &mut tls, findings);
+    port.check(&mut tls, &positions, position, findings);
     tls.verify |= tls.verify_and_map;
     Some(tls)
 }
@@ -179,7 +186,8 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
             "    --tlsverify",
             "Enable TLS, verify client certificates",
         )),
-        about: "Whether clients must present a certificate.",
+        about: "Whether clients must present a certificate. Routes always need one, and the monitoring port \
+                never asks for one.",
         default: "false",
         change: Change::NewConnections,
         effect: Effect::Set(|tls, value| {
@@ -200,7 +208,9 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
     },
     Opt {
         keys: &["verify_and_map"],
-        about: "Whether clients must present a certificate that names their user.",
+        about: "Whether clients must present a certificate that names their user. In `cluster`, a server that \
+                connects must present one that names the `user` of the cluster. A user's password is still \
+                required.",
         default: "false",
         change: Change::NewConnections,
         effect: Effect::Set(|tls, value| {
@@ -245,7 +255,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
     Opt {
         keys: &["handshake_first", "first", "immediate"],
         about: "Whether the handshake comes before INFO. With a duration, INFO is sent if the client has not \
-                started a handshake by then. `auto` means 50 ms.",
+                started a handshake by then. `auto` means 50 ms. On routes, the handshake always comes first.",
         default: "false",
         change: Change::NewConnections,
         effect: Effect::Set(|tls, value| {
@@ -459,23 +469,21 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
     },
     Opt {
         keys: &["verify_cert_and_check_known_urls"],
-        about: "Must be `false`. nats-server supports it only for connections between servers.",
+        about: "Only in `cluster`: whether a server that connects must present a certificate with a DNS name \
+                that matches a host in `routes`. With `verify_and_map`, one of the two checks must pass.",
         default: "false",
-        change: Change::NewConnections,
+        change: Change::Live,
         is_unset: values::is_empty_or_0,
-        effect: Effect::Set(|_, value| {
-            let key = "verify_cert_and_check_known_urls";
-            if boolean(key, value)? {
-                let text = format!("{key} not supported in this context");
-                return Err(Reason::Tls(TlsError::Other(text)));
-            }
+        effect: Effect::Set(|tls, value| {
+            tls.checks_known_urls = boolean("verify_cert_and_check_known_urls", value)?;
             Ok(())
         }),
         #[cfg(test)]
         tests: &[
             fails(
                 "tls { verify_cert_and_check_known_urls: true }",
-                "1:41: verify_cert_and_check_known_urls not supported in this context",
+                "1:41: verify_cert_and_check_known_urls not supported in this context, it belongs in the tls \
+                 block of the cluster",
             ),
             reads("tls { verify_cert_and_check_known_urls: false }", |o| {
                 o.tls.is_some()
@@ -485,12 +493,26 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
     },
     Opt {
         keys: &["insecure"],
-        effect: Effect::Missing("the server makes no connections that it would affect"),
+        about: "Only in `cluster`: whether the certificate of a server that this one connects to is accepted \
+                without verification. `pinned_certs` still applies, and servers that connect are still verified.",
+        default: "false",
+        change: Change::NewConnections,
+        is_unset: values::is_empty_or_0,
+        effect: Effect::Read(|tls, entry, findings| match entry.value.value {
+            Value::Bool(insecure) => tls.insecure = insecure,
+            _ => findings.warn(
+                &entry.value.position,
+                "\"insecure\" is ignored, because its value is not a boolean",
+            ),
+        }),
         #[cfg(test)]
-        tests: &[warns(
-            "tls { insecure: 1 }",
-            "\"insecure\" is not supported: ",
-        )],
+        tests: &[
+            warns(
+                "tls { insecure: true }",
+                "\"insecure\" is not supported here: ",
+            ),
+            warns("cluster { tls { insecure: 1 } }", "\"insecure\" is ignored"),
+        ],
         ..Opt::NEW
     },
     Opt {

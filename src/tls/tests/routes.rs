@@ -208,6 +208,38 @@ fn both_servers_verify_the_other() {
 }
 
 #[test]
+fn insecure_skips_only_the_verification_of_the_dialled_server() {
+    let (certs, others) = (Certs::new(), Certs::of("another authority"));
+    let insecure = TlsOptions {
+        insecure: true,
+        ..options(&certs, "a", &["a.example"])
+    };
+    let foreign = TlsOptions {
+        ca_file: insecure.ca_file.clone(),
+        ..options(&others, "b", &["b.example"])
+    };
+    let mut pair = Pair::new(&insecure, &foreign, "c.example");
+    assert_eq!(pair.handshake(), [None, None]);
+    let again = |options| {
+        RouteTls::new(options)
+            .unwrap()
+            .server
+            .check_again(&pair.sessions[0])
+    };
+    assert_eq!(again(&insecure), Ok(()));
+    assert!(again(&foreign).unwrap_err().contains("unknown authority"));
+
+    let [_, acceptor] = Pair::new(&foreign, &insecure, "a.example").handshake();
+    assert!(acceptor.unwrap().contains("unknown authority"));
+    let pinning = TlsOptions {
+        pinned_certs: vec![[0; 32]],
+        ..insecure.clone()
+    };
+    let [dialler, _] = Pair::new(&pinning, &foreign, "b.example").handshake();
+    assert!(dialler.unwrap().starts_with("certificate not pinned"));
+}
+
+#[test]
 fn an_invalid_host_name_is_an_error() {
     let certs = Certs::new();
     let tls = RouteTls::new(&options(&certs, "a", &["a.example"])).unwrap();

@@ -1,7 +1,8 @@
 //! TLS on the routes between servers.
 
 use super::{EVENT_TIMEOUT, check_delivery};
-use crate::support::cluster::{member, member_with_routes};
+use crate::reload::reload;
+use crate::support::cluster::{cluster_conf, member, member_with_routes};
 use crate::support::{
     Authority, Builder, Driver, Identity, RawClient, Server, TlsClient, both_drivers,
 };
@@ -23,6 +24,79 @@ fn start(driver: Driver, authority: &Authority, seeds: &[&Server]) -> Server {
     let identity = authority.member(&["127.0.0.1"]);
     let builder = member(driver, seeds, TLS).args(&["-D"]);
     with_files(builder, authority, &identity).start()
+}
+
+/// Returns [`TLS`] with one more key.
+fn tls_with(key: &str) -> String {
+    TLS.replace("timeout", &format!("{key}, timeout"))
+}
+
+/// Starts a server with these cluster settings and a certificate for `hosts`.
+fn start_as(authority: &Authority, hosts: &[&str], seeds: &[&Server], settings: &str) -> Server {
+    let builder = member(Driver::Epoll, seeds, settings);
+    with_files(builder, authority, &authority.member(hosts)).start()
+}
+
+#[test]
+fn verify_and_map_admits_only_the_certificate_of_the_cluster_user() {
+    let authority = Authority::new();
+    let login = "authorization { user: broker.test, timeout: 5 }";
+    let settings = format!("{login}\n{}", tls_with("verify_and_map: true"));
+    let seed = start_as(&authority, &["127.0.0.1"], &[], &settings);
+    // This server sends the right user in its CONNECT.
+    let other = start_as(&authority, &["127.0.0.1", "shop.test"], &[&seed], &settings);
+    seed.wait_log("Authorization Error", EVENT_TIMEOUT);
+    assert_eq!(seed.http("/routez").json()["num_routes"], 0);
+    drop(other);
+    // This one sends none.
+    let broker = start_as(&authority, &["127.0.0.1", "broker.test"], &[&seed], TLS);
+    seed.wait_routes(1);
+    check_delivery(&seed, &broker);
+
+    reload(&seed, &cluster_conf(&[], &settings));
+    check_delivery(&seed, &broker);
+    assert!(!broker.log().contains("Authorization"), "{}", broker.log());
+    reload(
+        &seed,
+        &cluster_conf(&[], &settings.replace("broker", "next")),
+    );
+    seed.wait_routes(0);
+}
+
+#[test]
+fn known_urls_admit_only_certificates_for_the_configured_hosts() {
+    let authority = Authority::new();
+    let settings = tls_with("verify_cert_and_check_known_urls: true");
+    let seed = start_as(&authority, &["127.0.0.1"], &[], &settings);
+    seed.wait_log(
+        "accepts no certificate, because there are no 'routes'",
+        EVENT_TIMEOUT,
+    );
+    // The certificate of the seed is not valid for this host, so the URL itself opens no route.
+    let url = format!("nats-route://localhost:{}", seed.route_address().port());
+    reload(&seed, &cluster_conf(&[url], &settings));
+    let other = start_as(&authority, &["127.0.0.1", "shop.test"], &[&seed], TLS);
+    seed.wait_log("Authorization Error", EVENT_TIMEOUT);
+    assert_eq!(seed.http("/routez").json()["num_routes"], 0);
+    drop(other);
+    let known = start_as(&authority, &["localhost"], &[&seed], TLS);
+    seed.wait_routes(1);
+    check_delivery(&seed, &known);
+}
+
+#[test]
+fn insecure_opens_a_route_to_a_host_that_the_certificate_does_not_name() {
+    let authority = Authority::new();
+    let seed = start_as(&authority, &["bus.test"], &[], TLS);
+    let other = start_as(
+        &authority,
+        &["bus.test"],
+        &[&seed],
+        &tls_with("insecure: true"),
+    );
+    other.wait_log("solicited routes will not be verified", EVENT_TIMEOUT);
+    other.wait_routes(1);
+    check_delivery(&seed, &other);
 }
 
 both_drivers! {
@@ -106,7 +180,7 @@ both_drivers! {
 
     fn recheck_closes_routes_that_are_no_longer_trusted(driver) {
         let authority = Authority::new();
-        let builder = member(driver, &[], &TLS.replace("timeout", "recheck: true, timeout"));
+        let builder = member(driver, &[], &tls_with("recheck: true"));
         let a = with_files(builder, &authority, &authority.member(&["127.0.0.1"])).start();
         let _b = start(driver, &authority, &[&a]);
         a.wait_routes(1);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::*;
+use crate::config::test_support::read_text;
 
 const PLAINTEXT: &str = "Plaintext passwords detected, use nkeys or bcrypt";
 
@@ -229,4 +230,16 @@ fn config_check_loads_certificates() {
     fs::write(&path, text).unwrap();
     let valid = format!("gnatsd: configuration file {path} is valid\n");
     assert_eq!(printed(run(&["-t", "-c", &path])), (String::new(), valid));
+}
+
+#[test]
+fn a_cluster_flag_that_drops_the_login_of_routes_causes_a_warning() {
+    let (draft, findings) = read_text("cluster { authorization { user: a, pass: b } }").unwrap();
+    let given = cli::parse(vec!["--cluster=nats://h:1".to_owned()])
+        .unwrap()
+        .given;
+    let resolved = finish(&given, draft, findings).unwrap();
+    let warning =
+        "t.conf:1:1: --cluster has no user, and drops the user and password of this block";
+    assert_eq!(resolved.warnings, [warning]);
 }

@@ -51,10 +51,13 @@ pub(in crate::config) fn warnings(draft: &Draft, flags: &[&str]) -> Vec<String> 
     if has_plain {
         warnings.push(PLAINTEXT.to_owned());
     }
+    let tls = draft.options.tls.as_ref();
+    let maps_certificates = tls.is_some_and(|tls| tls.verify_and_map);
     let text = match users {
         // The users of the list are checked when the file is read.
         Some(_) => None,
         None if !token.is_empty() => hash_warning("token", token),
+        None if !user.is_empty() && password.is_empty() && maps_certificates => None,
         None if !user.is_empty() && password.is_empty() => Some(format!(
             "user {user:?} has no password, the name is enough to log in"
         )),

@@ -70,6 +70,9 @@ fn dropped_settings(file_tls: &TlsOptions, now: &TlsOptions) -> String {
         ca_file,
         verify,
         verify_and_map,
+        // These apply only to routes.
+        checks_known_urls: _,
+        insecure: _,
         timeout: _,
         cipher_suites,
         curve_preferences,

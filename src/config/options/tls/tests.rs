@@ -25,6 +25,8 @@ fn every_field() {
         ca_file: Some("a.pem".to_owned()),
         verify: true,
         verify_and_map: false,
+        checks_known_urls: false,
+        insecure: false,
         timeout: Duration::from_millis(400),
         cipher_suites: vec!["TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256".to_owned()],
         curve_preferences: vec!["X25519".to_owned(), "CurveP256".to_owned()],
@@ -195,7 +197,7 @@ fn unusable_names_are_reported() {
     for (warning, start) in warned.iter().zip([
         "t.conf:1:22: Cipher suite TLS_RSA_WITH_RC4_128_SHA ",
         "t.conf:2:20: Curve SecP384r1MLKEM1024 ",
-        "t.conf:3:2: \"insecure\" is not supported",
+        "t.conf:3:12: \"insecure\" is not supported",
     ]) {
         assert!(warning.starts_with(start), "{warning}");
     }
