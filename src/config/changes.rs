@@ -1,5 +1,7 @@
 //! Compares two sets of options for a reload: what the log says about each change, and which
-//! changes need a restart.
+//! changes are refused.
+
+mod empty_files;
 
 use std::fmt::{Debug, Display};
 use std::path::{Path, PathBuf};
@@ -15,9 +17,11 @@ use crate::text::{duration_text, host_port};
 ///
 /// # Errors
 ///
-/// Returns an error message for each change that requires a restart.
+/// Returns an error message for each change that requires a restart, and one if an empty file
+/// would remove a login or TLS.
 pub fn changes(old: &Options, new: &Options) -> Result<Vec<String>, Vec<String>> {
     let mut changes = Changes::default();
+    changes.errors.extend(empty_files::refusal(old, new));
     changes.compare(old, new);
     if changes.errors.is_empty() {
         Ok(changes.lines)
@@ -66,6 +70,8 @@ impl Changes {
             traced_bytes_max: _,
             // The flag that names the file cannot change.
             config_file: _,
+            // This is no option.
+            empty_files: _,
             max_connections,
             authorization,
             tls,
@@ -78,12 +84,7 @@ impl Changes {
         self.refuse("cores", &old.cores, cores);
         self.refuse("driver", &old.driver, driver);
         self.refuse("pin", &old.pin, pin);
-        if old.client_advertise != *client_advertise {
-            let advertised = client_advertise.as_ref().map_or_else(String::new, shown);
-            // gnatsd 1.2.0 writes "Reload" here.
-            self.lines
-                .push(format!("Reload: client_advertise = {advertised}"));
-        }
+        self.compare_advertise(old.client_advertise.as_ref(), client_advertise.as_ref());
         self.value("trace", &old.trace, trace);
         self.value("debug", &old.debug, debug);
         self.value("logtime", &old.logtime, logtime);
@@ -104,6 +105,15 @@ impl Changes {
         self.compare_logs(old, new);
         self.compare_tls(old.tls.as_ref(), tls.as_ref());
         self.value("allow_non_tls", &old.allow_non_tls, allow_non_tls);
+    }
+
+    fn compare_advertise(&mut self, old: Option<&Advertise>, new: Option<&Advertise>) {
+        if old != new {
+            let advertised = new.map_or_else(String::new, shown);
+            // gnatsd 1.2.0 writes "Reload" here.
+            self.lines
+                .push(format!("Reload: client_advertise = {advertised}"));
+        }
     }
 
     fn compare_lame_duck(&mut self, old: &Options, new: &Options) {

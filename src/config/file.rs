@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use gnatsd_core::conf::{self, ConfError, ConfErrors, INPUT_BYTES_MAX, Map, Sources};
+use gnatsd_core::conf::{self, ConfError, ConfErrors, INPUT_BYTES_MAX, Map, Problem, Sources};
 
 use super::block::{self, Unknown};
 use super::draft::Draft;
@@ -27,15 +27,21 @@ pub(super) fn read(
     let mut sources = SystemSources {
         variable,
         warnings: Vec::new(),
+        empty_files: Vec::new(),
     };
     let map = conf::parse_file(path, &mut sources).map_err(all_errors)?;
-    let (draft, mut findings) = apply(&map)?;
+    let (mut draft, mut findings) = apply(&map)?;
     let mut warnings = sources.warnings;
     warnings.append(&mut findings.warnings);
     findings.warnings = warnings;
     if map.is_empty() {
         let text = format!("configuration file {} sets nothing", path.display());
         findings.warnings.push(text);
+    }
+    draft.options.empty_files = sources.empty_files;
+    // The start of a file may have only variables, unknown keys or empty values.
+    if draft.positions.is_empty() {
+        draft.options.empty_files.push(path.display().to_string());
     }
     Ok((draft, findings))
 }
@@ -107,6 +113,8 @@ struct SystemSources<'a> {
     variable: &'a dyn Fn(&str) -> Option<String>,
     /// Parser warnings, one line each.
     warnings: Vec<String>,
+    /// Included files that set nothing, named as in their `include` directives.
+    empty_files: Vec<String>,
 }
 
 impl Sources for SystemSources<'_> {
@@ -123,6 +131,9 @@ impl Sources for SystemSources<'_> {
     }
 
     fn warn(&mut self, warning: ConfError) {
+        if let Problem::EmptyInclude(name) = &warning.problem {
+            self.empty_files.push(name.clone());
+        }
         self.warnings.push(warning.to_string());
     }
 }

@@ -156,9 +156,10 @@ with_defaults! {
         pub pin: Pin,
         /// Path of the configuration file, if any.
         pub config_file: Option<PathBuf>,
+        /// Names of the configuration file and the included files that set nothing.
+        pub empty_files: Vec<String>,
         /// Maximum number of client connections. A negative number means no limit. The value is
-        /// never
-        /// 0.
+        /// never 0.
         pub max_connections: i64 = CONNECTIONS_MAX_DEFAULT,
         /// Total memory limit for all clients, in bytes. 0 derives the limit from the available
         /// memory, and a negative value disables it.

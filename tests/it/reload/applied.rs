@@ -128,7 +128,7 @@ fn certificates_and_their_rules_apply_to_new_connections(driver) {
 
     reload(&server, &conf("second", true));
     assert_eq!(server.bare_client().info()["tls_verify"], true);
-    let log = reload(&server, "");
+    let log = reload(&server, "debug: false");
     assert!(log.contains("Reloaded: tls = disabled"), "{log}");
     assert_eq!(server.raw_client().info()["tls_verify"], Value::Null);
     old.ping();

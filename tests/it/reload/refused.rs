@@ -50,6 +50,54 @@ fn a_refused_file_changes_nothing() {
 }
 
 #[test]
+fn a_file_that_sets_nothing_does_not_remove_the_login() {
+    let server = Server::with(Driver::Epoll)
+        .file("empty.conf", "")
+        .conf("authorization { token: t }")
+        .start();
+    let error = ".conf sets nothing, and the reload would remove the login of clients";
+    for text in [
+        "",
+        " \n\t\r\n",
+        "# authorization { token: t }\n// more\n",
+        "{}",
+        "include empty.conf",
+        "NAME: first\n",
+        "cluster: \"\"\n",
+    ] {
+        reload_fails(&server, text, error);
+        assert_eq!(
+            server.bare_client().info()["auth_required"],
+            true,
+            "{text:?}"
+        );
+    }
+    reload(&server, "authorization {}");
+    server.raw_client().ping();
+}
+
+#[test]
+fn an_included_file_that_has_become_empty_does_not_remove_the_login() {
+    let conf = "max_payload: 100\ninclude local.conf\n";
+    let with_login = format!("{conf}include login.conf\n");
+    let server = Server::with(Driver::Epoll)
+        .file("local.conf", "# Nothing yet.\n")
+        .file("login.conf", "authorization { token: t }")
+        .conf(&with_login)
+        .start();
+    fs::write(server.directory().join("login.conf"), "").expect("write a file");
+    reload_fails(
+        &server,
+        &with_login,
+        "login.conf sets nothing, and the reload",
+    );
+    assert_eq!(server.bare_client().info()["auth_required"], true);
+    // The other file was empty from the start, so this change is intended.
+    reload(&server, conf);
+    server.raw_client().ping();
+}
+
+#[test]
 fn only_regular_files_are_read() {
     let server = Server::with(Driver::Epoll).conf("").start();
     let path = server.directory().join("server.conf");

@@ -72,7 +72,12 @@ impl Files {
     /// Renders a configuration as text, expanding its placeholders.
     fn text(&self, config: &Config) -> String {
         let peer = self.peer.local_addr().expect("an address");
-        let text = config.to_string().replace("@PIN@", &self.pin);
+        // A reload from a file that sets nothing may be refused.
+        let text = if config.0.is_empty() {
+            "debug: false".to_owned()
+        } else {
+            config.to_string().replace("@PIN@", &self.pin)
+        };
         text.replace("@NKEY@", &self.nkey.public())
             .replace("@PEER@", &peer.to_string())
     }
