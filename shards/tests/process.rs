@@ -13,6 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use gnatsd_shards::{DriverChoice, Io, Next, Service, ShardId, Token, start};
+use gnatsd_tiers::by_tier;
 use rustix::net::SendFlags;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use support::{Echo, EchoControl, RunStep, Script, config, script, stop};
@@ -55,7 +56,7 @@ fn idle_shards_use_no_cpu(driver: DriverChoice) {
         });
         peers.push(peer);
     }
-    let percent = idle_percent(3);
+    let percent = idle_percent(by_tier(1, 3));
     eprintln!("{driver:?}: 4 idle shards use {percent:.3} % of a CPU");
     assert!(percent < 0.5);
     for shard in runtime.handles() {
@@ -74,11 +75,11 @@ fn an_idle_shard_that_was_busy_uses_no_cpu(driver: DriverChoice) {
         shard.run(|_, _| ());
     }
     let before = shard.run(|_, io| io.stats());
-    let percent = idle_percent(2);
+    let percent = idle_percent(by_tier(1, 2));
     eprintln!("{driver:?}: a shard that was busy uses {percent:.3} % of a CPU when idle");
     assert!(percent < 0.5);
     let after = shard.run(|_, io| io.stats());
-    assert!(after.parked - before.parked > Duration::from_millis(1_500));
+    assert!(after.parked - before.parked > Duration::from_millis(by_tier(750, 1_500)));
     assert!(after.parks - before.parks < 20);
     assert_eq!(after.rescues, 0);
     stop(runtime);
@@ -105,7 +106,7 @@ fn readable_unarmed_sockets_use_no_cpu(driver: DriverChoice) {
     }
     peers.truncate(20);
     shard.wait_for(|state, _| (state.ready.len() == 20).then_some(()));
-    let percent = idle_percent(2);
+    let percent = idle_percent(by_tier(1, 2));
     eprintln!("{driver:?}: 40 readable sockets nobody waits for use {percent:.3} % of a CPU");
     assert!(percent < 0.5);
     // All sockets still send a notification when they are armed again.

@@ -185,7 +185,11 @@ impl World {
     /// has stopped.
     fn continue_stop(&mut self) -> bool {
         let asked = self.shards.iter().filter_map(|s| match s.pause {
-            Some(Pause::Sleep { asked, heartbeat }) => Some(asked.unwrap_or(heartbeat)),
+            // Without `black_box`, rustc 1.95 reads the time before it has checked the variant, at
+            // an offset that it computes from `asked`. For other variants, that read can crash.
+            Some(Pause::Sleep { asked, heartbeat }) => {
+                Some(std::hint::black_box(asked).unwrap_or(heartbeat))
+            }
             _ => None,
         });
         let Some(at) = asked.min() else {

@@ -23,7 +23,8 @@ fn count(text: &str, part: &str) -> usize {
 #[test]
 fn every_queue_group_on_another_shard_is_served() {
     const GROUPS: usize = 66_000;
-    let mut s = Shards::new(2, 4);
+    // Small lanes need many rounds, and each round checks all subscriptions.
+    let mut s = Shards::new(2, gnatsd_tiers::by_tier(256, 4));
     let (publisher, reader) = (s.connect(0, ""), s.connect(1, ""));
     let subs: String = (0..GROUPS)
         .map(|n| format!("SUB foo q{n} {n}\r\n"))
