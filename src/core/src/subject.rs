@@ -74,6 +74,15 @@ pub fn matches(pattern: &[u8], subject: &[u8]) -> bool {
     }
 }
 
+/// Returns whether a reply subject is one that only servers may use. Source: nats-server 2.15.
+///
+/// A nats-server trusts such subjects in messages from other servers. For example, it delivers a
+/// message with the reply subject `$JS.ACK.a.b.1.1.1.1.0@x` under the subject `x`.
+#[inline]
+pub fn is_reserved_reply(reply: &[u8]) -> bool {
+    reply.starts_with(b"$JS.") || reply.starts_with(b"_R_.")
+}
+
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;

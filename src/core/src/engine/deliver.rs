@@ -14,7 +14,6 @@ use super::fanout::{Fanout, Outgoing};
 use super::flow::Flow;
 use super::log::Level;
 use super::requests::RequestId;
-use super::rights::is_reserved_reply;
 use super::runs::LastPublish;
 use super::shared_message::{SharedMessage, body_of};
 use super::tail::shown_reply;
@@ -24,7 +23,7 @@ use crate::client::CloseReason;
 use crate::interest::{ConnKey, MatchRef};
 use crate::meter::DELIVERY_WORK;
 use crate::permissions::ReplySubject;
-use crate::proto::{ParseLimits, Publish, parse_publish, parse_repeat};
+use crate::proto::{ParseLimits, Publish, parse_repeat};
 use crate::quote::Printable;
 
 /// Result of delivering one or more messages with the same subject.
@@ -41,8 +40,8 @@ pub(super) struct Delivered<'a> {
     lagging_subscriber: Option<ConnKey>,
     /// Reply subject of the last message, if its publisher must be sent a "no responders" status.
     unanswered: Option<&'a [u8]>,
-    /// Last publish operation if it is not the first one and needs follow-up work. Empty otherwise.
-    last_op: &'a [u8],
+    /// Reply subject of the last message. Only set if the delivery needs follow-up work.
+    last_reply: Option<&'a [u8]>,
     /// Id of the last message, if it has one.
     request: Option<RequestId>,
     /// Size of the last message's headers and payload, in bytes.
@@ -62,7 +61,7 @@ impl<'a> Delivered<'a> {
             is_plain: true,
             lagging_subscriber: None,
             unanswered: None,
-            last_op: &[],
+            last_reply: None,
             request: None,
             last_len: publish.body.len(),
             long_run: 0,
@@ -279,13 +278,7 @@ impl Engine {
         run: &Delivered<'_>,
     ) -> Flow {
         if !self.deferred.watched.is_empty() {
-            // A series of messages ends with the first one that has a watched receiver.
-            let last = parse_publish(run.last_op, &self.parse_limits(key));
-            let last = last.filter(|_| !self.is_mutant(Mutant::PermitForFirst));
-            let last = last.as_ref().map_or(publish, |(last, _)| last);
-            let mut source = self.source(key, last);
-            source.request = run.request;
-            self.handle_watched_deliveries(last, source);
+            self.handle_watched_series(key, publish, run);
         }
         self.remove_expired(Some(key));
         self.close_slow_consumers(edge);
@@ -299,6 +292,20 @@ impl Engine {
             return Flow::Pause;
         }
         self.throttle(key, publish.subject, run.last_len, run.lagging_subscriber)
+    }
+
+    /// Traces the last message of the series that began with `first`, and grants its permits. A
+    /// series ends with the first message that has a watched receiver.
+    fn handle_watched_series(&mut self, key: ConnKey, first: &Publish<'_>, run: &Delivered<'_>) {
+        let size_text;
+        let mut last = first.clone();
+        if run.messages > 1 && !self.is_mutant(Mutant::PermitForFirst) {
+            size_text = run.last_len.to_string();
+            (last.reply, last.size_text) = (run.last_reply, size_text.as_bytes());
+        }
+        let mut source = self.source(key, &last);
+        source.request = run.request;
+        self.handle_watched_deliveries(&last, source);
     }
 
     /// Pauses a publisher if one of its subscribers is lagging. `len` is the size of the message
@@ -497,7 +504,7 @@ impl Fanout<'_> {
             }
             if run.unanswered.is_some() || !self.is_plain() {
                 run.is_plain = false;
-                run.last_op = &input.rest[run.run_len.saturating_sub(last_lens.0)..run.run_len];
+                run.last_reply = reply;
                 return;
             }
             if self.work() >= series.work_max || self.has_full_batch() {
@@ -523,8 +530,8 @@ impl Fanout<'_> {
             let Some(next) = parse_repeat(behind, publish.subject, series.limits) else {
                 return;
             };
-            // The caller decides whether a message needs several turns or is refused.
-            if next.len * receivers > series.work_max || is_reserved_reply(next.reply) {
+            // A large message may need several turns. The caller decides this.
+            if next.len * receivers > series.work_max {
                 return;
             }
             if series.wants_no_responders | series.checks_replies {

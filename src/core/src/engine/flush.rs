@@ -249,7 +249,7 @@ impl Engine {
 
     /// Writes to the connections with a large amount of pending data. Returns `false` if there are
     /// none.
-    #[inline]
+    #[inline(always)]
     pub(super) fn flush_large(&mut self, edge: &mut impl Edge) -> bool {
         let has_large = !self.writes.large.is_empty();
         if has_large {

@@ -288,7 +288,7 @@ impl Engine {
         }
     }
 
-    pub(super) fn parse_limits(&self, key: ConnKey) -> ParseLimits {
+    fn parse_limits(&self, key: ConnKey) -> ParseLimits {
         ParseLimits {
             control_line_bytes_max: self.config.limits.control_line_bytes_max,
             payload_bytes_max: self.config.limits.payload_bytes_max,

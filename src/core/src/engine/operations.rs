@@ -106,7 +106,7 @@ impl Engine {
             return (0, Flow::Closed);
         };
         let is_watched = publisher.is_watched;
-        if rights::is_reserved_reply(publish.reply) {
+        if publish.reply.is_some_and(subject::is_reserved_reply) {
             return self.drop_reserved_reply(key, publish);
         }
         if !is_watched && !self.may_publish(key, publish.subject) {

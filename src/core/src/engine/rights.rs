@@ -18,8 +18,6 @@ use crate::subject::has_wildcard;
 /// Prefix of the subjects that only the server publishes to. Clients can subscribe to them. Source:
 /// gnatsd 1.2.0.
 const SYSTEM_PREFIX: &[u8] = b"_SYS.";
-/// Prefixes of the reply subjects that only servers may use. Source: nats-server 2.15.
-const RESERVED_REPLY_PREFIXES: [[u8; 4]; 2] = [*b"$JS.", *b"_R_."];
 /// Work limit per turn for rechecking a connection's subscriptions after a permission change.
 const REVIEW_WORK_MAX: usize = 512 * 1024;
 /// Work charged per token in the deny list when checking a wildcard subscription.
@@ -78,7 +76,8 @@ impl Engine {
         }
     }
 
-    /// Refuses a publish because of its reply subject, see [`is_reserved_reply`].
+    /// Refuses a publish because of its reply subject, see
+    /// [`is_reserved_reply`](crate::subject::is_reserved_reply).
     #[cold]
     pub(super) fn refuse_reply(&mut self, key: ConnKey, reply: &[u8]) {
         self.budget
@@ -242,16 +241,6 @@ impl Engine {
         self.updates.log_removal(&mut self.log, text);
         self.interest.remove(&mut connection.subs, id);
     }
-}
-
-/// Returns whether a client must not use a reply subject.
-///
-/// A nats-server trusts such subjects in messages from other servers. For example, it delivers a
-/// message with the reply subject `$JS.ACK.a.b.1.1.1.1.0@x` under the subject `x`.
-#[inline]
-pub(super) fn is_reserved_reply(reply: Option<&[u8]>) -> bool {
-    let prefix = reply.and_then(<[u8]>::first_chunk);
-    prefix.is_some_and(|prefix| RESERVED_REPLY_PREFIXES.contains(prefix))
 }
 
 /// Returns the work to charge for a call to [`subscription_filter`].

@@ -18,6 +18,7 @@ use super::error::ParseError;
 use super::line;
 use super::op::{Headers, Op, Publish};
 use crate::bytes::bytes_equal;
+use crate::subject::is_reserved_reply;
 
 /// Limits that the protocol parser enforces for a connection.
 #[derive(Clone, Copy, Debug)]
@@ -107,7 +108,7 @@ pub struct Repeat<'a> {
 /// which case only the rest of the line needs parsing.
 ///
 /// Returns `None` if the caller must fall back to [`parse`]. Both give the same result on input
-/// accepted here.
+/// accepted here. A reserved reply subject is not accepted, because the caller must refuse it.
 #[inline(always)]
 pub fn parse_repeat<'a>(buf: &'a [u8], subject: &[u8], limits: &ParseLimits) -> Option<Repeat<'a>> {
     let (named, rest) = buf.strip_prefix(b"PUB ")?.split_at_checked(subject.len())?;
@@ -116,6 +117,7 @@ pub fn parse_repeat<'a>(buf: &'a [u8], subject: &[u8], limits: &ParseLimits) -> 
         .filter(|_| bytes_equal(named, subject))?;
     let (reply, size_at) = match rest.first()? {
         b'0'..=b'9' if is_size(rest) => (None, 0),
+        _ if is_reserved_reply(rest) => return None,
         _ => {
             let reply_len = token_len(rest).filter(|&n| n > 0 && rest[n] == b' ')?;
             (Some(&rest[..reply_len]), reply_len + 1)
