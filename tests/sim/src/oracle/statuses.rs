@@ -127,10 +127,11 @@ impl Judge<'_> {
                 .iter()
                 .all(|sub| sub.queue.is_some() && sub.queue == known[0].queue);
         let queue = known.iter().find_map(|sub| sub.queue);
-        let are_denied = known.iter().all(|sub| {
-            is_denied(self.history, sub, msg) && (sub.queue.is_none() || sub.queue == queue)
-        });
+        let has_one_group = known.iter().all(|s| s.queue.is_none() || s.queue == queue);
+        let are_denied = known.iter().all(|sub| is_denied(self.history, sub, msg));
         let mut conns = known.iter().map(|sub| &self.history.conns[sub.conn]);
-        (is_single || are_denied) && conns.all(|conn| conn.stays_open() || conn.ended < msg.sent)
+        has_one_group
+            && (is_single || are_denied)
+            && conns.all(|conn| conn.stays_open() || conn.ended < msg.sent)
     }
 }
