@@ -10,7 +10,7 @@ use crate::auth::Authenticator;
 use crate::config::{self, Options, Prepared};
 use crate::tls::{HandshakeFirst, RouteTls, TlsServer};
 
-/// Shortest write deadline of a route, unless the `cluster` block sets one. Source: nats-server 2.x.
+/// Shortest write deadline of a route, unless the `cluster` block sets one. As in nats-server.
 const ROUTE_WRITE_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Runtime configuration for the shards, derived from the server options.

@@ -16,7 +16,8 @@
 //!
 //! ```text
 //!   main > run, search > server, world > client, oracle, plots, schedule, shard >
-//!   coverage, scenario, users > shared > body, bursts, history, lanes, memory, reader, sockets > rng
+//!   coverage, scenario, users > shared >
+//!   body, bursts, history, lanes, memory, reader, sockets > rng
 //! ```
 //!
 //! A seed determines the whole simulation, so every fault can be reproduced. The simulator does not

@@ -606,7 +606,7 @@ mod tests {
     }
 
     #[test]
-    fn records_round_trip() {
+    fn messages_round_trip() {
         let (mut list, none) = (GroupList::default(), GroupList::default());
         list.push(u64::MAX);
         list.push(0);
@@ -633,9 +633,6 @@ mod tests {
         }
         .write(&mut batch);
         push_repeat(&mut batch.bytes, b"1\r\nx\r\n", 1);
-        push_unanswered(&mut batch.bytes, ConnKey(3), request, b"help", b"re");
-        push_slow_down(&mut batch.bytes, ConnKey(5));
-        push_resume(&mut batch.bytes, ConnKey(6));
 
         let mut rest = &batch.bytes[..];
         let mut read = |subject| Record::read(&mut rest, subject);
@@ -666,6 +663,17 @@ mod tests {
             panic!("a message")
         };
         assert!(third.to_plain && third.subject == b"a.b" && third.publish().body == b"x");
+        assert!(read(b"").is_none());
+    }
+
+    #[test]
+    fn notices_round_trip() {
+        let (mut bytes, request) = (Vec::new(), RequestId::decode(u64::MAX - 1));
+        push_unanswered(&mut bytes, ConnKey(3), request, b"help", b"re");
+        push_slow_down(&mut bytes, ConnKey(5));
+        push_resume(&mut bytes, ConnKey(6));
+        let mut rest = &bytes[..];
+        let mut read = |subject| Record::read(&mut rest, subject);
         assert!(matches!(
             read(b""),
             Some(Record::Unanswered {

@@ -1,8 +1,8 @@
 //! Recognizes the copies of one request.
 //!
 //! A request is usually delivered at once. But its delivery can take several steps, it can go to
-//! several shards, and it can be forwarded for a queue group, also to other servers. Its copies then
-//! carry a [`RequestId`], for three rules:
+//! several shards, and it can be forwarded for a queue group, also to other servers. Its copies
+//! then carry a [`RequestId`], for three rules:
 //!
 //! - A connection gets one reply permit for the request, however many copies it receives.
 //! - The publisher gets the status 503 when each shard has reported that nobody received its copy.

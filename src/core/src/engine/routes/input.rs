@@ -22,7 +22,7 @@ use crate::subject::is_valid_subscription;
 /// line of a message also names its queue groups. Source: nats-server 2.14.
 const LINE_MULTIPLE: usize = 16;
 /// Parser limits for an authenticated peer server if the options need no higher ones. They are
-/// generous, because the peer's INFO can list many addresses and the peer has its own `max_payload`.
+/// generous, because the peer's INFO can list many addresses and it has its own `max_payload`.
 const LIMITS_MIN: RouteLimits = RouteLimits {
     line_bytes_max: 64 * 1024,
     message_bytes_max: 64 * 1024 * 1024 + ADDED_HEADER_BYTES_MAX,
