@@ -23,9 +23,9 @@ auto\t''"
 complete -c gnatsd -l driver -d 'I/O driver: uring, epoll, or auto for the better one that is available.' -r -f -a "auto\t''
 uring\t''
 epoll\t''"
-complete -c gnatsd -l cluster -l cluster_listen -d 'Starts a cluster on the address of a URL, which can contain a user and a password. An empty value disables the cluster of the file.' -r -f
+complete -c gnatsd -l cluster -l cluster_listen -d 'Starts a cluster on the address of a URL, which can contain a user and a password. The port -1 selects a free one. An empty value disables the cluster of the file.' -r -f
 complete -c gnatsd -l routes -d 'URLs of other servers in the cluster, separated by commas. An empty value removes the routes of the file.' -r -f
-complete -c gnatsd -l cluster_name -d 'Name of the cluster.' -r -f
+complete -c gnatsd -l cluster_name -d 'Name of the cluster. Without it, the server adopts the name of another member.' -r -f
 complete -c gnatsd -l cluster_advertise -d 'Address that other servers connect to instead of the one that the server listens on.' -r -f
 complete -c gnatsd -l connect_retries -d 'Number of further attempts to connect to a server that another one has named. By default, a former member is tried for an hour, and any other server for three minutes.' -r -f
 complete -c gnatsd -s c -l config -d 'Reads a configuration file. Flags take precedence over it.' -r -F

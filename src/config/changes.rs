@@ -68,6 +68,7 @@ impl Changes {
             syslog: _,
             remote_syslog: _,
             traced_bytes_max: _,
+            error_reports: _,
             // The flag that names the file cannot change.
             config_file: _,
             // This is no option.
@@ -124,6 +125,9 @@ impl Changes {
     }
 
     fn compare_logs(&mut self, old: &Options, new: &Options) {
+        let (was, is) = (old.error_reports, new.error_reports);
+        self.value("connect_error_reports", &was.connect, &is.connect);
+        self.value("reconnect_error_reports", &was.reconnect, &is.reconnect);
         self.path("log_file", old.log_file.as_ref(), new.log_file.as_ref());
         self.value("log_size_limit", &old.log_size_limit, &new.log_size_limit);
         self.value("log_max_num", &old.log_files_max, &new.log_files_max);
@@ -241,10 +245,7 @@ impl Changes {
         let (old, new) = (old.unwrap_or(&alone), new.unwrap_or(&alone));
         self.refuse("cluster host", &old.host, &new.host);
         self.refuse("cluster port", &old.port, &new.port);
-        let name = |cluster: &ClusterOptions| cluster.name.clone().unwrap_or_default();
-        self.refuse("cluster name", &name(old), &name(new));
         let with_new_routes = ClusterOptions {
-            name: new.name.clone(),
             host: new.host.clone(),
             port: new.port,
             routes: new.routes.clone(),

@@ -18,7 +18,7 @@ pub(super) mod tls;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use gnatsd_core::engine::Limits;
+use gnatsd_core::engine::{ErrorReports, Limits};
 use gnatsd_shards::DriverChoice;
 
 use super::block::Opt;
@@ -136,6 +136,8 @@ with_defaults! {
         /// Maximum length in bytes of a payload or protocol line in the trace log. 0 means no
         /// limit.
         pub traced_bytes_max: usize,
+        /// Which failed attempts to reach another server are logged as errors.
+        pub error_reports: ErrorReports,
         /// Directory in which to write a file listing the server's ports.
         pub ports_file_dir: Option<PathBuf>,
         /// Whether debug logging is enabled.

@@ -1,45 +1,49 @@
-//! Opens connections to other servers.
+//! Resolves the names of other servers, and opens connections to them.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use super::acceptor::{Accepted, ConnectionIds, prepare};
-use crate::text::{error_text, host_port};
+use gnatsd_core::quote::Printable;
 
-/// Connect timeout for each of a peer's addresses. Source: gnatsd 1.2.0.
+use super::acceptor::{Accepted, ConnectionIds, prepare};
+use crate::text::error_text;
+
+/// Time allowed for a TCP connection to open. Source: gnatsd 1.2.0.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Opens a TCP connection to a peer server. Blocks while resolving and connecting, so call it on a
-/// dedicated thread.
+/// Returns the addresses of a host, at least one. Blocks, so call it on a dedicated thread.
+///
+/// # Errors
+/// Returns a Go-style message, such as `dial tcp: lookup H: no such host`.
+pub fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
+    let found = (host, port).to_socket_addrs().ok();
+    let addresses: Vec<SocketAddr> = found.into_iter().flatten().collect();
+    if addresses.is_empty() {
+        let host = Printable(host.as_bytes());
+        return Err(format!("dial tcp: lookup {host}: no such host"));
+    }
+    Ok(addresses)
+}
+
+/// Opens a TCP connection to a peer server. Blocks, so call it on a dedicated thread.
 ///
 /// # Errors
 /// Returns a Go-style message, such as `dial tcp H:P: connect: connection refused`.
-pub fn connect(host: &str, port: u16, ids: &ConnectionIds) -> Result<Accepted, String> {
-    let addresses: Vec<SocketAddr> = (host, port)
-        .to_socket_addrs()
-        .map_err(|_| format!("dial tcp: lookup {host}: no such host"))?
-        .collect();
-    let mut error = io::Error::from(io::ErrorKind::NotFound);
-    for address in addresses {
-        let connected = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT);
-        match connected.and_then(|stream| prepare(&stream).map(|()| stream)) {
-            Ok(stream) => {
-                return Ok(Accepted {
-                    stream,
-                    cid: ids.next(),
-                    peer: address,
-                    is_refused: false,
-                });
-            }
-            Err(e) => error = e,
+pub fn connect(address: SocketAddr, ids: &ConnectionIds) -> Result<Accepted, String> {
+    let connected = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT);
+    match connected.and_then(|stream| prepare(&stream).map(|()| stream)) {
+        Ok(stream) => Ok(Accepted {
+            stream,
+            cid: ids.next(),
+            peer: address,
+            is_refused: false,
+        }),
+        Err(e) if e.kind() == io::ErrorKind::TimedOut => {
+            Err(format!("dial tcp {address}: i/o timeout"))
         }
+        Err(e) => Err(format!("dial tcp {address}: connect: {}", error_text(&e))),
     }
-    let text = match error.kind() {
-        io::ErrorKind::TimedOut => "i/o timeout".to_owned(),
-        _ => format!("connect: {}", error_text(&error)),
-    };
-    Err(format!("dial tcp {}: {text}", host_port(host, port)))
 }
 
 #[cfg(test)]
@@ -53,10 +57,11 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let ids = ConnectionIds::default();
-        let accepted = connect("127.0.0.1", port, &ids).unwrap();
+        let address = resolve("127.0.0.1", port).unwrap()[0];
+        let accepted = connect(address, &ids).unwrap();
         assert_eq!((accepted.cid, accepted.peer.port()), (1, port));
         drop(listener);
-        let error = connect("127.0.0.1", port, &ids).unwrap_err();
+        let error = connect(address, &ids).unwrap_err();
         let expected = format!("dial tcp 127.0.0.1:{port}: connect: connection refused");
         assert_eq!(error, expected);
     }

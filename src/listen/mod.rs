@@ -9,6 +9,6 @@ mod open_counts;
 mod socket;
 
 pub use acceptor::{Accepted, Acceptor, ConnectionIds};
-pub use dialler::connect;
+pub use dialler::{connect, resolve};
 pub use open_counts::OpenCounts;
 pub use socket::{BoundSocket, is_shut_down, listen_in_place_of};

@@ -8,10 +8,10 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use gnatsd_core::engine::snapshot::{ConnQuery, ConnSnapshot, Page, RouteSnapshot, SubSnapshot};
+use gnatsd_core::engine::snapshot::{ConnQuery, ConnSnapshot, Page, SubSnapshot};
 use gnatsd_shards::Handle;
 
-use crate::shard::control::{Control, ShardReport};
+use crate::shard::control::{Control, RouteReport, ShardReport};
 
 /// Maximum number of entries fetched from a shard per query. Kept small so that the shard is not
 /// blocked for long.
@@ -54,7 +54,7 @@ pub(super) trait ShardQueries: Send + Sync {
     /// # Errors
     ///
     /// Returns an error if a shard does not respond.
-    fn routes(&self) -> Result<Vec<RouteSnapshot>, ShardUnavailable>;
+    fn routes(&self) -> Result<RouteReport, ShardUnavailable>;
 
     /// Calls `take` for each subscription until it returns [`ControlFlow::Break`].
     ///
@@ -111,7 +111,7 @@ impl ShardQueries for Vec<Handle<Control>> {
             .collect()
     }
 
-    fn routes(&self) -> Result<Vec<RouteSnapshot>, ShardUnavailable> {
+    fn routes(&self) -> Result<RouteReport, ShardUnavailable> {
         // If there are routes, the last shard owns them.
         let shard = self.last().ok_or(ShardUnavailable)?;
         let response = send(shard, Control::Routes)?;

@@ -10,9 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, bounded};
-use gnatsd_core::engine::snapshot::{
-    ConnQuery, ConnSnapshot, RouteSnapshot, ShardStats, SubSnapshot,
-};
+use gnatsd_core::engine::snapshot::{ConnQuery, ConnSnapshot, ShardStats, SubSnapshot};
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::time::Time;
 use serde_json::Value;
@@ -24,7 +22,7 @@ use super::{ActiveConfig, serve_from};
 use crate::config::Options;
 use crate::published::Published;
 use crate::shard::clock::Clock;
-use crate::shard::control::ShardReport;
+use crate::shard::control::{RouteReport, ShardReport};
 
 /// Returns a snapshot of an open connection that has seen no traffic.
 pub(super) fn conn(cid: u64) -> ConnSnapshot {
@@ -62,7 +60,7 @@ pub(super) fn reported(engine: ShardStats) -> ShardReport {
 pub(super) struct FakeShards {
     pub(super) conns: Vec<ConnSnapshot>,
     pub(super) subs: Vec<SubSnapshot>,
-    pub(super) routes: Vec<RouteSnapshot>,
+    pub(super) routes: RouteReport,
     pub(super) stats: Vec<ShardReport>,
     /// Number of queries that asked for round-trip times to be measured.
     pub(super) rtt_queries: AtomicUsize,
@@ -91,7 +89,7 @@ impl ShardQueries for Arc<FakeShards> {
         }
     }
 
-    fn routes(&self) -> Result<Vec<RouteSnapshot>, ShardUnavailable> {
+    fn routes(&self) -> Result<RouteReport, ShardUnavailable> {
         Ok(self.routes.clone())
     }
 

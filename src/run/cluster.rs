@@ -18,8 +18,8 @@ use crate::config::{ClusterOptions, Options};
 use crate::listen::{Acceptor, BoundSocket, ConnectionIds, OpenCounts};
 use crate::monitor::ActiveConfig;
 use crate::shard::control::Control;
-use crate::shard::roll_out;
-use crate::shard::routes::RouteServices;
+use crate::shard::routes::{ClusterChange, RouteServices};
+use crate::shard::{ShardConfig, roll_out};
 use crate::text::{error_text, host_port};
 
 /// Route protocol version that this server announces to other servers. See [`RouteInfo::proto`].
@@ -59,16 +59,6 @@ impl RoutePort {
         self.bound.as_ref().ok().map(BoundSocket::address)
     }
 
-    /// Builds the cluster configuration using the bound port. See [`cluster_config`].
-    pub(super) fn config(
-        &self,
-        cluster: &ClusterOptions,
-        client: &ServerInfo,
-        client_urls: &[String],
-    ) -> ClusterConfig {
-        cluster_config(cluster, self.port(), client, client_urls)
-    }
-
     /// Starts accepting route connections and connecting to the configured peers. All routes are
     /// handled by `shard`.
     ///
@@ -78,6 +68,7 @@ impl RoutePort {
         self,
         shard: &Handle<Control>,
         ids: &Arc<ConnectionIds>,
+        cluster_name: &str,
     ) -> Result<OtherServers, String> {
         let (port, own_address) = (self.port(), self.address());
         let refuse = |text: &str| {
@@ -100,28 +91,31 @@ impl RoutePort {
         acceptor
             .spawn(Arc::new(listener))
             .map_err(|e| format!("cannot start the acceptor: {e}"))?;
-        let (client_urls, changes) = unbounded();
+        let (sender, changes) = unbounded();
         let services = RouteServices {
             shard: shard.clone(),
             ids: Arc::clone(ids),
-            client_urls,
+            changes: sender,
         };
         let _ = shard.send(Control::StartRoutes(services));
         Ok(OtherServers {
             own_address,
             changes,
+            cluster_name: cluster_name.to_owned(),
             client_urls: None,
         })
     }
 }
 
-/// Tracks the URLs of cluster peers so that they can be advertised to clients.
+/// What the server tells its clients about the cluster.
 #[derive(Debug)]
 pub(super) struct OtherServers {
     /// Address on which this server listens for routes.
     pub(super) own_address: Option<SocketAddr>,
-    /// Receives the cluster peers' client URLs whenever they change.
-    pub(super) changes: Receiver<Vec<String>>,
+    /// Receives the changes that clients must learn.
+    pub(super) changes: Receiver<ClusterChange>,
+    /// Name of the cluster, which may be adopted from a peer. Empty if there is none.
+    cluster_name: String,
     /// Latest client URLs of the cluster peers, or `None` if no peer has joined yet.
     client_urls: Option<Vec<String>>,
 }
@@ -132,17 +126,22 @@ impl OtherServers {
         OtherServers {
             own_address: None,
             changes: never(),
+            cluster_name: String::new(),
             client_urls: None,
         }
     }
 }
 
 impl Server {
-    /// Stores the cluster peers' updated client URLs and advertises them to connected clients.
-    pub(super) fn announce_client_urls(&mut self, others: Vec<String>) {
-        self.other_servers.client_urls = Some(others);
-        if let Some(urls) = self.all_client_urls() {
-            self.config = Arc::new(self.config.with_connect_urls(urls));
+    /// Stores a change of the cluster, and tells the connected clients about it.
+    pub(super) fn announce(&mut self, change: ClusterChange) {
+        match change {
+            ClusterChange::ClientUrls(urls) => self.other_servers.client_urls = Some(urls),
+            ClusterChange::Name(name) => self.other_servers.cluster_name = name,
+        }
+        let config = self.with_other_servers((*self.config).clone());
+        if config.engine.info != self.config.engine.info {
+            self.config = Arc::new(config);
             self.monitor.config.replace(ActiveConfig {
                 info: self.config.engine.info.clone(),
                 ..(*self.monitor.config.read()).clone()
@@ -151,9 +150,25 @@ impl Server {
         }
     }
 
+    /// Adds what the server has learned from other servers to the INFO for clients.
+    pub(super) fn with_other_servers(&self, mut config: ShardConfig) -> ShardConfig {
+        if self
+            .options
+            .cluster
+            .as_ref()
+            .is_some_and(|c| c.name.is_none())
+        {
+            config = config.with_cluster_name(&self.other_servers.cluster_name);
+        }
+        match self.all_client_urls() {
+            Some(urls) => config.with_connect_urls(urls),
+            None => config,
+        }
+    }
+
     /// Returns the URLs to advertise to clients: the local server's first, then its peers'. Returns
     /// `None` if no peer has joined yet or `no_advertise` is set.
-    pub(super) fn all_client_urls(&self) -> Option<Vec<String>> {
+    fn all_client_urls(&self) -> Option<Vec<String>> {
         let cluster = self.options.cluster.as_ref();
         let is_hidden = cluster.is_none_or(|cluster| cluster.no_advertise);
         let others = self.other_servers.client_urls.as_ref();
@@ -172,14 +187,16 @@ fn listen_host(cluster: &ClusterOptions) -> &str {
 
 /// Builds the runtime configuration for cluster routes.
 ///
-/// `port` is the route listener's port, and `client` is the INFO sent to clients. `client_urls` are
-/// the local server's addresses, which peers advertise to their clients.
+/// `port` and `client_port` are the bound ports, and `client` is the INFO sent to clients.
+/// `client_urls` are the local server's addresses, which peers advertise to their clients.
 pub(super) fn cluster_config(
+    options: &Options,
     cluster: &ClusterOptions,
-    port: u16,
+    (port, client_port): (u16, u16),
     client: &ServerInfo,
     client_urls: &[String],
 ) -> ClusterConfig {
+    let mesh = mesh_config(options, cluster, port, client_port);
     let (host, port, ip) = match &cluster.advertise {
         None => (listen_host(cluster).to_owned(), port, String::new()),
         Some(advertise) => {
@@ -190,8 +207,6 @@ pub(super) fn cluster_config(
     };
     let permissions = cluster.permissions.as_ref();
     let has_login = !cluster.user.is_empty();
-    // Servers without a configured name agree on one. Until then, each uses its own ID.
-    let name = cluster.name.as_ref().unwrap_or(&client.server_id);
     ClusterConfig {
         info: RouteInfo {
             server_id: client.server_id.clone(),
@@ -207,9 +222,10 @@ pub(super) fn cluster_config(
             tls_verify: cluster.tls.is_some(),
             max_payload: client.max_payload,
             ip,
-            cluster: name.clone(),
+            cluster: cluster.name.clone().unwrap_or_default(),
             cluster_dynamic: cluster.name.is_none(),
             connect_urls: client_urls.to_vec(),
+            route_pool_size: cluster.pool_size.into(),
             bilingual: true,
             via: true,
             lnoc: true,
@@ -220,14 +236,42 @@ pub(super) fn cluster_config(
             ..RouteInfo::default()
         },
         credentials: has_login.then(|| (cluster.user.clone(), cluster.password.clone())),
-        mesh: MeshConfig {
-            routes: cluster.routes.iter().map(route_url).collect(),
-            has_backoff: cluster.connect_backoff,
-            retries: cluster.connect_retries,
-        },
+        mesh,
+        error_reports: options.error_reports,
         import: permissions.map(|rules| subscriptions(&rules.publish)),
         export: permissions.map(|rules| subscriptions(&rules.subscribe)),
     }
+}
+
+fn mesh_config(
+    options: &Options,
+    cluster: &ClusterOptions,
+    port: u16,
+    client_port: u16,
+) -> MeshConfig {
+    let interfaces = interface_addresses();
+    let addresses = |host: &str, port| listen_addresses(host, port, &interfaces);
+    let mut service_addresses = addresses(&options.host, client_port);
+    if let Ok(port @ 1..) = u16::try_from(options.http_port.max(options.https_port)) {
+        service_addresses.extend(addresses(&options.http_host, port));
+    }
+    MeshConfig {
+        routes: cluster.routes.iter().map(route_url).collect(),
+        has_backoff: cluster.connect_backoff,
+        retries: cluster.connect_retries,
+        own_addresses: addresses(listen_host(cluster), port),
+        service_addresses,
+    }
+}
+
+/// Returns the addresses of a socket that listens on `host`. It is empty if `host` is a name.
+fn listen_addresses(host: &str, port: u16, interfaces: &[IpAddr]) -> Vec<SocketAddr> {
+    let Ok(host) = host.parse::<IpAddr>() else {
+        return Vec::new();
+    };
+    let is_served = |ip: &&IpAddr| host.is_unspecified() && (ip.is_ipv4() || host.is_ipv6());
+    let ips = interfaces.iter().filter(is_served).chain([&host]);
+    ips.map(|&ip| SocketAddr::new(ip, port)).collect()
 }
 
 /// Builds subscribe permissions from the given allow and deny lists.

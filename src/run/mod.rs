@@ -190,7 +190,7 @@ impl Server {
         let ports_file = PortsFile::write(options, info, &open_ports);
         info!("Server is ready");
         let other_servers = match (route_port, runtime.handles().last()) {
-            (Some(port), Some(shard)) => port.start(shard, &ids)?,
+            (Some(port), Some(shard)) => port.start(shard, &ids, &info.cluster)?,
             _ => OtherServers::none(),
         };
         Ok(Server {
@@ -260,8 +260,10 @@ impl Server {
                     self.abandon_reload();
                     self.notify_reload_end();
                 }
-                recv(self.other_servers.changes) -> urls => {
-                    self.announce_client_urls(urls.unwrap_or_default());
+                recv(self.other_servers.changes) -> change => {
+                    if let Ok(change) = change {
+                        self.announce(change);
+                    }
                 }
                 recv(self.runtime.failures()) -> failure => {
                     // The server does not continue without one of its shards.
@@ -360,7 +362,14 @@ fn prepare_routes(
     };
     let route_port = RoutePort::bind(cluster);
     let urls = own_client_urls(prepared, port);
-    let routes = route_port.config(cluster, &config.engine.info, &urls);
+    let ports = (route_port.port(), port);
+    let routes = cluster::cluster_config(
+        &prepared.options,
+        cluster,
+        ports,
+        &config.engine.info,
+        &urls,
+    );
     (config.with_routes(routes, prepared), Some(route_port))
 }
 

@@ -280,15 +280,13 @@ impl Server {
         let config = match cluster.zip(self.monitor.config.read().route_port) {
             Some((cluster, port)) => {
                 let urls = &self.own_client_urls;
-                let routes = cluster_config(cluster, port, &config.engine.info, urls);
+                let (options, ports) = (&prepared.options, (port, self.port));
+                let routes = cluster_config(options, cluster, ports, &config.engine.info, urls);
                 config.with_routes(routes, prepared)
             }
             None => config,
         };
-        match self.all_client_urls() {
-            Some(urls) => config.with_connect_urls(urls),
-            None => config,
-        }
+        self.with_other_servers(config)
     }
 }
 

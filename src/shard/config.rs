@@ -143,6 +143,16 @@ impl ShardConfig {
         }
     }
 
+    /// Returns a copy that tells clients the given cluster name in INFO.
+    pub fn with_cluster_name(&self, name: &str) -> Self {
+        let mut engine = (*self.engine).clone();
+        name.clone_into(&mut engine.info.cluster);
+        ShardConfig {
+            engine: Arc::new(engine),
+            ..self.clone()
+        }
+    }
+
     /// Returns a copy that announces lame duck mode to clients and peers.
     ///
     /// The first `own_urls` entries of `connect_urls` are the local server's addresses, and are

@@ -1,5 +1,6 @@
 //! Messages that other threads send to a shard.
 
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use gnatsd_core::engine::snapshot::{
     ConnQuery, ConnSnapshot, Page, RouteSnapshot, ShardStats, SubSnapshot,
 };
 use gnatsd_core::interest::ConnKey;
-use gnatsd_core::route::Dial;
+use gnatsd_core::route::{Dial, DialId, DownRoute};
 use gnatsd_shards::LoopStats;
 
 use super::config::ShardConfig;
@@ -30,10 +31,12 @@ pub enum Control {
     Configure(Arc<ShardConfig>, Rollout),
     /// Starts connecting to peer servers. Sent only to the shard that owns the routes.
     StartRoutes(RouteServices),
+    /// Reports the addresses of a name of other servers, or why it has none.
+    Resolved(DialId, Result<Vec<SocketAddr>, String>),
     /// Reports the result of an attempt to connect to another server.
-    Dialled(Dial, Option<Accepted>),
+    Dialled(Dial, Result<Accepted, String>),
     /// Requests a snapshot of the routes to other servers.
-    Routes(Sender<Vec<RouteSnapshot>>),
+    Routes(Sender<RouteReport>),
     /// Reports the result of a credential check that ran on another thread.
     LoginDecided(LoginDecision),
     /// Hands a TLS session back to the shard after a handshake step ran on a helper thread.
@@ -57,6 +60,15 @@ pub enum Control {
     /// Stops the shard after its clients have received their messages, see
     /// [`Engine::stop`](gnatsd_core::engine::Engine::stop).
     Stop,
+}
+
+/// State of the routes to other servers.
+#[derive(Clone, Debug, Default)]
+pub struct RouteReport {
+    /// One route for each member.
+    pub open: Vec<RouteSnapshot>,
+    /// Configured routes that lead to no member.
+    pub down: Vec<DownRoute>,
 }
 
 /// Statistics of a shard.

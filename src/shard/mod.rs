@@ -33,7 +33,7 @@ use crate::listen::{Accepted, OpenCounts};
 use crate::tls::HandshakeFirst;
 use clock::Clock;
 pub use config::ShardConfig;
-use control::{Control, LoginDecision, ShardReport};
+use control::{Control, LoginDecision, RouteReport, ShardReport};
 use handshakes::{FinishedHandshake, Handshakes};
 use lanes::ShardLanes;
 use logins::LoginService;
@@ -120,10 +120,7 @@ impl ShardIo {
             Ok(token) => token,
             Err(error) => {
                 log::error!("{peer} - cid:{cid} - cannot watch connection: {error}");
-                if !is_refused {
-                    self.sockets.counts.ended(self.sockets.shard);
-                }
-                return;
+                return self.abandon(io, is_refused, dial, &error.to_string());
             }
         };
         let config = Arc::clone(self.sockets.config.current());
@@ -174,6 +171,17 @@ impl ShardIo {
             self.handshakes.mark_ready(&mut self.sockets, token);
         } else {
             io.arm_read(token);
+        }
+    }
+
+    /// Gives up a new connection that the driver cannot watch.
+    fn abandon(&mut self, io: &impl Io, is_refused: bool, dial: Option<Dial>, error: &str) {
+        if let Some(dial) = dial {
+            let now = self.clock.time_at(io.now());
+            self.engine.handle_failed_dial(dial.id, error, now);
+        }
+        if !is_refused {
+            self.sockets.counts.ended(self.sockets.shard);
         }
     }
 
@@ -256,7 +264,8 @@ impl ShardIo {
                 self.engine
                     .record_failed_connection(&opening, reason, time(start), time(now));
                 if let Some(dial) = handshake.dial {
-                    self.engine.handle_failed_dial(dial, time(now));
+                    let error = format!("{peer}: TLS handshake error: {text}");
+                    self.engine.handle_failed_dial(dial, &error, time(now));
                 }
                 self.sockets.ended(key_of(token));
                 if let Some(socket) = self.sockets.remove(token.index()) {
@@ -388,19 +397,27 @@ impl Service for ShardIo {
         // Sending a response fails if the requester has stopped waiting.
         match message {
             // Dropping the connection closes it.
-            Control::Open(_) | Control::Dialled(_, Some(_)) if self.engine.is_stopping() => {}
+            Control::Open(_) | Control::Dialled(_, Ok(_)) if self.engine.is_stopping() => {}
             Control::Open(accepted) => self.open(io, accepted, None),
             Control::Configure(config, rollout) => self.receive_config(io, &config, rollout),
             Control::StartRoutes(services) => {
                 self.sockets.route_services = Some(services);
                 self.engine.start_routes(self.clock.time_at(io.now()));
             }
-            Control::Dialled(dial, Some(accepted)) => self.open(io, accepted, Some(dial)),
-            Control::Dialled(dial, None) => {
+            Control::Dialled(dial, Ok(accepted)) => self.open(io, accepted, Some(dial)),
+            Control::Dialled(dial, Err(error)) => {
                 let now = self.clock.time_at(io.now());
-                self.engine.handle_failed_dial(dial.id, now);
+                self.engine.handle_failed_dial(dial.id, &error, now);
             }
-            Control::Routes(to) => drop(to.try_send(self.engine.routes())),
+            Control::Resolved(id, result) => {
+                let result = result.as_deref().map_err(String::as_str);
+                self.engine
+                    .handle_lookup(id, result, self.clock.time_at(io.now()));
+            }
+            Control::Routes(to) => {
+                let (open, down) = (self.engine.routes(), self.engine.down_routes());
+                drop(to.try_send(RouteReport { open, down }));
+            }
             Control::LoginDecided(decision) => self.finish_login(io, decision),
             Control::HandshakeStep(step) => {
                 self.handshakes.finish_slow_step(&mut self.sockets, step);

@@ -4,50 +4,71 @@ use std::sync::Arc;
 use std::thread;
 
 use crossbeam_channel::Sender;
-use gnatsd_core::route::{Address, Dial};
+use gnatsd_core::route::{Dial, Lookup};
 use gnatsd_shards::Handle;
 
 use super::control::Control;
 use crate::listen::{self, ConnectionIds};
-use crate::text::host_port;
 
-/// Services that the cluster shard uses to dial peer servers and report their client URLs.
+/// Change of the cluster that clients must learn.
+#[derive(Debug)]
+pub enum ClusterChange {
+    /// New client URLs of all other servers.
+    ClientUrls(Vec<String>),
+    /// New name of the cluster.
+    Name(String),
+}
+
+/// Services that the cluster shard uses to reach peer servers and to report changes.
 #[derive(Clone, Debug)]
 pub struct RouteServices {
     /// Shard that owns the routes.
     pub shard: Handle<Control>,
     /// Connection id generator.
     pub ids: Arc<ConnectionIds>,
-    /// Channel for reporting the client URLs of all other servers whenever these URLs change.
-    pub client_urls: Sender<Vec<String>>,
+    /// Channel to the thread that changes the INFO for clients.
+    pub changes: Sender<ClusterChange>,
 }
 
 impl RouteServices {
-    /// Connects to another server on a new thread, because this can take a second. The shard gets
-    /// the result as [`Control::Dialled`].
+    /// Resolves a name. The shard gets the result as [`Control::Resolved`].
+    pub(super) fn resolve(&self, Lookup { id, name }: Lookup) {
+        self.run_apart(
+            move || Control::Resolved(id, listen::resolve(&name.host, name.port)),
+            |error| Control::Resolved(id, Err(error)),
+        );
+    }
+
+    /// Connects to another server. The shard gets the result as [`Control::Dialled`].
     pub(super) fn dial(&self, dial: Dial) {
-        let services = self.clone();
-        let failed = dial.clone();
+        let (ids, failed) = (Arc::clone(&self.ids), dial.clone());
+        let connect = move || {
+            let connected = listen::connect(dial.address, &ids);
+            Control::Dialled(dial, connected)
+        };
+        self.run_apart(connect, |error| Control::Dialled(failed, Err(error)));
+    }
+
+    /// Runs `work` on a new thread, because it can take seconds, and sends its result to the shard.
+    /// `failure` creates the result if there is no thread.
+    fn run_apart(
+        &self,
+        work: impl FnOnce() -> Control + Send + 'static,
+        failure: impl FnOnce(String) -> Control,
+    ) {
+        let shard = self.shard.clone();
         let thread = thread::Builder::new().name("dialler".to_owned());
         let spawned = thread.spawn(move || {
-            let Address { host, port } = &dial.address;
-            log::debug!("Trying to connect to route on {}", host_port(host, port));
-            let connected = listen::connect(host, *port, &services.ids);
-            let connected = connected
-                .map_err(|text| log::error!("Error trying to connect to route: {text}"))
-                .ok();
             // Sending fails only if the shard has ended, and then the process ends, too.
-            let _ = services.shard.send(Control::Dialled(dial, connected));
+            let _ = shard.send(work());
         });
         if let Err(error) = spawned {
-            log::error!("Error trying to connect to route: {error}");
-            let _ = self.shard.send(Control::Dialled(failed, None));
+            let _ = self.shard.send(failure(error.to_string()));
         }
     }
 
-    /// Reports the client URLs of all other servers.
-    pub(super) fn announce_client_urls(&self, urls: &[String]) {
+    pub(super) fn announce(&self, change: ClusterChange) {
         // Sending fails only while the process ends.
-        let _ = self.client_urls.send(urls.to_vec());
+        let _ = self.changes.send(change);
     }
 }

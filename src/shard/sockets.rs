@@ -13,7 +13,7 @@ use gnatsd_core::engine::{
     Batch, Edge, EngineConfig, Lane, Lanes, Level, LogLine, Received, Sent, Transmit,
 };
 use gnatsd_core::interest::ConnKey;
-use gnatsd_core::route::Dial;
+use gnatsd_core::route::{Dial, Lookup};
 use gnatsd_shards::{Io, SocketWrite, Token};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
@@ -25,7 +25,7 @@ use super::logins::{LoginRequest, LoginService};
 use super::memory::ClientMemory;
 use super::recheck::CertificateRecheck;
 use super::rollout::LiveConfig;
-use super::routes::RouteServices;
+use super::routes::{ClusterChange, RouteServices};
 use crate::auth::{Authenticator, Check};
 use crate::listen::OpenCounts;
 use crate::logging::wait_for_log;
@@ -529,6 +529,12 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
         self.sockets.memory.is_releasing()
     }
 
+    fn resolve(&mut self, lookup: Lookup) {
+        if let Some(services) = &self.sockets.route_services {
+            services.resolve(lookup);
+        }
+    }
+
     fn dial(&mut self, dial: Dial) {
         if let Some(services) = &self.sockets.route_services {
             services.dial(dial);
@@ -537,7 +543,13 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
 
     fn announce_client_urls(&mut self, urls: &[String]) {
         if let Some(services) = &self.sockets.route_services {
-            services.announce_client_urls(urls);
+            services.announce(ClusterChange::ClientUrls(urls.to_vec()));
+        }
+    }
+
+    fn announce_cluster_name(&mut self, name: &str) {
+        if let Some(services) = &self.sockets.route_services {
+            services.announce(ClusterChange::Name(name.to_owned()));
         }
     }
 

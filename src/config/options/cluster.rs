@@ -10,7 +10,7 @@ use gnatsd_core::proto::route::SubjectLists;
 use super::listen::Advertise;
 use super::logins::{self, Logins};
 use super::permissions::{self, Permissions};
-use super::{TlsOptions, limits, tls};
+use super::{PORT_RANDOM, TlsOptions, limits, tls};
 use crate::config::block::{self, Change, Effect, Opt, Unknown};
 use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
@@ -65,8 +65,8 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             "    --cluster <cluster-url>",
             "Cluster URL for solicited routes",
         )),
-        about: "Starts a cluster on the address of a URL, which can contain a user and a password. An empty \
-                value disables the cluster of the file.",
+        about: "Starts a cluster on the address of a URL, which can contain a user and a password. The port \
+                -1 selects a free one. An empty value disables the cluster of the file.",
         effect: Effect::Set(|draft, value| {
             draft.cluster.url = Some(text(value)?.to_owned());
             Ok(())
@@ -84,9 +84,14 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
                 "-cluster nats://127.0.0.1",
                 "address 127.0.0.1: missing port in address",
             ),
+            reads("-cluster nats://u:p@h:-1/", |o| {
+                o.cluster
+                    .as_ref()
+                    .is_some_and(|c| (&*c.host, c.port, &*c.user) == ("h", -1, "u"))
+            }),
             fails(
-                "-cluster nats://h:-1",
-                "parse \"nats://h:-1\": invalid port \":-1\" after host",
+                "-cluster nats://h:-2",
+                "parse \"nats://h:-2\": invalid port \":-2\" after host",
             ),
         ],
         ..Opt::NEW
@@ -108,6 +113,18 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         #[cfg(test)]
         tests: &[
             does_nothing("--routes="),
+            reads(
+                "--cluster nats://h:1 --routes nats://a:1,,nats://b:1,",
+                |o| o.cluster.as_ref().is_some_and(|c| c.routes.len() == 2),
+            ),
+            fails(
+                "--cluster nats://h:1 --routes nats://a:1,nats://u:secret@b",
+                "error parsing route url [\"nats://u:xxxxx@b\"]",
+            ),
+            fails(
+                "--cluster nats://h:0 --routes nats://a:1",
+                "solicited routes require cluster capabilities, e.g. --cluster",
+            ),
             fails(
                 "--routes nats://h:1",
                 "solicited routes require cluster capabilities, e.g. --cluster",
@@ -116,6 +133,9 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
 ];
+
+/// Size of the route pool. Source: nats-server 2.10, which refuses members with another size.
+const POOL_SIZE_DEFAULT: u32 = 3;
 
 /// Warning about a `cluster` block without a port.
 const ALONE: &str = "the cluster has no port, so the server runs alone";
@@ -165,11 +185,12 @@ impl ClusterDraft {
         }
         let routes = self.routes.as_deref();
         if let Some(routes) = routes {
-            // gnatsd 1.2.0 skips invalid URLs in this flag.
-            let urls = routes.split(',').map(Url::parse);
-            cluster.routes = urls.filter_map(Result::ok).collect();
+            let texts = routes.split(',').filter(|text| !text.trim().is_empty());
+            let urls: Result<_, _> = texts.map(route_url).collect();
+            cluster.routes = urls.map_err(|error| error.to_string())?;
         }
-        let has_address = cluster.port != 0 || !cluster.host.is_empty();
+        // A block without a port gets a warning below.
+        let has_address = cluster.port != 0 || !cluster.host.is_empty() && url.is_none();
         if routes.is_some_and(|routes| !routes.is_empty()) && !has_address {
             let text = "solicited routes require cluster capabilities, e.g. --cluster";
             return Err(text.to_owned());
@@ -193,7 +214,7 @@ impl ClusterDraft {
 /// Settings for running the server as part of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterOptions {
-    /// Cluster name. If `None`, the servers negotiate a name.
+    /// Cluster name. If `None`, the server adopts that of another one.
     pub name: Option<String>,
     /// Address or host name that the server listens on for routes.
     pub host: String,
@@ -207,7 +228,9 @@ pub struct ClusterOptions {
     pub connect_retries: u32,
     /// Whether route reconnect attempts back off to a maximum delay of 30 s instead of 1 s.
     pub connect_backoff: bool,
-    /// Idle time before a PING is sent on a route. Defaults to the client setting.
+    /// Size of the route pool that the server announces to nats-server. 0 means no pool.
+    pub pool_size: u32,
+    /// Time between two PINGs on a route. Defaults to the client setting. At most 30 s apply.
     pub ping_interval: Option<Duration>,
     /// Number of unanswered PINGs before a route is closed. Defaults to the client setting.
     pub ping_max: Option<u32>,
@@ -239,6 +262,7 @@ impl Default for ClusterOptions {
             no_advertise: false,
             connect_retries: 0,
             connect_backoff: false,
+            pool_size: POOL_SIZE_DEFAULT,
             ping_interval: None,
             ping_max: None,
             write_deadline: None,
@@ -281,15 +305,33 @@ impl ClusterOptions {
 
     /// Sets the cluster listen address and credentials from a URL.
     fn listen_on(&mut self, url: &str) -> Result<(), String> {
-        let url = Url::parse(url).map_err(|error| error.to_string())?;
+        // A negative port is not valid in a URL.
+        let free = url.trim().trim_end_matches('/').strip_suffix(":-1");
+        let free = free.and_then(|start| Url::parse(&format!("{start}:0")).ok());
+        let is_free = free.is_some();
+        let url = free
+            .map_or_else(|| Url::parse(url), Ok)
+            .map_err(|error| error.to_string())?;
         (self.user, self.password) = match url.user {
             Some((user, Some(password))) => (user, password),
             Some((_, None)) => return Err("expected cluster password to be set".to_owned()),
             None => Default::default(),
         };
-        (self.host, self.port) = (url.host, url.port.into());
+        (self.host, self.port) = (
+            url.host,
+            if is_free {
+                PORT_RANDOM
+            } else {
+                url.port.into()
+            },
+        );
         Ok(())
     }
+}
+
+/// Parses the URL of another server.
+fn route_url(text: &str) -> Result<Url, ClusterError> {
+    Url::parse(text).map_err(|_| ClusterError::Route(Url::without_password(text)))
 }
 
 /// Converts permissions to the format used in INFO and monitoring. Returns `None` if all subjects
@@ -325,7 +367,8 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
             "    --cluster_name <string>",
             "Cluster name",
         )),
-        about: "Name of the cluster.",
+        about: "Name of the cluster. Without it, the server adopts the name of another member.",
+        change: Change::Live,
         effect: Effect::Set(|cluster, value| {
             let name = text(value)?;
             if name.contains(' ') {
@@ -463,12 +506,8 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
             };
             cluster.routes.clear();
             for item in items {
-                let url = text(&item.value).and_then(|text| {
-                    Url::parse(text).map_err(|_| {
-                        let shown = Url::without_password(text);
-                        Reason::Cluster(ClusterError::Route(shown))
-                    })
-                });
+                let url =
+                    text(&item.value).and_then(|text| route_url(text).map_err(Reason::Cluster));
                 cluster.routes.extend(findings.take(&item.position, url));
             }
         }),
@@ -644,7 +683,8 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
     Opt {
         keys: &["ping_interval"],
         is_duration: true,
-        about: "Time of silence after which another server gets a PING. Without it, that of clients applies.",
+        about: "Time between two PINGs to another server. Without it, that of clients applies. It is at most 30 \
+                seconds.",
         example: "\"30s\"",
         change: Change::Live,
         effect: Effect::Set(|cluster, value| {
@@ -698,16 +738,33 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
     },
     Opt {
         keys: &["pool_size"],
-        effect: Effect::Missing("there is one connection to each other server"),
+        about: "Smallest number of connections to a nats-server with a route pool, besides that for the system \
+                account. With -1, there is only one connection, as to all other servers.",
+        default: "3",
+        change: Change::Live,
+        effect: Effect::Set(|cluster, value| {
+            cluster.pool_size = match int(value)? {
+                ..0 => 0,
+                size => positive_or(size, POOL_SIZE_DEFAULT)?,
+            };
+            Ok(())
+        }),
         #[cfg(test)]
-        tests: &[warns("cluster { pool_size: 3 }", ONE_CONNECTION)],
+        tests: &[
+            reads("cluster { port: 1, pool_size: 5 }", |o| {
+                o.cluster.as_ref().is_some_and(|c| c.pool_size == 5)
+            }),
+            reads("cluster { port: 1, pool_size: -1 }", |o| {
+                o.cluster.as_ref().is_some_and(|c| c.pool_size == 0)
+            }),
+        ],
         ..Opt::NEW
     },
     Opt {
         keys: &["accounts"],
-        effect: Effect::Missing("there is one connection to each other server"),
+        effect: Effect::Missing(PINNED_ACCOUNTS),
         #[cfg(test)]
-        tests: &[warns("cluster { accounts: [A] }", ONE_CONNECTION)],
+        tests: &[warns("cluster { accounts: [A] }", PINNED_ACCOUNTS)],
         ..Opt::NEW
     },
     Opt {
@@ -732,6 +789,6 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
     },
 ];
 
-/// Warning for the unsupported options that request multiple routes per peer.
-#[cfg(test)]
-const ONE_CONNECTION: &str = "there is one connection to each other server";
+/// Warning for the unsupported option that pins accounts.
+const PINNED_ACCOUNTS: &str =
+    "the server opens a connection of its own only for the system account";

@@ -1,5 +1,9 @@
 //! Options for the log.
 
+use std::num::NonZeroU32;
+
+use gnatsd_core::engine::ErrorReports;
+
 use crate::config::block::{Change, Effect, Opt};
 use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
@@ -290,26 +294,46 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         keys: &["connect_error_reports"],
-        effect: Effect::Missing(ERROR_REPORTS),
+        about: "Number of failed attempts to reach another server for each one that is logged as an error. The \
+                first attempt is always logged.",
+        default: "3600",
+        change: Change::Live,
+        effect: Effect::Set(|draft, value| {
+            draft.options.error_reports.connect =
+                attempts(int(value)?, ErrorReports::default().connect);
+            Ok(())
+        }),
         #[cfg(test)]
-        tests: &[warns(
-            "connect_error_reports: 10",
-            "\"connect_error_reports\" is not supported: ",
-        )],
+        tests: &[
+            reads("connect_error_reports: 10", |o| {
+                o.error_reports.connect.get() == 10
+            }),
+            reads("connect_error_reports: 0", |o| {
+                o.error_reports.connect.get() == 3600
+            }),
+        ],
         ..Opt::NEW
     },
     Opt {
         keys: &["reconnect_error_reports"],
-        effect: Effect::Missing(ERROR_REPORTS),
+        about: "Number that replaces `connect_error_reports` after a route to the server was lost.",
+        default: "1",
+        change: Change::Live,
+        effect: Effect::Set(|draft, value| {
+            draft.options.error_reports.reconnect =
+                attempts(int(value)?, ErrorReports::default().reconnect);
+            Ok(())
+        }),
         #[cfg(test)]
-        tests: &[warns(
-            "reconnect_error_reports: 1",
-            "\"reconnect_error_reports\" is not supported: ",
-        )],
+        tests: &[reads("reconnect_error_reports: 5", |o| {
+            o.error_reports.reconnect.get() == 5
+        })],
         ..Opt::NEW
     },
 ];
 
-/// Warning for the unsupported options that control logging of server-to-server connection errors.
-const ERROR_REPORTS: &str =
-    "there are no connections to other servers whose errors could be logged";
+/// Converts a number of attempts as nats-server does: 0 is the default, and the sign is ignored.
+fn attempts(number: i64, default: NonZeroU32) -> NonZeroU32 {
+    let number = u32::try_from(number.unsigned_abs()).unwrap_or(u32::MAX);
+    NonZeroU32::new(number).unwrap_or(default)
+}

@@ -1,13 +1,20 @@
 //! `/routez`: the connections to other servers.
 
+use std::collections::HashMap;
+use std::ops::ControlFlow;
+
 use gnatsd_core::engine::snapshot::{RouteSnapshot, SubjectLists};
+use gnatsd_core::route::DownRoute;
 use gnatsd_core::time::Time;
 use serde::Serialize;
 
+use super::subsz::SubInfo;
 use super::{PageError, Request};
 use crate::config::ClusterOptions;
 use crate::monitor::format;
-use crate::monitor::http::{HttpResponse, Query};
+use crate::monitor::http::{HttpResponse, InvalidParameter, Query};
+use crate::shard::control::RouteReport;
+use crate::text::host_port;
 
 /// Content of the `/routez` page.
 #[derive(Serialize)]
@@ -22,7 +29,54 @@ struct Routez<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     export: Option<SubjectLists>,
     num_routes: usize,
+    /// One entry for each member, even if there is a pool of connections to it.
     routes: Vec<RouteInfo>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    down_routes: Vec<DownRouteInfo>,
+}
+
+/// Configured route that leads to no member.
+#[derive(Serialize)]
+struct DownRouteInfo {
+    /// Host and port, as in `cluster.urls` of `/varz`.
+    url: String,
+    attempts: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_error: Option<String>,
+}
+
+impl From<DownRoute> for DownRouteInfo {
+    fn from(route: DownRoute) -> Self {
+        DownRouteInfo {
+            url: host_port(&route.address.host, route.address.port),
+            attempts: route.attempts,
+            last_error: route.last_error,
+        }
+    }
+}
+
+/// Value of the parameter `subs`: what the page shows of the subscriptions of each route.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Subs {
+    Count,
+    Subjects,
+    Detail,
+}
+
+impl Subs {
+    fn parse(query: &Query) -> Result<Self, InvalidParameter> {
+        if query
+            .text("subs")
+            .is_some_and(|subs| subs.eq_ignore_ascii_case(b"detail"))
+        {
+            return Ok(Subs::Detail);
+        }
+        Ok(if query.boolean("subs")? {
+            Subs::Subjects
+        } else {
+            Subs::Count
+        })
+    }
 }
 
 /// Details of one route in a `/routez` response. Fields added since gnatsd 1.2.0 follow nats-server
@@ -57,6 +111,10 @@ struct RouteInfo {
     subscriptions: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     subscriptions_list: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    subscriptions_list_detail: Vec<SubInfo>,
+    /// Number of connections to the member. The other fields describe the one with the messages.
+    connections: usize,
 }
 
 impl RouteInfo {
@@ -86,6 +144,8 @@ impl RouteInfo {
             out_bytes: connection.out_bytes,
             subscriptions: connection.subscriptions,
             subscriptions_list: subjects.filter(|_| has_subjects).collect(),
+            subscriptions_list_detail: Vec::new(),
+            connections: route.connection_count,
         }
     }
 }
@@ -93,13 +153,17 @@ impl RouteInfo {
 /// Returns whether a `/routez` request counts toward the request statistics in `/varz`. Source:
 /// gnatsd 1.2.0.
 pub(super) fn is_counted(query: &Query) -> bool {
-    query.boolean("subs").is_ok()
+    Subs::parse(query).is_ok()
 }
 
 /// Creates the `/routez` page.
 pub(super) fn page(request: &Request<'_>) -> Result<HttpResponse, PageError> {
-    let has_subjects = request.query.boolean("subs")?;
-    let mut routes = request.pages.shards.routes()?;
+    let subs = Subs::parse(request.query)?;
+    let has_subjects = subs == Subs::Subjects;
+    let RouteReport {
+        open: mut routes,
+        down,
+    } = request.pages.shards.routes()?;
     routes.sort_by_key(|route| route.connection.cid);
     if has_subjects {
         let connections = routes.iter_mut().map(|route| &mut route.connection);
@@ -110,9 +174,12 @@ pub(super) fn page(request: &Request<'_>) -> Result<HttpResponse, PageError> {
     }
     let now = request.pages.clock.now();
     let routes = routes.into_iter();
-    let routes: Vec<_> = routes
+    let mut routes: Vec<_> = routes
         .map(|route| RouteInfo::new(request, route, has_subjects, now))
         .collect();
+    if subs == Subs::Detail {
+        add_details(request, &mut routes)?;
+    }
     let cluster = request.config.options.cluster.as_ref();
     request.json(&Routez {
         server_id: &request.config.info.server_id,
@@ -122,13 +189,32 @@ pub(super) fn page(request: &Request<'_>) -> Result<HttpResponse, PageError> {
         export: cluster.and_then(ClusterOptions::export),
         num_routes: routes.len(),
         routes,
+        down_routes: down.into_iter().map(Into::into).collect(),
     })
+}
+
+/// Fills `subscriptions_list_detail` of each route.
+fn add_details(request: &Request<'_>, routes: &mut [RouteInfo]) -> Result<(), PageError> {
+    let lists = routes
+        .iter_mut()
+        .map(|route| (route.rid, &mut route.subscriptions_list_detail));
+    let mut lists: HashMap<_, _> = lists.collect();
+    request.pages.shards.subscriptions(&mut |mut sub| {
+        if let Some(list) = lists.get_mut(&sub.cid) {
+            // The sid that stands for an `RS+` is a whole line.
+            sub.sid = sub.sid.trim_ascii_end().into();
+            list.push(SubInfo::new(&sub));
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use gnatsd_core::engine::snapshot::{RouteSnapshot, SubjectLists};
 
+    use super::RouteReport;
     use crate::monitor::tests::{FakeShards, compact, conn, get, serve};
 
     #[test]
@@ -147,18 +233,22 @@ mod tests {
         let mut connection = conn(7);
         connection.subjects = vec![b"foo".as_slice().into()];
         let (addr, _) = serve(FakeShards {
-            routes: vec![RouteSnapshot {
-                connection,
-                remote_id: "S".into(),
-                remote_name: "N".into(),
-                import: None,
-                export: Some(SubjectLists {
-                    allow: vec!["a".into()],
-                    deny: Vec::new(),
-                }),
-                is_dialled: true,
-                is_configured: false,
-            }],
+            routes: RouteReport {
+                down: Vec::new(),
+                open: vec![RouteSnapshot {
+                    connection,
+                    remote_id: "S".into(),
+                    remote_name: "N".into(),
+                    import: None,
+                    export: Some(SubjectLists {
+                        allow: vec!["a".into()],
+                        deny: Vec::new(),
+                    }),
+                    is_dialled: true,
+                    is_configured: false,
+                    connection_count: 1,
+                }],
+            },
             ..FakeShards::default()
         });
         for (path, has_list) in [("/routez", false), ("/routez?subs=1", true)] {

@@ -74,7 +74,7 @@ struct Details {
 
 /// Details of one subscription in a `/subsz` response.
 #[derive(Debug, Serialize)]
-struct SubInfo {
+pub(super) struct SubInfo {
     subject: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     qgroup: Option<String>,
@@ -151,7 +151,7 @@ fn details(
 }
 
 impl SubInfo {
-    fn new(sub: &SubSnapshot) -> Self {
+    pub(super) fn new(sub: &SubSnapshot) -> Self {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         SubInfo {
             subject: text(&sub.subject),

@@ -315,7 +315,12 @@ fn cluster(page: &Varz<'_>) -> Value {
         ("addr", cluster.host.as_str().into()),
         ("cluster_port", page.request.config.route_port.into()),
         ("auth_timeout", cluster.timeout.as_secs_f64().into()),
-        ("name", cluster.name.as_deref().into()),
+        (
+            "name",
+            Some(&*page.info.cluster)
+                .filter(|name| !name.is_empty())
+                .into(),
+        ),
         ("urls", if_not_empty(&urls)),
         (
             "tls_timeout",

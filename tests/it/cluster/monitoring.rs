@@ -5,8 +5,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::EVENT_TIMEOUT;
-use crate::support::cluster::member;
-use crate::support::{Server, both_drivers, wait_until};
+use crate::support::cluster::{member, member_with_routes};
+use crate::support::{Server, both_drivers, reserve_port, wait_until};
 
 /// Waits until `connect_urls` in `/varz` equals `urls`.
 #[track_caller]
@@ -54,6 +54,30 @@ both_drivers! {
 
         drop(b);
         wait_connect_urls(&a, &json!([own]));
+    }
+
+    fn routez_and_the_log_show_members_and_missing_servers(driver) {
+        let a = member(driver, &[], "name: shop").start();
+        let missing = format!("127.0.0.1:{}", reserve_port());
+        let by_name = format!("localhost:{}", a.route_address().port());
+        let urls = [&missing, &by_name].map(|address| format!("nats://u:secret@{address}"));
+        let b = member_with_routes(driver, &urls, "").start();
+        let mut worker = a.raw_client();
+        worker.send("SUB orders.* packers 1\r\n");
+        b.wait_interest(&["orders.*"]);
+        let mut page = Value::Null;
+        wait_until(EVENT_TIMEOUT, "the round-trip time and the adopted name", || {
+            page = b.http("/routez?subs=detail").json();
+            page["routes"][0]["rtt"].is_string() && b.varz()["cluster"]["name"] == "shop"
+        });
+        let (route, down) = (&page["routes"][0], &page["down_routes"]);
+        let sub = &route["subscriptions_list_detail"][0];
+        assert_eq!((&sub["subject"], &sub["qgroup"]), (&json!("orders.*"), &json!("packers")));
+        let error = format!("dial tcp {missing}: connect: connection refused");
+        assert_eq!((&down[0]["url"], &down[0]["last_error"]), (&json!(missing), &json!(error)));
+        assert!(down[1].is_null() && !page.to_string().contains("secret"), "{page}");
+        drop(a);
+        b.wait_log(&format!("rid:{} - Router connection closed: ", route["rid"]), EVENT_TIMEOUT);
     }
 
     fn no_advertise_hides_other_servers_from_clients(driver) {

@@ -187,10 +187,23 @@ fn tls_applies_to_new_routes() {
 fn options_that_need_a_restart_are_named() {
     let server = start(Driver::Epoll, &[], "");
     let other_host = conf(&[], "").replace("127.0.0.1:-1", "localhost:-1");
-    let other_name = conf(&[], "").replace("name: c", "name: d");
-    for (text, option) in [("", "port"), (&other_host, "host"), (&other_name, "name")] {
+    for (text, option) in [("", "port"), (&other_host, "host")] {
         let error = format!("Config reload not supported for cluster {option}: old=");
         reload_fails(&server, &format!("max_payload: 9\n{text}"), &error);
         assert_ne!(server.raw_client().info()["max_payload"], 9, "{text}");
     }
+}
+
+#[test]
+fn cluster_gets_another_name_and_keeps_its_routes() {
+    let a = start(Driver::Epoll, &[], "");
+    let b = start(Driver::Epoll, &[&a], "");
+    a.wait_routes(1);
+    let before = route_ids(&a);
+    for (server, routes) in [(&a, &[][..]), (&b, &[&a])] {
+        reload(server, &conf(routes, "").replace("name: c", "name: d"));
+        assert_eq!(server.raw_client().info()["cluster"], "d");
+    }
+    assert!(is_delivered(&a, &b, "x"));
+    assert_eq!(route_ids(&a), before, "the route was opened again");
 }

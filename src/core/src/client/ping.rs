@@ -54,11 +54,11 @@ impl PingTimer {
     }
 
     /// Handles expiry of the PING timer and returns the action to take. `last_activity` is when the
-    /// connection was last active.
+    /// connection was last active, or `None` if activity does not delay the PING.
     pub fn handle_timeout(
         &mut self,
         now: Time,
-        last_activity: Time,
+        last_activity: Option<Time>,
         interval: Duration,
         ping_max: u32,
     ) -> PingAction {
@@ -66,7 +66,7 @@ impl PingTimer {
             return PingAction::Close;
         }
         self.due = now + interval;
-        if now.since(last_activity) < interval {
+        if last_activity.is_some_and(|at| now.since(at) < interval) {
             return PingAction::Wait;
         }
         self.outstanding += 1;
@@ -86,6 +86,21 @@ impl PingTimer {
             self.due = now + Duration::from_nanos(u64::try_from(wait).unwrap_or_default());
         }
         is_late
+    }
+
+    /// Moves the next PING deadline to `due` if that is earlier. Returns whether it changed.
+    pub fn advance_to(&mut self, due: Time) -> bool {
+        let is_earlier = due < self.due;
+        self.due = self.due.min(due);
+        is_earlier
+    }
+
+    /// Records a PING that does not count towards `ping_max`. Returns `false` if it need not be
+    /// sent, because another one waits for its PONG.
+    pub fn start_measurement(&mut self, now: Time) -> bool {
+        let is_needed = self.sent.is_none();
+        self.sent.get_or_insert(now);
+        is_needed
     }
 
     /// Records an additional PING that was sent to measure the round-trip time.
@@ -128,16 +143,16 @@ mod tests {
         let mut timer = PingTimer::new(at(0), SECOND);
         assert_eq!(timer.due(), at(1000));
         assert_eq!(
-            timer.handle_timeout(at(1000), at(0), SECOND, 2),
+            timer.handle_timeout(at(1000), Some(at(0)), SECOND, 2),
             PingAction::Ping
         );
         assert_eq!(
-            timer.handle_timeout(at(2000), at(0), SECOND, 2),
+            timer.handle_timeout(at(2000), Some(at(0)), SECOND, 2),
             PingAction::Ping
         );
         assert!(timer.will_be_stale(2));
         assert_eq!(
-            timer.handle_timeout(at(3000), at(2999), SECOND, 2),
+            timer.handle_timeout(at(3000), Some(at(2999)), SECOND, 2),
             PingAction::Close
         );
     }
@@ -146,11 +161,11 @@ mod tests {
     fn pong_clears_and_activity_delays() {
         let mut timer = PingTimer::new(at(0), SECOND);
         assert_eq!(
-            timer.handle_timeout(at(1000), at(500), SECOND, 1),
+            timer.handle_timeout(at(1000), Some(at(500)), SECOND, 1),
             PingAction::Wait
         );
         assert_eq!(
-            timer.handle_timeout(at(2000), at(500), SECOND, 1),
+            timer.handle_timeout(at(2000), Some(at(500)), SECOND, 1),
             PingAction::Ping
         );
         timer.handle_pong(at(2030));
@@ -158,11 +173,11 @@ mod tests {
         timer.handle_pong(at(9000));
         assert_eq!(timer.rtt(), Some(Duration::from_millis(30)));
         assert_eq!(
-            timer.handle_timeout(at(3000), at(500), SECOND, 1),
+            timer.handle_timeout(at(3000), Some(at(500)), SECOND, 1),
             PingAction::Ping
         );
         assert_eq!(
-            timer.handle_timeout(at(4000), at(500), SECOND, 1),
+            timer.handle_timeout(at(4000), Some(at(500)), SECOND, 1),
             PingAction::Close
         );
     }

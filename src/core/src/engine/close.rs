@@ -210,7 +210,7 @@ impl Engine {
         }
         edge.ended(key, reason);
         if self.is_cluster_shard() {
-            self.forget_route(key);
+            self.forget_route(key, reason);
         }
         true
     }

@@ -57,6 +57,8 @@ pub(crate) enum Job {
     Login = 4,
     /// The client's subscriptions are being rechecked after a permission change.
     Review = 8,
+    /// The route is held while an older one to the same server is probed.
+    Hold = 16,
 }
 
 /// Set of [`Job`]s, in one byte.

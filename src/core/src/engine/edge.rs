@@ -12,7 +12,7 @@ use super::log::LogLine;
 use crate::auth::{Credentials, Login, Nonce, User};
 use crate::client::CloseReason;
 use crate::interest::ConnKey;
-use crate::route::Dial;
+use crate::route::{Dial, Lookup};
 
 /// Result of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -162,6 +162,12 @@ pub trait Edge: Lanes {
         false
     }
 
+    /// Resolves the name of other servers. The result must be passed to `Engine::handle_lookup`.
+    ///
+    /// Only the shard that owns the routes calls this.
+    fn resolve(&mut self, lookup: Lookup) {
+        let _ = lookup;
+    }
     /// Opens a connection to another server. The result must be passed to `Engine::open`, or to
     /// `Engine::handle_failed_dial`.
     ///
@@ -173,6 +179,11 @@ pub trait Edge: Lanes {
     /// local clients in INFO.
     fn announce_client_urls(&mut self, urls: &[String]) {
         let _ = urls;
+    }
+    /// Reports the name of the cluster after it has changed. It must be told to local clients in
+    /// INFO.
+    fn announce_cluster_name(&mut self, name: &str) {
+        let _ = name;
     }
     /// Releases a connection, allowing its key to be reused.
     fn release(&mut self, key: ConnKey);

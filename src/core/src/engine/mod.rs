@@ -88,7 +88,7 @@ pub use lanes::{Batch, Lane, Lanes};
 pub use limits::Limits;
 pub use log::{Level, LogLine};
 pub use mutant::Mutant;
-pub use routes::ClusterConfig;
+pub use routes::{ClusterConfig, ErrorReports};
 pub use stop::STOP_MAX;
 pub use turn::Next;
 pub use turn_cause::TurnPart;
@@ -323,7 +323,7 @@ impl Engine {
             Some(shard) if shard == setup.shard => {
                 let config = setup.config.cluster.as_ref();
                 interest.collect_clients(config.and_then(|config| config.import.clone()));
-                routes = Some(Box::new(Routes::new(config, setup.seed, now)));
+                routes = Some(Box::new(Routes::new(config, setup.seed)));
             }
             Some(_) => interest.record_clients(),
             None => {}
@@ -411,7 +411,7 @@ impl Engine {
                 PeerKind::Client
             },
         };
-        let ping = PingTimer::new(now, self.config.limits.ping_interval);
+        let ping = PingTimer::new(now, self.ping_interval());
         self.ping_timers.push(ping.due(), key);
         let mut connection = Connection::new(peer, now, ping, self.config.trace);
         connection.revision = self.updates.revision;
@@ -435,14 +435,6 @@ impl Engine {
         } else {
             self.start_login_deadline(key);
             edge.arm_read(key);
-        }
-    }
-
-    /// Reports that a connection to another server could not be opened.
-    pub fn handle_failed_dial(&mut self, dial: DialId, now: Time) {
-        self.now = now;
-        if let Some(routes) = &mut self.routes {
-            routes.handle_failed_dial(dial, now);
         }
     }
 

@@ -207,11 +207,11 @@ impl Engine {
 
     /// Reschedules a connection's timers if the new configuration shortens their intervals.
     fn update_timers(&mut self, key: ConnKey) {
-        let limits = &self.config.limits;
+        let (limits, ping_interval) = (&self.config.limits, self.ping_interval());
         let Some(connection) = self.connections.find_mut(key) else {
             return;
         };
-        if connection.ping.shorten(self.now, limits.ping_interval) {
+        if connection.ping.shorten(self.now, ping_interval) {
             self.ping_timers.push(connection.ping.due(), key);
         }
         if connection.is_blocked {

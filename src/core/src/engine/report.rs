@@ -39,14 +39,14 @@ impl Engine {
             interest: self.interest.stats(),
             ..self.stats
         };
-        if !self.is_cluster_shard() {
+        let Some(routes) = &self.routes else {
             return stats;
-        }
+        };
         ShardStats {
             connections: 0,
             connections_total: 0,
             closed: 0,
-            routes: stats.connections,
+            routes: routes.member_count() as u64,
             ..stats
         }
     }

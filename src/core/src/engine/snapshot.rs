@@ -19,7 +19,7 @@ pub struct ShardStats {
     pub connections: u64,
     /// Total number of client connections since startup, including refused ones.
     pub connections_total: u64,
-    /// Number of routes to other servers. Always 0 except on the cluster shard.
+    /// Number of other servers that have a route. Always 0 except on the cluster shard.
     pub routes: u64,
     /// Number of messages received from clients, including those that were refused or had no
     /// subscribers.
@@ -129,6 +129,8 @@ pub struct RouteSnapshot {
     pub is_dialled: bool,
     /// Whether the route was explicitly configured.
     pub is_configured: bool,
+    /// Number of connections to the peer. It is above 1 if the peer has a route pool.
+    pub connection_count: usize,
 }
 
 impl ConnSnapshot {

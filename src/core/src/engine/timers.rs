@@ -242,10 +242,7 @@ impl Engine {
     }
 
     fn run_ping_timer(&mut self, edge: &mut impl Edge, key: ConnKey, at: Time) {
-        let (interval, ping_max) = (
-            self.config.limits.ping_interval,
-            self.config.limits.ping_max,
-        );
+        let (interval, ping_max) = (self.ping_interval(), self.config.limits.ping_max);
         let Some(connection) = self.connections.find_mut(key) else {
             return;
         };
@@ -258,14 +255,14 @@ impl Engine {
                 .push(self.now + Duration::from_millis(1), key);
             return;
         }
-        let silent_since = self.silent_since(key);
+        let activity = self.ping_delaying_activity(key);
         let Some(connection) = self.connections.find_mut(key) else {
             return;
         };
         connection.final_read = FinalRead::NotNeeded;
         let action = connection
             .ping
-            .handle_timeout(self.now, silent_since, interval, ping_max);
+            .handle_timeout(self.now, activity, interval, ping_max);
         let due = connection.ping.due();
         self.log.add(
             Level::Debug,
@@ -274,7 +271,7 @@ impl Engine {
         );
         match action {
             PingAction::Wait => {
-                let quiet = GoDuration(self.now.since(silent_since));
+                let quiet = GoDuration(self.now.since(activity.unwrap_or(self.now)));
                 let text = format_args!("Delaying PING due to activity {quiet} ago");
                 self.log.add(Level::Debug, &connection.peer, text);
             }

@@ -416,7 +416,8 @@ impl Engine {
     }
 
     pub(super) fn log_closed(&mut self, key: ConnKey) {
-        if let Some(connection) = self.connections.find(key) {
+        // The end of a route is logged together with its reason.
+        if let Some(connection) = self.connections.find(key).filter(|c| !c.peer.is_route()) {
             self.log.add(
                 Level::Debug,
                 &connection.peer,

@@ -1,65 +1,49 @@
 //! Decides which routes the server opens and keeps.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::target::{Address, Dial, DialId, REPORTED_ATTEMPTS_MAX, RouteUrl, State, Target};
+use super::address::{Address, DialId, Task};
+use super::dialler::{Dialler, DownRoute, Failure, MeshConfig, Plan};
+use super::gossip::{self, Repetition};
+use super::members::{Link, Members, Slot};
 use crate::auth::Secret;
 use crate::interest::ConnKey;
-use crate::proto::route::RouteInfo;
-use crate::rng::Rng;
+use crate::proto::route::{GLOBAL_ACCOUNT, RouteInfo};
 use crate::time::Time;
 
-/// Maximum number of concurrent outbound connection attempts.
-const DIALS_MAX: usize = 8;
-/// Maximum number of connections to the same peer allowed while that peer decides which one to
-/// keep.
-const SAME_SERVER_MAX: usize = 4;
 /// Head start given to the server with the lower ID when two servers are about to dial each other.
-const COURTESY_DELAY: Duration = Duration::from_millis(20);
-/// Minimum time a route must stay open to count as a successful connection.
-///
-/// This keeps the reconnect backoff growing when a peer accepts a route and closes it right away,
-/// for example because of a wrong password.
-const STABLE_AGE: Duration = Duration::from_secs(1);
-/// Maximum number of discovered (not configured) peers tracked at a time.
-const REPORTED_MAX: usize = 1000;
+const COURTESY_DELAY: Duration = Duration::from_millis(50);
+/// Maximum length in bytes of the ID of a reported server.
+const SERVER_ID_BYTES_MAX: usize = 256;
 /// Maximum number of addresses per server that are advertised to clients.
 const CLIENT_URLS_MAX: usize = 64;
 /// Maximum length in bytes of a `host:port` address advertised to clients.
 const CLIENT_URL_BYTES_MAX: usize = 253 + 6;
 
-/// Settings for connecting to cluster peers.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MeshConfig {
-    /// Peer URLs listed in the configuration.
-    pub routes: Vec<RouteUrl>,
-    /// Whether the reconnect delay for configured peers is capped at 30 seconds instead of 1
-    /// second.
-    pub has_backoff: bool,
-    /// Number of times to retry a failed connection to a discovered peer.
-    ///
-    /// If 0, previously connected peers are retried for an hour and others for three minutes.
-    pub retries: u32,
-}
-
-/// Connection to a cluster peer whose INFO has been received.
-#[derive(Clone, Debug)]
-struct Route {
-    conn: ConnKey,
-    info: RouteInfo,
-    /// Whether the local server initiated the connection.
-    is_dialled: bool,
-    since: Time,
-}
-
 /// Outcome of registering a peer connection as a cluster route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Registration {
-    /// The connection was accepted as a route to the peer.
+    /// The connection was accepted.
     Accepted {
-        /// Existing route to the same peer, which the caller should probe with a PING. If it is
-        /// still alive, the peer will close one of the two routes.
-        beside: Option<ConnKey>,
+        /// Whether it is the main connection, which carries the interest and the messages. The peer
+        /// has then joined.
+        is_main: bool,
+        /// Whether it is pinned to an account. Its lines then have no account.
+        is_pinned: bool,
+    },
+    /// Another connection to the peer is in the way, but may be dead. The caller closes that one
+    /// and registers again, or closes the new one.
+    Duplicate {
+        /// The existing connection.
+        of: ConnKey,
+        /// Whether the peer chooses which connection stays. The new one may then be closed only
+        /// after the peer has sent more on the existing one.
+        ///
+        /// Two servers often dial each other at once. If each closed one connection, both could be
+        /// lost. So the server with the lower ID keeps the first connection on which it receives
+        /// INFO. This rule is specific to this implementation.
+        peer_decides: bool,
     },
     /// The route was rejected, and the caller must close the connection.
     Refused(Rejection),
@@ -70,30 +54,10 @@ pub enum Registration {
 pub enum Rejection {
     /// The server has connected to itself.
     Own,
-    /// A route to this peer already exists. The caller should probe it with a PING in case it is
-    /// dead.
-    Duplicate {
-        /// The existing route, which stays open.
-        of: ConnKey,
-    },
-    /// The peer opened a per-account route, an unsupported nats-server 2.x feature.
-    OneAccount,
+    /// The two servers cannot have a connection in this slot.
+    Slot(Slot),
     /// The route was removed from the configuration while it was connecting.
     Removed,
-}
-
-/// What the [`Mesh`] will do after an outbound connection closes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Plan {
-    /// Reconnect to the peer.
-    Connect,
-    /// Do not reconnect, because the address belongs to the local server.
-    IgnoreOwn,
-    /// Do not reconnect, because another route to the peer is already open.
-    UseOtherRoute {
-        /// The peer's server ID.
-        id: String,
-    },
 }
 
 /// Identifies which server is described by an INFO received on an established route.
@@ -101,8 +65,10 @@ pub enum Plan {
 pub enum InfoSubject {
     /// The INFO describes the peer that sent it.
     Peer {
-        /// Whether the peer may now accept subscriptions that it previously ignored.
-        accepts_more: bool,
+        /// Main connection of the peer, if it may now accept subscriptions that it has ignored.
+        accepts_more: Option<ConnKey>,
+        /// Whether the peer has another cluster name than before.
+        is_renamed: bool,
     },
     /// The INFO describes a server other than its sender.
     Other,
@@ -112,189 +78,129 @@ pub enum InfoSubject {
 #[derive(Debug)]
 pub struct Mesh {
     own_id: String,
-    config: MeshConfig,
-    rng: Rng,
-    targets: Vec<Target>,
-    routes: Vec<Route>,
-    last_dial: u64,
+    /// Pool size that this server announces. 0 means that it takes part in no pools.
+    own_pool_size: u32,
+    members: Members,
+    dialler: Dialler,
+    repetition: Repetition,
 }
 
 impl Mesh {
-    /// Creates a mesh with no open routes and schedules an immediate connection to each configured
-    /// peer.
-    pub fn new(own_id: &str, config: MeshConfig, seed: u64, now: Time) -> Self {
-        let mut mesh = Mesh {
-            own_id: own_id.to_owned(),
-            config: MeshConfig::default(),
-            rng: Rng::new(seed),
-            targets: Vec::new(),
-            routes: Vec::new(),
-            last_dial: 0,
-        };
-        mesh.configure(config, now);
-        mesh
+    /// Creates a mesh without routes for the server that `own` describes.
+    pub fn new(own: &RouteInfo, seed: u64) -> Self {
+        Mesh {
+            own_id: own.server_id.clone(),
+            own_pool_size: own.pool_size(),
+            members: Members::default(),
+            dialler: Dialler::new(seed),
+            repetition: Repetition::default(),
+        }
     }
 
-    /// Applies a new configuration and returns the routes to close because their peers were removed
-    /// from it.
+    fn refresh(&mut self) {
+        self.dialler.refresh(&self.members, self.own_pool_size);
+    }
+
+    /// Applies a new configuration. Returns the connections to close because their servers were
+    /// removed from it, with the URLs of these.
     ///
-    /// Inbound routes and routes to peers advertised by another server stay open, since they would
-    /// be re-established immediately.
+    /// A removed server is not dialled again. Its route stays open if it has opened the route
+    /// itself or if a member has reported it, because it is then still part of the cluster.
     pub fn configure(&mut self, config: MeshConfig, now: Time) -> Vec<(ConnKey, Address)> {
         let mut removed = Vec::new();
-        let old_targets = std::mem::take(&mut self.targets);
-        for mut target in old_targets {
-            let mut urls = config.routes.iter();
-            let url = urls.find(|url| url.address == target.url.address);
-            let was_configured = std::mem::replace(&mut target.is_configured, url.is_some());
-            if let Some(url) = url {
-                let is_changed = !was_configured || target.url != *url;
-                target.url.credentials.clone_from(&url.credentials);
-                if is_changed && matches!(target.state, State::Waiting(_)) {
-                    (target.state, target.failures) = (State::Waiting(now), 0);
-                }
-            } else if was_configured && target.reporters.is_empty() {
-                if let State::Connected(conn) = target.state
-                    && self.is_dialled(conn)
-                {
-                    removed.push((conn, target.url.address));
-                }
-                // An attempt to connect that is in progress is refused when it succeeds.
-                continue;
-            }
-            self.targets.push(target);
-        }
-        for url in &config.routes {
-            let is_known = |target: &Target| target.url.address == url.address;
-            if !self.targets.iter().any(is_known) {
-                self.targets.push(Target {
-                    url: url.clone(),
-                    is_configured: true,
-                    server_id: None,
-                    reporters: Vec::new(),
-                    state: State::Waiting(now),
-                    failures: 0,
-                    had_route: false,
-                    dialled_at: None,
-                });
+        for (id, url, is_reported) in self.dialler.configure(config, now) {
+            self.members.mark_removed(&id);
+            let links = self
+                .members
+                .find(&id)
+                .map_or(&[][..], |member| member.links());
+            if !is_reported && links.iter().any(|link| link.is_dialled) {
+                removed.extend(links.iter().map(|link| (link.conn, url.clone())));
             }
         }
-        self.config = config;
+        self.refresh();
         removed
     }
 
-    /// Returns whether the local server initiated the route `conn`.
-    fn is_dialled(&self, conn: ConnKey) -> bool {
-        let mut routes = self.routes.iter();
-        routes.any(|route| route.conn == conn && route.is_dialled)
+    /// Prepares to open the routes to servers of other implementations again, because these read
+    /// some fields only in the first INFO. Returns the connections that the caller must close.
+    ///
+    /// `own` is the new INFO of this server. `selects` gets the INFO of each such server.
+    pub fn reopen(
+        &mut self,
+        own: &RouteInfo,
+        selects: impl Fn(&RouteInfo) -> bool,
+        now: Time,
+    ) -> Vec<ConnKey> {
+        self.own_pool_size = own.pool_size();
+        let mut conns = Vec::new();
+        for member in self.members.iter() {
+            if !member.info().bilingual && !member.is_removed() && selects(member.info()) {
+                // Not every server dials again after it has lost a route.
+                self.dialler.add_report(None, member.info(), now);
+                conns.extend(member.links().iter().map(|link| link.conn));
+            }
+        }
+        self.refresh();
+        conns
     }
 
-    /// Returns the username and password for a connection attempt, taken from the peer's configured
-    /// URL.
-    pub fn credentials(&self, id: DialId) -> Option<(String, Secret)> {
-        let state = State::Dialling(id);
-        let target = self.targets.iter().find(|target| target.state == state);
-        target?.url.credentials.clone()
+    /// Returns the next name to resolve or address to dial, or `None` if none is due.
+    pub fn next_task(&mut self, now: Time) -> Option<Task> {
+        let task = self.dialler.start(&self.members, self.own_pool_size, now)?;
+        self.refresh();
+        Some(task)
     }
 
-    /// Returns the next outbound connection to open, or `None` if none is due.
-    pub fn next_dial(&mut self, now: Time) -> Option<Dial> {
-        // The target that has waited longest comes first, so that silent ones cannot keep it out.
-        let first = self.next_deadline().filter(|&at| at <= now)?;
-        let seed_name = self
-            .config
-            .routes
-            .iter()
-            .map(|url| &url.address)
-            .find(|address| address.is_name());
-        let target = self
-            .targets
-            .iter_mut()
-            .find(|target| target.state == State::Waiting(first))?;
-        let borrows_name = !target.is_configured
-            && !target.url.address.is_name()
-            && target.failures.is_multiple_of(2);
-        let certified = seed_name
-            .filter(|_| borrows_name)
-            .unwrap_or(&target.url.address);
-        let certificate_host = certified.host.clone();
-        self.last_dial += 1;
-        let id = DialId(self.last_dial);
-        target.state = State::Dialling(id);
-        target.dialled_at = Some(now);
-        Some(Dial {
-            id,
-            address: target.url.address.clone(),
-            is_configured: target.is_configured,
-            certificate_host,
+    /// Returns the next repeated report with the connections to send it on, if one is due.
+    pub fn next_report(&mut self, now: Time) -> Option<(RouteInfo, Vec<ConnKey>)> {
+        self.repetition.poll(&self.members, now)
+    }
+
+    /// Returns when to call [`next_task`](Self::next_task) and [`next_report`](Self::next_report)
+    /// again.
+    pub fn next_deadline(&self) -> Option<Time> {
+        let times = [self.dialler.next_deadline(), self.repetition.due()];
+        times.into_iter().flatten().min()
+    }
+
+    /// Records the addresses of a name, or why it has none. Returns the failure if its URL is down.
+    pub fn resolved(
+        &mut self,
+        id: DialId,
+        result: Result<&[SocketAddr], &str>,
+        now: Time,
+    ) -> Option<Failure> {
+        let failure = self.dialler.resolved(id, result, now);
+        self.refresh();
+        failure
+    }
+
+    /// Returns the slot that an outbound connection is meant for, and the credentials of its URL.
+    pub fn purpose(&self, id: DialId) -> (Slot, Option<(String, Secret)>) {
+        let attempt = self.dialler.attempt(id);
+        attempt.map_or((Slot::FIRST, None), |a| {
+            (a.slot.clone(), a.credentials.clone())
         })
     }
 
-    /// Returns when to call [`next_dial`](Self::next_dial) again, or `None` if no attempt is
-    /// scheduled or too many are already in progress.
-    pub fn next_deadline(&self) -> Option<Time> {
-        let is_dialling = |target: &&Target| matches!(target.state, State::Dialling(_));
-        if self.targets.iter().filter(is_dialling).count() >= DIALS_MAX {
-            return None;
-        }
-        let times = self.targets.iter().map(|target| match target.state {
-            State::Waiting(at) => Some(at),
-            _ => None,
-        });
-        times.flatten().min()
+    /// Returns the address of an outbound connection that is not registered yet.
+    pub fn dialled_address(&self, id: DialId) -> Option<SocketAddr> {
+        self.dialler.attempt(id).map(|attempt| attempt.address)
     }
 
-    /// Records that an outbound connection failed or closed before it was registered as a route.
-    pub fn dial_failed(&mut self, id: DialId, now: Time) {
-        let state = State::Dialling(id);
-        let Some(target) = self.targets.iter_mut().find(|t| t.state == state) else {
-            return;
-        };
-        // The other server may have refused the connection, because there is already a route.
-        let server_id = target.server_id.as_deref();
-        let mut routes = self.routes.iter();
-        match routes.find(|route| server_id == Some(&route.info.server_id)) {
-            Some(route) => target.state = State::Connected(route.conn),
-            None => {
-                target.failures += 1;
-                target.wait(
-                    now,
-                    self.config.has_backoff,
-                    self.config.retries,
-                    &mut self.rng,
-                );
-            }
-        }
-        self.forget();
-    }
-
-    /// Returns the remote address of the connection `conn`, which was opened for `dial`.
-    pub fn dialled_address(&self, conn: ConnKey, dial: DialId) -> Option<Address> {
-        let states = [State::Dialling(dial), State::Connected(conn)];
-        let mut targets = self.targets.iter();
-        let target = targets.find(|target| states.contains(&target.state));
-        target.map(|target| target.url.address.clone())
+    /// Records that an outbound connection failed or closed before it was registered. Returns the
+    /// failure if its URL is down.
+    pub fn dial_failed(&mut self, id: DialId, error: &str, now: Time) -> Option<Failure> {
+        let failure = self.dialler.failed(id, error, now);
+        self.refresh();
+        failure
     }
 
     /// Returns what the mesh will do now that the connection to `address` has closed, or `None` if
-    /// there is no need to reconnect.
-    pub fn plan(&self, address: &Address) -> Option<Plan> {
-        let mut targets = self.targets.iter();
-        let target = targets.find(|target| target.url.address == *address)?;
-        match target.state {
-            State::Waiting(_) => Some(Plan::Connect),
-            State::Own => Some(Plan::IgnoreOwn),
-            State::Connected(conn) => {
-                let id = self.info(conn)?.server_id.clone();
-                Some(Plan::UseOtherRoute { id })
-            }
-            State::Dialling(_) => None,
-        }
-    }
-
-    fn dialled(&mut self, id: DialId) -> Option<&mut Target> {
-        let state = State::Dialling(id);
-        self.targets.iter_mut().find(|target| target.state == state)
+    /// it has no more use for the address.
+    pub fn plan(&self, address: SocketAddr) -> Option<Plan> {
+        self.dialler.plan(address)
     }
 
     /// Accepts or rejects a connection as a route once the peer's INFO has arrived. `dial` is
@@ -306,213 +212,179 @@ impl Mesh {
         info: &RouteInfo,
         now: Time,
     ) -> Registration {
-        if info.server_id == self.own_id {
-            if let Some(target) = dial.and_then(|id| self.dialled(id)) {
-                target.state = State::Own;
+        let is_own = info.server_id == self.own_id;
+        if let Some(dial) = dial {
+            self.dialler
+                .reached(dial, (!is_own).then_some(&info.server_id));
+        }
+        let link = if is_own {
+            Err(Rejection::Own)
+        } else {
+            self.link(conn, dial, info, now)
+        };
+        let registration = match link {
+            Ok(link) => self.add(link, info),
+            Err(rejection) => Registration::Refused(rejection),
+        };
+        self.refresh();
+        if let Registration::Accepted { .. } = registration {
+            self.dialler.connected(dial, &info.server_id, now);
+            self.repetition.schedule(self.len(), now);
+            self.refresh();
+        }
+        registration
+    }
+
+    fn add(&mut self, link: Link, info: &RouteInfo) -> Registration {
+        let (is_main, is_pinned) = (link.is_main(), matches!(link.slot, Slot::Account(_)));
+        match self.members.add(link, info) {
+            Ok(()) => Registration::Accepted { is_main, is_pinned },
+            Err(of) => {
+                let peer_decides = info.bilingual && info.server_id < self.own_id;
+                Registration::Duplicate { of, peer_decides }
             }
-            return Registration::Refused(Rejection::Own);
         }
-        if info.route_account.is_some() {
-            return Registration::Refused(Rejection::OneAccount);
-        }
-        if dial.is_some_and(|id| self.dialled(id).is_none()) {
-            return Registration::Refused(Rejection::Removed);
-        }
-        let mut same = self
-            .routes
-            .iter()
-            .filter(|route| route.info.server_id == info.server_id);
-        let beside = same.next().map(|route| route.conn);
-        if let Some(of) = beside
-            && (self.decides_about(info) || same.count() + 1 >= SAME_SERVER_MAX)
-        {
-            self.connect_targets(dial, &info.server_id, of);
-            return Registration::Refused(Rejection::Duplicate { of });
-        }
-        self.routes.push(Route {
+    }
+
+    /// Determines the place of a new connection. The side that has dialled chooses it.
+    fn link(
+        &self,
+        conn: ConnKey,
+        dial: Option<DialId>,
+        info: &RouteInfo,
+        now: Time,
+    ) -> Result<Link, Rejection> {
+        let slot = match (dial, &info.route_account) {
+            (Some(id), _) => {
+                let attempt = self.dialler.attempt(id).filter(|a| !a.is_cancelled);
+                attempt.ok_or(Rejection::Removed)?.slot.clone()
+            }
+            (None, Some(account)) if !account.is_empty() => Slot::Account(account.clone()),
+            (None, _) => Slot::Index(u32::try_from(info.route_pool_idx).unwrap_or(u32::MAX)),
+        };
+        let has_pool = self.own_pool_size > 0 && info.pool_size() > 0 && !info.bilingual;
+        let slot = match slot {
+            Slot::Index(_) if !has_pool => Slot::FIRST,
+            Slot::Index(index) if index < info.pool_size().max(self.own_pool_size) => slot,
+            Slot::Account(ref name) if has_pool && name.as_bytes() != GLOBAL_ACCOUNT => slot,
+            _ => return Err(Rejection::Slot(slot)),
+        };
+        Ok(Link {
             conn,
-            info: info.clone(),
+            slot,
+            pool_size: if has_pool { info.pool_size() } else { 0 },
             is_dialled: dial.is_some(),
             since: now,
-        });
-        self.connect_targets(dial, &info.server_id, conn);
-        Registration::Accepted { beside }
+        })
     }
 
-    /// Returns whether the local server chooses which duplicate connection to a peer is kept.
-    ///
-    /// Two servers often dial each other simultaneously. If each closed one connection, both
-    /// connections could be lost along with their messages. So the server with the lower ID keeps
-    /// the first connection on which it receives INFO. It closes the rest before announcing any
-    /// subscriptions on them, so the peer never uses them for messages.
-    ///
-    /// This rule is specific to this implementation. Others keep the first connection they see.
-    fn decides_about(&self, info: &RouteInfo) -> bool {
-        !info.bilingual || self.own_id < info.server_id
+    /// Returns the reports about the peer of the new connection `conn`, each with the connections
+    /// to send it on.
+    pub fn reports(&self, conn: ConnKey) -> Vec<(RouteInfo, Vec<ConnKey>)> {
+        let found = self.members.of(conn);
+        found.map_or_else(Vec::new, |(member, link)| {
+            gossip::introduce(&self.members, member, link)
+        })
     }
 
-    /// Marks the dialled address, and every other known address of the same peer, as connected via
-    /// `conn`.
-    fn connect_targets(&mut self, dial: Option<DialId>, server_id: &str, conn: ConnKey) {
-        for target in &mut self.targets {
-            let is_dialled = dial.is_some_and(|id| target.state == State::Dialling(id));
-            let is_same = target.server_id.as_deref() == Some(server_id);
-            // Another attempt to reach the server is refused as a duplicate later.
-            if is_dialled || is_same && !matches!(target.state, State::Dialling(_)) {
-                target.server_id = Some(server_id.to_owned());
-                target.state = State::Connected(conn);
-            }
-        }
+    /// Records that a connection has closed because of `error`. Returns whether it was registered.
+    pub fn closed(&mut self, conn: ConnKey, error: &str, now: Time) -> bool {
+        let Some((link, id)) = self.members.remove(conn) else {
+            return false;
+        };
+        self.refresh();
+        self.dialler.closed(&link, &id, error, now);
+        self.repetition.schedule(self.len(), now);
+        self.refresh();
+        true
     }
 
-    /// Records that a route has closed. Returns the peer's last INFO, or `None` if `conn` was not a
-    /// registered route.
-    pub fn closed(&mut self, conn: ConnKey, now: Time) -> Option<RouteInfo> {
-        let at = self.routes.iter().position(|route| route.conn == conn)?;
-        let route = self.routes.swap_remove(at);
-        let is_stable = now.since(route.since) >= STABLE_AGE;
-        let other = self
-            .find(&route.info.server_id)
-            .map(|at| self.routes[at].conn);
-        for target in &mut self.targets {
-            target.reporters.retain(|&reporter| reporter != conn);
-            if target.state != State::Connected(conn) {
-                continue;
-            }
-            if let Some(other) = other {
-                target.state = State::Connected(other);
-            } else {
-                target.had_route = true;
-                target.failures = if is_stable { 0 } else { target.failures + 1 };
-                target.wait(
-                    now,
-                    self.config.has_backoff,
-                    self.config.retries,
-                    &mut self.rng,
-                );
-            }
-        }
-        self.forget();
-        Some(route.info)
+    /// Records that the peer has sent `-ERR` on `conn`.
+    pub fn handle_error(&mut self, conn: ConnKey) {
+        self.members.handle_error(conn);
     }
 
-    /// Handles an INFO in which the peer on route `from` advertises another cluster member.
+    /// Handles an INFO in which the peer on route `from` reports another cluster member.
     pub fn handle_report(&mut self, from: ConnKey, info: &RouteInfo, now: Time) {
-        let Some(address) = Address::parse(&info.ip) else {
-            return;
-        };
-        if info.server_id == self.own_id || info.server_id.is_empty() {
-            return;
-        }
-        let is_known = |target: &&mut Target| {
-            target.server_id.as_deref() == Some(&*info.server_id) || target.url.address == address
-        };
-        let state = match self.find(&info.server_id) {
-            Some(at) => State::Connected(self.routes[at].conn),
-            None => State::Waiting(now + self.courtesy(info)),
-        };
-        if let Some(target) = self.targets.iter_mut().find(is_known) {
-            if !target.reporters.contains(&from) {
-                target.reporters.push(from);
-            }
-            let is_new = target.server_id.as_deref() != Some(&*info.server_id);
-            if is_new && matches!(target.state, State::Waiting(_)) {
-                // The server has restarted, so earlier failures do not matter.
-                target.server_id = Some(info.server_id.clone());
-                (target.state, target.failures) = (state, 0);
-            }
+        let id = &info.server_id;
+        let is_removed = self
+            .members
+            .find(id)
+            .is_some_and(|member| member.is_removed());
+        if *id == self.own_id || !(1..=SERVER_ID_BYTES_MAX).contains(&id.len()) || is_removed {
             return;
         }
-        let reported = self.targets.iter().filter(|target| !target.is_configured);
-        if reported.count() >= REPORTED_MAX {
-            // A server that has been gone for minutes makes room.
-            let is_gone = |target: &Target| target.is_hopeless(REPORTED_ATTEMPTS_MAX);
-            let Some(gone) = self.targets.iter().position(is_gone) else {
-                return;
-            };
-            self.targets.remove(gone);
-        }
-        self.targets.push(Target {
-            url: RouteUrl {
-                address,
-                credentials: None,
-            },
-            is_configured: false,
-            server_id: Some(info.server_id.clone()),
-            reporters: vec![from],
-            state,
-            failures: 0,
-            had_route: false,
-            dialled_at: None,
-        });
-    }
-
-    /// Returns how long to wait before dialling a newly discovered peer.
-    ///
-    /// Two servers often discover each other simultaneously. Letting the one with the lower ID dial
-    /// first avoids a duplicate connection.
-    fn courtesy(&self, info: &RouteInfo) -> Duration {
-        if info.bilingual && self.own_id > info.server_id {
-            COURTESY_DELAY
-        } else {
-            Duration::ZERO
+        // Two servers often hear of each other at once. Only one of them needs to dial.
+        let is_second = info.bilingual && self.own_id > *id;
+        let due = if is_second { now + COURTESY_DELAY } else { now };
+        if self.dialler.add_report(Some(from), info, due) {
+            self.refresh();
         }
     }
 
     /// Handles an INFO received on an established route. If it describes the peer itself, the
     /// peer's stored details are updated.
     pub fn update(&mut self, conn: ConnKey, info: &RouteInfo) -> InfoSubject {
-        let mut routes = self.routes.iter_mut();
-        let Some(route) = routes.find(|r| r.conn == conn && r.info.server_id == info.server_id)
-        else {
+        let member = self.members.of(conn).map(|(member, _)| member);
+        let Some(member) = member.filter(|member| member.info().server_id == info.server_id) else {
             return InfoSubject::Other;
         };
-        let mut accepts_more = false;
         // gnatsd 1.4 also sends an INFO for clients, which lists the addresses of all servers.
-        if info.client_id.is_none() {
-            accepts_more = route.info.export != info.export;
-            route.info = RouteInfo {
-                connect_urls: info.connect_urls.clone(),
-                ldm: info.ldm,
-                import: info.import.clone(),
-                export: info.export.clone(),
-                ..route.info.clone()
-            };
+        let is_for_routes = info.client_id.is_none();
+        let has_new_export = is_for_routes && member.info().export != info.export;
+        let subject = InfoSubject::Peer {
+            accepts_more: member
+                .main()
+                .map(|link| link.conn)
+                .filter(|_| has_new_export),
+            is_renamed: is_for_routes && member.info().cluster != info.cluster,
+        };
+        if is_for_routes {
+            self.members.update(info);
         }
-        InfoSubject::Peer { accepts_more }
-    }
-
-    /// Returns the routes on which to advertise the peer that just connected over `new`.
-    ///
-    /// Peers that share no protocol dialect with it are skipped, since they would retry connecting
-    /// to it forever.
-    pub fn listeners(&self, new: ConnKey) -> impl Iterator<Item = ConnKey> {
-        let about = self.routes.iter().find(|route| route.conn == new);
-        self.routes.iter().filter_map(move |route| {
-            let (to, about) = (&route.info, &about?.info);
-            let can_talk = to.bilingual || about.bilingual || to.dialect() == about.dialect();
-            (route.conn != new && can_talk).then_some(route.conn)
-        })
+        subject
     }
 
     /// Returns the INFO of the peer on route `conn`.
     pub fn info(&self, conn: ConnKey) -> Option<&RouteInfo> {
-        let route = self.routes.iter().find(|route| route.conn == conn);
-        route.map(|route| &route.info)
+        self.members.of(conn).map(|(member, _)| member.info())
+    }
+
+    /// Returns the number of connections to the peer on route `conn`.
+    pub fn connection_count(&self, conn: ConnKey) -> usize {
+        self.members
+            .of(conn)
+            .map_or(0, |(member, _)| member.links().len())
+    }
+
+    /// Returns the main connections of other members that have the server name in `info`. They may
+    /// lead to the same server before its restart.
+    pub fn namesakes(&self, info: &RouteInfo) -> Vec<ConnKey> {
+        let same = self.members.joined().filter(|(_, member)| {
+            let other = member.info();
+            other.server_name == info.server_name && other.server_id != info.server_id
+        });
+        let has_name = !info.server_name.is_empty();
+        same.filter(|_| has_name).map(|(conn, _)| conn).collect()
     }
 
     /// Returns whether the peer on route `conn` is listed in the configuration.
     pub fn is_configured(&self, conn: ConnKey) -> bool {
-        let state = State::Connected(conn);
-        let mut targets = self.targets.iter();
-        targets.any(|target| target.is_configured && target.state == state)
+        self.info(conn)
+            .is_some_and(|info| self.dialler.is_configured(&info.server_id))
+    }
+
+    /// Returns the configured URLs that lead to no member.
+    pub fn down_routes(&self) -> Vec<DownRoute> {
+        self.dialler.down_routes()
     }
 
     /// Returns the client-facing addresses of all peers that are not in lame duck mode.
     pub fn client_urls(&self) -> Vec<String> {
-        let routes = self.routes.iter().filter(|route| !route.info.ldm);
-        let mut urls: Vec<String> = routes
-            .flat_map(|route| route.info.connect_urls.iter().take(CLIENT_URLS_MAX))
+        let infos = self.members.joined().map(|(_, member)| member.info());
+        let mut urls: Vec<String> = infos
+            .filter(|info| !info.ldm)
+            .flat_map(|info| info.connect_urls.iter().take(CLIENT_URLS_MAX))
             .filter(|url| url.len() <= CLIENT_URL_BYTES_MAX)
             .cloned()
             .collect();
@@ -521,25 +393,13 @@ impl Mesh {
         urls
     }
 
-    /// Returns the number of registered routes.
+    /// Returns the number of servers that have joined.
     pub fn len(&self) -> usize {
-        self.routes.len()
+        self.members.joined().count()
     }
 
-    /// Returns `true` if no routes are registered.
+    /// Returns whether there is no registered connection.
     pub fn is_empty(&self) -> bool {
-        self.routes.is_empty()
-    }
-
-    fn find(&self, server_id: &str) -> Option<usize> {
-        let mut routes = self.routes.iter();
-        routes.position(|route| route.info.server_id == server_id)
-    }
-
-    /// Drops discovered peers that are disconnected and either no longer advertised or out of
-    /// retries.
-    fn forget(&mut self) {
-        self.targets
-            .retain(|target| !target.is_hopeless(self.config.retries));
+        self.members.iter().next().is_none()
     }
 }

@@ -1,13 +1,40 @@
 //! Members of the cluster and the routes between them.
 //!
-//! A [`Mesh`] decides which servers to connect to, and which of two connections between the same
-//! servers stays. It does not open connections itself and has no clock: its caller opens the
-//! connections that it asks for, and reports what happens to them.
+//! A [`Mesh`] decides which names to resolve, which addresses to dial, and which of two connections
+//! between the same servers stays. It does not depend on sockets or a clock. Its caller does the
+//! [`Task`]s that it asks for, and reports what happens to the connections.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `members.rs` | the connected servers, and the connections to each |
+//! | `target.rs` | a configured or reported URL, and the addresses that it stands for |
+//! | `dialler.rs` | when to resolve a name, and which address to dial next |
+//! | `gossip.rs` | what the members are told about each other |
+//! | `mesh.rs` | connects these parts |
+//!
+//! # Time until the mesh is complete
+//!
+//! Two servers that can reach each other have their route **150 s** after the last fault of the
+//! network, with the default options. This is the sum of three times:
+//!
+//! 1. A dead connection is closed after at most `ping_max + 1` PING intervals of 30 s: 90 s.
+//! 2. Each server reports each of its members to the others again every 30 s.
+//! 3. An address is dialled again after at most 30 s.
+//!
+//! One of the two servers must be able to learn of the other. It has the other in `routes`, or they
+//! share a member, or they had a route within the last hour after a member reported one of them.
+//! `connect_retries` replaces this hour with a number of attempts.
 
+mod address;
+mod dialler;
+mod gossip;
+mod members;
 mod mesh;
 mod target;
 #[cfg(test)]
 mod tests;
 
-pub use mesh::{InfoSubject, Mesh, MeshConfig, Plan, Registration, Rejection};
-pub use target::{Address, Dial, DialId, RouteUrl};
+pub use address::{Address, Dial, DialId, Lookup, RouteUrl, Task};
+pub use dialler::{DownRoute, Failure, MeshConfig, Plan};
+pub use members::{SYSTEM_ACCOUNT, Slot};
+pub use mesh::{InfoSubject, Mesh, Registration, Rejection};

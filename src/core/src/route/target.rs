@@ -1,22 +1,25 @@
-//! Addresses of other servers, and when to connect to them.
+//! URLs of other servers, and the addresses that they stand for.
 
-use std::fmt;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::auth::Secret;
+use super::address::{DialId, RouteUrl};
 use crate::interest::ConnKey;
-use crate::rng::Rng;
 use crate::time::Time;
 
 /// Initial reconnect delay. Kept short so that servers started together connect quickly even if
 /// some are not listening yet.
 const DELAY_MIN: Duration = Duration::from_millis(25);
-/// Maximum reconnect delay for a configured peer.
-const DELAY_MAX: Duration = Duration::from_secs(1);
-/// Maximum reconnect delay for a discovered peer. Also applies to configured peers if
+/// Maximum reconnect delay for a configured URL that is down.
+pub(super) const DELAY_MAX: Duration = Duration::from_secs(1);
+/// Maximum delay between lookups of a configured name that is not down, and between attempts at its
+/// other addresses.
+pub(super) const DELAY_MAX_SPARE: Duration = Duration::from_secs(5);
+/// Maximum reconnect delay for a reported server. Also applies to configured URLs if
 /// `connect_backoff` is set.
-const DELAY_MAX_BACKOFF: Duration = Duration::from_secs(30);
-/// Number of failed attempts before giving up on a discovered peer that has never been reached.
+pub(super) const DELAY_MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// Number of failed attempts before giving up on a reported server that has never been reached.
 /// With backoff, this takes about three minutes.
 pub(super) const REPORTED_ATTEMPTS_MAX: u32 = 16;
 /// Number of failed attempts (about an hour's worth) before giving up on a former cluster member.
@@ -24,151 +27,178 @@ pub(super) const REPORTED_ATTEMPTS_MAX: u32 = 16;
 /// A limit is needed because servers never announce that a peer has left.
 const MEMBER_ATTEMPTS_MAX: u32 = 150;
 
-/// Host and port of a cluster peer.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Address {
-    /// Host name or IP address, without brackets.
-    pub host: String,
-    /// Port on which the peer accepts route connections.
-    pub port: u16,
+/// Returns the delay after `failures` consecutive failures. It doubles with each of them.
+pub(super) fn backoff(failures: u32) -> Duration {
+    DELAY_MIN.saturating_mul(1 << failures.saturating_sub(1).min(16))
 }
 
-impl Address {
-    /// Returns whether the host is a hostname rather than an IP address.
-    pub(super) fn is_name(&self) -> bool {
-        self.host.parse::<std::net::IpAddr>().is_err()
-    }
-
-    /// Parses the host and port from a URL such as `nats-route://10.0.0.1:6222/`. The scheme and
-    /// path are optional.
-    pub fn parse(url: &str) -> Option<Self> {
-        let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-        let rest = rest.split_once('/').map_or(rest, |(rest, _)| rest);
-        let (host, port) = rest.rsplit_once(':')?;
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        let port = port.parse().ok().filter(|&port| port != 0)?;
-        (!host.is_empty()).then(|| Address {
-            host: host.to_owned(),
-            port,
-        })
-    }
+/// What is known about one address. All [`Target`]s with this address share it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Endpoint {
+    /// ID of the server that was last seen or reported at the address.
+    pub(super) server_id: Option<String>,
+    pub(super) reach: Reach,
+    /// Earliest time for the next attempt.
+    pub(super) due: Time,
+    /// Number of failed attempts since the last registered connection.
+    pub(super) failures: u32,
+    /// Number of consecutive connections that closed right after they were registered.
+    pub(super) flaps: u32,
 }
 
-impl fmt::Display for Address {
-    /// Writes the address as a URL, for example `nats-route://10.0.0.1:6222`.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Address { host, port } = self;
-        if host.contains(':') {
-            write!(f, "nats-route://[{host}]:{port}")
-        } else {
-            write!(f, "nats-route://{host}:{port}")
-        }
-    }
-}
+/// Endpoints by their addresses.
+pub(super) type Endpoints = BTreeMap<SocketAddr, Endpoint>;
 
-/// A configured route URL: a peer's address and optional credentials.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RouteUrl {
-    /// The peer's host and port.
-    pub address: Address,
-    /// Username and password from the URL, if present.
-    pub credentials: Option<(String, Secret)>,
-}
-
-/// Identifies an attempt to connect to another server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct DialId(pub(super) u64);
-
-/// Request to connect to another server.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Dial {
-    /// Identifies this connection attempt when its outcome is reported.
-    pub id: DialId,
-    /// Address of the peer to connect to.
-    pub address: Address,
-    /// Whether the peer is listed in the configuration, as opposed to discovered.
-    pub is_configured: bool,
-    /// Host to verify the peer's TLS certificate against.
-    ///
-    /// Peers are discovered by IP address, but many certificates list only hostnames. Attempts to
-    /// reach such a peer therefore alternate between a configured route's hostname and the IP
-    /// address.
-    pub certificate_host: String,
-}
-
-/// State of the connection to a [`Target`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum State {
-    /// Waiting until the given time to make the next connection attempt.
-    Waiting(Time),
-    /// Connecting to the peer, or waiting for its INFO.
-    Dialling(DialId),
-    /// The peer is connected over the route with this key.
-    Connected(ConnKey),
-    /// The address turned out to belong to the local server.
+/// How far this server is connected to the one at an address.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Reach {
+    /// There is no main connection.
+    #[default]
+    Apart,
+    /// The main connection is open, but its pool is incomplete.
+    Partial,
+    /// No connection is missing.
+    Complete,
+    /// The address belongs to this server.
     Own,
 }
 
-/// A configured or discovered peer that the local server tries to stay connected to.
+/// What the members have reported about a server.
 #[derive(Clone, Debug)]
-pub(super) struct Target {
-    pub(super) url: RouteUrl,
-    pub(super) is_configured: bool,
-    /// The peer's server ID, if known.
-    pub(super) server_id: Option<String>,
-    /// Routes on which this peer was advertised. A discovered peer is no longer retried once this
-    /// list is empty.
+pub(super) struct Report {
+    pub(super) server_id: String,
+    /// Second address of the server, see [`listen_address`](super::members::listen_address).
+    pub(super) listen: Option<SocketAddr>,
+    /// Connections on which the server was reported.
     pub(super) reporters: Vec<ConnKey>,
-    pub(super) state: State,
-    /// Number of consecutive failed connection attempts.
-    pub(super) failures: u32,
-    /// Whether a route to this peer has ever been established.
+    /// Whether the server has been a member.
     pub(super) had_route: bool,
-    /// When the latest connection attempt started, or `None` once its outcome has been handled.
-    pub(super) dialled_at: Option<Time>,
+    /// Number of failed attempts since the last report or stable route.
+    pub(super) failures: u32,
 }
 
-impl Target {
-    /// Schedules the next connection attempt using exponential backoff.
-    ///
-    /// The delay doubles after each failure and is shortened by random jitter, so that servers do
-    /// not keep dialling each other simultaneously.
-    ///
-    /// Short delays suit a peer that is still starting and refuses connections immediately. If
-    /// attempts keep timing out instead, the delay is at least twice the duration of the last
-    /// attempt, up to [`DELAY_MAX`].
-    pub(super) fn wait(&mut self, now: Time, has_backoff: bool, retries: u32, rng: &mut Rng) {
-        let max = if has_backoff || !self.is_configured {
-            DELAY_MAX_BACKOFF
-        } else {
-            DELAY_MAX
-        };
-        let started = self.dialled_at.take().filter(|_| self.failures > 1);
-        let took = started.map_or(Duration::ZERO, |at| now.since(at));
-        // gnatsd 1.2.0 waits a second between the attempts that `connect_retries` counts.
-        let is_counted = retries > 0 && !self.is_configured && self.failures > 0;
-        let min = if is_counted {
-            DELAY_MAX
-        } else {
-            (2 * took).min(DELAY_MAX)
-        };
-        let delay = DELAY_MIN
-            .saturating_mul(1 << self.failures.saturating_sub(1).min(16))
-            .max(min)
-            .min(max);
-        let random = delay.mul_f64(rng.below(1000) as f64 / 4000.0);
-        self.state = State::Waiting(now + (delay - random));
-    }
-
-    /// Returns whether to give up on this peer. `retries` is the `connect_retries` setting.
+impl Report {
+    /// Returns whether to give up on the server. `retries` is the `connect_retries` setting.
     pub(super) fn is_hopeless(&self, retries: u32) -> bool {
         let is_exhausted = match retries {
             0 if self.had_route => self.failures >= MEMBER_ATTEMPTS_MAX,
             0 => self.failures >= REPORTED_ATTEMPTS_MAX,
             _ => self.failures > retries,
         };
-        !self.is_configured
-            && matches!(self.state, State::Waiting(_))
-            && (self.reporters.is_empty() || is_exhausted)
+        is_exhausted || self.reporters.is_empty() && !self.had_route
+    }
+}
+
+/// State of the lookups of a host name.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Resolution {
+    /// Lookup that is in progress.
+    pub(super) running: Option<DialId>,
+    /// When the last lookup ended. `None` before the first one.
+    pub(super) ended: Option<Time>,
+    /// Number of lookups since the addresses last changed.
+    pub(super) rounds: u32,
+}
+
+/// Configured or reported URL that the server tries to stay connected to.
+///
+/// A reported URL stands for one server. Each address of a configured name can be another server.
+#[derive(Clone, Debug)]
+pub(super) struct Target {
+    pub(super) url: RouteUrl,
+    /// `None` for a configured URL.
+    pub(super) report: Option<Report>,
+    /// `None` if the host is an IP address.
+    pub(super) resolution: Option<Resolution>,
+    pub(super) addresses: Vec<SocketAddr>,
+    /// Earliest time for an attempt at an address whose server is unknown.
+    pub(super) search_at: Time,
+    /// Number of failed attempts since the last stable route.
+    pub(super) failures: u32,
+    /// Whether the URL has led to a route before.
+    pub(super) was_connected: bool,
+    /// Reason why the last attempt failed or the last route ended.
+    pub(super) last_error: Option<String>,
+}
+
+impl Target {
+    pub(super) fn new(url: RouteUrl, report: Option<Report>) -> Self {
+        let address = url.address.socket();
+        let listen = report.as_ref().and_then(|report| report.listen);
+        Target {
+            url,
+            report,
+            resolution: address.is_none().then(Resolution::default),
+            addresses: address.into_iter().chain(listen).collect(),
+            search_at: Time::ZERO,
+            failures: 0,
+            was_connected: false,
+            last_error: None,
+        }
+    }
+
+    pub(super) fn is_configured(&self) -> bool {
+        self.report.is_none()
+    }
+
+    /// Returns the addresses of the URL with their endpoints.
+    pub(super) fn endpoints<'a>(
+        &'a self,
+        all: &'a Endpoints,
+    ) -> impl Iterator<Item = (SocketAddr, &'a Endpoint)> {
+        let addresses = self.addresses.iter();
+        addresses.filter_map(|address| Some((*address, all.get(address)?)))
+    }
+
+    /// Returns whether one of the addresses leads to the given server.
+    pub(super) fn leads_to(&self, server_id: &str, all: &Endpoints) -> bool {
+        let mut endpoints = self.endpoints(all);
+        endpoints.any(|(_, endpoint)| endpoint.server_id.as_deref() == Some(server_id))
+    }
+
+    /// Returns whether one of the addresses leads to a member.
+    pub(super) fn is_connected(&self, all: &Endpoints) -> bool {
+        let mut endpoints = self.endpoints(all);
+        endpoints.any(|(_, endpoint)| matches!(endpoint.reach, Reach::Partial | Reach::Complete))
+    }
+
+    /// Returns whether the URL should lead to a member, but does not.
+    ///
+    /// The name of this server alone is not down. That includes a name such as `localhost`, with an
+    /// address of the other IP version on which the server does not listen.
+    pub(super) fn is_down(&self, all: &Endpoints) -> bool {
+        let is_own = |(_, endpoint): &(_, &Endpoint)| endpoint.reach == Reach::Own;
+        let own = self.endpoints(all).find(is_own);
+        let is_only_own = own.is_some_and(|(own, _)| {
+            let mut endpoints = self.endpoints(all);
+            endpoints.all(|entry| is_own(&entry) || entry.0.is_ipv4() != own.is_ipv4())
+        });
+        !is_only_own && !self.is_connected(all)
+    }
+
+    /// Returns the longest delay between two attempts.
+    pub(super) fn delay_max(&self, all: &Endpoints, has_backoff: bool) -> Duration {
+        if has_backoff || !self.is_configured() {
+            DELAY_MAX_BACKOFF
+        } else if self.is_down(all) {
+            DELAY_MAX
+        } else {
+            DELAY_MAX_SPARE
+        }
+    }
+
+    /// Returns when to resolve the name, or `None` if there is no need.
+    ///
+    /// A configured name is resolved even while it is connected, because it can gain addresses.
+    pub(super) fn lookup_due(&self, all: &Endpoints, has_backoff: bool) -> Option<Time> {
+        let resolution = self.resolution.as_ref()?;
+        if resolution.running.is_some() {
+            return None;
+        }
+        let Some(ended) = resolution.ended else {
+            return Some(Time::ZERO);
+        };
+        let delay = backoff(resolution.rounds + 3).min(self.delay_max(all, has_backoff));
+        (self.is_configured() || self.is_down(all)).then_some(ended + delay)
     }
 }

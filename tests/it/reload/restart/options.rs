@@ -64,6 +64,7 @@ fn kind(path: &str, name: &str, default: &str) -> Option<Kind> {
         ("", "log_size_limit") => Word(&["0", "1gb", "2gb"]),
         ("", "log_max_num") => Word(&["0", "5"]),
         ("", "remote_syslog") => Word(&["\"unix://@DIR@/syslog\""]),
+        ("", "connect_error_reports" | "reconnect_error_reports") => Word(&["0", "1", "60"]),
         ("", "max_traced_msg_len") => Word(&["0", "5", "9"]),
         ("", "max_control_line") => Word(&["512", "1kb", "0"]),
         ("", "max_payload") => Word(&["100", "1k", "2KB", "-1", "0"]),
@@ -119,6 +120,8 @@ fn cluster_kind(name: &str) -> Option<Kind> {
         "routes" => Word(&["[\"nats://@PEER@\"]", "[]"]),
         "cluster_advertise" => Word(&["\"h:8\"", "\"i\""]),
         "no_advertise" => BOOL,
+        "name" => Word(&["c"]),
+        "pool_size" => Word(&["-1", "0", "5"]),
         "connect_retries" => Word(&["0", "3"]),
         _ => return None,
     })

@@ -13,9 +13,11 @@ use crate::engine::input::{Rest, may_be_complete};
 use crate::engine::{Edge, Level, Limits};
 use crate::interest::ConnKey;
 use crate::permissions::DeliveryFilter;
-use crate::proto::route::{GLOBAL_ACCOUNT, ParsedRoute, RouteLimits, RouteOp, parse_route};
+use crate::proto::route::{
+    GLOBAL_ACCOUNT, ParsedRoute, RouteLimits, RouteOp, parse_pinned, parse_route,
+};
 use crate::proto::{ProtocolError, encode};
-use crate::quote::{Printable, Quoted};
+use crate::quote::Quoted;
 use crate::subject::is_valid_subscription;
 
 /// Length of a protocol line that a peer server may send, as a multiple of `max_control_line`. The
@@ -106,7 +108,12 @@ impl Engine {
             } else {
                 &LIMITS_BEFORE_LOGIN
             };
-            let (len, flow) = match parse_route(unhandled, limits) {
+            let parsed = if self.route_session(key).is_some_and(|s| s.is_pinned) {
+                parse_pinned(unhandled, limits)
+            } else {
+                parse_route(unhandled, limits)
+            };
+            let (len, flow) = match parsed {
                 Ok(ParsedRoute::Op(op, len)) => {
                     let flow = self.handle_route_op(edge, key, &op, &unhandled[..len]);
                     // An operation that waits is handled again later.
@@ -175,7 +182,7 @@ impl Engine {
                 }
                 Flow::Continue
             }
-            RouteOp::Error(text) => self.log_route_error(key, text),
+            RouteOp::Error(text) => self.handle_route_error(key, text),
             RouteOp::Ignored => Flow::Continue,
             _ if !self.is_route_registered(key) => {
                 // No server sends its interest or messages before INFO.
@@ -240,15 +247,6 @@ impl Engine {
     fn counts_origins_apart(&self, key: ConnKey) -> bool {
         let info = self.routes.as_ref().and_then(|r| r.mesh.info(key));
         info.is_some_and(|info| info.lnocu || info.ln)
-    }
-
-    /// Logs an `-ERR` of another server, which closes the connection itself if it has to.
-    fn log_route_error(&mut self, key: ConnKey, text: &[u8]) -> Flow {
-        if let Some(connection) = self.connections.find(key) {
-            let text = format_args!("Route Error {}", Printable(text));
-            self.log.add(Level::Error, &connection.peer, text);
-        }
-        Flow::Continue
     }
 
     fn answer_route_ping(&mut self, edge: &mut impl Edge, key: ConnKey) -> Flow {

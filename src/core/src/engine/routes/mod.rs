@@ -13,13 +13,20 @@
 //! another route only for a queue group that has no member left here (`passing.rs`).
 //!
 //! - `input.rs` parses the operations of other servers.
-//! - `session.rs` handles the start and the end of a route.
+//! - `session.rs` handles the start of a connection, and `register.rs` the INFO of other servers.
+//! - `name.rs` decides about the name of the cluster.
+//! - `probe.rs` finds dead routes, and holds duplicates meanwhile.
+//! - `dials.rs` handles failed attempts and the end of a route.
 //! - `reload.rs` applies changed options to the routes.
 //! - The [`Mesh`] decides which routes there are.
 
+mod dials;
 mod from_routes;
 mod input;
+mod name;
 mod passing;
+mod probe;
+mod register;
 mod reload;
 mod session;
 mod to_routes;
@@ -31,13 +38,14 @@ use std::sync::Arc;
 use super::snapshot::RouteSnapshot;
 use super::{Edge, Engine, Level};
 use crate::auth::Secret;
-use crate::interest::{ConnKey, Progress};
+use crate::interest::ConnKey;
 use crate::permissions::Permissions;
 use crate::proto::route::{RouteInfo, write};
-use crate::route::{Address, DialId, Mesh, MeshConfig};
+use crate::route::{Address, DownRoute, Mesh, MeshConfig, Task};
 use crate::time::Time;
+pub use dials::ErrorReports;
 use passing::Passing;
-use session::Stage;
+use session::Session;
 use to_routes::{Receiver, SentLine};
 pub(super) use trace::trace_sent;
 
@@ -51,12 +59,15 @@ const IMPORTS_PER_TURN: u32 = 4096;
 /// Configuration for cluster routes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterConfig {
-    /// INFO that the local server sends to its peers.
+    /// INFO that the local server sends to its peers. Its cluster name is empty if none is
+    /// configured.
     pub info: RouteInfo,
     /// Default username and password for route URLs that contain no credentials.
     pub credentials: Option<(String, Secret)>,
     /// Servers to connect to.
     pub mesh: MeshConfig,
+    /// Which failed attempts to reach a server are logged as errors.
+    pub error_reports: ErrorReports,
     /// Subscribe permissions that select which client subscriptions are announced to other servers.
     /// `None` allows all.
     pub import: Option<Arc<Permissions>>,
@@ -71,9 +82,12 @@ pub struct ClusterConfig {
 #[derive(Debug)]
 pub(super) struct Routes {
     mesh: Mesh,
-    /// INFO that the local server sends to its peers. If the cluster name was auto-generated, it
-    /// may have been replaced by a peer's.
+    /// INFO that the local server sends to its peers. Its cluster name may be adopted from a peer.
     info: RouteInfo,
+    /// Whether the cluster name in `info` is that of the configuration.
+    has_configured_name: bool,
+    /// Cluster name, as last reported to the I/O layer.
+    announced_name: String,
     /// Number of times that `info` has changed.
     info_revision: u32,
     /// Whether an updated INFO still needs to be sent to peers.
@@ -81,8 +95,8 @@ pub(super) struct Routes {
     /// Value of [`Updates::revision`](super::reconfigure::Updates) when the export permissions last
     /// changed.
     export_revision: u32,
-    /// Routes to close because they were removed from the configuration.
-    removed: Vec<(ConnKey, Address)>,
+    /// Connections to close after a reload. Those to servers that were removed have their URL.
+    removed: Vec<(ConnKey, Option<Address>)>,
     /// Connections to other servers, by connection key.
     sessions: BTreeMap<u32, Session>,
     /// Whether there are more subscriptions to announce to peers in the next turn.
@@ -100,36 +114,15 @@ pub(super) struct Routes {
     sent_lines: Vec<SentLine>,
 }
 
-/// Connection to another server.
-#[derive(Debug)]
-struct Session {
-    /// Id of the outbound connection attempt. `None` if the peer initiated the connection.
-    dial: Option<DialId>,
-    stage: Stage,
-    /// Value of [`Routes::info_revision`] when INFO was last sent to the peer. `None` if none has
-    /// been sent.
-    greeted: Option<u32>,
-    /// Whether the peer accepts INFO updates.
-    accepts_updates: bool,
-    /// Whether the peer supports message headers.
-    has_headers: bool,
-    /// Progress of announcing local subscriptions to the peer.
-    progress: Progress,
-    /// Progress of re-announcing all local subscriptions to a peer that may have ignored some of
-    /// them.
-    repetition: Option<Progress>,
-    /// When data was last received from the peer.
-    last_input: Time,
-    /// Deadline for the peer to answer a liveness PING, if one is outstanding.
-    probe_until: Option<Time>,
-}
-
 impl Routes {
-    pub(super) fn new(config: Option<&ClusterConfig>, seed: u64, now: Time) -> Self {
+    pub(super) fn new(config: Option<&ClusterConfig>, seed: u64) -> Self {
         let info = config.map(|config| config.info.clone());
-        let info = info.unwrap_or_default();
+        let mut info = info.unwrap_or_default();
+        info.cluster_dynamic |= info.cluster.is_empty();
         Routes {
-            mesh: Mesh::new(&info.server_id, MeshConfig::default(), seed, now),
+            mesh: Mesh::new(&info, seed),
+            announced_name: info.cluster.clone(),
+            has_configured_name: !info.cluster_dynamic,
             info,
             info_revision: 0,
             is_info_changed: false,
@@ -146,24 +139,20 @@ impl Routes {
         }
     }
 
-    /// Returns when the next outbound connection attempt is due.
+    /// Returns when the next lookup, dial or report is due.
     pub(super) fn next_deadline(&self) -> Option<Time> {
         self.mesh.next_deadline()
     }
 
-    pub(super) fn handle_failed_dial(&mut self, dial: DialId, now: Time) {
-        self.mesh.dial_failed(dial, now);
+    /// Returns the number of other servers that have joined.
+    pub(super) fn member_count(&self) -> usize {
+        self.mesh.len()
     }
 
-    /// Adopts a peer's cluster name if the local name was auto-generated.
-    ///
-    /// If both names were generated, the greater name wins. nats-server 2.x has the same rule.
-    fn adopt_cluster_name(&mut self, other: &RouteInfo) {
-        let is_better = !other.cluster_dynamic || other.cluster > self.info.cluster;
-        if self.info.cluster_dynamic && !other.cluster.is_empty() && is_better {
-            self.info.cluster.clone_from(&other.cluster);
-            self.info.cluster_dynamic = other.cluster_dynamic;
-        }
+    /// Records that the members need another INFO.
+    fn mark_info_changed(&mut self) {
+        self.info_revision += 1;
+        self.is_info_changed = true;
     }
 
     /// Returns whether the routes have pending work that requires another turn immediately.
@@ -182,7 +171,7 @@ impl Engine {
         }
     }
 
-    /// Returns a snapshot of each established route.
+    /// Returns a snapshot of the main connection to each member.
     ///
     /// # Cost
     /// Linear in the number of other servers.
@@ -191,7 +180,7 @@ impl Engine {
             return Vec::new();
         };
         let sessions = routes.sessions.iter();
-        let registered = sessions.filter(|(_, session)| session.stage == Stage::Registered);
+        let registered = sessions.filter(|(_, session)| session.is_main);
         registered
             .filter_map(|(&key, session)| {
                 let key = ConnKey(key);
@@ -204,9 +193,16 @@ impl Engine {
                     export: info.export.clone(),
                     is_dialled: session.dial.is_some(),
                     is_configured: routes.mesh.is_configured(key),
+                    connection_count: routes.mesh.connection_count(key),
                 })
             })
             .collect()
+    }
+
+    /// Returns the configured routes that lead to no member.
+    pub fn down_routes(&self) -> Vec<DownRoute> {
+        let routes = self.routes.as_ref();
+        routes.map_or_else(Vec::new, |routes| routes.mesh.down_routes())
     }
 
     /// Returns whether this shard owns the routes to other servers.
@@ -225,8 +221,16 @@ impl Engine {
         let Some(routes) = &mut self.routes else {
             return;
         };
-        while let Some(dial) = routes.mesh.next_dial(self.now) {
-            edge.dial(dial);
+        while let Some(task) = routes.mesh.next_task(self.now) {
+            match task {
+                Task::Resolve(lookup) => edge.resolve(lookup),
+                Task::Dial(dial) => {
+                    if self.config.debug {
+                        dials::log_dial(&mut self.log, &dial);
+                    }
+                    edge.dial(dial);
+                }
+            }
         }
         if std::mem::take(&mut routes.are_urls_changed) {
             let urls = routes.mesh.client_urls();
@@ -234,6 +238,13 @@ impl Engine {
                 edge.announce_client_urls(&urls);
                 routes.client_urls = urls;
             }
+        }
+        if routes.announced_name != routes.info.cluster {
+            routes.announced_name.clone_from(&routes.info.cluster);
+            edge.announce_cluster_name(&routes.announced_name);
+        }
+        if let Some(report) = routes.mesh.next_report(self.now) {
+            self.send_report(report);
         }
         self.send_changed_info();
         self.announce_subscriptions();
@@ -256,7 +267,7 @@ impl Engine {
         for (&key, session) in &mut routes.sessions {
             let key = ConnKey(key);
             let connection = self.connections.find(key).filter(|c| c.is_open());
-            let (Stage::Registered, Some(connection)) = (session.stage, connection) else {
+            let Some(connection) = connection.filter(|_| session.is_main) else {
                 continue;
             };
             let mut lines = Vec::new();

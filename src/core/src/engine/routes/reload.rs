@@ -2,7 +2,8 @@
 //!
 //! A route stays open if the change does not concern it. The other servers learn about the changes
 //! through another INFO. gnatsd 1.2 and 1.3 do not accept a second INFO, so their routes are
-//! reopened if they need to learn of the change.
+//! reopened if they need to learn of the change. So are the routes to all Go servers if the
+//! addresses for clients change, because these servers read them only in the first INFO.
 
 use super::session::Stage;
 use super::{Engine, Routes};
@@ -10,21 +11,28 @@ use crate::client::CloseReason;
 use crate::engine::{Edge, EngineConfig, Level};
 use crate::interest::{ConnKey, SubId};
 use crate::proto::route::RouteInfo;
+use crate::time::Time;
 
 impl Routes {
-    /// Replaces the INFO sent to peers. The cluster name is preserved, because the servers may have
-    /// negotiated one that differs from the configuration.
-    fn update_info(&mut self, info: &RouteInfo) {
-        let info = RouteInfo {
-            cluster: self.info.cluster.clone(),
-            cluster_dynamic: self.info.cluster_dynamic,
-            ..info.clone()
-        };
-        if self.info != info {
-            self.info = info;
-            self.info_revision += 1;
-            self.is_info_changed = true;
+    /// Replaces the INFO sent to peers. Without a configured cluster name, the present one stays.
+    fn update_info(&mut self, info: &RouteInfo, now: Time) {
+        let mut info = info.clone();
+        self.has_configured_name = !info.cluster_dynamic && !info.cluster.is_empty();
+        if !self.has_configured_name {
+            info.cluster.clone_from(&self.info.cluster);
+            info.cluster_dynamic = self.info.cluster_dynamic;
         }
+        if self.info == info {
+            return;
+        }
+        let has_new_urls = self.info.connect_urls != info.connect_urls && !info.ldm;
+        let has_new_pool = self.info.route_pool_size != info.route_pool_size;
+        let is_outdated = |peer: &RouteInfo| has_new_urls || has_new_pool && peer.pool_size() > 0;
+        let reopened = self.mesh.reopen(&info, is_outdated, now);
+        self.removed
+            .extend(reopened.into_iter().map(|key| (key, None)));
+        self.info = info;
+        self.mark_info_changed();
     }
 }
 
@@ -37,11 +45,13 @@ impl Engine {
         else {
             return;
         };
-        routes.update_info(&new.info);
         if old.mesh != new.mesh {
             let removed = routes.mesh.configure(new.mesh.clone(), self.now);
-            routes.removed.extend(removed);
+            routes
+                .removed
+                .extend(removed.into_iter().map(|(key, url)| (key, Some(url))));
         }
+        routes.update_info(&new.info, self.now);
         if old.import != new.import
             && let Some(clients) = self.interest.clients()
         {
@@ -95,7 +105,7 @@ impl Engine {
         is_allowed
     }
 
-    /// Closes the routes to servers that are no longer configured.
+    /// Closes the routes to servers that are no longer configured, and those to open again.
     ///
     /// # Cost
     /// Linear in the number of other servers.
@@ -103,9 +113,14 @@ impl Engine {
         let Some(routes) = &mut self.routes else {
             return;
         };
-        for (key, address) in std::mem::take(&mut routes.removed) {
-            self.log
-                .add_plain(Level::Info, format_args!("Removed route {address}"));
+        for (key, url) in std::mem::take(&mut routes.removed) {
+            let is_main = self
+                .route_session(key)
+                .is_some_and(|session| session.is_main);
+            if let Some(url) = url.filter(|_| is_main) {
+                self.log
+                    .add_plain(Level::Info, format_args!("Removed route {url}"));
+            }
             self.end(edge, key, CloseReason::RouteRemoved);
         }
     }
@@ -124,7 +139,7 @@ impl Engine {
         let (line, revision) = (routes.info.line(), routes.info_revision);
         let mut outdated = Vec::new();
         for (&key, session) in &mut routes.sessions {
-            if session.stage == Stage::Registered
+            if session.is_main
                 && session.accepts_updates
                 && session.greeted.is_some_and(|greeted| greeted < revision)
             {

@@ -1,9 +1,12 @@
 //! Tests of the routes between servers. Each server has two shards with clients and a cluster
 //! shard.
 
+mod duplicates;
 mod full_lanes;
 mod go_members;
+mod members;
 mod permissions;
+mod pools;
 mod rechoice;
 mod reload;
 mod shared_messages;
@@ -64,8 +67,15 @@ impl Cluster {
             let dials = std::mem::take(&mut self.cluster_shard(from).sockets.dials);
             for dial in dials {
                 has_dialled = true;
-                let to = (0..self.servers.len()).find(|&at| dial.address == address(at));
-                let to = to.expect("the address of a server");
+                let to =
+                    (0..self.servers.len()).find(|&at| Address::from(dial.address) == address(at));
+                let Some(to) = to else {
+                    let shard = self.cluster_shard(from);
+                    shard
+                        .engine
+                        .handle_failed_dial(dial.id, "refused", shard.now);
+                    continue;
+                };
                 let ends = [(from, Some(dial.id)), (to, None)].map(|(at, dial)| {
                     let shard = self.cluster_shard(at);
                     let key = shard.sockets.open();
@@ -103,10 +113,14 @@ impl Cluster {
     }
 
     fn advance(&mut self, by: Duration) {
-        for _ in 0..by.as_millis() / 10 {
+        self.advance_in_steps(by, millis(10));
+    }
+
+    fn advance_in_steps(&mut self, by: Duration, step: Duration) {
+        for _ in 0..by.as_millis() / step.as_millis() {
             for server in &mut self.servers {
                 for shard in 0..=CLUSTER_SHARD {
-                    server.test_shard(shard).now = server.test_shard(shard).now + millis(10);
+                    server.test_shard(shard).now = server.test_shard(shard).now + step;
                 }
             }
             self.run();
@@ -155,6 +169,7 @@ fn server_with(at: usize, seeds: &[usize], config: EngineConfig) -> Shards {
             proto: 2,
             headers: true,
             bilingual: true,
+            route_pool_size: 3,
             via: true,
             ip: format!("nats-route://{host}:{port}/"),
             connect_urls: vec![format!("{host}:4222")],
@@ -164,8 +179,7 @@ fn server_with(at: usize, seeds: &[usize], config: EngineConfig) -> Shards {
         },
         mesh: MeshConfig {
             routes: routes.collect(),
-            has_backoff: false,
-            retries: 0,
+            ..MeshConfig::default()
         },
         ..config.cluster.unwrap_or_default()
     };
@@ -261,14 +275,15 @@ fn client_urls_follow_the_members() {
 
 /// Opens a connection to a server, posing as a peer server. Returns the connection key.
 fn join(cluster: &mut Cluster, id: &str, proto: u8) -> ConnKey {
+    join_with(cluster, id, &format!("\"proto\":{proto}"))
+}
+
+/// Opens a connection like [`join`], with further `fields` in its INFO.
+fn join_with(cluster: &mut Cluster, id: &str, fields: &str) -> ConnKey {
     let shard = cluster.cluster_shard(0);
     let key = shard.open();
-    shard.send(
-        key,
-        format!(
-            "CONNECT {{\"name\":\"{id}\"}}\r\nINFO {{\"server_id\":\"{id}\",\"proto\":{proto}}}\r\n"
-        ),
-    );
+    let info = format!("INFO {{\"server_id\":\"{id}\",{fields}}}\r\n");
+    shard.send(key, format!("CONNECT {{\"name\":\"{id}\"}}\r\n{info}"));
     cluster.run();
     key
 }
@@ -311,28 +326,6 @@ fn server_of_dialect_one_gets_every_subscription() {
         "{got}"
     );
     assert!(got.ends_with("UNSUB RSID:1:1\r\n"), "{got}");
-}
-
-#[test]
-fn second_route_to_the_same_server_is_closed() {
-    let mut cluster = Cluster::new(1);
-    let first = join(&mut cluster, "TWO", 2);
-    let second = join(&mut cluster, "TWO", 2);
-    let shard = cluster.cluster_shard(0);
-    assert!(shard.socket(second).ended.is_some() && shard.socket(first).ended.is_none());
-    assert!(!shard.received(first).contains("PING"));
-
-    // After a while, the first route may be dead. Here it does not answer.
-    cluster.advance(Duration::from_secs(2));
-    join(&mut cluster, "TWO", 2);
-    assert!(
-        cluster
-            .cluster_shard(0)
-            .received(first)
-            .ends_with("PING\r\n")
-    );
-    cluster.advance(Duration::from_secs(3));
-    assert!(cluster.cluster_shard(0).socket(first).ended.is_some());
 }
 
 #[test]

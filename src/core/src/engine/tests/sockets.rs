@@ -148,6 +148,8 @@ pub(super) struct MockSockets {
     pub(super) dials: Vec<Dial>,
     /// Client URLs most recently reported by the engine.
     pub(super) client_urls: Vec<String>,
+    /// Cluster name most recently reported by the engine.
+    pub(super) cluster_name: String,
     /// Log lines that the engine flushed before writing to clients.
     pub(super) log: Vec<LogLine>,
     /// Simulated client memory usage of the other shards, in bytes.
@@ -168,6 +170,7 @@ impl Default for MockSockets {
             room_requests: Vec::new(),
             dials: Vec::new(),
             client_urls: Vec::new(),
+            cluster_name: String::new(),
             log: Vec::new(),
             memory_elsewhere: 0,
         }
@@ -428,6 +431,10 @@ impl Edge for MockSockets {
 
     fn announce_client_urls(&mut self, urls: &[String]) {
         self.client_urls = urls.to_vec();
+    }
+
+    fn announce_cluster_name(&mut self, name: &str) {
+        name.clone_into(&mut self.cluster_name);
     }
 
     fn take_read_overhead(&mut self) -> usize {

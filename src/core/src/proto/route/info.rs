@@ -66,10 +66,18 @@ pub struct RouteInfo {
     /// Whether the server is in lame duck mode and will stop soon.
     #[serde(skip_serializing_if = "is_false")]
     pub ldm: bool,
-    /// Account that the connection is dedicated to, if any. The local server does not accept such
-    /// connections as routes.
+    /// Number of connections in the server's route pool. It has no pool if this is not positive.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub route_pool_size: i64,
+    /// Index of the connection in the pool. Only the server that dials sends it.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub route_pool_idx: i64,
+    /// Account that is pinned to the connection. In a report, the account to dial a connection for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub route_account: Option<String>,
+    /// ID of a request to pin `route_account`. The answer has the same ID and no account.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub route_acc_add_reqid: String,
     /// Whether the server supports the route protocols of both gnatsd 1.x and nats-server 2.x. Only
     /// this implementation sends the field.
     #[serde(skip_serializing_if = "is_false")]
@@ -120,7 +128,18 @@ fn is_false(flag: &bool) -> bool {
     !flag
 }
 
+// serde passes the field by reference.
+#[allow(clippy::trivially_copy_pass_by_ref)]
+fn is_zero(number: &i64) -> bool {
+    *number == 0
+}
+
 impl RouteInfo {
+    /// Returns the size of the server's route pool, or 0 if it has none.
+    pub fn pool_size(&self) -> u32 {
+        u32::try_from(self.route_pool_size.max(0)).unwrap_or(u32::MAX)
+    }
+
     /// Parses the body of an INFO message.
     ///
     /// # Errors

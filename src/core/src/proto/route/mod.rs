@@ -16,6 +16,7 @@
 
 mod info;
 mod message;
+mod pinned;
 #[cfg(test)]
 mod tests;
 mod words;
@@ -23,6 +24,7 @@ pub mod write;
 
 pub use info::{Dialect, RouteConnect, RouteInfo, SubjectLists};
 pub use message::{Queues, Recipients, RoutedMessage, Via, split_stream_reply};
+pub use pinned::parse_pinned;
 
 use super::error::ParseError;
 use super::parser::{find_line_end, unknown_operation};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::permissions::subscriptions;
-use super::{CLUSTER_SHARD, Cluster, address, join, server};
+use super::{CLUSTER_SHARD, Cluster, address, join, join_with, server};
 use crate::client::CloseReason;
 use crate::engine::ClusterConfig;
 use crate::engine::tests::test_shard::millis;
@@ -14,7 +14,7 @@ use crate::route::RouteUrl;
 
 impl Cluster {
     /// Starts a single server without peers.
-    fn alone() -> Self {
+    pub(super) fn alone() -> Self {
         Cluster {
             servers: vec![server(0, &[])],
             links: Vec::new(),
@@ -22,7 +22,7 @@ impl Cluster {
     }
 
     /// Applies `change` to the cluster configuration on every shard of a server.
-    fn reconfigure(&mut self, server: usize, change: impl Fn(&mut ClusterConfig)) {
+    pub(super) fn reconfigure(&mut self, server: usize, change: impl Fn(&mut ClusterConfig)) {
         for shard in 0..=CLUSTER_SHARD {
             let shard = self.servers[server].test_shard(shard);
             shard.reconfigure(|config| change(config.cluster.as_mut().expect("a cluster")));
@@ -31,7 +31,7 @@ impl Cluster {
     }
 
     /// Returns the connection ids of a server's routes.
-    fn route_ids(&mut self, server: usize) -> Vec<u64> {
+    pub(super) fn route_ids(&mut self, server: usize) -> Vec<u64> {
         let routes = self.cluster_shard(server).engine.routes();
         routes.iter().map(|route| route.connection.cid).collect()
     }
@@ -104,14 +104,12 @@ fn only_servers_that_accept_another_info_get_one() {
     for route in [old, newer] {
         shard.received(route);
     }
-    cluster.reconfigure(0, |config| {
-        config.info.connect_urls = vec!["new:4222".into()]
-    });
+    cluster.reconfigure(0, |config| config.info.max_payload = 4222);
     let shard = cluster.cluster_shard(0);
     assert_eq!(shard.received(old), "");
     let info = shard.received(newer);
     assert!(
-        info.starts_with("INFO {") && info.contains("new:4222"),
+        info.starts_with("INFO {") && info.contains(":4222,"),
         "{info}"
     );
 
@@ -187,4 +185,47 @@ fn info_for_clients_does_not_change_a_route() {
     );
     assert!(shard.engine.routes()[0].import.is_some());
     assert!(shard.sockets.client_urls.is_empty());
+}
+
+#[test]
+fn go_servers_get_a_new_route_for_a_new_client_address() {
+    let mut cluster = Cluster::new(2);
+    let own_kind = cluster.route_ids(0);
+    let fields = r#""proto":3,"route_pool_size":3,"ip":"nats-route://10.0.0.7:6222/""#;
+    let pool = [0, 2].map(|at| {
+        join_with(
+            &mut cluster,
+            "GO",
+            &format!("{fields},\"route_pool_idx\":{at}"),
+        )
+    });
+    for shard in 0..=CLUSTER_SHARD {
+        cluster.servers[0].test_shard(shard).reconfigure(|config| {
+            config
+                .cluster
+                .as_mut()
+                .expect("a cluster")
+                .info
+                .connect_urls = vec!["new:4222".into()];
+        });
+    }
+    cluster.servers[0].run_until_idle();
+    let shard = cluster.cluster_shard(0);
+    assert_eq!(
+        pool.map(|key| shard.ended(key)),
+        [Some(CloseReason::RouteRemoved); 2]
+    );
+    shard.now = shard.now + millis(100);
+    cluster.servers[0].run_until_idle();
+    let dials = std::mem::take(&mut cluster.cluster_shard(0).sockets.dials);
+    assert_eq!(dials[0].address.to_string(), "10.0.0.7:6222");
+    cluster.run();
+    assert_eq!(cluster.route_ids(0), own_kind);
+    assert!(
+        cluster
+            .cluster_shard(1)
+            .sockets
+            .client_urls
+            .contains(&"new:4222".into())
+    );
 }
