@@ -208,19 +208,7 @@ impl Engine {
                 account,
                 subject,
                 queue,
-            } => {
-                if !self.may_export(subject, queue.map(|(name, _)| name)) {
-                    return Flow::Continue;
-                }
-                let is_apart = !origin.is_empty() && self.counts_origins_apart(key);
-                let origin = if is_apart { origin } else { &[] };
-                self.set_route_weight(
-                    edge,
-                    key,
-                    [origin, account, subject],
-                    queue.unwrap_or((b"", 1)),
-                )
-            }
+            } => self.announce_route_interest(edge, key, [origin, account, subject], queue),
             RouteOp::RemoveInterest {
                 account,
                 subject,
@@ -231,14 +219,39 @@ impl Engine {
                 [b"", account, subject],
                 (queue.unwrap_or_default(), 0),
             ),
-            RouteOp::RemoveLeafInterest(arguments) => {
-                let [first, second, third, fourth] = arguments.map(Option::unwrap_or_default);
-                if self.counts_origins_apart(key) {
-                    self.set_route_weight(edge, key, [first, second, third], (fourth, 0))
-                } else {
-                    self.set_route_weight(edge, key, [b"", first, second], (third, 0))
-                }
-            }
+            RouteOp::RemoveLeafInterest(words) => self.remove_leaf_interest(edge, key, words),
+        }
+    }
+
+    /// Handles `RS+` and `LS+`. `queue` is the name of a group and the number of its members.
+    fn announce_route_interest(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        [origin, account, subject]: [&[u8]; 3],
+        queue: Option<(&[u8], u32)>,
+    ) -> Flow {
+        if !self.may_export(subject, queue.map(|(name, _)| name)) {
+            return Flow::Continue;
+        }
+        let is_apart = !origin.is_empty() && self.counts_origins_apart(key);
+        let origin = if is_apart { origin } else { &[] };
+        let queue = queue.unwrap_or((b"", 1));
+        self.set_route_weight(edge, key, [origin, account, subject], queue)
+    }
+
+    /// Handles `LS-`. Only the peer's INFO says whether the first of the `words` is the origin.
+    fn remove_leaf_interest(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        words: [Option<&[u8]>; 4],
+    ) -> Flow {
+        let [first, second, third, fourth] = words.map(Option::unwrap_or_default);
+        if self.counts_origins_apart(key) {
+            self.set_route_weight(edge, key, [first, second, third], (fourth, 0))
+        } else {
+            self.set_route_weight(edge, key, [b"", first, second], (third, 0))
         }
     }
 
