@@ -1,8 +1,6 @@
 //! Error texts for TLS connections. Where operators know the texts of Go's crypto/tls, they are
 //! used here.
 
-use std::net::IpAddr;
-
 use rustls::{
     AlertDescription, CertificateError, Error, InvalidMessage, PeerIncompatible, PeerMisbehaved,
 };
@@ -138,34 +136,7 @@ fn certificate_text(error: &CertificateError) -> String {
             "x509: certificate specifies an incompatible key usage".to_owned()
         }
         CertificateError::BadEncoding => "x509: malformed certificate".to_owned(),
-        CertificateError::NotValidForNameContext {
-            expected,
-            presented,
-        } => name_text(&expected.to_str(), presented),
         other => format!("x509: {other}"),
-    }
-}
-
-/// Returns Go's error message for a certificate that is not valid for `host`.
-///
-/// `presented` lists the certificate's names in webpki's format, such as `DnsName("a.example")` or
-/// `IpAddress(10.0.0.1)`.
-fn name_text(host: &str, presented: &[String]) -> String {
-    let is_ip = host.parse::<IpAddr>().is_ok();
-    let kind = if is_ip { "IpAddress(" } else { "DnsName(" };
-    let names = presented.iter().filter_map(|name| name.strip_prefix(kind));
-    let names: Vec<_> = names
-        .map(|name| name.trim_end_matches(')').trim_matches('"'))
-        .collect();
-    match names.as_slice() {
-        [] if is_ip => format!(
-            "x509: cannot validate certificate for {host} because it doesn't contain any IP SANs"
-        ),
-        [] => format!("x509: certificate is not valid for any names, but wanted to match {host}"),
-        names => format!(
-            "x509: certificate is valid for {}, not {host}",
-            names.join(", ")
-        ),
     }
 }
 

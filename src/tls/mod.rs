@@ -19,6 +19,7 @@ mod failure;
 mod files;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
+mod host_names;
 mod identity;
 mod names;
 mod odd_names;

@@ -4,18 +4,19 @@
 //! needs a certificate that is valid for servers and for clients.
 
 use std::fmt;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use rustls::ClientConfig;
 use rustls::client::{Resumption, UnbufferedClientConnection};
 use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
+use rustls::{ClientConfig, ConfigBuilder, WantsVerifier};
 
 use super::endpoint::Endpoint;
 use super::files;
 use super::server::{self, CertificatePolicy, TlsServer};
 use super::session::Session;
-use super::verifier::Verifier;
+use super::verifier::{HostVerifier, Verifier};
 use crate::published::Published;
 use crate::tls::TlsOptions;
 
@@ -29,7 +30,12 @@ pub struct RouteTls {
 
 /// TLS client configuration for outbound routes.
 pub(super) struct Client {
-    config: Arc<ClientConfig>,
+    /// Settings for all routes, without the verifier. Each route gets one for its host.
+    builder: ConfigBuilder<ClientConfig, WantsVerifier>,
+    certificate: Arc<SingleCertAndKey>,
+    verifier: Arc<Verifier>,
+    /// Whether the certificates of other servers are accepted without verification.
+    is_insecure: bool,
     policy: Arc<CertificatePolicy>,
 }
 
@@ -53,12 +59,13 @@ impl RouteTls {
     ///
     /// # Errors
     ///
-    /// Returns an error message if `host` is not a valid server name.
+    /// Returns an error message if rustls cannot start a handshake.
     pub fn connect(&self, host: &str) -> Result<Session, String> {
-        let name = ServerName::try_from(host.to_owned())
-            .map_err(|_| format!("tls: {host:?} is not a valid host name"))?;
+        // rustls cannot send a name such as `nats.1` (SNI). For an address, it sends no name.
+        let name = ServerName::try_from(host.to_owned());
+        let name = name.unwrap_or_else(|_| Ipv4Addr::UNSPECIFIED.into());
         let client = self.client.read();
-        let connection = UnbufferedClientConnection::new(Arc::clone(&client.config), name)
+        let connection = UnbufferedClientConnection::new(client.config_for(host), name)
             .map_err(|error| format!("tls: {error}"))?;
         let connection = Endpoint::Client(Box::new(connection));
         let mut session = Session::new(connection, Arc::clone(&client.policy));
@@ -75,24 +82,34 @@ impl Client {
         let key = files::certified_key(options, &provider, &mut Vec::new())?;
         let trusted = files::trust_store(options.ca_file.as_deref(), &mut Vec::new())?;
         let algorithms = provider.signature_verification_algorithms;
-        let mut verifier = Verifier::new(Arc::new(trusted), algorithms);
-        verifier.accepts_any_server = options.insecure;
-        let mut config = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(versions)
-            .map_err(|error| error.to_string())?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
-        // A resumed session would not check the certificate again, even if it has expired.
-        config.resumption = Resumption::disabled();
         Ok(Client {
-            config: Arc::new(config),
+            builder: ClientConfig::builder_with_provider(provider)
+                .with_protocol_versions(versions)
+                .map_err(|error| error.to_string())?,
+            certificate: Arc::new(SingleCertAndKey::from(key)),
+            verifier: Arc::new(Verifier::new(Arc::new(trusted), algorithms)),
+            is_insecure: options.insecure,
             policy: Arc::new(CertificatePolicy {
                 wants_certificate: true,
                 maps: false,
                 pinned: options.pinned_certs.clone(),
             }),
         })
+    }
+
+    /// Returns the configuration for one route to `host`.
+    fn config_for(&self, host: &str) -> Arc<ClientConfig> {
+        let verifier = HostVerifier {
+            verifier: Arc::clone(&self.verifier),
+            host: (!self.is_insecure).then(|| host.to_owned()),
+        };
+        let builder = self.builder.clone().dangerous();
+        let mut config = builder
+            .with_custom_certificate_verifier(Arc::new(verifier))
+            .with_client_cert_resolver(self.certificate.clone());
+        // A resumed session would not check the certificate again, even if it has expired.
+        config.resumption = Resumption::disabled();
+        Arc::new(config)
     }
 }
 

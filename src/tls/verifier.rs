@@ -7,18 +7,16 @@ use std::fmt;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_name;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
-use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, PeerMisbehaved,
     SignatureScheme,
 };
 
-use super::odd_names;
 use super::trust::{self, Purpose, Rules, TrustStore};
+use super::{host_names, odd_names};
 
 thread_local! {
     /// Message for the most recent certificate rejection on this thread. Stored here because the
@@ -35,9 +33,6 @@ pub(super) fn take_refusal() -> Option<String> {
 pub(super) struct Verifier {
     trusted: Arc<TrustStore>,
     algorithms: WebPkiSupportedAlgorithms,
-    /// Whether any certificate of a server is accepted. The server must still prove that it has the
-    /// key of the certificate.
-    pub(super) accepts_any_server: bool,
 }
 
 impl Verifier {
@@ -45,7 +40,6 @@ impl Verifier {
         Verifier {
             trusted,
             algorithms,
-            accepts_any_server: false,
         }
     }
 
@@ -160,18 +154,33 @@ impl ClientCertVerifier for Verifier {
     }
 }
 
-impl ServerCertVerifier for Verifier {
+/// Verifies the certificate of the server that one outbound route connects to.
+#[derive(Debug)]
+pub(super) struct HostVerifier {
+    pub(super) verifier: Arc<Verifier>,
+    /// Host for which the certificate must be valid. With `None`, any certificate is accepted, and
+    /// the server must only prove that it has the key.
+    ///
+    /// The name that rustls passes is not used, because its type cannot hold every host.
+    pub(super) host: Option<String>,
+}
+
+impl ServerCertVerifier for HostVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
         sent: &[CertificateDer<'_>],
-        host: &ServerName<'_>,
+        _name: &ServerName<'_>,
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if !self.accepts_any_server {
-            self.check(certificate, sent, Purpose::Server, now)?;
-            verify_server_name(&ParsedCertificate::try_from(certificate)?, host)?;
+        if let Some(host) = &self.host {
+            self.verifier
+                .check(certificate, sent, Purpose::Server, now)?;
+            host_names::check(certificate, host).map_err(|text| {
+                REFUSAL.set(Some(text));
+                CertificateError::NotValidForName
+            })?;
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -182,7 +191,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.check_tls12(message, certificate, signed)
+        self.verifier.check_tls12(message, certificate, signed)
     }
 
     fn verify_tls13_signature(
@@ -191,10 +200,10 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.check_tls13(message, certificate, signed)
+        self.verifier.check_tls13(message, certificate, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        self.verifier.algorithms.supported_schemes()
     }
 }

@@ -3,6 +3,7 @@
 mod der;
 mod files;
 mod handshakes;
+mod host_names;
 mod hostile;
 mod identities;
 mod measurements;

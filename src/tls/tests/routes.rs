@@ -240,9 +240,18 @@ fn insecure_skips_only_the_verification_of_the_dialled_server() {
 }
 
 #[test]
-fn an_invalid_host_name_is_an_error() {
+fn hosts_of_private_networks_are_verified() {
     let certs = Certs::new();
-    let tls = RouteTls::new(&options(&certs, "a", &["a.example"])).unwrap();
-    let error = tls.connect("no host").expect_err("a space in a name");
-    assert_eq!(error, "tls: \"no host\" is not a valid host name");
+    let member = options(&certs, "a", &["*.bus-headless", "nats.1"]);
+    for host in ["bus-0.bus-headless", "nats.1"] {
+        let errors = Pair::new(&member, &member, host).handshake();
+        assert_eq!(errors, [None, None], "{host}");
+    }
+    // The handshake uses the address 0.0.0.0 in place of a name that rustls cannot send.
+    let member = options(&certs, "b", &["*.bus-headless", "nats.1", "0.0.0.0"]);
+    for host in ["a.bus-0.bus-headless", "nats.2", "no host"] {
+        let [dialler, _] = Pair::new(&member, &member, host).handshake();
+        let text = format!("certificate is valid for *.bus-headless, nats.1, not {host}");
+        assert!(dialler.unwrap().ends_with(&text), "{host}");
+    }
 }

@@ -5,11 +5,10 @@
 
 use std::net::IpAddr;
 
-use rustls::pki_types::DnsName;
 use x509_parser::extensions::GeneralName;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
-use crate::tls::identity;
+use crate::tls::{host_names, identity};
 
 /// Valid name of a certificate, or the base of a name constraint.
 #[derive(Debug, PartialEq, Eq)]
@@ -86,7 +85,7 @@ impl<'a> Name<'a> {
 
 /// Returns whether `text` is a host name without a final dot. An IP address is not a host name.
 fn is_host(text: &str) -> bool {
-    !text.ends_with('.') && DnsName::try_from(text).is_ok()
+    host_names::has_valid_labels(text) && text.parse::<IpAddr>().is_err()
 }
 
 /// Returns whether `text` has only ASCII letters, digits and the characters in `others`.
@@ -136,15 +135,11 @@ fn is_network(range: &[u8]) -> bool {
 
 /// Formats an alternative name for the log.
 pub(super) fn text(name: &GeneralName<'_>) -> String {
-    let address = |bytes: &[u8]| {
-        let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-        v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
-    };
     match *name {
         GeneralName::DNSName(text) | GeneralName::RFC822Name(text) | GeneralName::URI(text) => {
             Some(text.to_owned())
         }
-        GeneralName::IPAddress(bytes) => address(bytes).ok().map(|ip| ip.to_string()),
+        GeneralName::IPAddress(bytes) => host_names::address_of(bytes).map(|ip| ip.to_string()),
         GeneralName::DirectoryName(ref name) => Some(identity::in_order(name, usize::MAX)),
         _ => None,
     }

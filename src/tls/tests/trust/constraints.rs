@@ -89,6 +89,21 @@ fn names_must_be_valid_for_their_kind_below_any_constraint() {
 }
 
 #[test]
+fn names_of_private_networks_are_compared_with_constraints() {
+    let constraints = subtrees(&[dns("bus-headless"), dns("nats.1")], &[dns("old.nats.1")]);
+    for (name, refusal) in [
+        ("*.bus-headless", None),
+        ("nats.1", None),
+        ("a-.nats.1", None),
+        ("nats.2", Some(NAME)),
+        ("old.nats.1", Some(NAME)),
+        ("*.nats.1", Some(NAME)),
+    ] {
+        expect(&constraints, true, || client_with(&[dns(name)]), refusal);
+    }
+}
+
+#[test]
 fn an_empty_list_does_not_hide_the_other_one() {
     let base = der(0x30, &dns("corp.test"));
     let excluding = der(0x30, &[der(0xa0, &[]), der(0xa1, &base)].concat());

@@ -23,12 +23,14 @@ use super::drafts::*;
 const CASES: u32 = 1500;
 
 /// Generates a host name. There are few labels, so that names often match constraints.
+///
+/// No label ends with `-`, and the last one is not a number. Only Go and gnatsd admit such names.
 fn hosts() -> impl Strategy<Value = String> {
     let label = prop_oneof![
         30 => select(&["a", "b", "A", "ab"][..]),
-        1 => select(&["", "*", "-a", "a-", "a_b", "1", "a@b", "a/b", "a b", "ä"][..]),
+        1 => select(&["", "*", "-a", "a_b", "1", "a@b", "a/b", "a b", "ä"][..]),
     ];
-    let end = prop_oneof![30 => Just("test"), 1 => select(&["test.", "1", "TEST"][..])];
+    let end = prop_oneof![30 => Just("test"), 1 => select(&["test.", "TEST"][..])];
     (vec(label, 0..3), end).prop_map(|(labels, end)| [&labels[..], &[end]].concat().join("."))
 }
 
