@@ -231,15 +231,46 @@ fn route_port_can_have_a_key_of_its_own() {
     run_commands(&directory, ["gnatsd -config ./seed.conf", second, third]);
 }
 
+/// Copies an example to `directory`, and starts the three servers that its comments name. Returns
+/// their logs.
+#[track_caller]
+fn run_example(directory: &TempDir, name: &str) -> Option<[String; 3]> {
+    let conf = example(name);
+    let folder = directory.path().join("configs");
+    fs::create_dir(&folder).unwrap();
+    fs::write(folder.join(name), &conf).unwrap();
+    let commands = conf.lines().filter_map(|line| line.strip_prefix("#   "));
+    let commands: Vec<&str> = commands.filter(|line| line.starts_with("gnatsd")).collect();
+    run_commands(directory, commands.try_into().expect("three commands"))
+}
+
 #[test]
 fn example_configuration_starts_a_cluster() {
+    run_example(&tempfile::tempdir().unwrap(), "cluster.conf");
+}
+
+#[test]
+fn example_with_tls_starts_a_cluster() {
+    if Command::new("openssl").arg("version").output().is_err() {
+        println!("skipped: the program openssl is missing");
+        return;
+    }
     let directory = tempfile::tempdir().unwrap();
-    let conf = example("cluster.conf");
-    fs::create_dir(directory.path().join("configs")).unwrap();
-    fs::write(directory.path().join("configs/cluster.conf"), &conf).unwrap();
-    let commands = conf.lines().filter_map(|line| line.strip_prefix("#   "));
-    let commands: Vec<&str> = commands.collect();
-    run_commands(&directory, commands.try_into().expect("three commands"));
+    let mut certs = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/certs"));
+    let output = certs.current_dir(&directory).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    run_example(&directory, "cluster-tls.conf");
+    // The example has no password, so it must not trust the certificate of a client.
+    let conf = example("cluster-tls.conf");
+    let authority = conf.split("ca_file: \"").nth(1).expect("an authority");
+    let authority = authority.split('"').next().unwrap();
+    for (certificate, is_trusted) in [("route", true), ("client", false)] {
+        let mut verify = Command::new("openssl");
+        verify.args(["verify", "-CAfile", authority]);
+        verify.arg(format!("certs/{certificate}-cert.pem"));
+        let output = verify.current_dir(&directory).output().unwrap();
+        assert_eq!(output.status.success(), is_trusted, "{output:?}");
+    }
 }
 
 #[test]
