@@ -2,7 +2,8 @@
 //!
 //! The server accepts no more clients and tells the present ones by an INFO with `ldm`. After a
 //! grace period it closes them one by one, so that they do not all connect to the other servers at
-//! the same moment. A client that is closed first receives its pending messages.
+//! the same moment. A client that is closed first receives its pending messages. A member of a
+//! cluster then keeps its routes for [`ROUTE_DRAIN_TIME`].
 
 use std::hash::BuildHasher;
 use std::net::Shutdown;
@@ -27,6 +28,9 @@ const STEP_MIN: Duration = Duration::from_millis(5);
 /// Maximum interval between disconnects, so that a server with few clients ends early. Source:
 /// nats-server 2.15.
 const STEP_MAX: Duration = Duration::from_secs(1);
+/// Time for which the routes stay open after the last client has gone. Other servers still send
+/// messages for its queue groups until they learn of that, and this server passes them on.
+const ROUTE_DRAIN_TIME: Duration = Duration::from_secs(1);
 
 /// State of lame duck mode, in which the server gradually disconnects its clients before exiting.
 #[derive(Debug)]
@@ -48,6 +52,9 @@ struct Closes {
     clients: Option<Vec<(usize, u64)>>,
     /// Number of clients disconnected so far.
     closed: usize,
+    /// Time between the last client and the end of the server. `None` if there is no such time, or
+    /// if it has begun.
+    drain_time: Option<Duration>,
 }
 
 impl LameDuck {
@@ -87,9 +94,12 @@ impl Server {
             ..(*monitored).clone()
         });
         let total = self.options.lame_duck_duration;
-        let grace = match self.counts.total() {
-            0 => Duration::ZERO,
-            _ => self.options.lame_duck_grace_period,
+        let (grace, drain_time) = match self.counts.total() {
+            0 => (Duration::ZERO, None),
+            _ => (
+                self.options.lame_duck_grace_period,
+                self.options.cluster.as_ref().map(|_| ROUTE_DRAIN_TIME),
+            ),
         };
         let start = Instant::now() + grace;
         self.lame_duck = LameDuck {
@@ -99,19 +109,21 @@ impl Server {
                 duration: total.saturating_sub(grace),
                 clients: None,
                 closed: 0,
+                drain_time,
             }),
         };
     }
 
-    /// Disconnects the next scheduled clients in lame duck mode. Returns `false` when no clients
-    /// remain and the server should exit.
+    /// Disconnects the next scheduled clients in lame duck mode. Returns `false` when the server
+    /// should exit.
     pub(super) fn close_due_clients(&mut self) -> bool {
         let Some(closes) = &mut self.lame_duck.closes else {
             return true;
         };
         let shards = self.runtime.handles();
         let next = closes.close_due(shards, Instant::now());
-        match next.filter(|_| self.counts.total() > 0) {
+        let next = next.filter(|_| self.counts.total() > 0);
+        match next.or_else(|| Some(Instant::now() + closes.drain_time.take()?)) {
             Some(next) => {
                 self.lame_duck.next_step = at(next);
                 true

@@ -7,6 +7,7 @@ mod breaks;
 mod delivery;
 mod dials;
 mod examples;
+mod lame_duck;
 mod monitoring;
 mod permissions;
 mod proxy;
