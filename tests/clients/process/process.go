@@ -1,4 +1,4 @@
-// Package process starts and stops servers for the service in ../tester.
+// Package process starts and stops servers for the programs in ../tester and ../replace.
 package process
 
 import (
