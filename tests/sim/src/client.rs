@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::body::{self, HEADERS};
 use crate::history::{ConnId, Fault, History, INBOX_PREFIX, NEVER, SubId};
-use crate::reader::Reader;
+use crate::reader::{Reader, ServerOp};
 use crate::scenario::{Action, Plan};
 use crate::sockets::SocketId;
 use crate::users;
@@ -271,4 +271,31 @@ pub(crate) fn record_message(
     }
     history.got(sid, msg);
     true
+}
+
+/// Records a status 503 that a client has received for the reply subject `subject`.
+pub(crate) fn record_status(history: &mut History, conn: ConnId, subject: &str, sid: usize) {
+    let reply = history.number(subject);
+    let mut of_conn = history.conns[conn].messages.iter().copied();
+    match of_conn.find(|&m| history.msgs[m].reply == Some(reply)) {
+        Some(msg) => history.status(msg),
+        None => history.find(
+            Fault::Unexpected,
+            format!("connection {conn} got a status for {subject} {sid}"),
+        ),
+    }
+}
+
+/// Formats a received operation for the trace.
+pub(crate) fn summarize(received: &ServerOp) -> String {
+    match received {
+        ServerOp::Message {
+            subject,
+            sid,
+            reply,
+            payload,
+            ..
+        } => format!("{subject} {sid} {reply:?} {}", body::excerpt(payload)),
+        _ => format!("{received:?}"),
+    }
 }

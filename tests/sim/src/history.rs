@@ -220,6 +220,10 @@ pub enum Fault {
     EndlessTurn,
     /// A shard (thread) held more memory than its bounds allow.
     ExcessMemory,
+    /// Two servers did not have exactly one route after the quiet time.
+    WrongRoutes,
+    /// A server connected to an address too often.
+    TooManyDials,
     /// The simulation never became idle.
     Livelock,
     /// Work was still pending when the simulation ended.

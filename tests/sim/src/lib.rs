@@ -1,4 +1,4 @@
-//! Simulator for servers with several shards.
+//! Simulator for servers with several shards, and for clusters of them.
 //!
 //! ```text
 //!   seed ──> plots (scripts, reactions) ──> clients ══ sockets ══ shards ══ lanes ══ shards
@@ -15,7 +15,7 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   main > run, search > server, world > client, oracle, plots, schedule, shard >
+//!   main > run, search > cluster > server, world > client, oracle, plots, schedule, shard >
 //!   coverage, scenario, users > shared >
 //!   body, bursts, history, lanes, memory, reader, sockets > rng
 //! ```
@@ -25,12 +25,14 @@
 //!
 //! [`run()`] simulates one seed, and [`run_many`] simulates many. [`run_each_step`] repeats a
 //! simulation and tells the server to stop or to reload its options at each of its steps.
-//! [`Search`] looks for inputs that need much memory.
+//! [`Search`] looks for inputs that need much memory. With [`Options::clusters`], a seed simulates
+//! several servers and the network between them.
 #![forbid(unsafe_code)]
 
 mod body;
 mod bursts;
 mod client;
+mod cluster;
 mod coverage;
 pub mod history;
 mod lanes;
@@ -62,6 +64,10 @@ use gnatsd_core::engine::Mutant;
 /// Deliberately broken server variants (mutants) that the simulator must detect. Each violates one
 /// rule.
 pub const MUTANTS: &[Mutant] = &[
+    Mutant::LostInterest,
+    Mutant::ForgottenDial,
+    Mutant::DroppedQueueMessage,
+    Mutant::EarlyRoomCheck,
     Mutant::HastyCheckpoint,
     Mutant::ShortPreview,
     Mutant::NoCredits,

@@ -3,11 +3,12 @@
 use std::process::ExitCode;
 use std::time::Instant;
 
-use gnatsd_sim::{MUTANTS, Moment, Options, Search, mutant_named, run, run_many};
+use gnatsd_sim::{MUTANTS, Moment, Options, Search, Summary, mutant_named, run, run_many};
 
 const USAGE: &str = "\
 usage: gnatsd-sim [--seeds N] [--from N] [--threads N] [--failures N] [--mutant NAME | --mutants]
        gnatsd-sim --seed N [--mutant NAME] [--trace]
+       gnatsd-sim --clusters [--seeds N | --seed N [--trace]] [--mutant NAME]
        gnatsd-sim --search [--minutes N | --seeds N | --seed N] [--from N]
 
   --seeds N      worlds to run (1000)
@@ -17,6 +18,7 @@ usage: gnatsd-sim [--seeds N] [--from N] [--threads N] [--failures N] [--mutant 
   --mutant NAME  leave out a rule: the run is expected to fail
   --mutants      each rule in turn: the first seed that finds it, within --seeds
   --seed N       this world alone
+  --clusters     simulate several servers and a network with faults
   --shards N     so many shards instead of what the seed says
   --split        give all shards the smallest work budget
   --stops        stop the server at a random step
@@ -71,6 +73,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
             "--reload-at" => args.options.reload = Some(Moment::Step(number(value()?)?)),
             "--search" => args.search = true,
             "--minutes" => args.minutes = Some(number(value()?)?),
+            "--clusters" => args.options.clusters = true,
             "--split" => args.options.split = true,
             "--trace" => args.options.trace = true,
             "--mutants" => args.all_mutants = true,
@@ -84,6 +87,11 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
     }
     if args.minutes.is_some() && !args.search {
         return Err("--minutes needs --search".to_owned());
+    }
+    let options = &args.options;
+    let is_for_one_server = options.shards.is_some() || options.stop.or(options.reload).is_some();
+    if options.clusters && (is_for_one_server || args.search || args.all_mutants) {
+        return Err("a cluster has no --shards, --stops, --reloads, --search or --mutants".into());
     }
     Ok(args)
 }
@@ -179,6 +187,15 @@ fn main() -> ExitCode {
     for failure in &summary.failures {
         println!("{failure}");
     }
+    print_summary(&args, &summary);
+    if summary.failures.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
+}
+
+fn print_summary(args: &Args, summary: &Summary) {
     let tally = summary.tally;
     println!(
         "{} seeds from {}, {} failed, {:.1} s: {} steps, {} messages, {} copies, {} crossed, {} lane stalls, {} chosen again, {} slowed",
@@ -194,9 +211,11 @@ fn main() -> ExitCode {
         tally.rechosen,
         tally.slowed
     );
-    if summary.failures.is_empty() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
+    if args.options.clusters {
+        let [copies, group_messages, statuses] = tally.promised;
+        println!(
+            "{} dials, {} lost routes; promised: {copies} copies to other servers, {group_messages} queue messages, {statuses} statuses",
+            tally.dials, tally.lost_routes
+        );
     }
 }

@@ -35,6 +35,8 @@ struct Judge<'a> {
     /// For each subscription, the received messages in publish order, with their first delivery
     /// times.
     received: Vec<Vec<(MsgId, Tick)>>,
+    /// Time from which the members of queue groups on other servers may have been unreachable.
+    routes_fail_from: Tick,
     findings: Vec<Finding>,
 }
 
@@ -69,6 +71,25 @@ pub fn judge(history: &History) -> Vec<Finding> {
     findings
 }
 
+/// Checks the history of a cluster for the faults that no failure of the network excuses: messages
+/// that are repeated, reordered, changed or unexpected, and operations without a response. Routes
+/// may be lost from the time `routes_fail_from`.
+pub(crate) fn judge_received(history: &History, routes_fail_from: Tick) -> Vec<Finding> {
+    let mut judge = Judge::new(history);
+    // A publisher's server does not confirm that the other servers have handled a message.
+    judge.confirmed.fill(NEVER);
+    judge.routes_fail_from = routes_fail_from;
+    for sub in 0..history.subs.len() {
+        judge.check_received(sub);
+    }
+    judge.check_groups();
+    for conn in 0..history.conns.len() {
+        judge.check_order(conn);
+        judge.check_answers(conn);
+    }
+    [history.findings.clone(), judge.findings].concat()
+}
+
 impl<'a> Judge<'a> {
     fn new(history: &'a History) -> Self {
         let names = history.names_len();
@@ -87,6 +108,7 @@ impl<'a> Judge<'a> {
                 .collect(),
             messages: Vec::new(),
             received: Vec::new(),
+            routes_fail_from: NEVER,
             findings: Vec::new(),
         };
         let mut by_subject = vec![Vec::new(); names];
@@ -352,7 +374,7 @@ impl<'a> Judge<'a> {
                 && self.is_match(s.pattern, subject)
                 && (s.unsub.is_some_and(|u| u.sent < until)
                     || s.max.is_some_and(|u| u.sent < until)
-                    || conn.left < until
+                    || conn.left.min(self.routes_fail_from) < until
                     || conn.kind.may_be_cut
                     || is_denied(self.history, s, &self.history.msgs[msg]))
         })

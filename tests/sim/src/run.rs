@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::cluster::Cluster;
 use crate::history::Finding;
 use crate::world::{Moment, Options, Tally, World};
 
@@ -53,8 +54,10 @@ fn flags(options: &Options) -> String {
         moment("reload", options.reload),
     ];
     let split = options.split.then(|| " --split".to_owned());
-    mutant
+    let clusters = options.clusters.then(|| " --clusters".to_owned());
+    clusters
         .into_iter()
+        .chain(mutant)
         .chain(shards)
         .chain(split)
         .chain(events)
@@ -78,8 +81,13 @@ struct Runner {
 
 impl Runner {
     fn run(&mut self, seed: u64, options: &Options) -> Result<Tally, Failure> {
-        let world = World::new(seed, options, &mut self.stacks);
-        world.run(&mut self.stacks).map_err(|findings| Failure {
+        let stacks = &mut self.stacks;
+        let result = if options.clusters {
+            Cluster::new(seed, options, stacks).run()
+        } else {
+            World::new(seed, options, stacks).run(stacks)
+        };
+        result.map_err(|findings| Failure {
             seed,
             options: *options,
             findings,

@@ -5,6 +5,7 @@
 
 use std::cell::{Ref, RefCell, RefMut};
 use std::io::IoSlice;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -16,8 +17,11 @@ use gnatsd_core::engine::{
     Batch, Edge, Engine, EngineConfig, Lane, Lanes, Limits, Mutant, Next, Received, Sent, Setup,
 };
 use gnatsd_core::interest::ConnKey;
-use gnatsd_core::meter::{limit_calls, take_steps};
+use gnatsd_core::meter::{ENDLESS_TURN, limit_calls, take_steps};
+use gnatsd_core::route::{Dial, Lookup, Task};
+use gnatsd_core::time::Time;
 
+use crate::history::Fault;
 use crate::shared::{Control, HEARTBEAT, Pause, Shared, Step};
 use crate::{body, users};
 
@@ -71,6 +75,24 @@ impl Shard {
         }
     }
 
+    /// Runs a [`step`](Self::step). If the engine panics, ends the shard and returns the fault with
+    /// the text of the panic.
+    pub(crate) fn try_step(&mut self) -> Result<(), (Fault, String)> {
+        let Err(panic) = catch_unwind(AssertUnwindSafe(|| self.step())) else {
+            return Ok(());
+        };
+        self.pause = None;
+        let text = panic
+            .downcast_ref::<String>()
+            .cloned()
+            .or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
+        let text = text.unwrap_or_else(|| "a panic without a text".to_owned());
+        match text.as_str() {
+            ENDLESS_TURN => Err((Fault::EndlessTurn, text)),
+            _ => Err((Fault::Panic, text)),
+        }
+    }
+
     /// Returns the call stack of the shard for reuse, or `None` if its loop has not exited.
     pub(crate) fn into_stack(self) -> Option<DefaultStack> {
         self.engine.is_some().then(|| self.stack.into_stack())
@@ -88,6 +110,15 @@ fn is_slow(setup: &Setup) -> bool {
     setup.config.limits.turn_work < Limits::default().turn_work && setup.seed.is_multiple_of(3)
 }
 
+fn start_engine(setup: Setup, mutant: Option<Mutant>, now: Time) -> Box<Engine> {
+    let mut engine = Box::new(Engine::new(setup, now));
+    if let Some(mutant) = mutant {
+        engine.set_mutant(mutant);
+    }
+    engine.start_routes(now);
+    engine
+}
+
 /// Runs the loop of a simulated shard (thread). It has the same steps as the loop in
 /// `gnatsd-shards`.
 fn run_loop(
@@ -100,12 +131,10 @@ fn run_loop(
     let now = shared.borrow().now;
     let temporary_user = setup.config.auth.anonymous.clone();
     let is_slow = is_slow(&setup);
-    let mut engine = Box::new(Engine::new(setup, now));
-    if let Some(mutant) = mutant {
-        engine.set_mutant(mutant);
-    }
+    let mut engine = start_engine(setup, mutant, now);
     let mut edge = ShardEdge {
         shard,
+        owns_routes: engine.is_cluster_shard(),
         shared,
         yielder,
         users: users::all(),
@@ -126,6 +155,11 @@ fn run_loop(
                     let key = edge.shared_mut().sockets.attach(shard, socket);
                     engine.open(&mut edge, key, opening, now);
                 }
+                Some(Control::FailedDial(dial)) => engine.handle_failed_dial(dial, "failed", now),
+                Some(Control::Resolved(id, addresses)) => {
+                    let found = Some(&addresses[..]).filter(|found| !found.is_empty());
+                    engine.handle_lookup(id, found.ok_or("no such host"), now);
+                }
                 Some(Control::Configure(rollout)) => {
                     engine.prepare_reconfiguration(&mut edge, now);
                     edge.step(Step::Config);
@@ -145,15 +179,8 @@ fn run_loop(
         edge.shared_mut().turn_steps[shard] = 0;
         take_steps();
         let next = engine.turn(&mut edge, &ready, now);
-        edge.shared_mut().end_turn(shard);
-        edge.shared_mut()
-            .record_suspended(shard, engine.suspended());
-        edge.shared_mut().memory.check_turn(shard, &mut engine);
+        edge.end_turn(&mut engine);
         ready.clear();
-        for line in engine.poll_log() {
-            edge.shared()
-                .trace(format_args!("shard {shard}: log {}", line.text));
-        }
         match next {
             Next::Again => edge.step(Step::Loop),
             Next::Park(until) => edge.park(until),
@@ -165,11 +192,13 @@ fn run_loop(
 /// Simulated I/O layer through which a shard's engine reaches its sockets and the other shards.
 struct ShardEdge<'a> {
     shard: usize,
+    /// Whether this is the shard for the routes to other servers.
+    owns_routes: bool,
     shared: &'a Rc<RefCell<Shared>>,
     yielder: &'a Yielder<(), Pause>,
     /// Users with permissions of their own.
     users: [Arc<User>; 3],
-    /// User assigned to clients that log in by another name, or `None` once a reload has removed it.
+    /// User of clients that log in by another name, or `None` once a reload has removed it.
     temporary_user: Option<Arc<User>>,
     /// Number of steps that are counted for each read or write of a socket.
     socket_steps: u64,
@@ -186,6 +215,23 @@ impl ShardEdge<'_> {
         self.shared.borrow_mut()
     }
 
+    /// Records and checks the state of the engine after a turn.
+    fn end_turn(&self, engine: &mut Engine) {
+        let (shard, mut shared) = (self.shard, self.shared_mut());
+        shared.end_turn(shard);
+        shared.record_suspended(shard, engine.suspended());
+        shared.memory.check_turn(shard, engine);
+        for line in engine.poll_log() {
+            shared.trace(format_args!("shard {shard}: log {}", line.text));
+        }
+        // The list is expensive. Routes that end are removed from it at once.
+        if self.owns_routes && engine.stats().routes != shared.routes.registered.len() as u64 {
+            let routes = engine.routes().into_iter();
+            let routes = routes.map(|route| (route.connection.cid as usize - 1, route.remote_id));
+            shared.routes.update(routes.collect());
+        }
+    }
+
     /// Suspends the shard before `step`, so that others can run.
     fn step(&self, step: Step) {
         // The steps of the other shards are counted separately.
@@ -196,7 +242,7 @@ impl ShardEdge<'_> {
 
     /// Sleeps until the shard is woken or the deadline `until` passes. The shard first announces
     /// that it is going to sleep, then rechecks for work.
-    fn park(&mut self, until: Option<gnatsd_core::time::Time>) {
+    fn park(&mut self, until: Option<Time>) {
         let shard = self.shard;
         let now = self.shared().now;
         if until.is_some_and(|until| until <= now) {
@@ -366,7 +412,8 @@ impl Edge for ShardEdge<'_> {
         let rollout = shared.take_config(self.shard)?;
         let user = rollout.config.auth.anonymous.as_ref();
         self.temporary_user = user.filter(|_| rollout.has_temporary_users).cloned();
-        Some(Arc::clone(&rollout.config))
+        let route_config = rollout.route_config.as_ref().filter(|_| self.owns_routes);
+        Some(Arc::clone(route_config.unwrap_or(&rollout.config)))
     }
 
     fn log_in(&mut self, _: ConnKey, credentials: &Credentials, _: Option<&Nonce>) -> Login {
@@ -394,7 +441,16 @@ impl Edge for ShardEdge<'_> {
             "shard {shard}: connection {id} ended: {reason:?}"
         ));
         shared.sockets.ended(shard, key, reason);
+        shared.routes.remove(id);
         shared.ended.push(id);
+    }
+
+    fn dial(&mut self, dial: Dial) {
+        self.shared_mut().routes.tasks.push(Task::Dial(dial));
+    }
+
+    fn resolve(&mut self, lookup: Lookup) {
+        self.shared_mut().routes.tasks.push(Task::Resolve(lookup));
     }
 
     fn has_unsent(&self, _: ConnKey) -> bool {

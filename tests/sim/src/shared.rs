@@ -1,28 +1,37 @@
 //! State that all shards of a simulation share.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use gnatsd_core::engine::suspended::Suspended;
 use gnatsd_core::engine::{EngineConfig, Mutant, NewConnection};
 use gnatsd_core::meter::take_steps;
+use gnatsd_core::route::{DialId, Task};
 use gnatsd_core::time::Time;
 
 use crate::lanes::Lanes;
 use crate::memory::Accounts;
 use crate::rng::Rng;
-use crate::sockets::{SocketId, Sockets};
+use crate::sockets::{Socket, SocketId, Sockets};
 
 /// Maximum time that a shard sleeps, as in the real server. Correctness must not depend on this
 /// periodic wake-up.
 pub(crate) const HEARTBEAT: Duration = Duration::from_secs(1);
+
+/// Time at which a simulation starts.
+pub(crate) const START: Time = Time(1_000_000_000_000);
 
 /// Control message for a shard.
 #[derive(Debug)]
 pub(crate) enum Control {
     /// A new connection was accepted.
     Open(SocketId, NewConnection),
+    /// A connection to another server could not be opened.
+    FailedDial(DialId),
+    /// The name of other servers was resolved. An unknown name has no addresses.
+    Resolved(DialId, Vec<SocketAddr>),
     /// A new configuration was sent to all shards. The value is an index into [`Shared::rollouts`].
     Configure(usize),
     /// Graceful shutdown: the shard exits once its clients have received all pending data.
@@ -65,6 +74,8 @@ pub(crate) enum Step {
 #[derive(Debug)]
 pub(crate) struct Rollout {
     pub(crate) config: Arc<EngineConfig>,
+    /// Configuration of the shard that owns the routes. `None` if the server is not in a cluster.
+    pub(crate) route_config: Option<Arc<EngineConfig>>,
     /// Number of shards that have yet to receive the new configuration.
     pub(crate) missing: usize,
     /// Whether the new configuration still includes the temporary users. See
@@ -81,13 +92,39 @@ pub(crate) struct Sleep {
     pub(crate) is_woken: bool,
 }
 
-/// Simulation state shared by all shards.
+/// What the shard that owns the routes has asked for and reported.
+#[derive(Debug, Default)]
+pub(crate) struct RouteState {
+    /// Lookups and dials that the network has not started yet.
+    pub(crate) tasks: Vec<Task>,
+    /// Socket of each registered route, with the id of the other server.
+    pub(crate) registered: Vec<(SocketId, String)>,
+    /// Number of times that `registered` has changed.
+    pub(crate) changes: u64,
+}
+
+impl RouteState {
+    /// Replaces the list of registered routes.
+    pub(crate) fn update(&mut self, registered: Vec<(SocketId, String)>) {
+        self.changes += u64::from(registered != self.registered);
+        self.registered = registered;
+    }
+
+    /// Removes the route on `socket` from the list, if there is one.
+    pub(crate) fn remove(&mut self, socket: SocketId) {
+        let others = self.registered.iter().filter(|(id, _)| *id != socket);
+        self.update(others.cloned().collect());
+    }
+}
+
+/// Simulation state shared by all shards of a server.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) now: Time,
     pub(crate) lanes: Lanes,
     pub(crate) sockets: Sockets,
     pub(crate) memory: Accounts,
+    pub(crate) routes: RouteState,
     pub(crate) control: Vec<VecDeque<Control>>,
     pub(crate) sleep: Vec<Sleep>,
     pub(crate) rollouts: Vec<Rollout>,
@@ -113,6 +150,8 @@ pub(crate) struct Shared {
     pub(crate) mutant: Option<Mutant>,
     pub(crate) steps: u64,
     pub(crate) is_traced: bool,
+    /// Text before each line of the trace. It names the server if there are several.
+    pub(crate) trace_prefix: String,
 }
 
 impl Shared {
@@ -126,10 +165,11 @@ impl Shared {
         is_traced: bool,
     ) -> Self {
         Shared {
-            now: Time(1_000_000_000_000),
+            now: START,
             lanes: Lanes::new(shards, capacity),
             sockets: Sockets::new(shards, rng),
             memory: Accounts::new(shards, capacity[1]),
+            routes: RouteState::default(),
             control: (0..shards).map(|_| VecDeque::new()).collect(),
             sleep: (0..shards).map(|_| Sleep::default()).collect(),
             rollouts: Vec::new(),
@@ -144,6 +184,35 @@ impl Shared {
             mutant,
             steps: 0,
             is_traced,
+            trace_prefix: String::new(),
+        }
+    }
+
+    /// Sends a control message to a shard and wakes it up.
+    pub(crate) fn send(&mut self, shard: usize, control: Control) {
+        self.control[shard].push_back(control);
+        self.wake(shard);
+    }
+
+    /// Gives a new connection to a shard. Its connection id is the id of its socket plus one.
+    pub(crate) fn open(
+        &mut self,
+        shard: usize,
+        socket: Socket,
+        opening: NewConnection,
+    ) -> SocketId {
+        let id = self.sockets.all.len();
+        self.sockets.all.push(socket);
+        let cid = id as u64 + 1;
+        self.send(shard, Control::Open(id, NewConnection { cid, ..opening }));
+        id
+    }
+
+    /// Sends a new configuration to all shards.
+    pub(crate) fn roll_out(&mut self, rollout: Rollout) {
+        self.rollouts.push(rollout);
+        for shard in 0..self.control.len() {
+            self.send(shard, Control::Configure(self.rollouts.len() - 1));
         }
     }
 
@@ -213,11 +282,13 @@ impl Shared {
     /// Prints a line of the simulation trace, if tracing is enabled.
     pub(crate) fn trace(&self, text: std::fmt::Arguments<'_>) {
         if self.is_traced {
-            println!(
-                "{:>7} {:>6}us {text}",
-                self.steps,
-                self.now.0 / 1_000 % 1_000_000_000
-            );
+            let prefix = &self.trace_prefix;
+            print_trace(self.steps, self.now, format_args!("{prefix}{text}"));
         }
     }
+}
+
+/// Prints a line of the trace with the number of its step and its time.
+pub(crate) fn print_trace(steps: u64, now: Time, text: std::fmt::Arguments<'_>) {
+    println!("{steps:>7} {:>6}us {text}", now.since(START).as_micros());
 }

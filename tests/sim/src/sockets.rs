@@ -73,6 +73,12 @@ impl Socket {
         self.is_broken || self.is_cut || self.is_finished
     }
 
+    /// Returns whether the server has closed its side in an orderly way, so that the other side
+    /// reads EOF after the remaining data.
+    pub(crate) fn has_sent_eof(&self) -> bool {
+        !self.is_broken && (self.is_cut || self.is_sending_finished)
+    }
+
     /// Delivers up to `bytes` in-flight bytes to the server. If the client has closed the
     /// connection, EOF follows the last byte.
     pub(crate) fn arrive(&mut self, bytes: usize) {
@@ -81,6 +87,16 @@ impl Socket {
         if self.is_closed && self.outgoing.is_empty() {
             self.is_finished |= self.eof_delay == 0;
             self.eof_delay = self.eof_delay.saturating_sub(1);
+        }
+    }
+
+    /// Delivers all in-flight bytes that fit to the server, or sometimes only a part of them.
+    pub(crate) fn arrive_some(&mut self, rng: &mut Rng) {
+        let all = self.arrivals();
+        if all > 1 && rng.once_in(5) {
+            self.arrive(rng.between(1, all));
+        } else if self.can_arrive() {
+            self.arrive(all);
         }
     }
 

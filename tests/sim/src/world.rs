@@ -6,15 +6,14 @@ mod config;
 mod idle;
 
 use std::cell::RefCell;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use corosensei::stack::DefaultStack;
 use gnatsd_core::client::CloseReason;
+use gnatsd_core::engine::snapshot::ShardStats;
 use gnatsd_core::engine::{Mutant, Setup};
-use gnatsd_core::meter::ENDLESS_TURN;
 
 use crate::client::Client;
 use crate::coverage::Coverage;
@@ -23,9 +22,10 @@ use crate::rng::Rng;
 use crate::scenario::{Plan, Scenario};
 use crate::schedule::{Actor, Schedule};
 use crate::shard::{Shard, new_stack};
-use crate::shared::{Control, Pause, Rollout, Shared, Step};
+use crate::shared::{Pause, Rollout, Shared, Step};
 use crate::{oracle, plots, users};
-use config::{SERVER_NAME, TURN_WORKS, config, turn_work};
+pub(crate) use config::config;
+use config::{SERVER_NAME, TURN_WORKS, turn_work};
 
 /// Maximum number of steps before a simulation is considered livelocked.
 const STEPS_MAX: u64 = 2_000_000;
@@ -37,6 +37,8 @@ const STEP: Duration = Duration::from_nanos(500);
 pub struct Options {
     /// Bug to inject into the simulated server, to verify that the simulator detects it.
     pub mutant: Option<Mutant>,
+    /// Whether to simulate a cluster of several servers instead of one server.
+    pub clusters: bool,
     /// Whether to print every step of the simulation.
     pub trace: bool,
     /// Whether all shards have the smallest work budget, which suspends long operations at every
@@ -61,8 +63,16 @@ impl Options {
             mutant,
             Mutant::HastyStop | Mutant::BusyStop | Mutant::HastyClose
         );
+        let needs_cluster = matches!(
+            mutant,
+            Mutant::LostInterest
+                | Mutant::ForgottenDial
+                | Mutant::DroppedQueueMessage
+                | Mutant::EarlyRoomCheck
+        );
         Options {
             mutant: Some(mutant),
+            clusters: self.clusters || needs_cluster,
             stop: self.stop.or(needs_stop.then_some(Moment::Random)),
             ..self
         }
@@ -95,6 +105,13 @@ pub struct Tally {
     pub rechosen: u64,
     /// Number of times that the server slowed down a publisher.
     pub slowed: u64,
+    /// Number of attempts to connect to another server.
+    pub dials: u64,
+    /// Number of routes that ended after both servers had used them.
+    pub lost_routes: u64,
+    /// Number of deliveries to other servers, of deliveries to queue groups and of statuses 503
+    /// that a cluster had promised.
+    pub promised: [u64; 3],
     /// Number of turns that left a delivery, a batch, a search and a removal unfinished.
     pub splits: [u64; 4],
     /// Situations in which new options took effect, or in which another shard (thread) began to
@@ -114,9 +131,32 @@ impl Tally {
         self.lane_stalls += other.lane_stalls;
         self.rechosen += other.rechosen;
         self.slowed += other.slowed;
+        self.dials += other.dials;
+        self.lost_routes += other.lost_routes;
+        self.promised = std::array::from_fn(|at| self.promised[at] + other.promised[at]);
         self.splits = std::array::from_fn(|at| self.splits[at] + other.splits[at]);
         self.coverage.add(&other.coverage);
         self.digest ^= other.digest;
+    }
+
+    /// Adds the counters of a shard whose loop has exited.
+    pub(crate) fn count_shard(&mut self, stats: &ShardStats) {
+        self.crossed += stats.crossed_out;
+        self.lane_stalls += stats.lane_stalls;
+        self.rechosen += stats.rechosen;
+        self.slowed += stats.stalled_clients;
+    }
+
+    /// Counts the messages and deliveries of a simulation, and computes the digest.
+    pub(crate) fn count_history(&mut self, history: &History) {
+        self.messages = history.msgs.len() as u64;
+        self.digest = self.steps;
+        for sub in &history.subs {
+            self.copies += sub.got.len() as u64;
+            for &(msg, tick) in &sub.got {
+                self.digest = Rng::new(self.digest ^ (msg as u64) << 32 ^ tick).next();
+            }
+        }
     }
 }
 
@@ -318,16 +358,12 @@ impl World {
         shared.trace(format_args!("options {changes}: no more {subject}"));
         let shards = self.shards.len();
         let had_temporary_users = (shared.rollouts.last()).is_none_or(|r| r.has_temporary_users);
-        shared.rollouts.push(Rollout {
+        shared.roll_out(Rollout {
             config: Arc::new(config),
+            route_config: None,
             missing: shards,
             has_temporary_users: had_temporary_users && keeps_users,
         });
-        let rollout = shared.rollouts.len() - 1;
-        for shard in 0..shards {
-            shared.control[shard].push_back(Control::Configure(rollout));
-            shared.wake(shard);
-        }
     }
 
     fn find(&mut self, fault: Fault, text: String) {
@@ -380,18 +416,7 @@ impl World {
                 .trace(format_args!("shard {at}: {step:?}"));
         }
         let disruptions = self.shared.borrow().disruptions;
-        let shard = &mut self.shards[at];
-        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| shard.step())) {
-            let text = panic
-                .downcast_ref::<String>()
-                .cloned()
-                .or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
-            let text = text.unwrap_or_else(|| "a panic without a text".to_owned());
-            self.shards[at].pause = None;
-            let fault = match text.as_str() {
-                ENDLESS_TURN => Fault::EndlessTurn,
-                _ => Fault::Panic,
-            };
+        if let Err((fault, text)) = self.shards[at].try_step() {
             self.find(fault, format!("shard {at}: {text}"));
         }
         let excess = self.shared.borrow_mut().memory.excess.take();

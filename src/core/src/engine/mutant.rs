@@ -58,6 +58,15 @@ pub enum Mutant {
     ServesTwice,
     /// A publisher continues before its last message has been delivered to all receivers.
     HastyPublisher,
+    /// Interest changes are not announced on a route whose socket is full.
+    LostInterest,
+    /// A failed attempt to connect to another server is not repeated.
+    ForgottenDial,
+    /// A message from another server is dropped if its queue group has no member left here.
+    DroppedQueueMessage,
+    /// A SUB checks the interest lanes for room before it sends the batches, which use up this room
+    /// (breaks rule K1).
+    EarlyRoomCheck,
     /// A part of a message's queue groups does not wait for room in a lane (breaks rule K1).
     ForgottenPart,
     /// No work is charged for subscriptions that are visited but receive no message.

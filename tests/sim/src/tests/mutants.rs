@@ -32,6 +32,26 @@ fn every_mutant_has_a_test() {
 }
 
 #[test]
+fn announcing_interest_on_a_full_route_is_needed() {
+    assert_found(Mutant::LostInterest, 1, &[Fault::Gap]);
+}
+
+#[test]
+fn repeating_a_failed_dial_is_needed() {
+    assert_found(Mutant::ForgottenDial, 1, &[Fault::WrongRoutes]);
+}
+
+#[test]
+fn passing_a_queue_message_on_is_needed() {
+    assert_found(Mutant::DroppedQueueMessage, 1, &[Fault::Gap]);
+}
+
+#[test]
+fn sending_batches_before_the_check_for_room_is_needed() {
+    assert_found(Mutant::EarlyRoomCheck, 1, &[Fault::Panic]);
+}
+
+#[test]
 fn waiting_for_earlier_messages_is_needed() {
     let faults = [Fault::Gap, Fault::Unexpected, Fault::AfterUnsub];
     assert_found(Mutant::HastyCheckpoint, 1, &faults);

@@ -4,7 +4,6 @@ use gnatsd_core::subject;
 
 use super::World;
 use crate::history::{Fault, Finding, Sub};
-use crate::rng::Rng;
 use crate::shared::Pause;
 
 /// Number of steps by which an event loop iteration may exceed its work budget, at one step per
@@ -149,14 +148,6 @@ impl World {
     pub(super) fn count(&mut self) {
         self.tally.steps = self.shared.borrow().steps;
         self.tally.splits = self.shared.borrow().splits;
-        self.tally.messages = self.history.msgs.len() as u64;
-        let mut digest = self.tally.steps;
-        for sub in &self.history.subs {
-            self.tally.copies += sub.got.len() as u64;
-            for &(msg, tick) in &sub.got {
-                digest = Rng::new(digest ^ (msg as u64) << 32 ^ tick).next();
-            }
-        }
-        self.tally.digest = digest;
+        self.tally.count_history(&self.history);
     }
 }

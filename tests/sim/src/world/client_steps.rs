@@ -6,8 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use gnatsd_core::engine::NewConnection;
 
 use super::{SERVER_NAME, World};
-use crate::body;
-use crate::client::record_message;
+use crate::client::{record_message, record_status, summarize};
 use crate::history::{ConnId, Fault};
 use crate::reader::ServerOp;
 use crate::scenario::{Action, ClientId, Trigger};
@@ -238,7 +237,7 @@ impl World {
                 payload,
                 ..
             } if payload.is_empty() && headers.starts_with(b"NATS/1.0 503") => {
-                self.record_status(conn, &subject, sid);
+                record_status(&mut self.history, conn, &subject, sid);
             }
             ServerOp::Message {
                 subject,
@@ -304,37 +303,5 @@ impl World {
             format!("connection {conn} was told {text}"),
         );
         None
-    }
-
-    fn record_status(&mut self, conn: usize, subject: &str, sid: usize) {
-        let reply = self.history.number(subject);
-        let of_conn = &self.history.conns[conn].messages;
-        let request = of_conn
-            .iter()
-            .copied()
-            .find(|&m| self.history.msgs[m].reply == Some(reply));
-        match request {
-            Some(msg) => self.history.status(msg),
-            None => self.find(
-                Fault::Unexpected,
-                format!("connection {conn} got a status for {subject} {sid}"),
-            ),
-        }
-    }
-}
-
-fn summarize(received: &ServerOp) -> String {
-    let text = format!("{received:?}");
-    match received {
-        ServerOp::Message {
-            subject,
-            sid,
-            reply,
-            payload,
-            ..
-        } => {
-            format!("{subject} {sid} {reply:?} {}", body::excerpt(payload))
-        }
-        _ => text,
     }
 }

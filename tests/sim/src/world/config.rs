@@ -40,7 +40,7 @@ fn large_message_bytes(seed: u64, scenario: &Scenario) -> usize {
 pub(super) const SERVER_NAME: &str = "r";
 
 /// Returns the server configuration with all changes in `history` applied.
-pub(super) fn config(seed: u64, scenario: &Scenario, history: &History) -> EngineConfig {
+pub(crate) fn config(seed: u64, scenario: &Scenario, history: &History) -> EngineConfig {
     let changes = history.revocations.len();
     let limits = Limits::default();
     let auth = if scenario.has_permissions {

@@ -251,11 +251,7 @@ impl World {
                 continue;
             };
             let checked = catch_unwind(AssertUnwindSafe(|| engine.check_invariants()));
-            let stats = engine.stats();
-            self.tally.crossed += stats.crossed_out;
-            self.tally.lane_stalls += stats.lane_stalls;
-            self.tally.rechosen += stats.rechosen;
-            self.tally.slowed += stats.stalled_clients;
+            self.tally.count_shard(&engine.stats());
             if checked.is_err() {
                 self.find(
                     Fault::Panic,

@@ -6,9 +6,9 @@ use std::num::NonZeroU32;
 use super::Engine;
 use super::session::{Stage, shown};
 use crate::client::CloseReason;
-use crate::engine::Level;
 use crate::engine::flow::Flow;
 use crate::engine::log::Log;
+use crate::engine::{Level, Mutant};
 use crate::interest::ConnKey;
 use crate::proto::route::RouteInfo;
 use crate::quote::Printable;
@@ -71,6 +71,9 @@ impl Engine {
     /// Reports that a connection to another server could not be opened because of `error`.
     pub fn handle_failed_dial(&mut self, id: DialId, error: &str, now: Time) {
         self.now = now;
+        if self.is_mutant(Mutant::ForgottenDial) {
+            return;
+        }
         let failure = self
             .routes
             .as_mut()

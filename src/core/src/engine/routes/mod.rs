@@ -36,7 +36,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::snapshot::RouteSnapshot;
-use super::{Edge, Engine, Level};
+use super::{Edge, Engine, Level, Mutant};
 use crate::auth::Secret;
 use crate::interest::ConnKey;
 use crate::permissions::Permissions;
@@ -257,6 +257,7 @@ impl Engine {
     /// Each route gets the changes since the last call, and about [`ANNOUNCED_AHEAD_BYTES`] of
     /// older subscriptions. [`enqueue`](Self::enqueue) charges for these bytes.
     fn announce_subscriptions(&mut self) {
+        let skips_blocked = self.is_mutant(Mutant::LostInterest);
         let (Some(routes), Some(clients)) = (&mut self.routes, self.interest.clients()) else {
             return;
         };
@@ -271,7 +272,9 @@ impl Engine {
                 continue;
             };
             let mut lines = Vec::new();
-            clients.write_changes(session.progress, &mut lines);
+            if !(skips_blocked && connection.is_blocked) {
+                clients.write_changes(session.progress, &mut lines);
+            }
             // A repetition starts only when the other server gets all changes.
             let progress = match &mut session.progress {
                 progress if !progress.is_complete() => Some(progress),

@@ -13,10 +13,10 @@
 //! return it. And nats-server delivers each `RMSG` to its subscriptions outside of queue groups.
 
 use super::Engine;
-use crate::engine::Edge;
 use crate::engine::rechoice::FORWARDS_MAX;
 use crate::engine::records::{GroupList, Message, Origin, Rechosen};
 use crate::engine::requests::{Recent, RequestId};
+use crate::engine::{Edge, Mutant};
 use crate::proto::route::Via;
 use crate::shard_set::ShardSet;
 
@@ -103,7 +103,7 @@ impl Engine {
             forwards: 0,
             origin,
         });
-        if rechosen.forwards >= FORWARDS_MAX {
+        if rechosen.forwards >= FORWARDS_MAX || self.is_mutant(Mutant::DroppedQueueMessage) {
             return;
         }
         let message = Message {

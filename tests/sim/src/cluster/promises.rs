@@ -1,0 +1,240 @@
+//! Checks that a cluster has delivered the messages and statuses that it has promised.
+//!
+//! A message is promised if it was sent in a *window*: between two [rests](super::rests) at which
+//! the routes that it needs were the same and settled. Pauses and partitions in the window excuse
+//! nothing.
+
+use gnatsd_core::subject;
+
+use super::Cluster;
+use super::plan::HostId;
+use super::process::ProcessId;
+use super::rests::{Rest, Settled};
+use crate::history::{ConnId, Fault, Finding, Msg, MsgId, NEVER, Sub, Tick};
+
+/// Index in [`Tally::promised`](crate::world::Tally::promised) for deliveries to other servers.
+const COPIES: usize = 0;
+/// Index in the same array for deliveries to queue groups.
+const GROUP_MESSAGES: usize = 1;
+/// Index in the same array for statuses 503.
+const STATUSES: usize = 2;
+
+/// Two rests with the same state of some servers and routes.
+#[derive(Clone, Copy)]
+struct Window<'a> {
+    start: &'a Rest,
+    end: &'a Rest,
+}
+
+/// Checks the history of a cluster that has ended.
+struct Promises<'a> {
+    cluster: &'a Cluster<'a>,
+    counts: [u64; 3],
+    findings: Vec<Finding>,
+}
+
+/// Returns the number of promises of each kind, and the promises that were broken.
+pub(super) fn judge(cluster: &Cluster<'_>) -> ([u64; 3], Vec<Finding>) {
+    let history = &cluster.history;
+    let mut promises = Promises {
+        cluster,
+        counts: [0; 3],
+        findings: Vec::new(),
+    };
+    // Subscriptions that match each subject.
+    let mut matches: Vec<Option<Vec<&Sub>>> = vec![None; history.names_len()];
+    for (id, msg) in history.msgs.iter().enumerate() {
+        let matching = matches[msg.subject].get_or_insert_with(|| {
+            let name = |number| history.name(number).as_bytes();
+            let is_match = |sub: &&Sub| subject::matches(name(sub.pattern), name(msg.subject));
+            history.subs.iter().filter(is_match).collect()
+        });
+        let has_echo = !history.conns[msg.conn].kind.no_echo;
+        let mut subs = matching.clone();
+        subs.retain(|sub| has_echo || sub.conn != msg.conn);
+        subs.sort_by_key(|sub| sub.queue);
+        for members in subs.chunk_by(|a, b| a.queue.is_some() && a.queue == b.queue) {
+            match members[0].queue {
+                None => promises.check_subscription(id, members[0]),
+                Some(_) => promises.check_group(id, members),
+            }
+        }
+        promises.check_status(id, &subs);
+    }
+    (promises.counts, promises.findings)
+}
+
+fn has_received(sub: &Sub, id: MsgId) -> bool {
+    sub.got.iter().any(|&(msg, _)| msg == id)
+}
+
+impl<'a> Promises<'a> {
+    /// Returns the host and the server of a client's connection.
+    fn place(&self, conn: ConnId) -> (HostId, ProcessId) {
+        let process = self.cluster.conn_processes[conn];
+        (self.cluster.processes[process].host, process)
+    }
+
+    /// Returns the server of a client's connection if it is settled at `rest`.
+    fn server(&self, rest: &Rest, conn: ConnId) -> Option<Settled> {
+        let (host, process) = self.place(conn);
+        rest.servers[host].filter(|server| server.process == process)
+    }
+
+    /// Returns the shortest window that begins before `from` and ends after `msg` was handled.
+    /// `state` returns what must be the same at both rests, or `None` if that is not settled.
+    fn window<T: PartialEq>(
+        &self,
+        from: Tick,
+        msg: &Msg,
+        state: impl Fn(&Rest) -> Option<T>,
+    ) -> Option<Window<'a>> {
+        let rests = &self.cluster.rests;
+        let before = &rests[..rests.partition_point(|rest| rest.tick < from)];
+        let after = &rests[rests.partition_point(|rest| rest.tick < msg.sent)..];
+        let start = before.iter().rfind(|rest| state(rest).is_some())?;
+        let end = after.iter().find(|rest| state(rest).is_some())?;
+        let publisher = &self.cluster.history.conns[msg.conn];
+        let is_handled = publisher.left > end.tick || publisher.confirmed(msg.pos) != NEVER;
+        (is_handled && state(start) == state(end)).then_some(Window { start, end })
+    }
+
+    /// Returns whether a subscription has had its UNSUB, its maximum or its end by the time `tick`.
+    fn has_ended(&self, sub: &Sub, tick: Tick) -> bool {
+        let is_full = |max: usize| sub.got.get(max - 1).is_some_and(|&(_, at)| at <= tick);
+        self.cluster.history.conns[sub.conn].left <= tick
+            || sub.unsub.is_some_and(|unsub| unsub.sent <= tick)
+            || sub.max.is_some_and(|u| u.sent <= tick && is_full(u.max))
+    }
+
+    fn find(&mut self, fault: Fault, id: MsgId, window: Window<'_>, text: &str) {
+        let history = &self.cluster.history;
+        let msg = &history.msgs[id];
+        let seq = history.conns[msg.conn]
+            .messages
+            .partition_point(|&m| m < id);
+        let text = format!(
+            "message {id} ({:06x}{seq:06x}) to {:.40} from host {}, sent at {} in {}..{}: {text}",
+            msg.conn,
+            history.name(msg.subject),
+            self.place(msg.conn).0,
+            msg.sent,
+            window.start.tick,
+            window.end.tick,
+        );
+        self.findings.push(Finding { fault, text });
+    }
+
+    /// Returns the request that `reply` answers, if the responder's server must have learned the
+    /// subscription `inbox` before it. Both must have come on the same route.
+    fn direct_request(&self, reply: &Msg, inbox: &Sub) -> Option<&'a Msg> {
+        let history = &self.cluster.history;
+        let mut received = history.conns[reply.conn].got.iter();
+        let &(responder, request, tick) = received.find(|&&(_, request, tick)| {
+            tick < reply.sent && history.msgs[request].reply == Some(reply.subject)
+        })?;
+        let (request, queue) = (&history.msgs[request], history.subs[responder].queue);
+        // A request for a queue group passes a third server only if that has just lost a member.
+        let mut rests = self.cluster.rests.iter();
+        let known = rests.rfind(|rest| rest.is_whole && rest.tick < request.sent);
+        let is_leaving = |sub: &Sub| {
+            sub.queue == queue
+                && self.has_ended(sub, tick)
+                && known.is_none_or(|rest| !self.has_ended(sub, rest.tick))
+        };
+        let is_direct = queue.is_none() || !history.subs.iter().any(is_leaving);
+        (is_direct && request.conn == inbox.conn && request.pos > inbox.pos).then_some(request)
+    }
+
+    /// Checks that a subscription outside of queue groups has received a message.
+    fn check_subscription(&mut self, id: MsgId, sub: &Sub) {
+        let history = &self.cluster.history;
+        let msg = &history.msgs[id];
+        let (host, _) = self.place(sub.conn);
+        let is_local = self.place(sub.conn) == self.place(msg.conn);
+        let request = self.direct_request(msg, sub);
+        let route = |rest: &Rest| {
+            let link = self.server(rest, msg.conn)?.links[host];
+            self.server(rest, sub.conn)?;
+            (is_local || link.is_some()).then_some(link)
+        };
+        let Some(window) = self.window(request.unwrap_or(msg).sent, msg, route) else {
+            return;
+        };
+        let is_known = sub.sent <= window.start.tick
+            || request.is_some()
+            || is_local && history.conns[sub.conn].confirmed(sub.pos) < msg.sent;
+        let is_received = has_received(sub, id);
+        if !is_known || !is_received && self.has_ended(sub, window.end.tick) {
+            return;
+        }
+        self.counts[COPIES] += u64::from(!is_local);
+        if !is_received {
+            let text = format!("connection {} on host {host} never got it", sub.conn);
+            self.find(Fault::Gap, id, window, &text);
+        }
+    }
+
+    /// Checks that a queue group has received a message, if the mesh was whole and a member stayed.
+    fn check_group(&mut self, id: MsgId, members: &[&Sub]) {
+        let history = &self.cluster.history;
+        let msg = &history.msgs[id];
+        let mesh = |rest: &Rest| {
+            self.server(rest, msg.conn)?;
+            rest.is_whole.then_some(rest.servers)
+        };
+        let Some(window) = self.window(msg.sent, msg, mesh) else {
+            return;
+        };
+        let (start, end) = (window.start.tick, window.end.tick);
+        let stays = |sub: &&Sub| sub.sent <= start && !self.has_ended(sub, end);
+        // A client that disconnects loses its pending messages.
+        let disconnects =
+            |sub: &&Sub| history.conns[sub.conn].left <= end && !self.has_ended(sub, start);
+        if !members.iter().any(stays) || members.iter().any(disconnects) {
+            return;
+        }
+        self.counts[GROUP_MESSAGES] += 1;
+        if !members.iter().any(|sub| has_received(sub, id)) {
+            let group = members[0].queue.map(|queue| history.name(queue));
+            self.find(
+                Fault::Gap,
+                id,
+                window,
+                &format!("nobody of {group:?} got it"),
+            );
+        }
+    }
+
+    /// Checks that a request got the status 503 if it had no subscriber, and never with a delivery.
+    fn check_status(&mut self, id: MsgId, subs: &[&Sub]) {
+        let history = &self.cluster.history;
+        let (msg, conn) = (&history.msgs[id], history.msgs[id].conn);
+        let is_received = subs.iter().any(|sub| has_received(sub, id));
+        if msg.statuses.len() + usize::from(is_received) > 1 {
+            let text = format!("message {id} got a 503 after a delivery or another 503");
+            let fault = Fault::FalseNoResponders;
+            self.findings.push(Finding { fault, text });
+        }
+        let server = |rest: &Rest| self.server(rest, conn).filter(|s| s.unsettled_routes == 0);
+        let wants_status = msg.reply.is_some() && history.conns[conn].kind.headers;
+        let window = wants_status.then(|| self.window(msg.sent, msg, server));
+        let Some(window) = window.flatten() else {
+            return;
+        };
+        let links = server(window.start).map(|server| server.links);
+        let may_be_known = |sub: &&Sub| {
+            let has_route = links.is_some_and(|links| links[self.place(sub.conn).0].is_some());
+            (has_route || self.place(sub.conn) == self.place(conn))
+                && sub.sent <= window.end.tick
+                && !self.has_ended(sub, window.start.tick)
+        };
+        if subs.iter().any(may_be_known) || history.conns[conn].left <= window.end.tick {
+            return;
+        }
+        self.counts[STATUSES] += 1;
+        if msg.statuses.is_empty() {
+            self.find(Fault::MissingNoResponders, id, window, "no status 503");
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Records what is known to be in place whenever a simulated cluster is idle.
+//!
+//! A *rest* is a moment at which nothing can run until the clock advances. A server is *settled* at
+//! a rest if it has handled everything that its clients have sent. A route is settled if both
+//! servers are, and if they have read everything on it. The two servers then know each other's
+//! interest, and have delivered each other's messages.
+
+use super::Cluster;
+use super::liveness::pair;
+use super::network::Link;
+use super::plan::HOSTS_MAX;
+use super::process::ProcessId;
+use crate::history::{Fault, Tick};
+
+/// Settled server at a rest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Settled {
+    pub(super) process: ProcessId,
+    /// Number of times that a route of the server has begun or ended.
+    route_changes: u64,
+    /// Number of the server's routes that are not settled.
+    pub(super) unsettled_routes: usize,
+    /// For each other host, the link of the settled route to its server.
+    pub(super) links: [Option<usize>; HOSTS_MAX],
+}
+
+/// State of a cluster at a rest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Rest {
+    /// Time of the last event of a client before the rest.
+    pub(super) tick: Tick,
+    /// For each host, its server if that is running and settled.
+    pub(super) servers: [Option<Settled>; HOSTS_MAX],
+    /// Whether all running servers are settled, and have settled routes to each other and no other.
+    pub(super) is_whole: bool,
+}
+
+impl Cluster<'_> {
+    /// Returns whether each server of a link has registered it as its only route to the other one.
+    pub(super) fn is_only_route(&self, link: &Link) -> bool {
+        (0..2).all(|at| {
+            let (end, other) = (&link.ends[at], &link.ends[1 - at]);
+            let other_id = &self.processes[other.process].server_id;
+            let shared = self.processes[end.process].shared.borrow();
+            let mut routes = shared.routes.registered.iter();
+            routes.clone().any(|(socket, _)| *socket == end.socket)
+                && routes.all(|(socket, id)| (*socket == end.socket) == (id == other_id))
+        })
+    }
+
+    /// Returns whether a server is settled. Only a pause excuses a server that is not.
+    fn is_settled(&mut self, process: ProcessId) -> bool {
+        let server = &self.processes[process];
+        if server.is_paused(self.now) {
+            return false;
+        }
+        let shared = server.shared.borrow();
+        let mut clients = self.clients.iter().zip(&self.plan.clients);
+        let has_unread_input = clients.any(|(client, &(host, _))| {
+            let open = client.connection.map(|(id, _)| id);
+            let mut sockets = client.closing_sockets.iter().copied().chain(open);
+            host == server.host && sockets.any(|id| shared.sockets.all[id].has_unread())
+        });
+        let has_work = has_unread_input
+            || shared.lanes.has_data()
+            || (0..server.shards.len()).any(|shard| shared.has_work(shard))
+            || shared.suspended.iter().any(|s| s.changes || s.records);
+        if has_work {
+            let finding = server.finding(Fault::MissedWakeUp, "all shards sleep despite work");
+            self.findings.push(finding);
+        }
+        !has_work
+    }
+
+    /// Records the state of the cluster, which must be idle.
+    pub(super) fn record_rest(&mut self) {
+        let mut servers = self.running.map(|process| {
+            let process = process.filter(|&process| self.is_settled(process))?;
+            let routes = &self.processes[process].shared.borrow().routes;
+            Some(Settled {
+                process,
+                route_changes: routes.changes,
+                unsettled_routes: routes.registered.len(),
+                links: [None; HOSTS_MAX],
+            })
+        });
+        let mut settled_routes = 0;
+        for at in 0..self.network.links.len() {
+            let link = &self.network.links[at];
+            let [a, b] = [0, 1].map(|end| (link.ends[end].host, link.ends[end].process));
+            let is_settled = |(host, process): (usize, _)| {
+                servers[host].is_some_and(|server| server.process == process)
+            };
+            if !(is_settled(a) && is_settled(b) && link.is_drained() && self.is_only_route(link)) {
+                continue;
+            }
+            for (own, other) in [(a.0, b.0), (b.0, a.0)] {
+                if let Some(server) = &mut servers[own] {
+                    server.links[other] = Some(link.id);
+                    server.unsettled_routes -= 1;
+                }
+            }
+            settled_routes += 1;
+            if !std::mem::replace(&mut self.network.links[at].is_established, true) {
+                self.met_pairs.insert(pair(a.1, b.1));
+            }
+        }
+        let running = self.running.iter().flatten().count();
+        let is_complete = |server: &&Settled| server.unsettled_routes == 0;
+        let rest = Rest {
+            tick: self.history.now(),
+            servers,
+            is_whole: servers.iter().flatten().filter(is_complete).count() == running
+                && 2 * settled_routes + running == running * running,
+        };
+        if self.rests.last() != Some(&rest) {
+            self.rests.push(rest);
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Tests with many seeds of whole clusters.
+
+use gnatsd_tiers::by_tier;
+
+use crate::{Options, run, run_many};
+
+fn clusters() -> Options {
+    Options {
+        clusters: true,
+        ..Options::default()
+    }
+}
+
+#[test]
+fn promises_of_clusters_hold() {
+    let seeds = by_tier(40, 500);
+    let summary = run_many(1, seeds, 2, 3, &clusters());
+    let failures: Vec<String> = summary.failures.iter().map(ToString::to_string).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    assert_eq!(summary.seeds, seeds);
+    // The simulations must contain the situations that they are meant to test.
+    let tally = summary.tally;
+    assert!(tally.lost_routes > seeds / 2, "{tally:?}");
+    assert!(tally.lane_stalls > seeds, "{tally:?}");
+    assert!(tally.promised.iter().all(|&n| n > 4 * seeds), "{tally:?}");
+}
+
+#[test]
+fn a_seed_of_a_cluster_replays_exactly_with_and_without_a_trace() {
+    for seed in 1..by_tier(3, 10) {
+        let [first, second] = [false, true].map(|trace| {
+            let options = Options {
+                trace,
+                ..clusters()
+            };
+            run(seed, &options).map(|tally| tally.digest)
+        });
+        assert_eq!(first.unwrap(), second.unwrap(), "seed {seed}");
+    }
+}
