@@ -51,7 +51,7 @@ impl Engine {
                     return wait;
                 }
                 let flow = self.handle_subscribe(key, subject, queue, sid);
-                self.add_client_changes(edge);
+                self.add_new_subscription(edge);
                 flow
             }
             Op::Unsubscribe { sid, max } => {

@@ -1,6 +1,6 @@
 //! Tests of subscriptions while the lane to the shard that owns the routes is full.
 
-use super::{CLUSTER_SHARD, server};
+use super::{CLUSTER_SHARD, Cluster, server};
 use crate::engine::tests::tickets::{publish, send_alone, subscriber};
 use crate::engine::{Batch, Lane, Lanes};
 
@@ -50,4 +50,21 @@ fn burst_of_subscriptions_waits_for_a_shard_that_does_not_run() {
         );
         assert_eq!(s.received(client).matches("MSG").count(), 2000);
     }
+}
+
+#[test]
+fn request_does_not_overtake_its_inbox_if_the_batch_is_full() {
+    let mut cluster = Cluster::new(2);
+    let (responder, client) = (cluster.connect(1, 0), cluster.connect(0, 0));
+    cluster.send(responder, "SUB service 1\r\n");
+    let long = "a".repeat(3000);
+    let subs = format!("SUB {long}.1 1\r\nSUB {long}.2 2\r\nSUB inbox 3\r\n");
+    let server = &mut cluster.servers[0];
+    send_alone(server, client.1, subs + "PUB service inbox 0\r\n\r\n");
+    server.run_until_idle();
+    let ends = cluster.links.concat().into_iter().filter(|end| end.0 == 0);
+    let sent = ends.flat_map(|end| cluster.cluster_shard(0).received_bytes(end.1));
+    let sent = String::from_utf8(sent.collect()).unwrap();
+    let place = |text| sent.find(text).expect(text);
+    assert!(place("RS+ $G inbox") < place("RMSG $G service"));
 }
