@@ -322,7 +322,7 @@ impl Engine {
             }
             // CONNECT may be unread, for example after the process was stopped.
             LoginGate::AwaitingConnect { .. } if !self.is_final_read_done(key) => {
-                self.schedule_timer(key, self.now + Duration::from_millis(1));
+                self.schedule_timer(key, self.next_final_read_check(key));
             }
             LoginGate::AwaitingConnect { .. }
             | LoginGate::Checking { .. }

@@ -251,8 +251,7 @@ impl Engine {
             return;
         }
         if connection.ping.will_be_stale(ping_max) && !self.is_final_read_done(key) {
-            self.ping_timers
-                .push(self.now + Duration::from_millis(1), key);
+            self.ping_timers.push(self.next_final_read_check(key), key);
             return;
         }
         let activity = self.ping_delaying_activity(key);
@@ -289,6 +288,18 @@ impl Engine {
             }
         }
         self.ping_timers.push(due, key);
+    }
+
+    /// Returns when to call [`is_final_read_done`](Self::is_final_read_done) again.
+    ///
+    /// The delay grows while the connection waits for room in a lane, because the other shard may
+    /// be stopped for a long time.
+    pub(super) fn next_final_read_check(&self, key: ConnKey) -> Time {
+        let waited = match self.connections.find(key).and_then(|c| c.pause) {
+            Some(Pause::Room { since }) => self.now.since(since),
+            _ => Duration::ZERO,
+        };
+        self.now + waited.clamp(Duration::from_millis(1), FINAL_READ_MAX)
     }
 
     /// Returns whether the socket was read again after a PING or login timeout. If not, queues it

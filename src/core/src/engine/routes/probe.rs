@@ -108,7 +108,7 @@ impl Engine {
         } else if self.is_final_read_done(key) {
             self.end_at_once(edge, key, CloseReason::StaleConnection);
         } else {
-            self.schedule_timer(key, now + Duration::from_millis(1));
+            self.schedule_timer(key, self.next_final_read_check(key));
         }
         false
     }

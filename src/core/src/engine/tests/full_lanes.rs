@@ -1,8 +1,9 @@
 //! Tests of removals and wake-ups while a lane is full (rules K1, K4 and K5 in `crossing.rs`).
 
 use super::lanes::{Conn, Shards};
+use super::test_shard::millis;
 use super::tickets::{publish, send_alone, subscriber};
-use crate::engine::{Batch, Lane, Lanes};
+use crate::engine::{Batch, Lane, Lanes, Limits};
 
 /// Runs the last check of shard 0 before it sleeps. Returns whether the shard stays awake, and the
 /// lanes for which it requests a wake-up.
@@ -50,6 +51,21 @@ fn assert_other_shards_know_no_subscriber(s: &mut Shards) {
         s.send(publisher, publish("foo", 0));
         assert_eq!(s.test_shard(shard).engine.stats().crossed_out, 0);
     }
+}
+
+#[test]
+fn overdue_ping_of_a_paused_publisher_does_not_keep_its_shard_busy() {
+    let mut s = Shards::new(2, 1);
+    let (_, publisher) = (subscriber(&mut s, 1, "foo"), s.connect(0, ""));
+    for _ in 0..2 {
+        send_alone(&mut s, publisher, publish("foo", 0));
+    }
+    let shard = s.test_shard(0);
+    for _ in 0..4 {
+        shard.jump(Limits::default().ping_interval);
+    }
+    assert_eq!(shard.engine.stats().connections, 1);
+    assert_eq!(shard.run_until_idle(), Some(shard.now + millis(1000)));
 }
 
 #[test]

@@ -305,8 +305,11 @@ impl TestShard {
                             "{key:?} has requested no read notification"
                         );
                     }
-                    // A client that has not answered its PINGs is checked again 1 ms later.
-                    let asked_by = connection.ping.due().max(self.now + millis(1));
+                    // A client that has not answered its PINGs is checked again 1 ms later, or
+                    // within 1 s while it waits for room.
+                    let waits = matches!(connection.pause, Some(Pause::Room { .. }));
+                    let delay = millis(if waits { 1000 } else { 1 });
+                    let asked_by = connection.ping.due().max(self.now + delay);
                     assert!(
                         until.is_some_and(|until| until <= asked_by),
                         "the engine sleeps longer than the PING timer of {key:?}"
