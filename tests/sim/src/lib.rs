@@ -67,6 +67,7 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant::LostInterest,
     Mutant::ForgottenDial,
     Mutant::DroppedQueueMessage,
+    Mutant::OvertakenInbox,
     Mutant::EarlyRoomCheck,
     Mutant::HastyCheckpoint,
     Mutant::ShortPreview,

@@ -68,6 +68,7 @@ impl Options {
             Mutant::LostInterest
                 | Mutant::ForgottenDial
                 | Mutant::DroppedQueueMessage
+                | Mutant::OvertakenInbox
                 | Mutant::EarlyRoomCheck
         );
         Options {

@@ -64,6 +64,9 @@ pub enum Mutant {
     ForgottenDial,
     /// A message from another server is dropped if its queue group has no member left here.
     DroppedQueueMessage,
+    /// A new subscription is not added to a full batch for the cluster shard, but the next request
+    /// is.
+    OvertakenInbox,
     /// A SUB checks the interest lanes for room before it sends the batches, which use up this room
     /// (breaks rule K1).
     EarlyRoomCheck,

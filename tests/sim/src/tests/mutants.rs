@@ -47,8 +47,13 @@ fn passing_a_queue_message_on_is_needed() {
 }
 
 #[test]
+fn announcing_an_inbox_before_its_request_is_needed() {
+    assert_found(Mutant::OvertakenInbox, 235, &[Fault::Gap]);
+}
+
+#[test]
 fn sending_batches_before_the_check_for_room_is_needed() {
-    assert_found(Mutant::EarlyRoomCheck, 1, &[Fault::Panic]);
+    assert_found(Mutant::EarlyRoomCheck, 115, &[Fault::Panic]);
 }
 
 #[test]
