@@ -299,12 +299,14 @@ impl Dialler {
             };
         }
         self.targets.retain_mut(|target| {
-            target.was_connected |= target.is_connected(&self.endpoints);
+            let is_connected = target.is_connected(&self.endpoints);
+            target.was_connected |= is_connected;
             let Some(report) = &mut target.report else {
                 return true;
             };
             let is_member = members.find(&report.server_id).is_some();
-            report.had_route |= is_member;
+            // The reported server may have restarted with another ID before it was reached.
+            report.had_route |= is_member || is_connected;
             let is_dialled = |attempt: &Attempt| target.addresses.contains(&attempt.address);
             is_member
                 || !report.is_hopeless(self.config.retries)

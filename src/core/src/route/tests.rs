@@ -139,6 +139,21 @@ fn a_reported_server_is_also_tried_where_it_listens() {
 }
 
 #[test]
+fn a_member_that_was_reported_with_an_older_id_is_dialled_again_without_its_reporter() {
+    let mut mesh = mesh(Vec::new());
+    let (reporter, member) = (ConnKey(0), ConnKey(1));
+    mesh.register(reporter, None, &info("S", 0), Time::ZERO);
+    mesh.handle_report(reporter, &info("B", 1), Time::ZERO);
+    let first = dial(&mut mesh, Time::ZERO).expect("a dial of the reported server");
+    mesh.register(member, Some(first.id), &info("C", 1), Time::ZERO);
+    let later = Time::ZERO + Duration::from_secs(5);
+    mesh.closed(member, "closed", later);
+    mesh.closed(reporter, "closed", later);
+    let next = dial(&mut mesh, later + Duration::from_secs(1));
+    assert_eq!(next.map(|dial| dial.address), Some(address(1)));
+}
+
+#[test]
 fn failed_attempts_are_repeated_with_growing_delays() {
     let config = MeshConfig {
         routes: vec![url(0)],

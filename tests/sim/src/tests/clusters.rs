@@ -25,6 +25,15 @@ fn promises_of_clusters_hold() {
     assert!(tally.promised.iter().all(|&n| n > 4 * seeds), "{tally:?}");
 }
 
+/// Replays a seed in which a server forgot a member that had restarted between its report and the
+/// first route. The seed only covers this as long as the random choices stay the same.
+#[test]
+fn seeds_of_fixed_cluster_faults_pass() {
+    if let Err(failure) = run(5316, &clusters()) {
+        panic!("{failure}");
+    }
+}
+
 #[test]
 fn a_seed_of_a_cluster_replays_exactly_with_and_without_a_trace() {
     for seed in 1..by_tier(3, 10) {
