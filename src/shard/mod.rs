@@ -174,7 +174,7 @@ impl ShardIo {
         }
     }
 
-    /// Gives up a new connection that the driver cannot watch.
+    /// Reports the failure of a new connection that could not be registered with the driver.
     fn abandon(&mut self, io: &impl Io, is_refused: bool, dial: Option<Dial>, error: &str) {
         if let Some(dial) = dial {
             let now = self.clock.time_at(io.now());

@@ -194,7 +194,7 @@ impl Shared {
         self.wake(shard);
     }
 
-    /// Gives a new connection to a shard. Its connection id is the id of its socket plus one.
+    /// Hands a new connection to a shard. Its connection id is the id of its socket plus one.
     pub(crate) fn open(
         &mut self,
         shard: usize,

@@ -21,9 +21,9 @@
 //! 2. Each server reports each of its members to the others again every 30 s.
 //! 3. An address is dialled again after at most 30 s.
 //!
-//! One of the two servers must be able to learn of the other. It has the other in `routes`, or they
-//! share a member, or they had a route within the last hour after a member reported one of them.
-//! `connect_retries` replaces this hour with a number of attempts.
+//! A route only returns if one of its servers knows the address of the other. The address can be in
+//! `routes`, or a common member reports it. A reported address is kept for an hour after its route
+//! has ended. `connect_retries` replaces this hour with a number of attempts.
 
 mod address;
 mod dialler;

@@ -32,7 +32,7 @@ pub(super) fn backoff(failures: u32) -> Duration {
     DELAY_MIN.saturating_mul(1 << failures.saturating_sub(1).min(16))
 }
 
-/// What is known about one address. All [`Target`]s with this address share it.
+/// State of the attempts to reach one socket address. [`Target`]s with the same address share it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Endpoint {
     /// ID of the server that was last seen or reported at the address.

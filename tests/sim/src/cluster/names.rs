@@ -37,7 +37,7 @@ impl Names {
         }
     }
 
-    /// Gives a host a free address. There are few, so it has often belonged to another host.
+    /// Moves a host to a free address. Addresses are scarce, so another host has often had it.
     pub(super) fn move_host(&mut self, host: HostId, rng: &mut Rng) {
         let all = (0..self.addresses.len() + 2).map(first_address);
         let free: Vec<Ipv4Addr> = all.filter(|a| !self.addresses.contains(a)).collect();

@@ -58,8 +58,8 @@ impl Passing {
         }
     }
 
-    /// Gives a message from the route `origin` its history, and the options of its publisher if it
-    /// has returned.
+    /// Prepares a message that the route `origin` has passed on. Stores how often that happened.
+    /// If the message was published on this server, also restores the options of its publisher.
     pub(super) fn restore(&self, message: &mut Message<'_>, via: Via, origin: Origin) {
         if via.forwards == 0 {
             return;

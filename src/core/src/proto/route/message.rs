@@ -31,8 +31,8 @@ pub struct RoutedMessage<'a> {
 /// Start of the operation `VIA <request> <forwards> RMSG …` or `… HMSG …`, which only a server with
 /// `via` in its INFO receives.
 ///
-/// It lets a server pass a message on for a queue group whose members have left. With `RMSG` alone,
-/// the next server would also deliver it to subscriptions outside of the group, a second time.
+/// A server uses `VIA` to pass a message on if its members of a queue group have left. With `RMSG`
+/// alone, the next server would deliver it a second time to subscriptions outside of the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Via {
     /// Number that is the same in all copies of the message, or 0.
