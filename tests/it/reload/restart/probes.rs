@@ -16,7 +16,7 @@ const VOLATILE: &str = "server_id id server_name client_id client_ip port http_p
     in_bytes out_bytes in_client_msgs in_client_bytes out_client_msgs out_client_bytes subscriptions \
     config_load_time http_req_stats nonce shards stalled_clients stale_connections stale_connection_stats \
     cluster_port tls_cert_not_after connect_urls ip \
-    routes remotes num_routes client_memory closed_for_memory refused_subscriptions";
+    routes down_routes remotes num_routes client_memory closed_for_memory refused_subscriptions";
 
 /// Name of the test client certificate that maps to a user.
 const KNOWN: &str = "certificate of x";
