@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use gnatsd_shards::{
     DriverChoice, Io, Next, Service, ShardEnded, ShardId, SocketWrite, StartError, start,
 };
+use rustix::net::sockopt::set_socket_send_buffer_size;
 
 use crate::support::{
     self, Echo, EchoControl, RunStep, TIMEOUT, config, fill, pair, pairs, script, stop,
@@ -547,6 +548,9 @@ fn several_sockets_are_written_at_once(driver: DriverChoice) {
             stream.set_nonblocking(true).unwrap();
         }
         let [part, full, closed] = [0, 1, 2].map(|at| &ours[COUNT + at]);
+        fill(full);
+        // A late acknowledgement frees a part of the send buffer. Far more than this limit remains.
+        set_socket_send_buffer_size(full, 1).unwrap();
         fill(full);
         closed.shutdown(Shutdown::Both).unwrap();
         let numbers: Vec<[u8; 2]> = (0..=u16::MAX).take(COUNT).map(u16::to_be_bytes).collect();
