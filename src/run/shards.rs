@@ -84,7 +84,6 @@ pub(super) fn start_shards(
     let (config, logins) = (Arc::clone(config), Arc::clone(logins));
     let (clock, counts) = (clock.clone(), Arc::clone(counts));
     let memory = Arc::new(ClientMemory::new(shards));
-    let shares_cpu = counts_of_shards.clients > default_shards();
     let shortens_time_slice = runtime_config.pin && scheduling::may_change();
     let start = gnatsd_shards::start(runtime_config, move |shard, lanes| {
         if shortens_time_slice {
@@ -107,7 +106,6 @@ pub(super) fn start_shards(
             Arc::clone(&memory),
             Arc::clone(&logins),
         )
-        .with_shared_cpu(shares_cpu)
     });
     start.map_err(|e| format!("Can't start shards: {e}"))
 }

@@ -99,12 +99,6 @@ impl ShardIo {
         }
     }
 
-    /// Tells the shard whether the server has more shards than CPUs. See the module `pace`.
-    pub fn with_shared_cpu(self, shares_cpu: bool) -> Self {
-        let pace = Pace::new(shares_cpu);
-        ShardIo { pace, ..self }
-    }
-
     /// Starts serving a connection. `dial` is `Some` for outbound connections.
     fn open(&mut self, io: &mut impl Io, accepted: Accepted, dial: Option<Dial>) {
         self.poll_config(io);
@@ -460,7 +454,7 @@ impl Service for ShardIo {
             .pace
             .begin_turn(now, self.engine.has_quiet_clients(now));
         let time_outside_engine = self.turn_cause.time_outside_engine();
-        self.sockets.late_time = time_outside_engine + self.pace.late_time();
+        self.sockets.late_time = time_outside_engine + pace::LATE_TIME;
         let mut edge = SocketEdge {
             io,
             sockets: &mut self.sockets,

@@ -6,10 +6,7 @@
 //!
 //! A measurement only helps the following turns. After a quiet period, the budget therefore starts
 //! with a value that is safe for most kinds of work. A turn that still takes too long is
-//! ended early, see [`Pace::late_time`].
-//!
-//! If there are more shards than CPUs, a client also waits for the turns of other shards. Turns are
-//! then shorter while clients with light traffic are active.
+//! ended early, see [`LATE_TIME`].
 
 use std::time::Duration;
 
@@ -25,34 +22,15 @@ const GROWTH_MAX: f64 = 1.0625;
 /// Largest multiple of the intended duration that the whole budget may take at the measured speed.
 const FULL_TURN_MAX: f64 = 1.5;
 
-/// Target for the length of busy turns.
-#[derive(Clone, Copy, Debug)]
-struct Target {
-    turn_time: Duration,
-    /// Time after which the engine is told to end a turn early.
-    late_time: Duration,
-    /// Lower bound on the work budget, and half of its initial value. Turns also run long when the
-    /// thread is waiting for a CPU, in which case a smaller budget would only hurt throughput.
-    work_min: usize,
-    /// How long the shard works before it offers its CPU to other threads.
-    yield_interval: Duration,
-}
-
-const USUAL: Target = Target {
-    turn_time: Duration::from_millis(1),
-    late_time: Duration::from_micros(1400),
-    work_min: 256 * 1024,
-    yield_interval: Duration::from_micros(400),
-};
-
-/// Target for shards that share CPUs while clients wait for responses. A PING is answered in half
-/// the time, and a fan-out over all shards loses up to a third of its rate.
-const SHORT: Target = Target {
-    turn_time: Duration::from_micros(250),
-    late_time: Duration::from_micros(400),
-    work_min: 128 * 1024,
-    yield_interval: Duration::from_micros(100),
-};
+/// Intended duration of a busy turn.
+const TURN_TIME: Duration = Duration::from_millis(1);
+/// Time in the engine after which a turn is ended early.
+pub(super) const LATE_TIME: Duration = Duration::from_micros(1400);
+/// Lower bound on the work budget, and half of its initial value. Turns also run long when the
+/// thread is waiting for a CPU, in which case a smaller budget would only hurt throughput.
+const WORK_MIN: usize = 256 * 1024;
+/// How long the shard works before it offers its CPU to other threads.
+const YIELD_INTERVAL: Duration = Duration::from_micros(400);
 
 /// Adaptive work budget, tuned from the duration of recent event loop turns.
 #[derive(Debug, Default)]
@@ -60,29 +38,11 @@ pub(super) struct Pace {
     work: usize,
     /// When `work` expires and falls back to its initial value.
     until: Time,
-    /// Whether the server has more shards than CPUs.
-    shares_cpu: bool,
     /// Whether clients with light traffic were active at the start of the current turn.
     has_quiet_clients: bool,
 }
 
 impl Pace {
-    pub(super) fn new(shares_cpu: bool) -> Self {
-        Pace {
-            shares_cpu,
-            ..Pace::default()
-        }
-    }
-
-    #[inline]
-    fn target(&self) -> Target {
-        if self.shares_cpu && self.has_quiet_clients {
-            SHORT
-        } else {
-            USUAL
-        }
-    }
-
     /// Returns the work budget for a turn that starts at `now`.
     #[inline]
     pub(super) fn begin_turn(&mut self, now: Time, has_quiet_clients: bool) -> usize {
@@ -90,14 +50,8 @@ impl Pace {
         if now < self.until {
             self.work
         } else {
-            2 * self.target().work_min
+            2 * WORK_MIN
         }
-    }
-
-    /// Returns how long the current turn may spend in the engine before it is ended early.
-    #[inline]
-    pub(super) fn late_time(&self) -> Duration {
-        self.target().late_time
     }
 
     /// Returns how long the shard should work before it offers its CPU to other threads.
@@ -106,7 +60,7 @@ impl Pace {
     /// of its rate if the publisher shares the CPU.
     #[inline]
     pub(super) fn yield_interval(&self) -> Option<Duration> {
-        self.has_quiet_clients.then(|| self.target().yield_interval)
+        self.has_quiet_clients.then_some(YIELD_INTERVAL)
     }
 
     /// Records the duration of a busy turn that started at `start`.
@@ -114,10 +68,9 @@ impl Pace {
     /// The budget shrinks by at most a half, so that one interrupted turn has little effect. A turn
     /// that was short because it used only a part of its budget does not justify a larger one.
     pub(super) fn record(&mut self, start: Time, budget: UsedBudget, took: Duration) {
-        let target = self.target();
         let share = (FULL_TURN_MAX * budget.used as f64 / budget.total as f64).min(1.0);
-        let factor = (share * target.turn_time.div_duration_f64(took)).clamp(0.5, GROWTH_MAX);
-        self.work = ((budget.total as f64 * factor) as usize).max(target.work_min);
+        let factor = (share * TURN_TIME.div_duration_f64(took)).clamp(0.5, GROWTH_MAX);
+        self.work = ((budget.total as f64 * factor) as usize).max(WORK_MIN);
         self.until = start + took + QUIET_TIME;
     }
 }
@@ -148,27 +101,16 @@ mod tests {
         let (mut pace, mut now) = (Pace::default(), Time::ZERO);
         for nanos in [0.5, 3.0, 1.0] {
             let took = run(&mut pace, &mut now, 30, nanos);
-            assert!(
-                took.abs_diff(USUAL.turn_time) < USUAL.turn_time / 100,
-                "{took:?}"
-            );
+            assert!(took.abs_diff(TURN_TIME) < TURN_TIME / 100, "{took:?}");
         }
     }
 
     #[test]
-    fn shared_cpus_get_short_turns_only_beside_quiet_clients() {
-        let (mut pace, mut now) = (Pace::new(true), Time::ZERO);
-        let took = run(&mut pace, &mut now, 10, 1.0);
-        assert!(
-            took.abs_diff(SHORT.turn_time) < SHORT.turn_time / 100,
-            "{took:?}"
-        );
-        assert_eq!(pace.yield_interval(), Some(SHORT.yield_interval));
-        assert_eq!(pace.late_time(), SHORT.late_time);
-        let work = pace.begin_turn(now, false);
-        assert_eq!(pace.late_time(), USUAL.late_time);
-        pace.record(now, all_of(work), took);
-        assert!(pace.begin_turn(now, false) > work / 20 * 21);
+    fn cpu_is_only_offered_beside_quiet_clients() {
+        let mut pace = Pace::default();
+        pace.begin_turn(Time::ZERO, true);
+        assert_eq!(pace.yield_interval(), Some(YIELD_INTERVAL));
+        pace.begin_turn(Time::ZERO, false);
         assert_eq!(pace.yield_interval(), None);
     }
 
@@ -184,7 +126,7 @@ mod tests {
                 Duration::from_nanos(2 * used as u64),
             );
         }
-        let took = run(&mut pace, &mut now, 1, 2.0).div_duration_f64(USUAL.turn_time);
+        let took = run(&mut pace, &mut now, 1, 2.0).div_duration_f64(TURN_TIME);
         assert!((took - FULL_TURN_MAX).abs() < 0.01, "{took}");
     }
 
@@ -196,14 +138,14 @@ mod tests {
         run(&mut pace, &mut now, 1, 1000.0);
         assert_eq!(pace.begin_turn(now, true), before / 2);
         run(&mut pace, &mut now, 10, 1000.0);
-        assert_eq!(pace.begin_turn(now, true), USUAL.work_min);
+        assert_eq!(pace.begin_turn(now, true), WORK_MIN);
     }
 
     #[test]
     fn budget_starts_again_after_a_quiet_period() {
         let (mut pace, mut now) = (Pace::default(), Time::ZERO);
         run(&mut pace, &mut now, 3, 0.0);
-        assert!(pace.begin_turn(now, true) > 2 * USUAL.work_min);
-        assert_eq!(pace.begin_turn(now + QUIET_TIME, true), 2 * USUAL.work_min);
+        assert!(pace.begin_turn(now, true) > 2 * WORK_MIN);
+        assert_eq!(pace.begin_turn(now + QUIET_TIME, true), 2 * WORK_MIN);
     }
 }
