@@ -525,10 +525,6 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
         self.io.now().elapsed() > self.sockets.late_time
     }
 
-    fn is_allocator_busy(&self) -> bool {
-        self.sockets.memory.is_releasing()
-    }
-
     fn resolve(&mut self, lookup: Lookup) {
         if let Some(services) = &self.sockets.route_services {
             services.resolve(lookup);

@@ -156,12 +156,6 @@ pub trait Edge: Lanes {
         false
     }
 
-    /// Returns whether another thread has locked the memory allocator for some milliseconds. The
-    /// engine then postpones removals and long searches, which free and allocate much memory.
-    fn is_allocator_busy(&self) -> bool {
-        false
-    }
-
     /// Resolves the name of other servers. The result must be passed to `Engine::handle_lookup`.
     ///
     /// Only the shard that owns the routes calls this.

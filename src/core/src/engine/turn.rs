@@ -108,7 +108,7 @@ impl Engine {
         if self.is_reconfiguring() {
             self.update_some_connections(edge);
         }
-        if !self.removals.is_empty() && !edge.is_allocator_busy() {
+        if !self.removals.is_empty() {
             self.remove_some_subscriptions(edge);
         }
         self.limit_memory(edge);
@@ -136,10 +136,9 @@ impl Engine {
     #[inline(never)]
     fn continue_long_operations(&mut self, edge: &mut impl Edge) {
         self.continue_long_fanouts(edge);
-        if !edge.is_allocator_busy() {
-            self.continue_pending_matches(edge);
-            self.continue_pending_statuses();
-        }
+
+        self.continue_pending_matches(edge);
+        self.continue_pending_statuses();
     }
 
     /// Returns whether a client waits for a search in the subscriptions.

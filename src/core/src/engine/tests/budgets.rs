@@ -318,24 +318,6 @@ fn closed_connections_are_released_together() {
     assert!(w.socket(large).is_released);
 }
 
-#[test]
-fn removals_wait_while_the_allocator_is_busy() {
-    let mut w = TestShard::new();
-    let (gone, other) = (w.connect(), w.connect());
-    subscribe(&mut w, gone, "foo", 10_000);
-    w.socket(gone).is_finished = true;
-    w.turn();
-    w.sockets.is_allocator_busy = true;
-    let left = w.connection(gone).subs.len();
-    w.add_input(other, "PING\r\n");
-    assert_eq!(w.turn(), Next::Again);
-    assert_eq!(w.received(other), "PONG\r\n");
-    assert_eq!(w.connection(gone).subs.len(), left);
-    w.sockets.is_allocator_busy = false;
-    w.run_until_idle();
-    assert!(w.engine.removals.is_empty());
-}
-
 /// When one message expires many subscriptions, their removal is spread over several turns.
 #[test]
 fn expired_subscriptions_are_removed_over_turns() {

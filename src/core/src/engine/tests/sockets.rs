@@ -127,8 +127,6 @@ impl MockSocket {
 /// Simulated sockets of one shard, indexed by connection key.
 #[derive(Debug)]
 pub(super) struct MockSockets {
-    /// Result of [`Edge::is_allocator_busy`].
-    pub(super) is_allocator_busy: bool,
     /// Whether each turn is late as soon as the engine asks.
     pub(super) is_turn_late: bool,
     /// Whether the next write sets `is_turn_late`.
@@ -159,7 +157,6 @@ pub(super) struct MockSockets {
 impl Default for MockSockets {
     fn default() -> Self {
         MockSockets {
-            is_allocator_busy: false,
             is_turn_late: false,
             is_turn_late_after_write: false,
             sockets: Vec::new(),
@@ -350,10 +347,6 @@ impl Lanes for MockSockets {
 impl Edge for MockSockets {
     fn is_turn_late(&self) -> bool {
         self.is_turn_late
-    }
-
-    fn is_allocator_busy(&self) -> bool {
-        self.is_allocator_busy
     }
 
     fn report_client_memory(&mut self, bytes: usize) -> usize {

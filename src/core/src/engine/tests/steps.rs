@@ -243,23 +243,6 @@ fn end_of_the_publisher_ends_its_search() {
 }
 
 #[test]
-fn search_waits_while_the_allocator_is_busy() {
-    let mut w = TestShard::with(limits());
-    let (reader, publisher) = (w.connect(), w.connect());
-    w.send(reader, patterns().collect::<String>());
-    let subject = ["a"; 10].join(".");
-    w.add_input(publisher, format!("PUB {subject} 1\r\nx\r\nPING\r\n"));
-    w.sockets.is_allocator_busy = true;
-    for _ in 0..1000 {
-        assert_eq!(w.turn(), Next::Again);
-    }
-    assert_eq!(w.received(publisher), "");
-    w.sockets.is_allocator_busy = false;
-    w.run_until_idle();
-    assert_eq!(w.received(publisher), "PONG\r\n");
-}
-
-#[test]
 fn timers_of_many_connections_take_several_turns() {
     let mut w = TestShard::with(limits());
     let keys: Vec<_> = (0..200).map(|_| w.connect()).collect();
