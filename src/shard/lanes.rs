@@ -133,12 +133,6 @@ impl Lanes for ShardLanes {
         self.rings.take(ShardId(from), lane.index(), batch)
     }
 
-    fn any_batch(&self, from: u16, mut test: impl FnMut(&[u8]) -> bool) -> bool {
-        let lane = Lane::Data.index();
-        self.rings
-            .any(ShardId(from), lane, |batch| test(&batch.bytes))
-    }
-
     #[inline]
     fn ask_room(&mut self, to: u16, lane: Lane) -> usize {
         self.rings.ask_room(ShardId(to), lane.index())

@@ -347,10 +347,6 @@ impl<I: Io> Lanes for SocketEdge<'_, I> {
         self.lanes.take(from, lane, batch)
     }
 
-    fn any_batch(&self, from: u16, test: impl FnMut(&[u8]) -> bool) -> bool {
-        self.lanes.any_batch(from, test)
-    }
-
     #[inline]
     fn ask_room(&mut self, to: u16, lane: Lane) -> usize {
         self.lanes.ask_room(to, lane)

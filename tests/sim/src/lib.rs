@@ -70,7 +70,6 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant::OvertakenInbox,
     Mutant::EarlyRoomCheck,
     Mutant::HastyCheckpoint,
-    Mutant::ShortPreview,
     Mutant::NoCredits,
     Mutant::NotAllOrNothing,
     Mutant::WriteFirst,

@@ -338,14 +338,6 @@ impl Lanes for ShardEdge<'_> {
         is_taken
     }
 
-    fn any_batch(&self, from: u16, test: impl FnMut(&[u8]) -> bool) -> bool {
-        self.step(Step::News);
-        let (from, kind) = (usize::from(from), Lane::Data.index());
-        let shared = self.shared();
-        let mut batches = shared.lanes.visible_batches(from, self.shard, kind);
-        batches.any(test)
-    }
-
     fn ask_room(&mut self, to: u16, lane: Lane) -> usize {
         let (to, kind) = (usize::from(to), lane.index());
         self.step(Step::Ask(to, kind));

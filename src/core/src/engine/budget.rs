@@ -50,8 +50,6 @@ pub(super) struct Budget {
     time_check_at: usize,
     /// Write budget that was left when the turn became late. `None` if the turn is not late.
     omitted_writes: Option<usize>,
-    /// Part of `spent` that was used to look at undelivered messages from other shards.
-    previewed: usize,
 }
 
 impl Budget {
@@ -69,7 +67,6 @@ impl Budget {
             written_max: total * WRITES_PER_WORK,
             time_check_at: time_check_work(total),
             omitted_writes: None,
-            previewed: 0,
         }
     }
 
@@ -189,17 +186,6 @@ impl Budget {
     #[inline]
     pub(super) fn charge(&mut self, work: usize) {
         self.spent += work;
-    }
-
-    /// Charges `work` for looking at undelivered messages from other shards.
-    pub(super) fn charge_preview(&mut self, work: usize) {
-        self.spent += work;
-        self.previewed += work;
-    }
-
-    /// Returns the work that [`charge_preview`](Self::charge_preview) has charged in this turn.
-    pub(super) fn previewed(&self) -> usize {
-        self.previewed
     }
 
     /// Returns the limit on [`spent`](Self::spent) for a phase that starts now and may use

@@ -126,15 +126,6 @@ pub trait Lanes {
         false
     }
 
-    /// Returns whether `test` is true for the records of one of the visible message batches from
-    /// shard `from`. The batches stay in their lane.
-    ///
-    /// Returning `true` without a test is always correct, but makes PINGs wait longer.
-    fn any_batch(&self, from: u16, test: impl FnMut(&[u8]) -> bool) -> bool {
-        let _ = (from, test);
-        true
-    }
-
     /// Requests a wake-up when the queue to shard `to` has room. Returns the free space after
     /// registering the request, so that no wake-up is lost (rule K5).
     ///

@@ -9,9 +9,6 @@ pub enum Mutant {
     /// An operation does not wait until earlier messages from other shards have been delivered, if
     /// this takes several turns (breaks rule K3).
     HastyCheckpoint,
-    /// A PING only waits for its client's messages in batches whose delivery has begun (breaks rule
-    /// K3).
-    ShortPreview,
     /// Operations do not wait for room in the queues to other shards, so data that does not fit is
     /// lost (breaks rule K1).
     NoCredits,

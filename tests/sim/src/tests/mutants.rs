@@ -63,11 +63,6 @@ fn waiting_for_earlier_messages_is_needed() {
 }
 
 #[test]
-fn early_pong_needs_all_visible_batches() {
-    assert_found(Mutant::ShortPreview, 1_900, &[Fault::Gap]);
-}
-
-#[test]
 fn credits_are_needed() {
     assert_found(Mutant::NoCredits, 1, &[Fault::Gap]);
 }

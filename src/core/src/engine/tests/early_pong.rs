@@ -53,7 +53,6 @@ impl Setup {
         let mut got = String::new();
         for turns in 1..1000 {
             shard.turn();
-            assert!(shard.engine.budget.previewed() < TURN_WORK / 7);
             got += &shard.received(self.client.1);
             if got.contains(PONG) {
                 return (turns, got);
@@ -64,20 +63,18 @@ impl Setup {
 }
 
 #[test]
-fn pong_overtakes_messages_for_others_but_a_publish_does_not() {
-    for subscriptions in ["", "SUB other 1\r\nSUB wide.> 2\r\nSUB *.* q 3\r\n"] {
-        let mut s = Setup::new(subscriptions);
-        let reader = s.shards.connect(1, "");
-        s.shards.send(reader, "SUB wide 1\r\n");
-        s.publish_wide("");
-        s.publish_wide("");
-        for _ in 0..3 {
-            assert_eq!(s.ping(), (1, PONG.to_owned()));
-        }
-        s.send_alone(s.client, "PUB wide 1\r\ny\r\n");
-        let expected = "MSG wide 1 1\r\nx\r\n".repeat(200) + "MSG wide 1 1\r\ny\r\n";
-        assert_eq!(s.shards.received(reader), expected);
+fn pong_without_subscriptions_overtakes_messages_but_a_publish_does_not() {
+    let mut s = Setup::new("");
+    let reader = s.shards.connect(1, "");
+    s.shards.send(reader, "SUB wide 1\r\n");
+    s.publish_wide("");
+    s.publish_wide("");
+    for _ in 0..3 {
+        assert_eq!(s.ping(), (1, PONG.to_owned()));
     }
+    s.send_alone(s.client, "PUB wide 1\r\ny\r\n");
+    let expected = "MSG wide 1 1\r\nx\r\n".repeat(200) + "MSG wide 1 1\r\ny\r\n";
+    assert_eq!(s.shards.received(reader), expected);
 }
 
 #[test]
@@ -98,9 +95,10 @@ fn pong_follows_the_rest_of_a_run_also_after_an_early_pong() {
     s.publish_wide("");
     assert_eq!(s.ping().1, "MSG wide 1 1\r\nx\r\n".repeat(100) + PONG);
 
-    let mut s = Setup::new("SUB a 1\r\n");
+    let mut s = Setup::new("");
     s.publish_wide("");
     assert_eq!(s.ping().0, 1);
+    s.send_alone(s.client, "SUB a 1\r\n");
     s.publish_wide("PUB a 1\r\ny\r\n");
     assert_eq!(s.ping().1, "MSG a 1 1\r\ny\r\nPONG\r\n");
 }
@@ -114,14 +112,4 @@ fn pong_follows_a_status_from_another_shard() {
     s.publish_wide("");
     let (turns, got) = s.ping();
     assert!(turns > 1 && got.starts_with("HMSG inbox 1 "), "{got}");
-}
-
-#[test]
-fn client_with_too_many_subscriptions_waits() {
-    for count in [300, 10_000] {
-        let lines = (0..count).map(|n| format!("SUB other.{n} {n}\r\n"));
-        let mut s = Setup::new(&lines.collect::<String>());
-        s.publish_wide("");
-        assert!(s.ping().0 > 10);
-    }
 }

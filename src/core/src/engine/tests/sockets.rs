@@ -321,12 +321,6 @@ impl Lanes for MockSockets {
         self.ends.as_ref().is_some_and(LaneEnds::has_inbound)
     }
 
-    fn any_batch(&self, from: u16, mut test: impl FnMut(&[u8]) -> bool) -> bool {
-        let ends = self.ends.as_ref().expect("a lane");
-        let queue = &ends.mesh.borrow().queues[usize::from(from)][ends.own][Lane::Data.index()];
-        queue.iter().any(|batch| test(&batch.bytes))
-    }
-
     fn take(&mut self, from: u16, lane: Lane, batch: &mut Batch) -> bool {
         assert!(batch.is_empty(), "a buffer that is not empty");
         let ends = self.ends.as_ref().expect("a lane");
