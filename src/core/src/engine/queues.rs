@@ -9,9 +9,6 @@ use std::mem;
 
 use crate::interest::ConnKey;
 
-/// Maximum number of connections with new input that overtake a queue of others in one turn.
-const OVERTAKING_MAX: usize = 4;
-
 /// Per-connection flags that record which queues contain the connection.
 #[derive(Debug, Default)]
 pub(crate) struct QueueMarks {
@@ -47,10 +44,6 @@ pub(super) struct ReadyQueue {
     new: VecDeque<ConnKey>,
     /// Connections that still have input after being served. They are served round-robin.
     backlogged: VecDeque<ConnKey>,
-    /// Number of connections that must leave `new` before any may overtake the others again.
-    pops_until_overtaking: usize,
-    /// Whether the last connections in `new` have not had their chance to overtake yet.
-    is_overtaking_postponed: bool,
 }
 
 impl ReadyQueue {
@@ -74,30 +67,7 @@ impl ReadyQueue {
     /// [`QueueMarks::leave_ready`].
     #[inline]
     pub(super) fn pop_new(&mut self) -> Option<ConnKey> {
-        self.pops_until_overtaking = self.pops_until_overtaking.saturating_sub(1);
         self.new.pop_front()
-    }
-
-    /// Lets the last few connections with new input overtake the first `waiting` ones, which are
-    /// left over from earlier turns.
-    ///
-    /// Thousands of clients may send at the same moment, and serving them takes many turns. A
-    /// client that sends a little later does not wait for all of them. The overtaken connections
-    /// keep at least half of the places.
-    #[cold]
-    pub(super) fn overtake(&mut self, waiting: usize) {
-        let is_postponed = mem::take(&mut self.is_overtaking_postponed);
-        if self.pops_until_overtaking == 0 {
-            let candidates = self.new.len() - if is_postponed { 0 } else { waiting };
-            let count = candidates.min(OVERTAKING_MAX);
-            self.new.rotate_right(count);
-            self.pops_until_overtaking = 2 * count;
-        }
-    }
-
-    /// Leaves the overtaking of this turn to the next one, in which later connections may arrive.
-    pub(super) fn postpone_overtaking(&mut self) {
-        self.is_overtaking_postponed = true;
     }
 
     /// Pops the next connection with an input backlog. The caller must then call

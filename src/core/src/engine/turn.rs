@@ -29,11 +29,6 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 /// Fraction (`1 / n`) of the work budget that a previously idle connection may use ahead of busy
 /// ones. If it has input left after that, it is treated as busy.
 const NEW_INPUT_DIVISOR: usize = 8;
-/// Number of readiness events in one turn from which more of them are likely to wait in the kernel.
-/// Such a turn does little else, so that the latest events arrive soon and can overtake the others.
-const READY_BURST_MIN: usize = 1024;
-/// Fraction (`1 / n`) of the work budget that a turn with [`READY_BURST_MIN`] events may use.
-const READY_BURST_DIVISOR: usize = 32;
 
 /// What the caller must do after a turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,16 +163,8 @@ impl Engine {
     /// Linear in the number of events, which the caller of the turn limits.
     #[inline(always)]
     fn queue_ready(&mut self, ready: &[Ready]) {
-        let waiting = self.ready.with_new_input();
         for ready in ready {
             self.handle_readiness(*ready);
-        }
-        if ready.len() >= READY_BURST_MIN {
-            self.budget
-                .reduce(self.budget.planned() / READY_BURST_DIVISOR);
-            self.ready.postpone_overtaking();
-        } else if waiting > 0 {
-            self.ready.overtake(waiting);
         }
     }
 

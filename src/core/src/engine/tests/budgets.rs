@@ -364,30 +364,6 @@ fn pings_of_many_clients_are_answered_over_turns() {
     }
 }
 
-/// A previously idle client is served before clients with an input backlog.
-#[test]
-fn later_client_does_not_wait_for_a_crowd_and_the_crowd_is_served() {
-    let mut w = TestShard::with(Limits {
-        turn_work: 128 * 1024,
-        ..Limits::default()
-    });
-    let crowd: Vec<ConnKey> = (0..500).map(|_| w.connect()).collect();
-    let later: Vec<ConnKey> = (0..20).map(|_| w.connect()).collect();
-    crowd.iter().for_each(|&key| w.add_input(key, "PING\r\n"));
-    w.turn();
-    w.add_input(later[0], "PING\r\n");
-    w.turn();
-    assert_eq!(w.received(later[0]), "PONG\r\n");
-    assert_eq!(w.received(crowd[100]), "");
-
-    // More clients keep arriving than a turn can serve.
-    for _ in 0..150 {
-        later.iter().for_each(|&key| w.add_input(key, "PING\r\n"));
-        w.turn();
-    }
-    assert!(crowd.iter().all(|&key| w.received(key) == "PONG\r\n"));
-}
-
 #[test]
 fn new_input_is_handled_before_backlogs() {
     let mut w = TestShard::new();
@@ -427,26 +403,4 @@ fn flood_is_read_in_small_pieces_beside_requests() {
     assert_eq!(read_in_a_turn(&mut w), READ_BYTES_BESIDE_QUIET);
     w.now = w.now + millis(2);
     assert_eq!(read_in_a_turn(&mut w), READ_BYTES_ALONE);
-}
-
-#[test]
-fn burst_of_events_is_fetched_before_it_is_served() {
-    let mut w = TestShard::new();
-    let clients: Vec<ConnKey> = (0..2048).map(|_| w.connect()).collect();
-    for burst in clients.chunks(1024) {
-        for &key in burst {
-            w.add_input(key, "PING\r\n");
-        }
-        w.turn();
-    }
-    let served = |w: &mut TestShard| {
-        let has_pong = |key: &&ConnKey| !w.socket(**key).outgoing.is_empty();
-        clients.iter().filter(has_pong).count()
-    };
-    assert!((2..20).contains(&served(&mut w)));
-    w.turn();
-    assert!(!w.socket(clients[2047]).outgoing.is_empty());
-    assert!(served(&mut w) < 500);
-    w.run_until_idle();
-    assert_eq!(served(&mut w), 2048);
 }

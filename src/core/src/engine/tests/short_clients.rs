@@ -82,7 +82,6 @@ fn crowded_shard() -> (TestShard, ConnKey, Vec<ConnKey>) {
     for &key in &crowd {
         shard.add_input(key, "PING\r\n");
     }
-    // A turn with so many events does little else.
     shard.turn();
     (shard, readers[0], crowd)
 }
