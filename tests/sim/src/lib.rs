@@ -88,7 +88,6 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant::SkipsReceiver,
     Mutant::ServesTwice,
     Mutant::HastyPublisher,
-    Mutant::ForgottenPart,
     Mutant::FreeVisits,
     Mutant::EarlySwitch,
     Mutant::OldGreeting,

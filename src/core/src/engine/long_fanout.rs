@@ -10,8 +10,7 @@
 //!   PONG confirms the message too early. No order is promised between different publishers.
 //! - **Other shards.** They get the message before the first step, because the lanes have room at
 //!   that time (rule K1). The shard of the member that gets the message is chosen for each queue
-//!   group at the same time. Thousands of queue groups are sent in steps instead, see
-//!   [`message_parts`](super::message_parts).
+//!   group at the same time.
 //! - **Memory.** A delivery keeps its match result, and a run cannot stop when a subscriber begins
 //!   to lag. Only a limited number of both are therefore in progress. Further publishers wait in a
 //!   queue in front of their message.
@@ -25,7 +24,6 @@ use super::fanout::Outgoing;
 use super::flow::{Flow, Wait};
 use super::input_buffers::HeldOps;
 use super::long_fanout_queue::LongFanout;
-use super::message_parts::needs_parts;
 use super::records::Origin;
 use super::runs::{LONG_RUN_RECEIVERS_MIN, LastPublish};
 use super::shared_message::{SharedMessage, body_of, is_shared_in_steps};
@@ -48,8 +46,7 @@ impl Engine {
         if matches!(receivers, (0 | 1, 0)) && set.shards().is_empty() {
             return set.has_short_prefixes();
         }
-        needs_parts(set, &self.config.limits)
-            || self.needs_steps(found, receivers, op_len, work_left)
+        self.needs_steps(found, receivers, op_len, work_left)
     }
 
     /// Returns whether a message needs one of the places for multi-turn deliveries, which must all
@@ -57,11 +54,7 @@ impl Engine {
     #[cold]
     #[inline(never)]
     pub(super) fn needs_delivery_room(&mut self, found: MatchRef, op_len: usize) -> bool {
-        if self.long_fanouts.is_full() {
-            self.is_long_fanout(found, op_len)
-        } else {
-            needs_parts(self.interest.matched(found).0, &self.config.limits)
-        }
+        self.long_fanouts.is_full() && self.is_long_fanout(found, op_len)
     }
 
     /// Starts a multi-turn delivery of a message. `op` holds the complete publish operation.
@@ -89,10 +82,7 @@ impl Engine {
         let mut source = self.source(key, publish);
         let (ops, shared) = self.hold_publish(publish, op);
         let (set, _) = self.interest.matched(found);
-        let has_parts = needs_parts(set, &self.config.limits);
-        let (is_received, groups) = if has_parts {
-            (false, Vec::new())
-        } else if set.shards().is_empty() {
+        let (is_received, groups) = if set.shards().is_empty() {
             let mut meter = Meter::default();
             let names = set.groups.walk(&mut meter).iter();
             let groups = names.map(|group| group.name_hash).collect();
@@ -101,8 +91,7 @@ impl Engine {
         } else {
             self.send_to_shards(found, &mut source, publish, shared.as_ref())
         };
-        let mut steps = self.begin_delivery(found, source, publish, shared, true, groups);
-        let parts = has_parts.then(|| self.begin_parts(found, &mut steps));
+        let steps = self.begin_delivery(found, source, publish, shared, true, groups);
         self.long_fanouts.start(LongFanout {
             receiver_bytes: steps.receivers.set().bytes(),
             publisher: key,
@@ -113,7 +102,6 @@ impl Engine {
             is_received,
             owes_ok,
             steps,
-            parts,
         });
         if !self.crossing.full.is_empty() {
             self.publish(edge);
@@ -293,7 +281,6 @@ impl Engine {
             is_received: false,
             owes_ok: false,
             steps,
-            parts: None,
         });
         self.count_received(key, count as u64, (publish.body.len() * count) as u64);
         (len * count, self.pause_for_delivery(key))
@@ -347,7 +334,6 @@ impl Engine {
         if self.long_fanouts.is_empty() {
             return;
         }
-        self.unblock_long_fanouts(edge);
         let turn_work = self.budget.total();
         let work_max = turn_work.max(self.budget.spent() + turn_work / FANOUT_BUDGET_DIVISOR);
         while let Some(mut job) = self.long_fanouts.jobs.pop_front() {
@@ -365,8 +351,6 @@ impl Engine {
             if is_done {
                 self.long_fanouts.end(&job);
                 self.finish_long_fanout(edge, job);
-            } else if job.is_blocked() {
-                self.long_fanouts.blocked.push_back(job);
             } else {
                 self.long_fanouts.jobs.push_back(job);
             }
@@ -375,28 +359,6 @@ impl Engine {
             }
         }
         self.resume_waiting_publishers();
-    }
-
-    /// Sends the parts for which lanes have room again, and lets their deliveries continue.
-    ///
-    /// # Cost
-    /// Visits the blocked deliveries, of which there are at most four.
-    pub(super) fn unblock_long_fanouts(&mut self, edge: &mut impl Edge) {
-        for _ in 0..self.long_fanouts.blocked.len() {
-            let Some(mut job) = self.long_fanouts.blocked.pop_front() else {
-                return;
-            };
-            if let Ok(Parsed::Op(Op::Publish(publish), _)) = parse(&job.ops, &job.limits)
-                && let Some(parts) = &mut job.parts
-            {
-                self.send_part(edge, parts, &job.steps, &publish);
-            }
-            if job.is_blocked() {
-                self.long_fanouts.blocked.push_back(job);
-            } else {
-                self.long_fanouts.jobs.push_back(job);
-            }
-        }
     }
 
     /// Advances one multi-turn delivery until the turn's work reaches `work_max`. Returns `true`
@@ -411,9 +373,6 @@ impl Engine {
             debug_assert!(false, "the operation was parsed before");
             return true;
         };
-        if let Some(parts) = &mut job.parts {
-            return self.continue_parts(edge, parts, &mut job.steps, &publish, work_max);
-        }
         let tail_len = publish.tail.map_or(0, <[u8]>::len);
         let tails = &job.ops[len - tail_len..];
         let run = Run::new(tails, len, tail_len, publish.body.len(), job.count);
@@ -422,7 +381,7 @@ impl Engine {
     }
 
     /// Completes a multi-turn delivery, sends any responses to the publisher and resumes it.
-    fn finish_long_fanout(&mut self, edge: &mut impl Edge, mut job: LongFanout) {
+    fn finish_long_fanout(&mut self, edge: &mut impl Edge, job: LongFanout) {
         let key = job.publisher;
         let cid = job.cid;
         let is_publisher = |c: &Connection| c.peer.cid == cid && c.is_open();
@@ -434,9 +393,6 @@ impl Engine {
             if job.owes_ok {
                 self.enqueue(key, encode::OK);
             }
-        }
-        if let Some(parts) = job.parts.take() {
-            job.is_received = self.end_parts(*parts);
         }
         let lagging_subscriber = job.steps.lagging_subscriber();
         if let Ok(Parsed::Op(Op::Publish(publish), _)) = parse(&job.ops, &job.limits) {

@@ -5,12 +5,10 @@ use std::collections::VecDeque;
 
 use super::delivery_progress::DeliverySteps;
 use super::input_buffers::HeldOps;
-use super::message_parts::MessageParts;
 use crate::interest::ConnKey;
 use crate::proto::ParseLimits;
-use crate::shard_set::ShardSet;
 
-/// Maximum number of concurrent deliveries of a run or of a message in parts.
+/// Maximum number of concurrent deliveries of a run.
 const LIMITED_JOBS_MAX: usize = 4;
 /// Memory limit in bytes for the subscriber lists held by multi-turn deliveries. No new delivery
 /// starts while it is exceeded.
@@ -33,8 +31,6 @@ pub(super) struct LongFanout {
     /// Whether the publisher gets `+OK` at the end of the delivery.
     pub(super) owes_ok: bool,
     pub(super) steps: DeliverySteps,
-    /// Records for other shards and further queue groups, if the message is sent in parts.
-    pub(super) parts: Option<Box<MessageParts>>,
     /// Memory used by the subscriber list when the delivery started, in bytes.
     pub(super) receiver_bytes: usize,
 }
@@ -42,13 +38,7 @@ pub(super) struct LongFanout {
 impl LongFanout {
     /// Returns whether the delivery counts towards [`LIMITED_JOBS_MAX`].
     fn is_limited(&self) -> bool {
-        self.count > 1 || self.parts.is_some()
-    }
-
-    /// Returns whether the delivery can only continue when its next record has been sent.
-    pub(super) fn is_blocked(&self) -> bool {
-        let parts = self.parts.as_ref();
-        parts.is_some_and(|parts| parts.is_blocked())
+        self.count > 1
     }
 }
 
@@ -65,14 +55,12 @@ pub(super) struct LongFanouts {
     receiver_bytes: usize,
     /// Key and connection id of each publisher waiting to start a delivery.
     pub(super) waiting: VecDeque<(ConnKey, u64)>,
-    /// Deliveries that wait for room in a lane, oldest first. See [`MessageParts`].
-    pub(super) blocked: VecDeque<LongFanout>,
 }
 
 impl LongFanouts {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.jobs.is_empty() && self.waiting.is_empty() && self.blocked.is_empty()
+        self.jobs.is_empty() && self.waiting.is_empty()
     }
 
     /// Returns whether a delivery can continue or start without waiting for another shard.
@@ -81,23 +69,13 @@ impl LongFanouts {
         !self.jobs.is_empty() || (!self.waiting.is_empty() && self.room() > 0)
     }
 
-    /// Returns the shards for which deliveries need room in a lane.
-    ///
-    /// # Cost
-    /// Visits the blocked deliveries, whose number is limited by [`LIMITED_JOBS_MAX`].
-    #[inline]
-    pub(super) fn awaited_shards(&self) -> ShardSet {
-        let parts = self.blocked.iter().filter_map(|job| job.parts.as_ref());
-        parts.fold(ShardSet::NONE, |all, parts| all | parts.unsent_shards())
-    }
-
     /// Returns whether the subscriber lists of the ongoing deliveries exceed their memory limit.
     #[inline]
     pub(super) fn is_full(&self) -> bool {
         self.receiver_bytes > RECEIVER_BYTES_MAX
     }
 
-    /// Returns how many more deliveries of a run or of a message in parts may start.
+    /// Returns how many more deliveries of a run may start.
     #[inline]
     pub(super) fn room(&self) -> usize {
         if self.is_full() {
@@ -122,7 +100,7 @@ impl LongFanouts {
     /// Returns the progress of each delivery.
     #[cfg(feature = "mutants")]
     pub(super) fn deliveries(&self) -> impl Iterator<Item = &DeliverySteps> {
-        self.jobs.iter().chain(&self.blocked).map(|job| &job.steps)
+        self.jobs.iter().map(|job| &job.steps)
     }
 
     /// Returns the size of the operations that are kept for the deliveries, in bytes.
@@ -130,7 +108,7 @@ impl LongFanouts {
     /// # Cost
     /// Visits all deliveries, so use it only for consistency checks.
     pub(super) fn held_bytes(&self) -> usize {
-        let jobs = self.jobs.iter().chain(&self.blocked);
+        let jobs = self.jobs.iter();
         jobs.map(|job| job.ops.memory_bytes()).sum()
     }
 }

@@ -47,7 +47,6 @@ mod long_fanout;
 mod long_fanout_queue;
 mod long_subject;
 mod memory;
-mod message_parts;
 mod mutant;
 mod no_responders;
 mod operations;

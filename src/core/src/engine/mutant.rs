@@ -67,8 +67,6 @@ pub enum Mutant {
     /// A SUB checks the interest lanes for room before it sends the batches, which use up this room
     /// (breaks rule K1).
     EarlyRoomCheck,
-    /// A part of a message's queue groups does not wait for room in a lane (breaks rule K1).
-    ForgottenPart,
     /// No work is charged for subscriptions that are visited but receive no message.
     FreeVisits,
     /// A shard switches to a new configuration on receipt, without waiting for the other shards.

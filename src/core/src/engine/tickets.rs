@@ -118,8 +118,6 @@ impl Engine {
         if self.crossing.tickets.is_empty() {
             return in_bytes;
         }
-        // A message that has been accepted is older than those of the waiting connections.
-        self.unblock_long_fanouts(edge);
         let spent = self.budget.spent();
         let work_max = spent + self.budget.total().saturating_sub(spent) / 2 + 1;
         let first = if self.is_mutant(Mutant::FixedLaneOrder) {
@@ -200,7 +198,7 @@ impl Engine {
         }
         let mut wanted = self.crossing.tickets.contended;
         // A congested shard sends a notice when it is ready.
-        let data = wanted[Lane::Data.index()] | self.long_fanouts.awaited_shards();
+        let data = wanted[Lane::Data.index()];
         let data = data.without(self.crossing.congested);
         let delayed = self.crossing.delayed.awaited(self.crossing.others);
         wanted[Lane::Data.index()] = data | delayed;

@@ -53,15 +53,6 @@ impl Removals {
         }
     }
 
-    /// Returns a copy of a snapshot. Both must be released.
-    pub(super) fn hold_again(&mut self, held: &HeldMatch) -> HeldMatch {
-        self.held += 1;
-        HeldMatch {
-            set: Arc::clone(&held.set),
-            ..*held
-        }
-    }
-
     /// Ends a snapshot and returns its match result.
     pub(super) fn release(&mut self, held: HeldMatch) -> Arc<MatchSet> {
         self.held -= 1;

@@ -175,11 +175,6 @@ fn pausing_the_publisher_of_a_delivery_is_needed() {
 }
 
 #[test]
-fn waiting_for_room_for_each_part_is_needed() {
-    assert_found(Mutant::ForgottenPart, 1, &[Fault::Gap]);
-}
-
-#[test]
 fn charging_each_visit_is_needed() {
     assert_found(Mutant::FreeVisits, 1, &[Fault::LongTurn]);
 }

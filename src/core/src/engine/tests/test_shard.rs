@@ -293,10 +293,8 @@ impl TestShard {
                         let is_told = matches!(pause, Pause::Room { .. });
                         assert!(is_told || is_looked_at, "nothing ends the pause of {key:?}");
                     } else if !connection.jobs.is_empty() {
-                        let awaited = self.engine.long_fanouts.awaited_shards();
                         let is_held = connection.jobs.contains(Job::Hold) && is_looked_at;
-                        let is_told =
-                            connection.jobs.contains(Job::Login) || is_held || !awaited.is_empty();
+                        let is_told = connection.jobs.contains(Job::Login) || is_held;
                         assert!(is_told, "nothing ends the job of {key:?}");
                     } else {
                         assert!(!connection.has_backlog, "{key:?} has unprocessed input");

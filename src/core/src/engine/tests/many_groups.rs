@@ -1,9 +1,9 @@
-//! Tests of messages that are sent in parts, because of their many queue groups.
+//! Tests of messages for very many queue groups.
 
 use super::lanes::{Conn, Shards};
-use crate::engine::{Limits, Next};
+use crate::engine::Limits;
 
-/// Work budget of a turn. A part then has 100 queue groups.
+/// Work budget of a turn.
 const TURN_WORK: usize = 51_200;
 const GROUPS: usize = 5000;
 
@@ -23,23 +23,6 @@ fn member(s: &mut Shards, shard: usize) -> Conn {
     conn
 }
 
-/// Runs all shards in turns until they are idle, and asserts that each turn is short.
-fn run_short_turns(s: &mut Shards) {
-    let mut idle_rounds = 0;
-    while idle_rounds < 20 {
-        idle_rounds += 1;
-        for at in 0..s.test_shards().len() {
-            let w = s.test_shard(at);
-            w.turn();
-            let work = w.engine.budget.spent();
-            assert!(work < 4 * TURN_WORK, "shard {at} has done {work}");
-            if work > 0 {
-                idle_rounds = 0;
-            }
-        }
-    }
-}
-
 /// Returns the payloads that `members` have received for each group.
 fn payloads(s: &mut Shards, members: &[Conn]) -> Vec<String> {
     let mut payloads = vec![String::new(); GROUPS];
@@ -54,7 +37,7 @@ fn payloads(s: &mut Shards, members: &[Conn]) -> Vec<String> {
 }
 
 #[test]
-fn each_group_gets_a_message_once_in_short_turns() {
+fn each_group_gets_a_message_once() {
     for places in [&[0][..], &[1], &[0, 1, 2]] {
         let mut s = shards(3);
         let members: Vec<Conn> = places.iter().map(|&at| member(&mut s, at)).collect();
@@ -62,7 +45,7 @@ fn each_group_gets_a_message_once_in_short_turns() {
         s.send(plain, "SUB a 1\r\n");
         s.test_shard(0)
             .add_input(publisher.1, "PUB a 1\r\nx\r\nPING\r\n");
-        run_short_turns(&mut s);
+        s.run_until_idle();
         assert_eq!(s.received(publisher), "PONG\r\n");
         assert_eq!(s.received(plain), "MSG a 1 1\r\nx\r\n");
         assert!(payloads(&mut s, &members).iter().all(|got| got == "x"));
@@ -70,21 +53,7 @@ fn each_group_gets_a_message_once_in_short_turns() {
 }
 
 #[test]
-fn publisher_waits_and_its_shard_sleeps_while_a_lane_is_full() {
-    let mut s = shards(2);
-    let (member, publisher) = (member(&mut s, 1), s.connect(0, ""));
-    let w = s.test_shard(0);
-    w.add_input(publisher.1, "PUB a 1\r\nx\r\nPING\r\nPUB a 1\r\ny\r\n");
-    w.run_until_idle();
-    assert!(matches!(w.turn(), Next::Park(_)));
-    assert_eq!(s.received(publisher), "");
-    run_short_turns(&mut s);
-    assert_eq!(s.received(publisher), "PONG\r\n");
-    assert!(payloads(&mut s, &[member]).iter().all(|got| got == "xy"));
-}
-
-#[test]
-fn groups_of_an_ended_member_are_forwarded_in_short_turns() {
+fn groups_of_an_ended_member_are_forwarded() {
     for ended_shard in [0, 1] {
         let mut s = shards(3);
         let (ended, other) = (member(&mut s, ended_shard), member(&mut s, 2));
@@ -94,7 +63,7 @@ fn groups_of_an_ended_member_are_forwarded_in_short_turns() {
         s.test_shard(ended_shard).socket(ended.1).is_broken = true;
         s.test_shard(ended_shard).turn();
         s.test_shard(0).add_input(publisher.1, "PUB a 1\r\ny\r\n");
-        run_short_turns(&mut s);
+        s.run_until_idle();
         assert!(payloads(&mut s, &[other]).iter().all(|got| got == "y"));
     }
 }
