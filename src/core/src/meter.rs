@@ -119,17 +119,6 @@ pub(crate) fn count_steps(steps: usize) {
     let _ = steps;
 }
 
-/// Frees the last `bytes` bytes of a vector's memory, with the items in them. Returns `false` and
-/// does nothing if the vector is not larger than that.
-pub(crate) fn free_end<T>(items: &mut Vec<T>, bytes: usize) -> bool {
-    let kept = items.capacity().saturating_sub(bytes / size_of::<T>());
-    if kept > 0 {
-        items.truncate(kept);
-        items.shrink_to(kept);
-    }
-    kept > 0
-}
-
 /// A vector that charges a [`Meter`] for iteration, used for lists whose length clients control.
 ///
 /// Indexing a single item is free.
@@ -241,11 +230,6 @@ impl<T> MeteredVec<T> {
     #[inline]
     pub fn swap_remove(&mut self, at: usize) -> T {
         self.items.swap_remove(at)
-    }
-
-    /// Frees the end of a large list. See [`free_end`].
-    pub(crate) fn free_end(&mut self, bytes: usize) -> bool {
-        free_end(&mut self.items, bytes)
     }
 
     /// Removes all items, keeping the allocated capacity.

@@ -116,7 +116,7 @@ impl Engine {
         self.flush_dirty(edge);
         self.publish(edge);
         self.trim_pool();
-        let more_to_free = self.pool.free_retired() | self.interest.free_retired();
+        let more_to_free = self.pool.free_retired();
         let is_idle = self.ready.is_empty()
             && !self.long_fanouts.has_work()
             && !self.has_searches()

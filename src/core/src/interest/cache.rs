@@ -21,7 +21,6 @@ use super::change_log::{ChangeLog, Fingerprints};
 use super::hash::{Hashes, fold, spread};
 use super::match_set::{BuildBuffers, MatchSet, Receiver};
 use super::recent_subjects::RecentSubjects;
-use super::retired::Retired;
 use super::slot::{STALE, Slot, writable};
 use crate::meter::Meter;
 use crate::shard_set::ShardSet;
@@ -74,7 +73,6 @@ pub(super) struct Cache {
     bytes: usize,
     limits: CacheLimits,
     recent_subjects: RecentSubjects,
-    pub(super) retired: Retired,
 }
 
 impl Cache {
@@ -87,7 +85,6 @@ impl Cache {
             bytes: 0,
             limits,
             recent_subjects: RecentSubjects::new(),
-            retired: Retired::default(),
         }
     }
 
@@ -165,11 +162,8 @@ impl Cache {
         let is_shared = Arc::strong_count(&last.set) > 1;
         // A new result for the same subject needs the memory again, and freeing it takes long.
         let is_too_large = last.set.bytes() > self.limits.bytes_max / 2;
-        if is_shared
-            || last.set.has_large_groups()
-            || (is_too_large && !last.set.has_subject(subject))
-        {
-            self.retired.push(std::mem::take(&mut last.set));
+        if is_shared || (is_too_large && !last.set.has_subject(subject)) {
+            last.set = Arc::default();
         }
         let set = Arc::make_mut(&mut last.set);
         set.begin(subject, hashes, buffers, meter);
@@ -183,8 +177,7 @@ impl Cache {
 
     /// Stores a match result in [`SLOT_LAST`]. Call [`Cache::built`] afterwards.
     pub(super) fn set_last(&mut self, set: Arc<MatchSet>) {
-        let last = &mut self.slots[SLOT_LAST as usize];
-        self.retired.push(std::mem::replace(&mut last.set, set));
+        self.slots[SLOT_LAST as usize].set = set;
     }
 
     /// Marks the match result in [`SLOT_LAST`] as complete. `hash` is the hash of its subject.
@@ -309,7 +302,6 @@ impl Cache {
         self.slots.capacity() * size_of::<Slot>()
             + self.table.allocation_size()
             + self.recent_subjects.bytes()
-            + self.retired.bytes()
             + self.bytes
             + last
     }
@@ -383,10 +375,6 @@ impl Cache {
             Err(_) => debug_assert!(false, "slot {slot} is not in the table"),
         }
         self.free.push(slot);
-        if entry.set.is_slow_to_free() {
-            self.retired.push(entry.set);
-            return Arc::default();
-        }
         entry.set
     }
 

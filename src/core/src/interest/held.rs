@@ -62,13 +62,13 @@ impl Removals {
         }
     }
 
-    /// Ends a snapshot and returns its match result.
-    pub(super) fn release(&mut self, held: HeldMatch) -> Arc<MatchSet> {
+    /// Ends a snapshot.
+    pub(super) fn release(&mut self, held: HeldMatch) {
+        drop(held);
         self.held -= 1;
         if self.held == 0 {
             self.removals = SubTable::default();
         }
-        held.set
     }
 
     /// Records the removal of a subscription. Does nothing unless an unfinished delivery holds a

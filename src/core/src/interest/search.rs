@@ -381,7 +381,6 @@ impl Interest {
                 self.lists.close_cursor(cursor);
             }
             self.trie.release_nodes();
-            self.cache.retired.push(search.set);
         }
     }
 

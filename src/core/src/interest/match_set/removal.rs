@@ -1,4 +1,4 @@
-//! Removes receivers from a match result, and frees a large result in steps.
+//! Removes receivers from a match result.
 //!
 //! Each receiver is in one list: the local subscriptions or remote patterns of the result, or the
 //! local or remote members of a queue group. Its *position* is its index in that list.
@@ -6,12 +6,7 @@
 use super::{MatchSet, Receiver, Target};
 use crate::interest::hash::spread;
 use crate::interest::subs::{Holder, SubId};
-use crate::meter::{Meter, MeteredVec, RECEIVER_WORK, VISIT_WORK, free_end};
-
-/// Number of bytes of a match result that are freed in one step.
-const FREED_BYTES_PER_STEP: usize = 1024 * 1024;
-/// Number of bytes that take as long to free as the small lists of one queue group.
-const GROUP_FREED_BYTES: usize = 1024;
+use crate::meter::{Meter, MeteredVec, RECEIVER_WORK, VISIT_WORK};
 
 impl MatchSet {
     /// Calls `visit` with the id and the position of each receiver.
@@ -135,37 +130,5 @@ impl MatchSet {
             }
         }
         self.groups.swap_remove(at);
-    }
-
-    /// Returns whether freeing the queue groups of the match result takes more than one step.
-    #[inline]
-    pub(in crate::interest) fn has_large_groups(&self) -> bool {
-        self.groups.len() * GROUP_FREED_BYTES + self.members() * size_of::<Target>()
-            > FREED_BYTES_PER_STEP
-    }
-
-    /// Returns whether the match result should be freed with [`free_some`](Self::free_some).
-    pub(in crate::interest) fn is_slow_to_free(&self) -> bool {
-        self.has_large_groups() || self.bytes() > FREED_BYTES_PER_STEP
-    }
-
-    /// Frees a part of the memory. Returns `false` if the rest can be dropped quickly. The match
-    /// result must not be used for anything else afterwards.
-    ///
-    /// # Cost
-    /// Frees about [`FREED_BYTES_PER_STEP`] bytes.
-    pub(in crate::interest) fn free_some(&mut self) -> bool {
-        let mut freed = 0;
-        while let Some(last) = self.groups.len().checked_sub(1) {
-            let members = &mut self.groups[last].members;
-            if freed >= FREED_BYTES_PER_STEP || members.free_end(FREED_BYTES_PER_STEP) {
-                return true;
-            }
-            freed += GROUP_FREED_BYTES + members.capacity() * size_of::<Target>();
-            self.groups.swap_remove(last);
-        }
-        self.groups.free_end(FREED_BYTES_PER_STEP)
-            || self.plain.free_end(FREED_BYTES_PER_STEP)
-            || free_end(&mut self.text, FREED_BYTES_PER_STEP)
     }
 }
