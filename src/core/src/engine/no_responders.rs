@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::Engine;
 use super::connection::{Connection, Job};
 use super::requests::RequestId;
-use crate::interest::{ConnKey, MatchHint, SearchId, SubId, TooMuchWork};
+use crate::interest::{ConnKey, MatchHint, SearchId, SubId};
 use crate::proto::encode;
 
 /// Status that waits for the search of its subscription.
@@ -84,15 +84,16 @@ impl Engine {
             return;
         };
         let own = if publisher.jobs.contains(Job::Status) {
-            Err(TooMuchWork)
+            Err(())
         } else {
-            self.interest
-                .find_own(key, &publisher.subs, reply, work_max)
+            Ok(self
+                .interest
+                .find_own(key, &publisher.subs, reply, work_max, usize::MAX))
         };
         match own {
             Ok(None) => {}
             Ok(Some(own)) => self.enqueue_status(key, own, subject, reply),
-            Err(TooMuchWork) => {
+            Err(()) => {
                 publisher.jobs.insert(Job::Status);
                 self.pending_statuses.push(PendingStatus {
                     publisher: key,

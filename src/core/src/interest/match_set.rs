@@ -156,7 +156,7 @@ pub struct MatchSet {
     subject_len: u32,
     /// Length in bytes of the longest subscription ID (sid) added so far.
     sid_len_max: u32,
-    /// Whether any non-queue receiver's stored line prefix may omit the subject. See
+    /// Whether any receiver's stored line prefix may omit the subject. See
     /// [`start_before`](Self::start_before).
     has_short_prefixes: bool,
     /// Number of bytes in `text` that are no longer used.
@@ -242,7 +242,8 @@ impl MatchSet {
         }
     }
 
-    /// Returns whether any non-queue receiver's stored line prefix may omit the subject.
+    /// Returns whether the stored line prefix of any receiver, including the members of queue
+    /// groups, may omit the subject.
     ///
     /// Such a prefix must be completed with [`start_before`](Self::start_before), which the
     /// delivery fast paths do not support.
@@ -564,9 +565,7 @@ impl MatchSet {
         let has_own_start = self.subject_len < LONG_SUBJECT_BYTES
             || sid_len >= self.subject_len
             || (is_plain && self.text.len() < REPEATED_TEXT_BYTES_MAX);
-        if !has_own_start {
-            self.has_short_prefixes |= is_plain;
-        }
+        self.has_short_prefixes |= !has_own_start;
         let mut start = 0;
         if self.text.len() > shared || !has_own_start {
             start = self.text.len();

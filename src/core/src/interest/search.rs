@@ -70,10 +70,6 @@ struct Search {
     positions: Positions,
 }
 
-/// Error of a search that was given up because it exceeded its work limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TooMuchWork;
-
 /// A shard's suspended subscriber searches.
 #[derive(Debug, Default)]
 pub(super) struct Searches {
@@ -164,26 +160,24 @@ impl Interest {
 
     /// Finds a non-queue subscription on `conn` that matches `subject`.
     ///
-    /// If searching the whole table exceeds `work_max`, this falls back to scanning the
-    /// connection's own list, `conn_subs`, so other clients cannot make the call expensive.
-    ///
-    /// # Errors
-    /// Fails if the scan exceeds `work_max`, too. The caller must then search in steps, and pass
-    /// the result to [`own_receiver`](Self::own_receiver).
+    /// If searching the whole table exceeds `search_work_max`, this scans the connection's own
+    /// list, `conn_subs`, so other clients cannot hide its subscription. Returns `None` if there is
+    /// no such subscription, or if the scan exceeds `scan_work_max`.
     pub fn find_own(
         &mut self,
         conn: ConnKey,
         conn_subs: &ConnSubs,
         subject: &[u8],
-        work_max: usize,
-    ) -> Result<Option<SubId>, TooMuchWork> {
-        if let Some(found) = self.try_match(subject, work_max) {
-            return Ok(self.own_receiver(found, conn));
+        search_work_max: usize,
+        scan_work_max: usize,
+    ) -> Option<SubId> {
+        if let Some(found) = self.try_match(subject, search_work_max) {
+            return self.own_receiver(found, conn);
         }
-        let end = self.meter.work() + work_max;
+        let end = self.meter.work().saturating_add(scan_work_max);
         for id in self.subs.of_conn(conn_subs) {
             if self.meter.work() >= end {
-                return Err(TooMuchWork);
+                return None;
             }
             let sub = &self.subs[id];
             count_steps(1);
@@ -192,10 +186,10 @@ impl Interest {
                 && subject::matches(sub.subject(), subject)
                 && !Receiver::new(id, sub, &self.filters).is_denied(subject)
             {
-                return Ok(Some(id));
+                return Some(id);
             }
         }
-        Ok(None)
+        None
     }
 
     /// Returns a non-queue subscription on `conn` among the receivers in `found`.

@@ -214,6 +214,7 @@ fn long_subject_is_stored_once_for_a_queue_group() {
         .interest
         .match_subject(subject.as_bytes(), &mut table.hint);
     let (set, _) = table.interest.matched(result);
+    assert!(set.has_short_prefixes());
     let line = format!("HMSG {subject} ");
     assert_eq!(set.start_before(&set.groups[0].members[0]), line.as_bytes());
     for (sid, member) in set.groups[0]
@@ -229,6 +230,29 @@ fn long_subject_is_stored_once_for_a_queue_group() {
         format!("{line}plain ").as_bytes()
     );
     assert!(set.bytes() < 100 * MEMBERS, "{}", set.bytes());
+}
+
+#[test]
+fn own_subscription_is_found_within_either_limit() {
+    const ALL: usize = usize::MAX;
+    let mut table = TestTable::new();
+    table.sub("reply.*", Some("q"), "member");
+    for n in 0..1000 {
+        table.sub("reply.>", Some("q"), &n.to_string());
+    }
+    let own = table.sub("reply.*", None, "own");
+    let TestTable { interest, subs, .. } = &mut table;
+    let mut find = |subject: &[u8], search_work_max, scan_work_max| {
+        let found = interest.find_own(CONN, subs, subject, search_work_max, scan_work_max);
+        (found, interest.take_work())
+    };
+    assert_eq!(find(b"reply.a", ALL, 0).0, Some(own));
+    assert_eq!(find(b"reply.b", 100, ALL).0, Some(own));
+    assert_eq!(find(b"reply.c.d", 100, ALL).0, None, "only queue members");
+    let (found, work) = find(b"reply.e", 100, 1000);
+    assert_eq!(found, None, "both limits are exceeded");
+    assert!(work < 10_000, "{work}");
+    interest.check_invariants();
 }
 
 #[test]
