@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 
 use gnatsd_core::client::outbox::SLICES_MAX;
 use gnatsd_core::client::{ChunkPool, Outbox};
-use gnatsd_core::interest::{ConnKey, ConnSubs, Inserted, Interest};
+use gnatsd_core::interest::{AccountId, ConnKey, ConnSubs, Inserted, Interest};
 use gnatsd_core::proto::encode;
 
 use crate::frame::{Case, Measured, measure};
@@ -85,7 +85,14 @@ fn interest(repeats: u32) -> Measured {
         let wanted = [("orders.eu.17.created", "1"), ("orders.*.17.created", "2")];
         let ids = wanted.map(|(subject, sid)| {
             let (subject, sid) = (subject.as_bytes(), sid.as_bytes());
-            match own.subscribe(ConnKey(0), &mut subs, subject, None, sid) {
+            match own.subscribe(
+                AccountId::DEFAULT,
+                ConnKey(0),
+                &mut subs,
+                subject,
+                None,
+                sid,
+            ) {
                 Ok(Inserted::New(id)) => id,
                 other => panic!("SUB gave {other:?}"),
             }

@@ -5,7 +5,7 @@
 
 use std::hint::black_box;
 
-use gnatsd_core::interest::{ConnKey, ConnSubs, Inserted, Interest, MatchHint, SubId};
+use gnatsd_core::interest::{AccountId, ConnKey, ConnSubs, Inserted, Interest, MatchHint, SubId};
 
 use crate::frame::{Case, Measured, measure};
 
@@ -77,10 +77,14 @@ impl Table {
         let sid = n.to_string();
         let at = n % CONNS;
         let (subs, key) = (&mut self.conns[at], ConnKey(at as u32));
-        match self
-            .interest
-            .subscribe(key, subs, subject.as_bytes(), None, sid.as_bytes())
-        {
+        match self.interest.subscribe(
+            AccountId::DEFAULT,
+            key,
+            subs,
+            subject.as_bytes(),
+            None,
+            sid.as_bytes(),
+        ) {
             Ok(Inserted::New(id)) => id,
             other => panic!("SUB gave {other:?}"),
         }
@@ -89,7 +93,9 @@ impl Table {
     /// Returns the number of subscriptions that match `subject`.
     fn look_up(&mut self, subject: &str, hint: &mut MatchHint) -> usize {
         let subject = black_box(subject.as_bytes());
-        let found = self.interest.match_subject(subject, hint);
+        let found = self
+            .interest
+            .match_subject(AccountId::DEFAULT, subject, hint);
         self.interest.matched(found).0.plain.len()
     }
 

@@ -378,8 +378,14 @@ impl Engine {
             Some(search) => self.interest.continue_search(search, work_left),
             None => Ok(MatchHint::default()),
         };
-        let found =
-            hint.and_then(|mut hint| self.interest.match_within(subject, &mut hint, work_left));
+        let found = hint.and_then(|mut hint| {
+            self.interest.match_within(
+                crate::interest::AccountId::DEFAULT,
+                subject,
+                &mut hint,
+                work_left,
+            )
+        });
         self.charge_interest();
         match found {
             Err(search) => steps.search = Some(search),

@@ -135,10 +135,21 @@ mod tests {
         let keys = [1, 2].into_iter().chain(std::iter::repeat_n(OWN.0, own));
         for (sid, key) in keys.enumerate() {
             let (subs, sid) = (&mut subs[key as usize], sid.to_string());
-            let result = interest.subscribe(ConnKey(key), subs, b"a", Some(b"q"), sid.as_bytes());
+            let result = interest.subscribe(
+                crate::interest::AccountId::DEFAULT,
+                ConnKey(key),
+                subs,
+                b"a",
+                Some(b"q"),
+                sid.as_bytes(),
+            );
             result.expect("a valid subject");
         }
-        let found = interest.match_subject(b"a", &mut MatchHint::default());
+        let found = interest.match_subject(
+            crate::interest::AccountId::DEFAULT,
+            b"a",
+            &mut MatchHint::default(),
+        );
         let group = &interest.matched(found).0.groups[0];
         let (mut rng, mut meter) = (Rng::new(7), Meter::default());
         let mut counts = vec![0; 2 + remote];

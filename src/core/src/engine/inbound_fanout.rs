@@ -40,7 +40,12 @@ impl Engine {
     ) -> Option<MatchRef> {
         let search_work_max = self.inbound_search_work_max(work_max);
         let hint = &mut self.peer_hints[usize::from(from)];
-        match self.interest.match_within(subject, hint, search_work_max) {
+        match self.interest.match_within(
+            crate::interest::AccountId::DEFAULT,
+            subject,
+            hint,
+            search_work_max,
+        ) {
             Ok(found) => Some(found),
             Err(search) => {
                 *pending = Some(search);

@@ -86,9 +86,14 @@ impl Engine {
         let own = if publisher.jobs.contains(Job::Status) {
             Err(())
         } else {
-            Ok(self
-                .interest
-                .find_own(key, &publisher.subs, reply, work_max, usize::MAX))
+            Ok(self.interest.find_own(
+                crate::interest::AccountId::DEFAULT,
+                key,
+                &publisher.subs,
+                reply,
+                work_max,
+                usize::MAX,
+            ))
         };
         match own {
             Ok(None) => {}
@@ -134,8 +139,12 @@ impl Engine {
         };
         let own = hint
             .and_then(|mut hint| {
-                self.interest
-                    .match_within(&status.reply, &mut hint, work_max)
+                self.interest.match_within(
+                    crate::interest::AccountId::DEFAULT,
+                    &status.reply,
+                    &mut hint,
+                    work_max,
+                )
             })
             .map(|found| self.interest.own_receiver(found, key));
         self.charge_interest();

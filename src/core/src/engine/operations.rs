@@ -46,7 +46,11 @@ impl Engine {
                 queue,
                 sid,
             } => {
-                let needs_announcement = self.interest.needs_announcement(subject, queue);
+                let needs_announcement = self.interest.needs_announcement(
+                    crate::interest::AccountId::DEFAULT,
+                    subject,
+                    queue,
+                );
                 if let Some(wait) = self.check_subscription_room(edge, needs_announcement) {
                     return wait;
                 }
@@ -365,6 +369,7 @@ impl Engine {
         };
         let verbose = connection.client.verbose;
         match self.interest.subscribe_filtered(
+            crate::interest::AccountId::DEFAULT,
             key,
             &mut connection.subs,
             subject,

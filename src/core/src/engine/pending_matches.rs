@@ -94,10 +94,12 @@ impl Engine {
             return Err(Flow::Closed);
         };
 
-        match self
-            .interest
-            .match_within(subject, &mut publisher.hint, work_max)
-        {
+        match self.interest.match_within(
+            crate::interest::AccountId::DEFAULT,
+            subject,
+            &mut publisher.hint,
+            work_max,
+        ) {
             Ok(found) => Ok(found),
             Err(search) => Err(self.wait_for_match(key, search)),
         }

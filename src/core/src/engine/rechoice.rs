@@ -38,7 +38,11 @@ const SEARCH_WORK_MAX: usize = 128 * 1024;
 impl Engine {
     /// Finds the receivers of a message to forward. Returns `None` if this takes too long.
     fn match_for_forwarding(&mut self, subject: &[u8]) -> Option<MatchRef> {
-        let found = self.interest.try_match(subject, SEARCH_WORK_MAX);
+        let found = self.interest.try_match(
+            crate::interest::AccountId::DEFAULT,
+            subject,
+            SEARCH_WORK_MAX,
+        );
         self.charge_interest();
         found
     }

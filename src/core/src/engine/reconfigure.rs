@@ -312,9 +312,11 @@ impl Engine {
         if self.is_mutant(Mutant::OutdatedReceivers) {
             return true;
         }
-        let found = self
-            .interest
-            .match_subject(subject, &mut MatchHint::default());
+        let found = self.interest.match_subject(
+            crate::interest::AccountId::DEFAULT,
+            subject,
+            &mut MatchHint::default(),
+        );
         let revision = self.updates.revision;
         let (set, _) = self.interest.matched(found);
         let is_outdated = |conn| {

@@ -1,9 +1,9 @@
 //! Tracks what the other shards know about the subscriptions of this shard.
 //!
 //! The other shards receive the following:
-//! - for a literal subject: its hash, and whether there are subscriptions
-//! - for a wildcard subject: its text, and whether there are subscriptions
-//! - for a queue group: the subject, the name, and the number of members, called *weight*
+//! - for a literal subject: the hash of its account and text, and whether there are subscriptions
+//! - for a wildcard subject: its account and text, and whether there are subscriptions
+//! - for a queue group: the account, the subject, the name, and the number of members, called *weight*
 //!
 //! A SUB that begins interest and an UNSUB that ends it are encoded at once, because clients rely
 //! on them. The operation waits until all lanes have room (rule K1). All other changes, mainly the
@@ -14,6 +14,7 @@ use super::arena::Arena;
 use super::hash::{Hashes, fold, spread};
 use super::queue::ChunkedQueue;
 use super::split_table::{Hashed, SplitTable};
+use super::subs::AccountId;
 use crate::bytes::take;
 use crate::subject;
 
@@ -37,6 +38,7 @@ pub(super) enum InterestChange<'a> {
     /// The subscription count of a wildcard subject or queue group changed. `weight` is the member
     /// count for a queue group, and 0 or 1 otherwise.
     Text {
+        account: AccountId,
         subject: &'a [u8],
         queue: &'a [u8],
         weight: u32,
@@ -58,13 +60,14 @@ impl<'a> InterestChange<'a> {
                 out.extend_from_slice(&hash.to_le_bytes());
             }
             InterestChange::Text {
+                account,
                 subject,
                 queue,
                 weight,
             } => {
                 out.push(TEXT);
                 // These are parts of a control line, which is far shorter than 4 GiB.
-                for number in [weight, subject.len() as u32, queue.len() as u32] {
+                for number in [account.0, weight, subject.len() as u32, queue.len() as u32] {
                     out.extend_from_slice(&number.to_le_bytes());
                 }
                 out.extend_from_slice(subject);
@@ -86,8 +89,10 @@ impl<'a> InterestChange<'a> {
             });
         }
         let mut number = || Some(u32::from_le_bytes(take(batch, 4)?.try_into().ok()?));
+        let account = AccountId(number()?);
         let (weight, subject_len, queue_len) = (number()?, number()?, number()?);
         Some(InterestChange::Text {
+            account,
             weight,
             subject: take(batch, subject_len as usize)?,
             queue: take(batch, queue_len as usize)?,
@@ -113,18 +118,21 @@ impl Hashed for Literal {
     }
 }
 
-/// Local subscriptions that share a wildcard subject, or a subject and queue group.
+/// Local subscriptions of an account that share a wildcard subject, or a subject and queue group.
 #[derive(Debug, Default)]
 struct Text {
     /// The subject immediately followed by the queue group name.
     text: Box<[u8]>,
     subject_len: u32,
+    account: AccountId,
     hash: u32,
     count: u32,
     /// Subscription count last sent to the other shards. See [`Text::weight`].
     announced_weight: u32,
     is_pending: bool,
 }
+
+const _: () = assert!(size_of::<Text>() == 40);
 
 impl Text {
     fn parts(&self) -> (&[u8], &[u8]) {
@@ -193,16 +201,20 @@ impl Outgoing {
 #[derive(Clone, Copy)]
 enum InterestKey<'a> {
     Literal(u64),
-    /// Subject, queue group name, and their combined hash.
+    /// Subject, queue group name, and their hash in the account.
     Text(&'a [u8], &'a [u8], u32),
 }
 
 impl<'a> InterestKey<'a> {
-    fn new(hashes: &Hashes, subject: &'a [u8], queue: &'a [u8]) -> Self {
+    fn new(hashes: &Hashes, account: AccountId, subject: &'a [u8], queue: &'a [u8]) -> Self {
         if queue.is_empty() && !subject::has_wildcard(subject) {
-            InterestKey::Literal(hashes.text(subject))
+            InterestKey::Literal(hashes.name(account, subject))
         } else {
-            InterestKey::Text(subject, queue, fold(hashes.pair(subject, queue)))
+            InterestKey::Text(
+                subject,
+                queue,
+                fold(hashes.pair(subject, queue) ^ hashes.account(account)),
+            )
         }
     }
 }
@@ -210,36 +222,54 @@ impl<'a> InterestKey<'a> {
 impl Announced {
     /// Returns `true` if this subject and queue group have not yet been announced to the other
     /// shards.
-    pub(super) fn needs_announcement(&self, hashes: &Hashes, subject: &[u8], queue: &[u8]) -> bool {
-        match InterestKey::new(hashes, subject, queue) {
+    pub(super) fn needs_announcement(
+        &self,
+        hashes: &Hashes,
+        account: AccountId,
+        subject: &[u8],
+        queue: &[u8],
+    ) -> bool {
+        match InterestKey::new(hashes, account, subject, queue) {
             InterestKey::Literal(hash) => !self
                 .literals
                 .find(hash, |literal| literal.hash == hash)
                 .is_some_and(|literal| literal.is_announced),
             InterestKey::Text(subject, queue, hash) => self
-                .find(subject, queue, hash)
+                .find(account, subject, queue, hash)
                 .is_none_or(|at| self.texts[at].announced_weight == 0),
         }
     }
 
     /// Returns `true` if this subject and queue group have been announced to the other shards and
     /// only one subscription to them remains.
-    pub(super) fn is_last(&self, hashes: &Hashes, subject: &[u8], queue: &[u8]) -> bool {
-        match InterestKey::new(hashes, subject, queue) {
+    pub(super) fn is_last(
+        &self,
+        hashes: &Hashes,
+        account: AccountId,
+        subject: &[u8],
+        queue: &[u8],
+    ) -> bool {
+        match InterestKey::new(hashes, account, subject, queue) {
             InterestKey::Literal(hash) => self
                 .literals
                 .find(hash, |literal| literal.hash == hash)
                 .is_some_and(|literal| literal.is_announced && literal.count == 1),
             InterestKey::Text(subject, queue, hash) => self
-                .find(subject, queue, hash)
+                .find(account, subject, queue, hash)
                 .is_some_and(|at| self.texts[at].announced_weight > 0 && self.texts[at].count == 1),
         }
     }
 
     /// Records a new subscription, immediately encoding an announcement if the other shards need
     /// one.
-    pub(super) fn add(&mut self, hashes: &Hashes, subject: &[u8], queue: &[u8]) {
-        match InterestKey::new(hashes, subject, queue) {
+    pub(super) fn add(
+        &mut self,
+        hashes: &Hashes,
+        account: AccountId,
+        subject: &[u8],
+        queue: &[u8],
+    ) {
+        match InterestKey::new(hashes, account, subject, queue) {
             InterestKey::Literal(hash) => {
                 let fresh = || Literal {
                     hash,
@@ -261,14 +291,15 @@ impl Announced {
             }
             InterestKey::Text(subject, queue, hash) => {
                 let at = self
-                    .find(subject, queue, hash)
-                    .unwrap_or_else(|| self.insert(subject, queue, hash));
+                    .find(account, subject, queue, hash)
+                    .unwrap_or_else(|| self.insert(account, subject, queue, hash));
                 let text = &mut self.texts[at];
                 text.count += 1;
                 if text.announced_weight == 0 {
                     let weight = text.weight();
                     text.announced_weight = weight;
                     self.outgoing.push(InterestChange::Text {
+                        account,
                         subject,
                         queue,
                         weight,
@@ -283,8 +314,14 @@ impl Announced {
 
     /// Records the removal of a subscription. The update for the other shards is deferred until
     /// `encode_pending` is called.
-    pub(super) fn remove(&mut self, hashes: &Hashes, subject: &[u8], queue: &[u8]) {
-        match InterestKey::new(hashes, subject, queue) {
+    pub(super) fn remove(
+        &mut self,
+        hashes: &Hashes,
+        account: AccountId,
+        subject: &[u8],
+        queue: &[u8],
+    ) {
+        match InterestKey::new(hashes, account, subject, queue) {
             InterestKey::Literal(hash) => {
                 let Some(literal) = self.literals.find_mut(hash, |l| l.hash == hash) else {
                     debug_assert!(false, "a subscription was not counted");
@@ -297,7 +334,7 @@ impl Announced {
                 }
             }
             InterestKey::Text(subject, queue, hash) => {
-                let Some(at) = self.find(subject, queue, hash) else {
+                let Some(at) = self.find(account, subject, queue, hash) else {
                     debug_assert!(false, "a subscription was not counted");
                     return;
                 };
@@ -315,8 +352,14 @@ impl Announced {
     /// no subscriptions left.
     ///
     /// Its table entry is deleted by the next call to [`Self::encode_pending`].
-    pub(super) fn encode_end(&mut self, hashes: &Hashes, subject: &[u8], queue: &[u8]) {
-        match InterestKey::new(hashes, subject, queue) {
+    pub(super) fn encode_end(
+        &mut self,
+        hashes: &Hashes,
+        account: AccountId,
+        subject: &[u8],
+        queue: &[u8],
+    ) {
+        match InterestKey::new(hashes, account, subject, queue) {
             InterestKey::Literal(hash) => {
                 let literal = self.literals.find_mut(hash, |literal| literal.hash == hash);
                 if let Some(literal) = literal.filter(|l| l.is_announced && l.count == 0) {
@@ -329,12 +372,13 @@ impl Announced {
                 }
             }
             InterestKey::Text(subject, queue, hash) => {
-                let at = self.find(subject, queue, hash);
+                let at = self.find(account, subject, queue, hash);
                 let text = at.map(|at| &mut self.texts[at]);
                 if let Some(text) = text.filter(|t| t.announced_weight > 0 && t.count == 0) {
                     text.announced_weight = 0;
                     let weight = 0;
                     self.outgoing.push(InterestChange::Text {
+                        account,
                         subject,
                         queue,
                         weight,
@@ -407,8 +451,9 @@ impl Announced {
         let weight = text.weight();
         if weight != text.announced_weight {
             text.announced_weight = weight;
-            let (subject, queue) = text.parts();
+            let (account, (subject, queue)) = (text.account, text.parts());
             self.outgoing.push(InterestChange::Text {
+                account,
                 subject,
                 queue,
                 weight,
@@ -448,18 +493,20 @@ impl Announced {
             + self.outgoing.bytes.capacity()
     }
 
-    fn find(&self, subject: &[u8], queue: &[u8], hash: u32) -> Option<u32> {
+    fn find(&self, account: AccountId, subject: &[u8], queue: &[u8], hash: u32) -> Option<u32> {
         self.table
             .find(spread(hash), |key| {
-                key.hash == hash && self.texts[key.at].parts() == (subject, queue)
+                let text = &self.texts[key.at];
+                key.hash == hash && text.account == account && text.parts() == (subject, queue)
             })
             .map(|key| key.at)
     }
 
-    fn insert(&mut self, subject: &[u8], queue: &[u8], hash: u32) -> u32 {
+    fn insert(&mut self, account: AccountId, subject: &[u8], queue: &[u8], hash: u32) -> u32 {
         let text = Text {
             text: [subject, queue].concat().into(),
             subject_len: subject.len() as u32,
+            account,
             hash,
             ..Text::default()
         };
@@ -472,7 +519,7 @@ impl Announced {
     pub(super) fn check_invariants<'a>(
         &self,
         hashes: &Hashes,
-        subscriptions: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+        subscriptions: impl Iterator<Item = (AccountId, &'a [u8], &'a [u8])>,
     ) {
         self.literals.check_invariants();
         self.table.check_invariants();
@@ -480,9 +527,9 @@ impl Announced {
         let mut left: u64 = self.literals.iter().map(|l| u64::from(l.count)).sum();
         let texts = self.texts.iter();
         left += texts.map(|(_, t)| u64::from(t.count)).sum::<u64>();
-        for (subject, queue) in subscriptions {
+        for (account, subject, queue) in subscriptions {
             left = left.checked_sub(1).expect("a subscription is not counted");
-            match InterestKey::new(hashes, subject, queue) {
+            match InterestKey::new(hashes, account, subject, queue) {
                 InterestKey::Literal(hash) => {
                     let literal = self.literals.find(hash, |l| l.hash == hash);
                     assert!(
@@ -492,7 +539,7 @@ impl Announced {
                 }
                 InterestKey::Text(subject, queue, hash) => {
                     let at = self
-                        .find(subject, queue, hash)
+                        .find(account, subject, queue, hash)
                         .expect("a pattern is counted");
                     let text = &self.texts[at];
                     assert!(

@@ -9,9 +9,9 @@
 //! once. Changes of wildcard subscriptions are applied when a result is next used (see
 //! [`super::change_log`]).
 //!
-//! A slot has the correct result for a subject if it stores that subject and has applied all
-//! wildcard changes. No other state is needed to check this, so the hint of a connection is only a
-//! slot number.
+//! A slot has the correct result for a subject if it stores that subject and its account, and has
+//! applied all wildcard changes. No other state is needed to check this, so the hint of a
+//! connection is only a slot number.
 
 use std::sync::Arc;
 
@@ -22,6 +22,7 @@ use super::hash::{Hashes, fold, spread};
 use super::match_set::{BuildBuffers, MatchSet, Receiver};
 use super::recent_subjects::RecentSubjects;
 use super::slot::{STALE, Slot, writable};
+use super::subs::AccountId;
 use crate::meter::Meter;
 use crate::shard_set::ShardSet;
 
@@ -102,12 +103,18 @@ impl Cache {
 
     /// Returns whether `slot` holds an up-to-date match result for `subject`.
     #[inline(always)]
-    pub(super) fn is_current(&mut self, slot: u32, subject: &[u8], change_log: &ChangeLog) -> bool {
+    pub(super) fn is_current(
+        &mut self,
+        slot: u32,
+        account: AccountId,
+        subject: &[u8],
+        change_log: &ChangeLog,
+    ) -> bool {
         let Some(slot) = self.slots.get_mut(slot as usize) else {
             return false;
         };
         let is_current =
-            slot.applied_changes == change_log.count() && slot.set.has_subject(subject);
+            slot.applied_changes == change_log.count() && slot.set.has_subject(account, subject);
         if is_current {
             // Otherwise results that are only found through hints would look unused and be evicted.
             slot.mark_used();
@@ -117,10 +124,13 @@ impl Cache {
 
     /// Returns the cache slot of the match result for `subject`. The result may be outdated.
     #[inline]
-    pub(super) fn find(&self, hash: u32, subject: &[u8]) -> Option<u32> {
+    pub(super) fn find(&self, hash: u32, account: AccountId, subject: &[u8]) -> Option<u32> {
         self.table
             .find(spread(hash), |key| {
-                key.hash == hash && self.slots[key.slot as usize].set.has_subject(subject)
+                key.hash == hash
+                    && self.slots[key.slot as usize]
+                        .set
+                        .has_subject(account, subject)
             })
             .map(|key| key.slot)
     }
@@ -152,6 +162,7 @@ impl Cache {
     /// complete.
     pub(super) fn begin_last(
         &mut self,
+        account: AccountId,
         subject: &[u8],
         hashes: &Hashes,
         buffers: &mut BuildBuffers,
@@ -162,11 +173,11 @@ impl Cache {
         let is_shared = Arc::strong_count(&last.set) > 1;
         // A new result for the same subject needs the memory again, and freeing it takes long.
         let is_too_large = last.set.bytes() > self.limits.bytes_max / 2;
-        if is_shared || (is_too_large && !last.set.has_subject(subject)) {
+        if is_shared || (is_too_large && !last.set.has_subject(account, subject)) {
             last.set = Arc::default();
         }
         let set = Arc::make_mut(&mut last.set);
-        set.begin(subject, hashes, buffers, meter);
+        set.begin(account, subject, hashes, buffers, meter);
         set
     }
 
@@ -229,7 +240,7 @@ impl Cache {
         let last = &self.slots[SLOT_LAST as usize];
         let (hash, fingerprints) = (
             last.hash,
-            Fingerprints::of_subject(hashes, last.set.subject()),
+            Fingerprints::of_subject(hashes, last.set.account(), last.set.subject()),
         );
         let entry = &mut self.slots[slot as usize];
         entry.set = recycled.unwrap_or_default();
@@ -257,7 +268,7 @@ impl Cache {
         if last.hash == hash {
             last.applied_changes = STALE;
         }
-        let Some(slot) = self.find(hash, subject) else {
+        let Some(slot) = self.find(hash, receiver.account, subject) else {
             return;
         };
         self.slots[slot as usize].patch(subject, added, receiver, change_log, meter);
@@ -383,7 +394,7 @@ impl Cache {
     pub(super) fn check_invariants(
         &self,
         change_log: &ChangeLog,
-        mut build: impl FnMut(&[u8]) -> (u32, MatchSet),
+        mut build: impl FnMut(AccountId, &[u8]) -> (u32, MatchSet),
     ) {
         assert!(
             self.table.len() <= self.limits.sets_max,
@@ -406,10 +417,10 @@ impl Cache {
         );
         for key in &self.table {
             let slot = &self.slots[key.slot as usize];
-            let (hash, built) = build(slot.set.subject());
+            let (hash, built) = build(slot.set.account(), slot.set.subject());
             assert_eq!((key.hash, slot.hash), (hash, hash), "hash of a kept result");
             assert!(
-                self.find(hash, slot.set.subject()) == Some(key.slot),
+                self.find(hash, slot.set.account(), slot.set.subject()) == Some(key.slot),
                 "a subject is kept twice"
             );
             let mut caught_up = Slot {
@@ -426,7 +437,7 @@ impl Cache {
         }
         let last = &self.slots[SLOT_LAST as usize];
         if last.applied_changes == change_log.count() {
-            let (_, built) = build(last.set.subject());
+            let (_, built) = build(last.set.account(), last.set.subject());
             assert_eq!(
                 last.set.receivers_sorted(),
                 built.receivers_sorted(),

@@ -8,48 +8,42 @@
 
 use std::sync::Arc;
 
-use super::hash::Hashes;
+use super::hash::{Hashes, fold};
 use super::match_set::Receiver;
-use super::subs::{Holder, SubId};
+use super::subs::{AccountId, Holder, SubId};
 use crate::meter::{Meter, comparison_work};
 use crate::permissions::DeliveryFilter;
 use crate::subject;
 
-/// Fingerprint of a subscription pattern that begins with a wildcard. Such a pattern can match any
-/// subject.
-const FINGERPRINT_ANY: u32 = 0;
-
 /// Hashes of a published subject's one-token and two-token prefixes, used to rule out patterns
 /// quickly.
 ///
-/// A pattern can only match if its fingerprint equals one of these hashes or [`FINGERPRINT_ANY`].
+/// A pattern can only match if its fingerprint equals one of these hashes. All of them include the
+/// account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Fingerprints {
+    /// Fingerprint of the patterns that begin with a wildcard, and so can match any subject.
+    no_token: u32,
     first_token: u32,
     first_two_tokens: u32,
 }
 
 impl Fingerprints {
     /// Hashes the one-token and two-token prefixes of a published subject.
-    pub(super) fn of_subject(hashes: &Hashes, subject: &[u8]) -> Self {
+    pub(super) fn of_subject(hashes: &Hashes, account: AccountId, subject: &[u8]) -> Self {
         let mut dots = memchr::memchr_iter(subject::TOKEN_SEPARATOR, subject);
-        let Some(first) = dots.next() else {
-            let fingerprint = hashes.text_nonzero(subject);
-            return Self {
-                first_token: fingerprint,
-                first_two_tokens: fingerprint,
-            };
-        };
-        let second = dots.next().unwrap_or(subject.len());
+        let mut next =
+            || fold(hashes.name(account, &subject[..dots.next().unwrap_or(subject.len())]));
         Self {
-            first_token: hashes.text_nonzero(&subject[..first]),
-            first_two_tokens: hashes.text_nonzero(&subject[..second]),
+            no_token: fold(hashes.account(account)),
+            first_token: next(),
+            first_two_tokens: next(),
         }
     }
 
-    /// Returns the fingerprint of a valid subscription pattern. It is a hash of the first one or
-    /// two tokens, up to the first wildcard.
-    fn of_pattern(hashes: &Hashes, pattern: &[u8]) -> u32 {
+    /// Returns the fingerprint of a valid subscription pattern. It is a hash of the account and the
+    /// first one or two tokens, up to the first wildcard.
+    fn of_pattern(hashes: &Hashes, account: AccountId, pattern: &[u8]) -> u32 {
         let mut literal = 0;
         for _ in 0..2 {
             let Some(rest) = pattern.get(literal..) else {
@@ -63,8 +57,8 @@ impl Fingerprints {
             literal += token.len() + 1;
         }
         match literal {
-            0 => FINGERPRINT_ANY,
-            _ => hashes.text_nonzero(&pattern[..literal - 1]),
+            0 => fold(hashes.account(account)),
+            _ => fold(hashes.name(account, &pattern[..literal - 1])),
         }
     }
 }
@@ -77,7 +71,7 @@ pub(super) struct WildcardChange {
     pub(super) added: bool,
     sub: SubId,
     holder: Holder,
-    queue_hash: u32,
+    account: AccountId,
     subject_len: u32,
     sid_len: u32,
     filter: Option<Arc<DeliveryFilter>>,
@@ -96,7 +90,7 @@ impl WildcardChange {
             holder: self.holder,
             sid,
             queue,
-            queue_hash: self.queue_hash,
+            account: self.account,
             filter: self.filter.as_ref(),
         }
     }
@@ -143,12 +137,12 @@ impl ChangeLog {
         receiver: &Receiver<'_>,
     ) {
         let at = (self.count % self.capacity as u64) as usize;
-        let fingerprint = Fingerprints::of_pattern(hashes, pattern);
+        let fingerprint = Fingerprints::of_pattern(hashes, receiver.account, pattern);
         let change = WildcardChange {
             added,
             sub: receiver.sub,
             holder: receiver.holder,
-            queue_hash: receiver.queue_hash,
+            account: receiver.account,
             subject_len: pattern.len() as u32,
             sid_len: receiver.sid.len() as u32,
             filter: receiver.filter.cloned(),
@@ -173,7 +167,8 @@ impl ChangeLog {
         self.count += 1;
     }
 
-    /// Calls `apply` for each logged wildcard change that affects `subject`, oldest first.
+    /// Calls `apply` for each logged wildcard change that affects `subject` in `account`, oldest
+    /// first.
     ///
     /// Skips the first `applied` changes and charges `meter` for each comparison. Returns `false`,
     /// meaning that the match result must be rebuilt, if:
@@ -185,7 +180,7 @@ impl ChangeLog {
     pub(super) fn replay(
         &self,
         applied: u64,
-        subject: &[u8],
+        (account, subject): (AccountId, &[u8]),
         fingerprints: Fingerprints,
         candidates_max: usize,
         meter: &mut Meter,
@@ -210,7 +205,9 @@ impl ChangeLog {
             }
             budget -= 1;
             meter.charge(comparison_work(change.pattern(), subject));
-            !subject::matches(change.pattern(), subject) || apply(change, meter)
+            change.account != account
+                || !subject::matches(change.pattern(), subject)
+                || apply(change, meter)
         };
         for range in [start..end - wrapped, 0..wrapped] {
             let mut at = range.start;
@@ -254,7 +251,7 @@ const FINGERPRINTS_PER_CHUNK: usize = 32;
 impl Fingerprints {
     #[inline]
     fn may_match(self, fingerprint: u32) -> bool {
-        (fingerprint == FINGERPRINT_ANY)
+        (fingerprint == self.no_token)
             | (fingerprint == self.first_token)
             | (fingerprint == self.first_two_tokens)
     }

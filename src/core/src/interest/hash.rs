@@ -8,12 +8,16 @@ use std::hash::{BuildHasher, Hasher};
 
 use ahash::RandomState;
 
+use super::subs::AccountId;
+
 /// Keyed hash functions for a subscription table.
 #[derive(Clone, Debug)]
 pub(super) struct Hashes {
     state: RandomState,
     /// Odd multiplier used to hash trie nodes. See [`Hashes::child`].
     child_key: u64,
+    /// Odd multiplier used to hash accounts. See [`Hashes::account`].
+    account_key: u64,
 }
 
 impl Hashes {
@@ -32,6 +36,7 @@ impl Hashes {
         Self {
             state: RandomState::with_seeds(next(), next(), next(), next()),
             child_key: next() | 1,
+            account_key: next() | 1,
         }
     }
 
@@ -43,10 +48,23 @@ impl Hashes {
         hasher.finish()
     }
 
-    /// Returns a nonzero 32-bit hash of `text`, so that callers can use 0 to mean "none".
+    /// Returns the hash of an account. No two accounts have the same one.
     #[inline]
-    pub(super) fn text_nonzero(&self, text: &[u8]) -> u32 {
-        fold(self.text(text)) | 1
+    pub(super) fn account(&self, account: AccountId) -> u64 {
+        u64::from(account.0).wrapping_mul(self.account_key)
+    }
+
+    /// Returns the hash of a subject or queue group name in an account. The same name never has the
+    /// same hash in two accounts.
+    #[inline]
+    pub(super) fn name(&self, account: AccountId, name: &[u8]) -> u64 {
+        self.text(name) ^ self.account(account)
+    }
+
+    /// Gives all accounts the same hash, so that only comparisons can keep them apart.
+    #[cfg(test)]
+    pub(super) fn make_accounts_collide(&mut self) {
+        self.account_key = 0;
     }
 
     /// Hashes a subscription's lookup key: its connection, sid and optional queue group.

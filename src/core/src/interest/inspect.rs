@@ -147,7 +147,7 @@ impl Interest {
         }
         let filtered = self.subs.iter().filter(|(_, sub)| sub.is_filtered());
         assert_eq!(filtered.count(), self.filters.len(), "filters are of some");
-        let hash_of = |subject: &[u8]| fold(self.hashes.text(subject));
+        let hash_of = |account, subject: &[u8]| fold(self.hashes.name(account, subject));
         let literals = self
             .literals
             .check_invariants(&self.lists, &self.subs, hash_of);
@@ -164,25 +164,25 @@ impl Interest {
             (self.subs.len() - self.remotes.len()) as u64,
             "counts"
         );
-        self.cache.check_invariants(&self.change_log, |subject| {
-            let (mut set, mut buffers) = (MatchSet::default(), BuildBuffers::default());
-            let meter = &mut Meter::default();
-            set.begin(subject, &self.hashes, &mut buffers, meter);
-            for (id, sub) in self
-                .subs
-                .iter()
-                .filter(|(_, sub)| subject::matches(sub.subject(), subject))
-            {
-                let receiver = Receiver::new(id, sub, &self.filters);
-                set.add_with(&receiver, &mut buffers, meter);
-            }
-            set.hash = self.hashes.text(subject);
-            set.set_literal_shards(self.remotes.literal(set.hash), meter);
-            (hash_of(subject), set)
-        });
+        self.cache
+            .check_invariants(&self.change_log, |account, subject| {
+                let (mut set, mut buffers) = (MatchSet::default(), BuildBuffers::default());
+                let meter = &mut Meter::default();
+                set.begin(account, subject, &self.hashes, &mut buffers, meter);
+                for (id, sub) in self.subs.iter().filter(|(_, sub)| {
+                    sub.account() == account && subject::matches(sub.subject(), subject)
+                }) {
+                    let receiver = Receiver::new(id, sub, &self.filters);
+                    set.add_with(&receiver, &mut buffers, meter);
+                }
+                set.hash = self.hashes.name(account, subject);
+                set.set_literal_shards(self.remotes.literal(set.hash), meter);
+                (hash_of(account, subject), set)
+            });
         if let Some(announced) = &self.announced {
             let own = self.subs.iter().filter(|&(id, _)| self.is_own(id));
-            let subscriptions = own.map(|(_, sub)| (sub.subject(), sub.queue_name()));
+            let subscriptions =
+                own.map(|(_, sub)| (sub.account(), sub.subject(), sub.queue_name()));
             announced.check_invariants(&self.hashes, subscriptions);
         }
     }

@@ -6,7 +6,7 @@
 use super::hash::spread;
 use super::lists::{SubList, SubLists};
 use super::split_table::{Hashed, SplitTable};
-use super::subs::{NOT_IN_TRIE, SubId, Subs};
+use super::subs::{AccountId, NOT_IN_TRIE, Sub, SubId, Subs};
 
 #[derive(Debug)]
 struct Bucket {
@@ -20,7 +20,7 @@ impl Hashed for Bucket {
     }
 }
 
-/// Index of non-wildcard subscriptions, keyed by subject.
+/// Index of non-wildcard subscriptions, keyed by account and subject.
 #[derive(Debug, Default)]
 pub(super) struct Literals {
     table: SplitTable<Bucket>,
@@ -28,10 +28,17 @@ pub(super) struct Literals {
 
 impl Literals {
     /// Looks up the subscriptions that match `subject` exactly, using its precomputed `hash`.
-    pub(super) fn find(&self, hash: u32, subject: &[u8], lists: &SubLists, subs: &Subs) -> SubList {
+    pub(super) fn find(
+        &self,
+        hash: u32,
+        account: AccountId,
+        subject: &[u8],
+        lists: &SubLists,
+        subs: &Subs,
+    ) -> SubList {
         self.table
             .find(spread(hash), |bucket| {
-                bucket.hash == hash && subs[lists.first(bucket.entry)].subject() == subject
+                bucket.hash == hash && subs[lists.first(bucket.entry)].has_subject(account, subject)
             })
             .map_or(SubList::NONE, |bucket| bucket.entry)
     }
@@ -44,8 +51,9 @@ impl Literals {
         lists: &mut SubLists,
         subs: &mut Subs,
     ) {
+        let account = subs[id].account();
         let found = self.table.find_mut(spread(hash), |bucket| {
-            bucket.hash == hash && subs[lists.first(bucket.entry)].subject() == subject
+            bucket.hash == hash && subs[lists.first(bucket.entry)].has_subject(account, subject)
         });
         if let Some(bucket) = found {
             lists.push(&mut bucket.entry, id, subs);
@@ -56,27 +64,26 @@ impl Literals {
         }
     }
 
-    /// Removes an already freed subscription from the index. `list_index` is its position in the
-    /// subject's subscription list.
+    /// Removes an already freed subscription from the index. `sub` is its record.
     pub(super) fn remove(
         &mut self,
         hash: u32,
-        subject: &[u8],
         id: SubId,
-        list_index: u32,
+        sub: &Sub,
         lists: &mut SubLists,
         subs: &mut Subs,
     ) {
         let position = self.table.locate(spread(hash), |bucket| {
             let first = lists.first(bucket.entry);
-            bucket.hash == hash && (first == id || subs[first].subject() == subject)
+            bucket.hash == hash
+                && (first == id || subs[first].has_subject(sub.account(), sub.subject()))
         });
         let bucket = position.and_then(|position| Some((position, self.table.get_mut(position)?)));
         let Some((position, bucket)) = bucket else {
             debug_assert!(false, "{id:?} is not filed");
             return;
         };
-        lists.remove(&mut bucket.entry, id, list_index, subs);
+        lists.remove(&mut bucket.entry, id, sub.list_index, subs);
         if bucket.entry.is_none() {
             self.table.take(position);
         }
@@ -91,16 +98,20 @@ impl Literals {
         &self,
         lists: &SubLists,
         subs: &Subs,
-        hash_of: impl Fn(&[u8]) -> u32,
+        hash_of: impl Fn(AccountId, &[u8]) -> u32,
     ) -> usize {
         self.table.check_invariants();
         let mut count = 0;
         for bucket in self.table.iter() {
             count += lists.check_entry(bucket.entry, NOT_IN_TRIE, subs);
-            let subject = subs[lists.first(bucket.entry)].subject();
-            assert_eq!(bucket.hash, hash_of(subject), "hash of a literal");
+            let first = &subs[lists.first(bucket.entry)];
+            let (account, subject) = (first.account(), first.subject());
+            assert_eq!(bucket.hash, hash_of(account, subject), "hash of a literal");
             for &id in lists.members(&bucket.entry) {
-                assert_eq!(subs[id].subject(), subject, "one list, one subject");
+                assert!(
+                    subs[id].has_subject(account, subject),
+                    "one list, one subject"
+                );
             }
         }
         count

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::filters::Filters;
 use super::hash::{Hashes, fold, spread};
 use super::split_table::{Hashed, SplitTable};
-use super::subs::{ConnKey, Holder, Sub, SubId, Subs};
+use super::subs::{AccountId, ConnKey, Holder, Sub, SubId, Subs};
 use crate::bytes::bytes_equal;
 use crate::meter::{
     CHOICE_WORK, DELIVERY_WORK, FILTER_WORK, GROUP_WORK, Meter, MeteredVec, RECEIVER_WORK,
@@ -64,7 +64,7 @@ pub struct Group {
     pub remote_weight: u32,
     /// Shard of all members in `remote`. `None` if there are none, or if there have been several.
     only_remote_shard: Option<u16>,
-    /// Keyed hash of the queue group's name. It is the same on all shards of a server.
+    /// Keyed hash of the queue group's account and name. It is the same on all shards of a server.
     pub name_hash: u64,
 }
 
@@ -77,9 +77,9 @@ impl Group {
         member.map_or(&[], |id| subs[id].queue_name())
     }
 
-    /// Returns the group name's hash in the 32-bit form that subscription records use.
+    /// Returns the group name's hash in the 32-bit form that the index of groups stores.
     fn queue_hash(&self) -> u32 {
-        fold(self.name_hash) | 1
+        fold(self.name_hash)
     }
 
     /// Returns the shard of all remote members, if they are known to have the same one. This avoids
@@ -154,6 +154,7 @@ pub struct MatchSet {
     /// the subject to compare and the line to send together in memory.
     text: Vec<u8>,
     subject_len: u32,
+    account: AccountId,
     /// Length in bytes of the longest subscription ID (sid) added so far.
     sid_len_max: u32,
     /// Whether any receiver's stored line prefix may omit the subject. See
@@ -163,7 +164,7 @@ pub struct MatchSet {
     garbage: u32,
     /// Total number of subscriptions in all queue groups.
     members: u32,
-    /// Keyed hash of the published subject.
+    /// Keyed hash of the account and the published subject.
     pub(super) hash: u64,
     /// Other shards that have non-queue subscriptions to this exact subject.
     literal_shards: ShardSet,
@@ -179,11 +180,11 @@ pub struct MatchSet {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Receiver<'a> {
     pub(super) sub: SubId,
+    pub(super) account: AccountId,
     pub(super) holder: Holder,
     pub(super) sid: &'a [u8],
+    /// Name of the queue group. Empty for a non-queue subscription.
     pub(super) queue: &'a [u8],
-    /// Keyed hash of the queue group name, or 0 for a non-queue subscription.
-    pub(super) queue_hash: u32,
     /// Filter that blocks messages the subscriber is not permitted to receive.
     pub(super) filter: Option<&'a Arc<DeliveryFilter>>,
 }
@@ -196,7 +197,7 @@ impl<'a> Receiver<'a> {
             holder: sub.holder(),
             sid: sub.sid(),
             queue: sub.queue_name(),
-            queue_hash: sub.queue_hash(),
+            account: sub.account(),
             filter: filters.get(id, sub),
         }
     }
@@ -281,7 +282,7 @@ impl MatchSet {
 
     /// Returns the matching queue group with this name.
     pub fn group_named(&self, name: &[u8]) -> Option<&Group> {
-        self.group_with_hash(self.hashes.as_ref()?.text(name))
+        self.group_with_hash(self.hashes.as_ref()?.name(self.account, name))
     }
 
     /// Looks up a matching queue group by its [`Group::name_hash`].
@@ -294,7 +295,7 @@ impl MatchSet {
     /// # Cost
     /// Uses a hash index, or visits at most `GROUPS_SEARCHED_MAX` groups.
     pub fn group_position(&self, name_hash: u64) -> Option<usize> {
-        let queue_hash = fold(name_hash) | 1;
+        let queue_hash = fold(name_hash);
         let is_it = |group: &Group| group.name_hash == name_hash;
         let Some(index) = &self.group_index else {
             return (0..self.groups.len()).find(|&at| is_it(&self.groups[at]));
@@ -305,7 +306,7 @@ impl MatchSet {
     }
 
     fn find_group_of(&self, receiver: &Receiver<'_>) -> Option<usize> {
-        self.group_position(self.hashes.as_ref()?.text(receiver.queue))
+        self.group_position(self.hashes.as_ref()?.name(self.account, receiver.queue))
     }
 
     pub(super) fn set_literal_shards(&mut self, shards: ShardSet, meter: &mut Meter) {
@@ -378,10 +379,19 @@ impl MatchSet {
             .unwrap_or_default()
     }
 
-    /// Returns whether this is the match result for `subject`.
+    /// Returns the account in which the subject was published. All accounts share the result for
+    /// the empty subject, which has [`AccountId::DEFAULT`].
+    #[inline]
+    pub fn account(&self) -> AccountId {
+        self.account
+    }
+
+    /// Returns whether this is the match result for `subject` in `account`.
     #[inline(always)]
-    pub(super) fn has_subject(&self, subject: &[u8]) -> bool {
-        self.subject_len as usize == subject.len() && bytes_equal(subject, self.subject())
+    pub(super) fn has_subject(&self, account: AccountId, subject: &[u8]) -> bool {
+        self.subject_len as usize == subject.len()
+            && self.account == account
+            && bytes_equal(subject, self.subject())
     }
 
     /// Returns the number of receivers, counting each local non-queue subscription and each queue
@@ -413,6 +423,7 @@ impl MatchSet {
     /// Starts building the match result for `subject`, reusing existing allocations.
     pub(super) fn begin(
         &mut self,
+        account: AccountId,
         subject: &[u8],
         hashes: &Hashes,
         buffers: &mut BuildBuffers,
@@ -444,6 +455,7 @@ impl MatchSet {
         self.text.push(b' ');
         // A subject is part of a control line, which is far shorter than 4 GiB.
         self.subject_len = subject.len() as u32;
+        self.account = account;
         self.sid_len_max = 0;
         self.has_short_prefixes = false;
         self.garbage = 0;
@@ -469,10 +481,11 @@ impl MatchSet {
         buffers: &mut BuildBuffers,
         meter: &mut Meter,
     ) -> Option<usize> {
+        debug_assert_eq!(receiver.account, self.account, "account of a receiver");
         meter.charge(RECEIVER_WORK);
         let conn = match receiver.holder {
             Holder::Conn(conn) => conn,
-            Holder::Shard { shard, .. } if receiver.queue_hash == 0 => {
+            Holder::Shard { shard, .. } if receiver.queue.is_empty() => {
                 self.add_pattern(receiver, shard);
                 return Some(self.remote_patterns.len() - 1);
             }
@@ -491,7 +504,7 @@ impl MatchSet {
         }
         let target = self.add_prefix(receiver, conn)?;
         meter.charge(target.prefix_len as usize);
-        let list = if receiver.queue_hash == 0 {
+        let list = if receiver.queue.is_empty() {
             &mut self.plain
         } else {
             self.members += 1;
@@ -559,7 +572,7 @@ impl MatchSet {
         if grown > u32::MAX as usize {
             return None;
         }
-        let (is_plain, sid_len) = (receiver.queue_hash == 0, receiver.sid.len() as u32);
+        let (is_plain, sid_len) = (receiver.queue.is_empty(), receiver.sid.len() as u32);
         self.sid_len_max = self.sid_len_max.max(sid_len);
         // `start_before` recognizes a prefix without the subject by its length.
         let has_own_start = self.subject_len < LONG_SUBJECT_BYTES
@@ -590,7 +603,7 @@ impl MatchSet {
             remote: Vec::new(),
             remote_weight: 0,
             only_remote_shard: None,
-            name_hash: hashes.map_or(0, |hashes| hashes.text(receiver.queue)),
+            name_hash: hashes.map_or(0, |hashes| hashes.name(self.account, receiver.queue)),
         });
     }
 

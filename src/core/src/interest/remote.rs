@@ -1,15 +1,17 @@
 //! Interest of the other shards, as far as publishers on this shard need it.
 //!
-//! A literal subject is stored as a hash and the set of shards that subscribe to it. A new inbox
-//! therefore costs the other shards only a few bytes. A wildcard subject or a queue group is stored
-//! like a subscription. Its [`Holder`] is the other shard. Indexes and cached results can
-//! then treat it like a subscription of this shard.
+//! A literal subject is stored as a hash of its account and text, with the set of shards that
+//! subscribe to it. A new inbox therefore costs the other shards only a few bytes. A collision of
+//! these 64 bits delivers nothing, because the shard that gets the message matches it again.
+//!
+//! A wildcard subject or a queue group is stored like a subscription. Its [`Holder`] is the other
+//! shard. Indexes and cached results can then treat it like a subscription of this shard.
 
 use super::announced::InterestChange;
-use super::hash::spread;
+use super::hash::{fold, spread};
 use super::match_set::Receiver;
 use super::split_table::{Hashed, SplitTable};
-use super::subs::{ConnSubs, Holder};
+use super::subs::{AccountId, ConnSubs, Holder};
 use super::{Interest, SidKey};
 use crate::meter::REMOTE_CHANGE_WORK;
 use crate::shard_set::ShardSet;
@@ -33,8 +35,8 @@ impl Hashed for Literal {
 #[derive(Debug, Default)]
 pub(super) struct RemoteInterest {
     literals: SplitTable<Literal>,
-    /// Index of other shards' wildcard and queue subscriptions, keyed by shard, subject and queue
-    /// group.
+    /// Index of other shards' wildcard and queue subscriptions, keyed by shard, account, subject
+    /// and queue group.
     texts: SplitTable<SidKey>,
     /// Subscription records mirrored from other shards, with one list per shard.
     shards: Vec<ConnSubs>,
@@ -107,10 +109,11 @@ impl Interest {
                     has_subscribers,
                 } => self.apply_literal(from, hash, has_subscribers),
                 InterestChange::Text {
+                    account,
                     subject,
                     queue,
                     weight,
-                } => self.apply_text(from, subject, queue, weight),
+                } => self.apply_text(from, account, subject, queue, weight),
             }
         }
         debug_assert!(batch.is_empty(), "a batch of interest is malformed");
@@ -144,17 +147,25 @@ impl Interest {
             .patch_literal_shards(hash, shards, &mut self.meter);
     }
 
-    fn apply_text(&mut self, from: u16, subject: &[u8], queue: &[u8], weight: u32) {
+    fn apply_text(
+        &mut self,
+        from: u16,
+        account: AccountId,
+        subject: &[u8],
+        queue: &[u8],
+        weight: u32,
+    ) {
         let holder = Holder::Shard {
             shard: from,
             weight,
         };
-        let hash = self.hashes.sid(from.into(), subject, queue);
+        let hash =
+            self.hashes.sid(from.into(), subject, queue) ^ fold(self.hashes.account(account));
         let found = self.remotes.texts.remove(spread(hash), |key| {
             let sub = &self.subs[key.sub];
             key.hash == hash
                 && matches!(sub.holder(), Holder::Shard { shard, .. } if shard == from)
-                && sub.subject() == subject
+                && sub.has_subject(account, subject)
                 && sub.queue_name() == queue
         });
         if let Some(SidKey { sub: id, .. }) = found {
@@ -170,22 +181,17 @@ impl Interest {
         if shards.len() <= usize::from(from) {
             shards.resize_with(usize::from(from) + 1, ConnSubs::default);
         }
-        let queue_hash = if queue.is_empty() {
-            0
-        } else {
-            self.hashes.text_nonzero(queue)
-        };
         let of_shard = &mut shards[usize::from(from)];
         let id = self
             .subs
-            .insert(holder, of_shard, subject, b"", queue, queue_hash);
+            .insert(account, holder, of_shard, subject, b"", queue);
         self.remotes.texts.insert(SidKey { hash, sub: id });
         let receiver = Receiver {
             sub: id,
             holder,
             sid: b"",
             queue,
-            queue_hash,
+            account,
             filter: None,
         };
         self.add_to_indexes(id, subject, &receiver);

@@ -18,7 +18,7 @@ use super::hash::fold;
 use super::lists::{ListCursor, SubList};
 use super::match_set::{MatchSet, Receiver, Target};
 use super::sub_table::SubTable;
-use super::subs::{ConnKey, ConnSubs, SubId};
+use super::subs::{AccountId, ConnKey, ConnSubs, SubId};
 use super::trie::WalkBuffers;
 use super::{Interest, MatchHint, MatchRef};
 use crate::meter::{MATCH_WORK, Meter, NODE_WORK, VISIT_WORK, comparison_work, count_steps};
@@ -96,7 +96,9 @@ impl Searches {
         let sub = receiver.sub;
         for search in self.slots.iter_mut().flatten() {
             meter.charge(comparison_work(pattern, &search.subject));
-            if subject::matches(pattern, &search.subject) {
+            if receiver.account == search.set.account()
+                && subject::matches(pattern, &search.subject)
+            {
                 let (set, positions) = (Arc::make_mut(&mut search.set), &mut search.positions);
                 if let Some(at) = positions.get(sub)
                     && let Some(moved) = set.remove_at(receiver, at, meter)
@@ -140,38 +142,48 @@ impl Interest {
     #[inline]
     pub fn match_within(
         &mut self,
+        account: AccountId,
         subject: &[u8],
         hint: &mut MatchHint,
         work_max: usize,
     ) -> Result<MatchRef, SearchId> {
-        if !self.cache.is_current(hint.slot, subject, &self.change_log) {
-            hint.slot = self.match_cached(subject, work_max)?;
+        if !self
+            .cache
+            .is_current(hint.slot, account, subject, &self.change_log)
+        {
+            hint.slot = self.match_cached(account, subject, work_max)?;
         }
         Ok(MatchRef { slot: hint.slot })
     }
 
     /// Finds the receivers for `subject`, giving up and returning `None` if the work exceeds
     /// `work_max`.
-    pub fn try_match(&mut self, subject: &[u8], work_max: usize) -> Option<MatchRef> {
+    pub fn try_match(
+        &mut self,
+        account: AccountId,
+        subject: &[u8],
+        work_max: usize,
+    ) -> Option<MatchRef> {
         let hint = &mut MatchHint { slot: SLOT_LAST };
-        let result = self.match_within(subject, hint, work_max);
+        let result = self.match_within(account, subject, hint, work_max);
         result.map_err(|search| self.cancel_search(search)).ok()
     }
 
-    /// Finds a non-queue subscription on `conn` that matches `subject`.
+    /// Finds a non-queue subscription on `conn` that matches `subject` in `account`.
     ///
     /// If searching the whole table exceeds `search_work_max`, this scans the connection's own
     /// list, `conn_subs`, so other clients cannot hide its subscription. Returns `None` if there is
     /// no such subscription, or if the scan exceeds `scan_work_max`.
     pub fn find_own(
         &mut self,
+        account: AccountId,
         conn: ConnKey,
         conn_subs: &ConnSubs,
         subject: &[u8],
         search_work_max: usize,
         scan_work_max: usize,
     ) -> Option<SubId> {
-        if let Some(found) = self.try_match(subject, search_work_max) {
+        if let Some(found) = self.try_match(account, subject, search_work_max) {
             return self.own_receiver(found, conn);
         }
         let end = self.meter.work().saturating_add(scan_work_max);
@@ -182,7 +194,8 @@ impl Interest {
             let sub = &self.subs[id];
             count_steps(1);
             self.meter.charge(comparison_work(sub.subject(), subject));
-            if sub.queue().is_none()
+            if sub.account() == account
+                && sub.queue().is_none()
                 && subject::matches(sub.subject(), subject)
                 && !Receiver::new(id, sub, &self.filters).is_denied(subject)
             {
@@ -214,6 +227,7 @@ impl Interest {
     #[inline(never)]
     pub(super) fn match_cached(
         &mut self,
+        account: AccountId,
         subject: &[u8],
         work_max: usize,
     ) -> Result<u32, SearchId> {
@@ -221,8 +235,8 @@ impl Interest {
             return Ok(SLOT_EMPTY);
         }
         self.counts.matches += 1;
-        let hash = self.hashes.text(subject);
-        let found = self.cache.find(fold(hash), subject);
+        let hash = self.hashes.name(account, subject);
+        let found = self.cache.find(fold(hash), account, subject);
         if let Some(slot) = found
             && self
                 .cache
@@ -231,7 +245,7 @@ impl Interest {
             self.counts.cache_hits += 1;
             return Ok(slot);
         }
-        self.match_uncached(hash, subject, found, work_max)
+        self.match_uncached(hash, account, subject, found, work_max)
     }
 
     /// Builds the match result for `subject` and returns its cache slot. `found` is the slot of an
@@ -240,11 +254,12 @@ impl Interest {
     fn match_uncached(
         &mut self,
         hash: u64,
+        account: AccountId,
         subject: &[u8],
         found: Option<u32>,
         work_max: usize,
     ) -> Result<u32, SearchId> {
-        if let Some(search) = self.build(hash, subject, work_max) {
+        if let Some(search) = self.build(hash, account, subject, work_max) {
             self.trie.hold_nodes();
             return Err(self.searches.add(search));
         }
@@ -258,7 +273,13 @@ impl Interest {
     /// [`SLOT_LAST`]. If the work exceeds `work_max`, returns the
     /// unfinished search.
     #[inline(always)]
-    fn build(&mut self, hash: u64, subject: &[u8], work_max: usize) -> Option<Box<Search>> {
+    fn build(
+        &mut self,
+        hash: u64,
+        account: AccountId,
+        subject: &[u8],
+        work_max: usize,
+    ) -> Option<Box<Search>> {
         let Self {
             hashes,
             subs,
@@ -276,7 +297,7 @@ impl Interest {
         } = self;
         let work_max = meter.work().saturating_add(work_max);
         meter.charge(MATCH_WORK);
-        let set = cache.begin_last(subject, hashes, buffers, meter);
+        let set = cache.begin_last(account, subject, hashes, buffers, meter);
         let mut long_lists = Vec::new();
         let mut push = |list: SubList| {
             let members = lists.members(&list);
@@ -292,8 +313,8 @@ impl Interest {
             }
             meter.work()
         };
-        trie.walk(hashes, subject, walk, meter, work_max, &mut push);
-        let literal = literals.find(fold(hash), subject, lists, subs);
+        trie.walk(hashes, (account, subject), walk, meter, work_max, &mut push);
+        let literal = literals.find(fold(hash), account, subject, lists, subs);
         if !literal.is_none() {
             meter.charge(push(literal));
         }
@@ -437,12 +458,12 @@ impl Interest {
         self.trie.release_nodes();
         let meter = &mut self.meter;
         let set = Arc::make_mut(&mut search.set);
-        let hash = search.hash;
+        let (hash, account) = (search.hash, set.account());
         set.hash = hash;
         set.set_literal_shards(self.remotes.literal(hash), meter);
         self.cache.set_last(search.set);
         self.cache.built(fold(hash), &self.change_log);
-        let slot = match self.cache.find(fold(hash), &search.subject) {
+        let slot = match self.cache.find(fold(hash), account, &search.subject) {
             Some(slot) => self.cache.replace(slot, meter),
             None => self.cache.admit(hash, &self.hashes, meter),
         };
@@ -453,7 +474,7 @@ impl Interest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::interest::{ConnKey, ConnSubs, Inserted};
+    use crate::interest::{AccountId, ConnKey, ConnSubs, Inserted};
 
     /// Test fixture: a subscription table with a single connection.
     struct TestTable {
@@ -465,9 +486,14 @@ mod tests {
         fn sub(&mut self, subject: &str, sid: usize) -> SubId {
             let (subject, sid) = (subject.as_bytes(), sid.to_string());
             let subs = &mut self.subs;
-            let added = self
-                .interest
-                .subscribe(ConnKey(1), subs, subject, None, sid.as_bytes());
+            let added = self.interest.subscribe(
+                AccountId::DEFAULT,
+                ConnKey(1),
+                subs,
+                subject,
+                None,
+                sid.as_bytes(),
+            );
             match added {
                 Ok(Inserted::New(id)) => id,
                 other => panic!("SUB {sid} gave {other:?}"),
@@ -480,7 +506,9 @@ mod tests {
 
         /// Returns the sorted sids of the subscriptions that match `a.b`.
         fn receivers(&mut self, hint: &mut MatchHint) -> Vec<usize> {
-            let found = self.interest.match_subject(b"a.b", hint);
+            let found = self
+                .interest
+                .match_subject(AccountId::DEFAULT, b"a.b", hint);
             let (set, subs) = self.interest.matched(found);
             let targets = set.plain.walk(&mut Meter::default());
             let sid = |sub: SubId| String::from_utf8_lossy(subs[sub].sid()).parse();
@@ -505,7 +533,10 @@ mod tests {
         let mut ids: Vec<SubId> = (0..SUBS).map(|sid| t.sub(pattern(sid), sid)).collect();
         t.interest.take_work();
         let hint = &mut MatchHint::default();
-        let mut search = t.interest.match_within(b"a.b", hint, WORK_MAX).err();
+        let mut search = t
+            .interest
+            .match_within(AccountId::DEFAULT, b"a.b", hint, WORK_MAX)
+            .err();
         let (mut steps, mut work_max) = (0, 0);
         let mut next = SUBS;
         while let Some(id) = search.take() {
@@ -547,8 +578,11 @@ mod tests {
             };
             let mut ids: Vec<SubId> = (0..1000).map(|sid| t.sub("a.b", sid)).collect();
             let hint = &mut MatchHint::default();
-            let [cancelled, search] =
-                [0; 2].map(|_| t.interest.match_within(b"a.b", hint, 1000).unwrap_err());
+            let [cancelled, search] = [0; 2].map(|_| {
+                t.interest
+                    .match_within(AccountId::DEFAULT, b"a.b", hint, 1000)
+                    .unwrap_err()
+            });
             ids.remove(kept);
             ids.into_iter().for_each(|id| t.unsub(id));
             t.interest.cancel_search(cancelled);
@@ -574,7 +608,7 @@ mod tests {
         t.sub("a.*", 100);
         t.sub("*.b", 101);
         let hint = &mut MatchHint::default();
-        let search = t.interest.match_within(b"a.b", hint, 1);
+        let search = t.interest.match_within(AccountId::DEFAULT, b"a.b", hint, 1);
         for id in ids {
             t.unsub(id);
         }

@@ -75,7 +75,7 @@ impl Slot {
         let mut removal_work = candidates_max * REMOVAL_WORK_PER_RECEIVER;
         let complete = change_log.replay(
             self.applied_changes,
-            subject,
+            (self.set.account(), subject),
             self.fingerprints,
             candidates_max,
             meter,
@@ -126,7 +126,7 @@ impl Slot {
         } else {
             set.remove(receiver, meter);
         }
-        if !added || receiver.queue_hash != 0 {
+        if !added || !receiver.queue.is_empty() {
             self.patches_since_use += 1;
         }
         if self.patches_since_use > PATCHES_SINCE_USE_MAX || self.set.is_mostly_garbage() {

@@ -74,7 +74,7 @@ impl Interest {
 
 #[cfg(test)]
 mod tests {
-    use crate::interest::{ConnKey, ConnSubs, Interest};
+    use crate::interest::{AccountId, ConnKey, ConnSubs, Interest};
 
     /// Creates many subscriptions for one client and returns their actual and estimated memory
     /// usage.
@@ -87,6 +87,7 @@ mod tests {
             let sid = i.to_string();
             let queue = (i % 2 == 0).then_some(&b"group"[..]);
             let added = interest.subscribe(
+                AccountId::DEFAULT,
                 ConnKey(0),
                 &mut subs,
                 subject.as_bytes(),

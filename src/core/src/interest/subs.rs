@@ -10,6 +10,16 @@ use super::arena::Arena;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConnKey(pub u32);
 
+/// Number of an account. Accounts have separate subjects: a message only reaches the subscriptions
+/// of the account in which it is published.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct AccountId(pub u32);
+
+impl AccountId {
+    /// Account of the clients that belong to no other account.
+    pub const DEFAULT: Self = Self(0);
+}
+
 /// Owner of a subscription record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Holder {
@@ -73,8 +83,7 @@ pub struct Sub {
     /// Length of the subscription's sid in bytes, combined with [`FILTERED_BIT`] and
     /// [`SHARD_BIT`].
     sid_len: u32,
-    /// Keyed hash of the queue group name, or 0 for a non-queue subscription.
-    queue_hash: u32,
+    account: AccountId,
 }
 
 const _: () = assert!(size_of::<Sub>() == 64);
@@ -106,6 +115,12 @@ impl Sub {
         &self.text[..self.subject_len as usize]
     }
 
+    /// Returns whether the subscription has exactly this account and subject.
+    #[inline]
+    pub(super) fn has_subject(&self, account: AccountId, subject: &[u8]) -> bool {
+        self.account == account && self.subject() == subject
+    }
+
     /// Returns the client-assigned subscription ID (sid).
     pub fn sid(&self) -> &[u8] {
         &self.text[self.subject_len as usize..][..self.sid_bytes() as usize]
@@ -131,15 +146,16 @@ impl Sub {
 
     /// Returns the name of the subscription's queue group, or `None` if it has none.
     pub fn queue(&self) -> Option<&[u8]> {
-        (self.queue_hash != 0).then(|| self.queue_name())
+        Some(self.queue_name()).filter(|name| !name.is_empty())
     }
 
     pub(super) fn queue_name(&self) -> &[u8] {
         &self.text[(self.subject_len + self.sid_bytes()) as usize..]
     }
 
-    pub(super) fn queue_hash(&self) -> u32 {
-        self.queue_hash
+    /// Returns the account whose messages the subscription receives.
+    pub fn account(&self) -> AccountId {
+        self.account
     }
 
     /// Returns the combined length of the subject, sid and queue group name, in bytes.
@@ -160,7 +176,7 @@ impl Sub {
             list_index: 0,
             subject_len: 0,
             sid_len: 0,
-            queue_hash: 0,
+            account: AccountId::DEFAULT,
         }
     }
 }
@@ -278,12 +294,12 @@ impl Subs {
     /// it to the indexes.
     pub(super) fn insert(
         &mut self,
+        account: AccountId,
         holder: Holder,
         conn_subs: &mut ConnSubs,
         subject: &[u8],
         sid: &[u8],
         queue: &[u8],
-        queue_hash: u32,
     ) -> SubId {
         let mut text = Vec::with_capacity(subject.len() + sid.len() + queue.len());
         text.extend_from_slice(subject);
@@ -309,7 +325,7 @@ impl Subs {
             conn_next: next,
             subject_len: subject.len() as u32,
             sid_len: sid.len() as u32 | kind_bit,
-            queue_hash,
+            account,
             ..Sub::vacant()
         }));
         self.link(conn_subs, id, prev);

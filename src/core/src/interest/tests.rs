@@ -13,6 +13,8 @@ struct TestTable {
     interest: Interest,
     subs: ConnSubs,
     hint: MatchHint,
+    /// Account of the next subscriptions and messages.
+    account: AccountId,
 }
 
 const CONN: ConnKey = ConnKey(7);
@@ -27,12 +29,14 @@ impl TestTable {
             interest: Interest::with_limits(1, limits),
             subs: ConnSubs::default(),
             hint: MatchHint::default(),
+            account: AccountId::DEFAULT,
         }
     }
 
     fn sub(&mut self, subject: &str, queue: Option<&str>, sid: &str) -> SubId {
         let queue = queue.map(str::as_bytes);
         match self.interest.subscribe(
+            self.account,
             CONN,
             &mut self.subs,
             subject.as_bytes(),
@@ -53,7 +57,7 @@ impl TestTable {
     fn publish(&mut self, subject: &str) -> String {
         let result = self
             .interest
-            .match_subject(subject.as_bytes(), &mut self.hint);
+            .match_subject(self.account, subject.as_bytes(), &mut self.hint);
         let (set, subs) = self.interest.matched(result);
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let sids = |targets: &[Target]| {
@@ -119,9 +123,14 @@ fn matches_as_the_protocol_says() {
 fn refuses_malformed_subjects() {
     let mut table = TestTable::new();
     for subject in ["", ".", ".foo", "foo.", "a..b", ">.d", "a.>.b"] {
-        let got = table
-            .interest
-            .subscribe(CONN, &mut table.subs, subject.as_bytes(), None, b"1");
+        let got = table.interest.subscribe(
+            AccountId::DEFAULT,
+            CONN,
+            &mut table.subs,
+            subject.as_bytes(),
+            None,
+            b"1",
+        );
         assert_eq!(got, Err(InvalidSubject), "SUB {subject:?}");
     }
     table.sub("foo", None, "1");
@@ -133,9 +142,14 @@ fn duplicate_sid_is_reported() {
     let mut table = TestTable::new();
     let first = table.sub("foo", None, "1");
     for subject in ["bar", "foo", "not..valid"] {
-        let got = table
-            .interest
-            .subscribe(CONN, &mut table.subs, subject.as_bytes(), None, b"1");
+        let got = table.interest.subscribe(
+            AccountId::DEFAULT,
+            CONN,
+            &mut table.subs,
+            subject.as_bytes(),
+            None,
+            b"1",
+        );
         assert_eq!(got, Ok(Inserted::Duplicate(first)), "SUB {subject:?}");
     }
     assert_eq!(
@@ -144,9 +158,14 @@ fn duplicate_sid_is_reported() {
     );
     // Another connection may use the same sid.
     let mut others = ConnSubs::default();
-    let got = table
-        .interest
-        .subscribe(ConnKey(8), &mut others, b"bar", None, b"1");
+    let got = table.interest.subscribe(
+        AccountId::DEFAULT,
+        ConnKey(8),
+        &mut others,
+        b"bar",
+        None,
+        b"1",
+    );
     assert!(matches!(got, Ok(Inserted::New(_))));
     table.interest.check_invariants();
 }
@@ -190,7 +209,9 @@ fn prefix_fits_messages_with_and_without_headers() {
     let mut table = TestTable::new();
     table.sub("foo.*", None, "41");
     table.sub("foo.bar", Some("q"), "x");
-    let result = table.interest.match_subject(b"foo.bar", &mut table.hint);
+    let result = table
+        .interest
+        .match_subject(AccountId::DEFAULT, b"foo.bar", &mut table.hint);
     let (set, subs) = table.interest.matched(result);
     assert_eq!(set.subject(), b"foo.bar");
     assert_eq!(set.prefix(&set.plain[0]), b"HMSG foo.bar 41 ");
@@ -210,9 +231,10 @@ fn long_subject_is_stored_once_for_a_queue_group() {
     }
     table.sub(">", None, "plain");
     let subject = "x".repeat(4000);
-    let result = table
-        .interest
-        .match_subject(subject.as_bytes(), &mut table.hint);
+    let result =
+        table
+            .interest
+            .match_subject(AccountId::DEFAULT, subject.as_bytes(), &mut table.hint);
     let (set, _) = table.interest.matched(result);
     assert!(set.has_short_prefixes());
     let line = format!("HMSG {subject} ");
@@ -243,7 +265,14 @@ fn own_subscription_is_found_within_either_limit() {
     let own = table.sub("reply.*", None, "own");
     let TestTable { interest, subs, .. } = &mut table;
     let mut find = |subject: &[u8], search_work_max, scan_work_max| {
-        let found = interest.find_own(CONN, subs, subject, search_work_max, scan_work_max);
+        let found = interest.find_own(
+            AccountId::DEFAULT,
+            CONN,
+            subs,
+            subject,
+            search_work_max,
+            scan_work_max,
+        );
         (found, interest.take_work())
     };
     assert_eq!(find(b"reply.a", ALL, 0).0, Some(own));
@@ -253,6 +282,61 @@ fn own_subscription_is_found_within_either_limit() {
     assert_eq!(found, None, "both limits are exceeded");
     assert!(work < 10_000, "{work}");
     interest.check_invariants();
+}
+
+#[test]
+fn own_subscription_is_only_found_in_its_account() {
+    let mut table = TestTable::new();
+    table.sub("reply.*", None, "own");
+    table.account = AccountId(1);
+    for n in 0..1000 {
+        table.sub("reply.>", Some("q"), &n.to_string());
+    }
+    for search_work_max in [100, usize::MAX] {
+        let TestTable {
+            interest,
+            subs,
+            account,
+            ..
+        } = &mut table;
+        let found = interest.find_own(
+            *account,
+            CONN,
+            subs,
+            b"reply.a",
+            search_work_max,
+            usize::MAX,
+        );
+        assert_eq!(found, None);
+    }
+}
+
+#[test]
+fn changes_in_other_accounts_keep_cached_results() {
+    let mut table = TestTable::new();
+    table.sub("foo.*", None, "own");
+    table.publish_until_cached("foo.bar");
+    table.account = AccountId(u32::MAX);
+    for n in 0..500 {
+        table.sub([">", "foo.*", "foo.bar"][n % 3], None, &n.to_string());
+    }
+    table.account = AccountId::DEFAULT;
+    assert!(table.is_cache_hit("foo.bar"));
+    assert_eq!(table.publish("foo.bar"), "own");
+}
+
+#[test]
+fn accounts_without_subscriptions_take_no_memory() {
+    let mut table = TestTable::new();
+    let mut sizes = Vec::new();
+    for account in 0..10_000 {
+        table.account = AccountId(account);
+        let ids = [table.sub("foo.*", None, "1"), table.sub("foo", None, "2")];
+        assert_eq!(table.publish("foo.bar"), "1");
+        ids.into_iter().for_each(|id| table.unsub(id));
+        sizes.push(total_bytes(&table.interest.memory()));
+    }
+    assert_eq!(sizes.first(), sizes.last());
 }
 
 #[test]
@@ -427,9 +511,14 @@ fn remove_some_respects_the_limit() {
         table.sub(&subject, None, &n.to_string());
         let queue = Some(&b"q"[..]);
         let sid = n.to_string();
-        let got = table
-            .interest
-            .subscribe(ConnKey(9), &mut other, b"foo", queue, sid.as_bytes());
+        let got = table.interest.subscribe(
+            AccountId::DEFAULT,
+            ConnKey(9),
+            &mut other,
+            b"foo",
+            queue,
+            sid.as_bytes(),
+        );
         assert!(matches!(got, Ok(Inserted::New(_))));
     }
     let mut calls = 1;
@@ -608,7 +697,9 @@ fn same_seed_same_order() {
         for n in 0..100 {
             table.sub(["*.b", "a.*", ">", "a.b"][n % 4], None, &n.to_string());
         }
-        let result = table.interest.match_subject(b"a.b", &mut table.hint);
+        let result = table
+            .interest
+            .match_subject(AccountId::DEFAULT, b"a.b", &mut table.hint);
         let (set, _) = table.interest.matched(result);
         set.plain
             .walk(&mut Meter::default())

@@ -4,7 +4,7 @@
 //! parent and token. A node without children therefore needs no memory for them, and one with a
 //! million children can search them quickly. The child for `*` is a field of its parent. `>` is
 //! always the last token and needs no node. A node is removed when neither it nor its children have
-//! subscriptions.
+//! subscriptions. Each account with wildcard subscriptions has a root of its own.
 //!
 //! Behind the first [`SINGLE_TOKENS`] tokens, a node holds all tokens up to the next branch, see
 //! [`series`].
@@ -12,15 +12,14 @@
 mod series;
 
 use super::arena::Arena;
-use super::hash::{Hashes, spread};
+use super::hash::{Hashes, fold, spread};
 use super::lists::{SubList, SubLists};
 use super::split_table::{Hashed, SplitTable};
-use super::subs::{SubId, Subs};
+use super::subs::{AccountId, Sub, SubId, Subs};
 use super::token::Token;
 use crate::meter::{Meter, NODE_WORK, count_steps};
 use crate::subject::{self, TOKEN_SEPARATOR};
 
-const ROOT: u32 = 0;
 const NIL: u32 = u32::MAX;
 /// Number of leading pattern tokens that each get their own trie node. Few patterns are longer than
 /// this.
@@ -28,10 +27,11 @@ pub(super) const SINGLE_TOKENS: u32 = 8;
 
 #[derive(Debug)]
 struct Node {
-    /// Subject token of the trie node. Empty in the root.
+    /// Subject token of the trie node. Empty in a root.
     token: Token,
-    /// Hash of the parent's ID and this node's token. Unused for `*` nodes.
+    /// Hash of the parent's ID and this node's token. Unused for `*` nodes and roots.
     hash: u32,
+    /// Parent node, or [`NIL`] in a root.
     parent: u32,
     /// Child node for the `*` wildcard.
     star_child: u32,
@@ -84,6 +84,19 @@ impl Hashed for Child {
     }
 }
 
+#[derive(Debug)]
+struct Root {
+    hash: u32,
+    account: AccountId,
+    node: u32,
+}
+
+impl Hashed for Root {
+    fn hash(&self) -> u64 {
+        spread(self.hash)
+    }
+}
+
 /// Position of a token in the published subject.
 #[derive(Clone, Copy, Debug)]
 struct Span {
@@ -123,8 +136,9 @@ impl WalkBuffers {
 }
 
 /// Trie used to find the wildcard subscriptions that match a published subject.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Trie {
+    roots: SplitTable<Root>,
     nodes: Arena<Node>,
     children: SplitTable<Child>,
     /// Number of suspended searches, which may still visit removed nodes.
@@ -134,18 +148,6 @@ pub(super) struct Trie {
 }
 
 impl Trie {
-    pub(super) fn new() -> Self {
-        let mut nodes = Arena::default();
-        let root = nodes.insert(Node::new(NIL, 0, Token::new(b"")));
-        debug_assert_eq!(root, ROOT, "an arena begins with 0");
-        Self {
-            nodes,
-            children: SplitTable::default(),
-            searches: 0,
-            retired: Vec::new(),
-        }
-    }
-
     /// Prevents node IDs from being reused while a search is suspended. Undone by
     /// [`release_nodes`](Self::release_nodes).
     pub(super) fn hold_nodes(&mut self) {
@@ -169,7 +171,7 @@ impl Trie {
         meter: &mut Meter,
     ) {
         self.free_some_retired();
-        let mut at = ROOT;
+        let mut at = self.find_or_add_root(hashes, subs[id].account());
         let mut entry = None;
         for (depth, token) in (0..).zip(subject::tokens(pattern)) {
             meter.charge(NODE_WORK);
@@ -203,24 +205,29 @@ impl Trie {
     /// Linear in the number of nodes pruned, charged by the caller.
     pub(super) fn remove(
         &mut self,
-        trie_node: u32,
-        pattern: &[u8],
+        hashes: &Hashes,
         id: SubId,
-        list_index: u32,
+        sub: &Sub,
         lists: &mut SubLists,
         subs: &mut Subs,
     ) -> usize {
-        let node = &mut self.nodes[trie_node];
-        let entry = if ends_with_full_wildcard(pattern) {
+        let node = &mut self.nodes[sub.trie_node];
+        let entry = if ends_with_full_wildcard(sub.subject()) {
             &mut node.full_wildcard
         } else {
             &mut node.exact
         };
-        lists.remove(entry, id, list_index, subs);
-        let (mut at, mut removed) = (trie_node, 0);
-        while at != ROOT && self.nodes[at].is_empty() {
+        lists.remove(entry, id, sub.list_index, subs);
+        let (mut at, mut removed) = (sub.trie_node, 0);
+        while self.nodes[at].is_empty() {
             count_steps(1);
             removed += 1;
+            if self.nodes[at].parent == NIL {
+                let hash = spread(fold(hashes.account(sub.account())));
+                self.roots.remove(hash, |root| root.node == at);
+                self.free_node(at);
+                return removed;
+            }
             at = self.remove_node(at);
         }
         if self.nodes[at].is_series {
@@ -229,26 +236,26 @@ impl Trie {
         removed
     }
 
-    /// Calls `found` with each subscription list whose pattern matches `subject`.
+    /// Calls `found` with each subscription list of `account` whose pattern matches `subject`.
     ///
     /// Charges `meter` for each node visited and for the work that `found` reports. The search
     /// stops early once `meter` reaches `work_max`; see [`WalkBuffers::is_unfinished`].
     pub(super) fn walk(
         &self,
         hashes: &Hashes,
-        subject: &[u8],
+        (account, subject): (AccountId, &[u8]),
         walk: &mut WalkBuffers,
         meter: &mut Meter,
         work_max: usize,
         found: impl FnMut(SubList) -> usize,
     ) {
         walk.pending.clear();
-        if self.nodes[ROOT].is_empty() {
+        let Some(root) = self.root(hashes, account) else {
             return;
-        }
+        };
         walk.spans.clear();
         walk.work_max = work_max;
-        self.walk_from((ROOT, 0), hashes, subject, walk, meter, found);
+        self.walk_from((root, 0), hashes, subject, walk, meter, found);
     }
 
     /// Resumes a trie search that stopped early. Takes the same arguments as [`walk`](Self::walk).
@@ -331,7 +338,27 @@ impl Trie {
                 Token::Heap { text, .. } => text.len(),
             })
             .sum();
-        self.nodes.bytes() + self.children.bytes() + long
+        self.roots.bytes() + self.nodes.bytes() + self.children.bytes() + long
+    }
+
+    #[inline]
+    fn root(&self, hashes: &Hashes, account: AccountId) -> Option<u32> {
+        let hash = spread(fold(hashes.account(account)));
+        let root = self.roots.find(hash, |root| root.account == account);
+        root.map(|root| root.node)
+    }
+
+    fn find_or_add_root(&mut self, hashes: &Hashes, account: AccountId) -> u32 {
+        self.root(hashes, account).unwrap_or_else(|| {
+            let hash = fold(hashes.account(account));
+            let node = self.nodes.insert(Node::new(NIL, 0, Token::new(b"")));
+            self.roots.insert(Root {
+                hash,
+                account,
+                node,
+            });
+            node
+        })
     }
 
     #[inline]
@@ -395,6 +422,13 @@ impl Trie {
     #[inline]
     fn remove_node(&mut self, at: u32) -> u32 {
         let parent = self.unlink(at);
+        self.free_node(at);
+        parent
+    }
+
+    /// Frees a detached node. Its ID is not reused while a search is suspended.
+    #[inline]
+    fn free_node(&mut self, at: u32) {
         if self.searches > 0 {
             self.nodes[at] = Node::new(NIL, 0, Token::new(b""));
             self.retired.push(at);
@@ -402,7 +436,6 @@ impl Trie {
             self.nodes.remove(at, Node::new(NIL, 0, Token::new(b"")));
             self.free_some_retired();
         }
-        parent
     }
 
     /// Frees the IDs of a few removed nodes, unless a search is suspended. This spreads the cleanup
@@ -424,6 +457,7 @@ impl Trie {
     pub(super) fn check_invariants(&self, hashes: &Hashes, lists: &SubLists, subs: &Subs) -> usize {
         let mut count = 0;
         self.nodes.check_invariants();
+        self.roots.check_invariants();
         self.children.check_invariants();
         let mut parents = vec![0_u32; self.nodes.end() as usize];
         for child in self.children.iter() {
@@ -436,34 +470,30 @@ impl Trie {
             );
             assert_eq!(child.hash, node.hash, "hash kept in the node");
         }
-        let mut live = 1;
-        let mut pending = vec![(ROOT, Vec::<u8>::new())];
-        while let Some((at, path)) = pending.pop() {
+        let mut live = self.roots.len();
+        let start = |root: &Root| (root.node, root.account, Vec::<u8>::new());
+        let mut pending: Vec<_> = self.roots.iter().map(start).collect();
+        while let Some((at, account, path)) = pending.pop() {
             let node = &self.nodes[at];
-            assert!(at == ROOT || !node.is_empty(), "an empty node was kept");
+            assert!(!node.is_empty(), "an empty node was kept");
             assert_eq!(node.children, parents[at as usize], "children of node {at}");
             count += lists.check_entry(node.exact, at, subs)
                 + lists.check_entry(node.full_wildcard, at, subs);
-            let extend = |token: &[u8]| match at {
-                ROOT => token.to_vec(),
+            let extend = |token: &[u8]| match node.parent {
+                NIL => token.to_vec(),
                 _ => [&path[..], b".", token].concat(),
             };
             for &id in lists.members(&node.exact) {
-                assert_eq!(subs[id].subject(), path, "pattern of a node");
+                assert!(subs[id].has_subject(account, &path), "pattern of a node");
             }
             for &id in lists.members(&node.full_wildcard) {
-                assert_eq!(
-                    subs[id].subject(),
-                    extend(b">"),
-                    "pattern of a node with `>`"
-                );
+                let is_its = subs[id].has_subject(account, &extend(b">"));
+                assert!(is_its, "pattern of a node with `>`");
             }
             if node.star_child != NIL {
                 assert_eq!(self.nodes[node.star_child].parent, at, "parent of `*`");
-                pending.push((
-                    node.star_child,
-                    extend(self.nodes[node.star_child].token.all()),
-                ));
+                let path = extend(self.nodes[node.star_child].token.all());
+                pending.push((node.star_child, account, path));
                 live += 1;
             }
             // This takes quadratic time, which is acceptable for the small tables of tests.
@@ -472,7 +502,8 @@ impl Trie {
                 .iter()
                 .filter(|child| self.nodes[child.node].parent == at)
             {
-                pending.push((child.node, extend(self.nodes[child.node].token.all())));
+                let path = extend(self.nodes[child.node].token.all());
+                pending.push((child.node, account, path));
                 live += 1;
             }
         }

@@ -30,9 +30,11 @@ impl Engine {
         let Some(connection) = self.connections.find_mut(key) else {
             return Flow::Closed;
         };
-        let found = self
-            .interest
-            .match_subject(message.subject, &mut connection.hint);
+        let found = self.interest.match_subject(
+            crate::interest::AccountId::DEFAULT,
+            message.subject,
+            &mut connection.hint,
+        );
         let shards = self.interest.shards(found);
         // K1: all lanes that the message needs must have room.
         if !shards.is_empty()

@@ -306,7 +306,9 @@ impl Engine {
         sid: &[u8],
     ) -> Flow {
         // K1: the other shards must learn about the subscription.
-        if self.interest.needs_announcement(subject, queue)
+        if self
+            .interest
+            .needs_announcement(crate::interest::AccountId::DEFAULT, subject, queue)
             && let Some(wait) = self.check_interest_room(edge)
         {
             return wait;
@@ -318,6 +320,7 @@ impl Engine {
         };
         connection.last_activity = self.now;
         let added = self.interest.subscribe_filtered(
+            crate::interest::AccountId::DEFAULT,
             key,
             &mut connection.subs,
             subject,

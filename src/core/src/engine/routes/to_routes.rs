@@ -73,7 +73,9 @@ impl Engine {
         }
         let mut routes = self.routes.take()?;
         let hint = &mut self.peer_hints[usize::from(origin.shard)];
-        let found = self.interest.match_subject(message.subject, hint);
+        let found =
+            self.interest
+                .match_subject(crate::interest::AccountId::DEFAULT, message.subject, hint);
         let lag_bytes = self.config.limits.pending_bytes_max / 2;
         let is_from_route = message
             .rechosen

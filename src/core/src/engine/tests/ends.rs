@@ -302,10 +302,11 @@ fn clients_end_with_an_error_while_their_expired_subscriptions_wait() {
         w.send(failing, expiring(0));
         w.send(other, (0..200).map(expiring).collect::<String>());
         // With the budget used up, all removals are queued.
-        let found = w
-            .engine
-            .interest
-            .match_subject(b"x", &mut Default::default());
+        let found = w.engine.interest.match_subject(
+            crate::interest::AccountId::DEFAULT,
+            b"x",
+            &mut Default::default(),
+        );
         let mut fanout = w.engine.fanout(found, other, None);
         let (tail, payload_len) = (&b"0\r\n\r\n"[..], 0);
         fanout.send(&mut Outgoing::Verbatim { tail, payload_len });

@@ -50,7 +50,7 @@ impl MatchSet {
     fn position_of(&self, receiver: &Receiver<'_>, meter: &mut Meter) -> Option<usize> {
         let is_it = |target: &Target| target.sub == receiver.sub;
         let is_local = matches!(receiver.holder, Holder::Conn(_));
-        if receiver.queue_hash == 0 {
+        if receiver.queue.is_empty() {
             if is_local {
                 return self.plain.position(meter, is_it);
             }
@@ -84,7 +84,7 @@ impl MatchSet {
     ) -> Option<SubId> {
         meter.charge(RECEIVER_WORK + receiver.queue.len());
         let is_local = matches!(receiver.holder, Holder::Conn(_));
-        let group_at = (receiver.queue_hash != 0)
+        let group_at = (!receiver.queue.is_empty())
             .then(|| self.find_group_of(receiver))
             .flatten();
         let mut remove_target = |list: &mut MeteredVec<Target>| {
@@ -93,7 +93,7 @@ impl MatchSet {
             self.garbage += removed.prefix_len;
             list.get(at).map(|target| target.sub)
         };
-        if receiver.queue_hash == 0 {
+        if receiver.queue.is_empty() {
             if is_local {
                 return remove_target(&mut self.plain);
             }

@@ -7,6 +7,9 @@
 //! The subjects consist of few different tokens, so that they match often. Each connection keeps
 //! its match hint during the whole test. Small cache limits cause results to be evicted, updated
 //! and rebuilt. The table checks its invariants after each step.
+//!
+//! Hints, sids and subjects are shared by several accounts. In half of the cases, these accounts
+//! have the same hash.
 
 use std::sync::Arc;
 
@@ -14,16 +17,20 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use crate::interest::{
-    CacheLimits, ConnKey, ConnSubs, Inserted, Interest, MatchHint, MatchRef, SearchId, SubId,
+    AccountId, CacheLimits, ConnKey, ConnSubs, Inserted, Interest, MatchHint, MatchRef, SearchId,
+    SubId,
 };
 use crate::meter::Meter;
 use crate::permissions::{AccessLists, DeliveryFilter, Entry, Permissions, Rules};
 use crate::subject;
 
 const CONNS: usize = 3;
+const ACCOUNTS: [AccountId; 3] = [AccountId::DEFAULT, AccountId(1), AccountId(u32::MAX)];
 
 #[derive(Clone, Debug)]
 enum Step {
+    /// Selects the account of the following subscriptions and messages.
+    Account(AccountId),
     Sub {
         conn: usize,
         subject: String,
@@ -62,6 +69,7 @@ enum Step {
 /// A subscription in the reference model.
 #[derive(Clone, Debug)]
 struct ModelSub {
+    account: AccountId,
     conn: usize,
     sid: String,
     subject: String,
@@ -125,6 +133,7 @@ fn denials() -> impl Strategy<Value = Option<String>> {
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let queue = prop_oneof![4 => Just(None), 1 => Just(Some("q")), 1 => Just(Some("r"))];
     let step = prop_oneof![
+        3 => prop::sample::select(&ACCOUNTS[..]).prop_map(Step::Account),
         4 => (0..CONNS, subjects(), queue, 0..6_u8, denials())
             .prop_map(|(conn, subject, queue, sid, denied)| Step::Sub { conn, subject, queue, sid, denied }),
         1 => (0..CONNS, 0..6_u8, denials())
@@ -136,7 +145,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
             .prop_map(|(subject, work_max)| Step::Search { subject, work_max }),
         2 => (0..1000_usize).prop_map(|work_max| Step::Continue { work_max }),
     ];
-    vec(step, 1..120)
+    vec(step, 1..160)
 }
 
 fn limits() -> impl Strategy<Value = CacheLimits> {
@@ -166,8 +175,9 @@ struct TestTable {
     conns: [ConnSubs; CONNS],
     hints: [MatchHint; CONNS],
     model: Vec<ModelSub>,
-    /// Suspended searches and their subjects.
-    searches: Vec<(SearchId, String)>,
+    account: AccountId,
+    /// Suspended searches with their accounts and subjects.
+    searches: Vec<(SearchId, AccountId, String)>,
 }
 
 impl TestTable {
@@ -177,12 +187,14 @@ impl TestTable {
             conns: Default::default(),
             hints: Default::default(),
             model: Vec::new(),
+            account: AccountId::DEFAULT,
             searches: Vec::new(),
         }
     }
 
     fn apply(&mut self, step: &Step) {
         match step {
+            Step::Account(account) => self.account = *account,
             Step::Sub {
                 conn,
                 subject,
@@ -225,6 +237,7 @@ impl TestTable {
             None
         };
         let got = self.interest.subscribe_filtered(
+            self.account,
             ConnKey(conn as u32),
             &mut self.conns[conn],
             subject.as_bytes(),
@@ -248,12 +261,14 @@ impl TestTable {
                     (sub.subject(), sub.sid()),
                     (subject.as_bytes(), sid.as_bytes())
                 );
+                assert_eq!(sub.account(), self.account);
                 assert_eq!(sub.queue(), queue.map(str::as_bytes));
                 assert_eq!(
                     (sub.conn(), sub.delivered, sub.max),
                     (ConnKey(conn as u32), 0, 0)
                 );
                 self.model.push(ModelSub {
+                    account: self.account,
                     conn,
                     sid,
                     subject: subject.to_owned(),
@@ -306,40 +321,43 @@ impl TestTable {
     }
 
     fn publish(&mut self, conn: usize, subject: &str) {
-        let result = self
-            .interest
-            .match_subject(subject.as_bytes(), &mut self.hints[conn]);
-        self.check_receivers(subject, result);
+        let result =
+            self.interest
+                .match_subject(self.account, subject.as_bytes(), &mut self.hints[conn]);
+        self.check_receivers(self.account, subject, result);
     }
 
     fn search(&mut self, subject: &str, work_max: usize) {
         let hint = &mut MatchHint::default();
         match self
             .interest
-            .match_within(subject.as_bytes(), hint, work_max)
+            .match_within(self.account, subject.as_bytes(), hint, work_max)
         {
-            Ok(result) => self.check_receivers(subject, result),
-            Err(id) => self.searches.push((id, subject.to_owned())),
+            Ok(result) => self.check_receivers(self.account, subject, result),
+            Err(id) => self.searches.push((id, self.account, subject.to_owned())),
         }
     }
 
     fn continue_searches(&mut self, work_max: usize) {
-        for (id, subject) in std::mem::take(&mut self.searches) {
+        for (id, account, subject) in std::mem::take(&mut self.searches) {
             match self.interest.continue_search(id, work_max) {
                 Ok(mut hint) => {
                     self.interest.take_work();
-                    let result = self.interest.match_subject(subject.as_bytes(), &mut hint);
+                    let result =
+                        self.interest
+                            .match_subject(account, subject.as_bytes(), &mut hint);
                     assert_eq!(self.interest.take_work(), 0, "the result is stored");
-                    self.check_receivers(&subject, result);
+                    self.check_receivers(account, &subject, result);
                 }
                 Err(id) if work_max.is_multiple_of(7) => self.interest.cancel_search(id),
-                Err(id) => self.searches.push((id, subject)),
+                Err(id) => self.searches.push((id, account, subject)),
             }
         }
     }
 
-    fn check_receivers(&mut self, subject: &str, result: MatchRef) {
+    fn check_receivers(&mut self, account: AccountId, subject: &str, result: MatchRef) {
         let (set, subs) = self.interest.matched(result);
+        assert!(set.account() == account || subject.is_empty());
         let mut got = Vec::new();
         let meter = &mut Meter::default();
         for target in set.plain.walk(meter) {
@@ -363,7 +381,7 @@ impl TestTable {
         let mut expected: Vec<_> = self
             .model
             .iter()
-            .filter(|sub| sub.receives(subject))
+            .filter(|sub| sub.account == account && sub.receives(subject))
             .map(|sub| {
                 let prefix = format!("HMSG {subject} {} ", sub.sid).into_bytes();
                 let queue = sub.queue.map(|queue| queue.as_bytes().to_vec());
@@ -386,8 +404,11 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: gnatsd_tiers::cases(3000), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn agrees_with_a_plain_list(seed: u64, limits in limits(), steps in steps()) {
+    fn agrees_with_a_plain_list(seed: u64, collide: bool, limits in limits(), steps in steps()) {
         let mut test = TestTable::new(seed, limits);
+        if collide {
+            test.interest.hashes.make_accounts_collide();
+        }
         for step in &steps {
             test.apply(step);
         }

@@ -2,18 +2,21 @@
 //!
 //! The steps are any sequence of SUB, UNSUB, disconnects and delayed removals. A shard must always
 //! know at least the existing interest of the other shards. Once all changes are sent, it must know
-//! exactly this interest.
+//! exactly this interest. Each step takes place in one of several accounts.
 
 use std::collections::BTreeMap;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::interest::{ConnKey, ConnSubs, Inserted, Interest, MatchHint, SearchId, SubId};
+use crate::interest::{
+    AccountId, ConnKey, ConnSubs, Inserted, Interest, MatchHint, SearchId, SubId,
+};
 use crate::meter::Meter;
 use crate::subject;
 
 const SHARDS: u16 = 3;
+const ACCOUNTS: [AccountId; 2] = [AccountId::DEFAULT, AccountId(7)];
 const SUBJECTS: [&str; 6] = ["a", "b", "a.b", "b.a", "a.a.b", "c"];
 
 #[derive(Clone, Debug)]
@@ -51,6 +54,7 @@ enum Step {
 /// A live subscription in the reference model of a shard (thread).
 #[derive(Clone, Debug)]
 struct ModelSub {
+    account: AccountId,
     subject: String,
     queue: &'static str,
     id: SubId,
@@ -97,7 +101,7 @@ impl Server {
         }
     }
 
-    fn step(&mut self, sids: &mut u32, step: Step) {
+    fn step(&mut self, sids: &mut u32, account: AccountId, step: Step) {
         match step {
             Step::Sub {
                 shard,
@@ -113,17 +117,29 @@ impl Server {
                     ..
                 } = &mut self.0[usize::from(shard)];
                 let group = (!queue.is_empty()).then_some(queue.as_bytes());
-                let needs_announcement = table.needs_announcement(subject.as_bytes(), group);
+                let needs_announcement =
+                    table.needs_announcement(account, subject.as_bytes(), group);
                 let before = table.outgoing_len();
-                let inserted =
-                    table.subscribe(ConnKey(1), subs, subject.as_bytes(), group, sid.as_bytes());
+                let inserted = table.subscribe(
+                    account,
+                    ConnKey(1),
+                    subs,
+                    subject.as_bytes(),
+                    group,
+                    sid.as_bytes(),
+                );
                 if let Ok(Inserted::New(id)) = inserted {
                     assert_eq!(
                         table.outgoing_len() > before,
                         needs_announcement,
                         "news goes out at once"
                     );
-                    expected.push(ModelSub { subject, queue, id });
+                    expected.push(ModelSub {
+                        account,
+                        subject,
+                        queue,
+                        id,
+                    });
                 }
                 self.publish(shard);
             }
@@ -159,12 +175,12 @@ impl Server {
                 shard,
                 subject,
                 work_max,
-            } => self.search(shard, subject, work_max),
-            Step::Publish { shard, subject } => self.check_known(shard, subject),
+            } => self.search(shard, account, subject, work_max),
+            Step::Publish { shard, subject } => self.check_known(shard, account, subject),
         }
     }
 
-    fn search(&mut self, shard: u16, subject: &str, work_max: usize) {
+    fn search(&mut self, shard: u16, account: AccountId, subject: &str, work_max: usize) {
         let Shard {
             table,
             hint,
@@ -173,15 +189,20 @@ impl Server {
         } = &mut self.0[usize::from(shard)];
         *search = match search.take() {
             Some(id) => table.continue_search(id, work_max).err(),
-            None => table.match_within(subject.as_bytes(), hint, work_max).err(),
+            None => table
+                .match_within(account, subject.as_bytes(), hint, work_max)
+                .err(),
         };
         // This compares a finished result with a new one.
         table.check_invariants();
     }
 
     /// Panics if `shard` does not know of a subscriber of `subject` on another shard.
-    fn check_known(&mut self, shard: u16, subject: &str) {
-        let (known, expected) = (self.known(shard, subject), self.expected(shard, subject));
+    fn check_known(&mut self, shard: u16, account: AccountId, subject: &str) {
+        let (known, expected) = (
+            self.known(shard, account, subject),
+            self.expected(shard, account, subject),
+        );
         for (key, weight) in expected {
             let told = known.get(&key).copied().unwrap_or_default();
             assert!(told > 0, "{key:?} of weight {weight} is unknown to {shard}");
@@ -189,9 +210,9 @@ impl Server {
     }
 
     /// Returns how many subscribers `subject` has on the other shards, as far as `shard` knows.
-    fn known(&mut self, shard: u16, subject: &str) -> RemoteView {
+    fn known(&mut self, shard: u16, account: AccountId, subject: &str) -> RemoteView {
         let Shard { table, hint, .. } = &mut self.0[usize::from(shard)];
-        let found = table.match_subject(subject.as_bytes(), hint);
+        let found = table.match_subject(account, subject.as_bytes(), hint);
         let shards = table.shards(found);
         let (set, subs) = table.matched(found);
         let mut view = RemoteView::new();
@@ -212,11 +233,13 @@ impl Server {
 
     /// Returns the expected subscriber counts for `subject` on the other shards, according to the
     /// reference model.
-    fn expected(&self, shard: u16, subject: &str) -> RemoteView {
+    fn expected(&self, shard: u16, account: AccountId, subject: &str) -> RemoteView {
         let mut view = RemoteView::new();
         for (other, of) in (0..).zip(&self.0).filter(|&(other, _)| other != shard) {
             for sub in &of.expected {
-                if subject::matches(sub.subject.as_bytes(), subject.as_bytes()) {
+                if sub.account == account
+                    && subject::matches(sub.subject.as_bytes(), subject.as_bytes())
+                {
                     let weight = view.entry((other, sub.queue.to_owned())).or_default();
                     *weight = if sub.queue.is_empty() { 1 } else { *weight + 1 };
                 }
@@ -231,7 +254,7 @@ fn patterns() -> impl Strategy<Value = String> {
     vec(token, 1..4).prop_map(|tokens| tokens.join("."))
 }
 
-fn steps() -> impl Strategy<Value = Vec<Step>> {
+fn steps() -> impl Strategy<Value = Vec<(AccountId, Step)>> {
     let queue = prop_oneof![3 => Just(""), 2 => Just("q"), 1 => Just("r")];
     let step = prop_oneof![
         5 => (0..SHARDS, patterns(), queue)
@@ -244,7 +267,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         6 => (0..SHARDS, prop::sample::select(&SUBJECTS[..]), 1..1200_usize)
             .prop_map(|(shard, subject, work_max)| Step::Search { shard, subject, work_max }),
     ];
-    vec(step, 1..100)
+    vec((prop::sample::select(&ACCOUNTS[..]), step), 1..150)
 }
 
 proptest! {
@@ -253,16 +276,17 @@ proptest! {
     #[test]
     fn other_shards_know_the_interest(steps in steps()) {
         let (mut server, mut sids) = (Server::new(), 0);
-        for step in steps {
-            server.step(&mut sids, step);
+        for (account, step) in steps {
+            server.step(&mut sids, account, step);
         }
         for shard in 0..SHARDS {
-            server.step(&mut sids, Step::Encode { shard, limit: usize::MAX });
+            server.step(&mut sids, ACCOUNTS[0], Step::Encode { shard, limit: usize::MAX });
             prop_assert_eq!(server.0[usize::from(shard)].table.pending_changes(), 0);
         }
         for shard in 0..SHARDS {
-            for subject in SUBJECTS {
-                prop_assert_eq!(server.known(shard, subject), server.expected(shard, subject));
+            for (account, subject) in ACCOUNTS.iter().flat_map(|&a| SUBJECTS.map(|s| (a, s))) {
+                let known = server.known(shard, account, subject);
+                prop_assert_eq!(known, server.expected(shard, account, subject));
             }
             server.0[usize::from(shard)].table.check_invariants();
         }

@@ -166,14 +166,21 @@ fn common_len(one: &[u8], other: &[u8]) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use crate::interest::{ConnKey, ConnSubs, Inserted, Interest};
+    use crate::interest::{AccountId, ConnKey, ConnSubs, Inserted, Interest};
 
     #[test]
     fn branches_that_have_gone_leave_no_nodes() {
         let mut interest = Interest::new(1);
         let mut subs = ConnSubs::default();
         let deep = "a.*.".repeat(1000) + ">";
-        let added = interest.subscribe(ConnKey(0), &mut subs, deep.as_bytes(), None, b"1");
+        let added = interest.subscribe(
+            AccountId::DEFAULT,
+            ConnKey(0),
+            &mut subs,
+            deep.as_bytes(),
+            None,
+            b"1",
+        );
         assert!(added.is_ok());
         assert_eq!(
             interest.trie.nodes.len(),
@@ -183,8 +190,14 @@ mod tests {
         for tokens in 1..100 {
             for end in ["b.*", "*.b", ">"] {
                 let branch = format!("{}{end}", &deep[..2 * tokens]);
-                let added =
-                    interest.subscribe(ConnKey(0), &mut subs, branch.as_bytes(), None, b"2");
+                let added = interest.subscribe(
+                    AccountId::DEFAULT,
+                    ConnKey(0),
+                    &mut subs,
+                    branch.as_bytes(),
+                    None,
+                    b"2",
+                );
                 let Ok(Inserted::New(id)) = added else {
                     panic!("{branch} is refused");
                 };
