@@ -1,5 +1,6 @@
 //! Rules for the source and the pages of this repository that no compiler checks.
 
+mod engine;
 mod loops;
 mod structure;
 

@@ -199,6 +199,12 @@ impl<T> MeteredVec<T> {
         &mut self.items
     }
 
+    /// Returns the items from index `from` on. The caller must charge each one that it visits.
+    #[inline]
+    pub(crate) fn rest(&self, from: usize) -> &[T] {
+        self.items.get(from..).unwrap_or_default()
+    }
+
     /// Returns up to `count` items starting at index `from`, charging `meter` for each.
     #[inline]
     pub fn walk_some(&self, from: usize, count: usize, meter: &mut Meter) -> &[T] {

@@ -9,6 +9,8 @@ pub struct ShardSet(u64);
 impl ShardSet {
     /// The empty set.
     pub const NONE: Self = Self(0);
+    /// Set of all possible shards.
+    pub const ALL: Self = ShardSet(u64::MAX);
 
     /// Creates a set that contains only `shard`.
     #[inline]

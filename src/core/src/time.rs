@@ -13,6 +13,8 @@ pub struct Time(pub u64);
 impl Time {
     /// The clock's epoch, from which all timestamps are measured.
     pub const ZERO: Time = Time(0);
+    /// A time that is never reached, for a deadline that is not set.
+    pub const NEVER: Time = Time(u64::MAX);
 
     /// Returns the time since `earlier`, or zero if `earlier` is in the future.
     pub fn since(self, earlier: Time) -> Duration {

@@ -10,7 +10,7 @@ use super::{TextFile, assert_no_findings, has_word, sources, without_comment};
 const FOLDERS: [&str; 2] = ["src/core/src/engine/", "src/core/src/interest/"];
 
 /// Files that are only compiled for the simulator.
-const SIMULATOR_FILES: [&str; 2] = ["engine/held.rs", "engine/suspended.rs"];
+const SIMULATOR_FILES: [&str; 1] = ["engine/report/held.rs"];
 
 /// Methods that visit all items of a collection.
 const LOOP_METHODS: [&str; 14] = [
@@ -43,18 +43,11 @@ const SHORT_LOOPS: [&str; 7] = [
 ];
 
 /// Identifiers indicating that a function charges its work to a budget.
-const METER_WORDS: [&str; 4] = ["meter", "budget", "charge_interest", "work_max"];
+const METER_WORDS: [&str; 4] = ["meter", "quota", "charge_interest", "work_max"];
 
 /// Functions exempt from the loop check because a running shard never calls them: constructors and
 /// test-only statistics.
-const UNCHECKED_FUNCTIONS: [&str; 6] = [
-    "new",
-    "check_entry",
-    "bytes",
-    "check_invariants",
-    "check_marks",
-    "check_memory_counts",
-];
+const UNCHECKED_FUNCTIONS: [&str; 4] = ["new", "check_entry", "bytes", "check_invariants"];
 
 fn is_loop(line: &str) -> bool {
     let words: Vec<&str> = line.split_whitespace().collect();

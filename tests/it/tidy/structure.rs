@@ -98,7 +98,7 @@ fn package_of(path: &str) -> Option<&'static str> {
 
 /// Returns a source file's module path, outermost module first. The path is empty for `lib.rs` and
 /// `main.rs`.
-fn module_path(path: &str, folder: &str) -> Vec<String> {
+pub(super) fn module_path(path: &str, folder: &str) -> Vec<String> {
     let inside = Path::new(path.strip_prefix(folder).unwrap_or(path)).with_extension("");
     let names = inside
         .iter()
@@ -149,7 +149,7 @@ fn paths_from<'a>(code: &'a str, root: &'a str) -> Vec<Vec<&'a str>> {
 }
 
 /// Returns everything that a module uses from its own crate, as paths from the crate root.
-fn imports(code: &str, module: &[String]) -> Vec<Vec<String>> {
+pub(super) fn imports(code: &str, module: &[String]) -> Vec<Vec<String>> {
     let mut imports = Vec::new();
     for path in [paths_from(code, "crate"), paths_from(code, "super")].concat() {
         let parents = path.iter().take_while(|name| **name == "super").count();
@@ -168,7 +168,7 @@ fn imports(code: &str, module: &[String]) -> Vec<Vec<String>> {
 }
 
 /// Returns a file's source code with comments and the test module removed.
-fn code_of(source: &TextFile) -> String {
+pub(super) fn code_of(source: &TextFile) -> String {
     let lines: Vec<&str> = source.code().map(|(_, line)| line).collect();
     lines.join("\n")
 }

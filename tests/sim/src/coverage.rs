@@ -1,6 +1,6 @@
 //! Records in which situations the options of the server changed, or its shards began to stop.
 
-use gnatsd_core::engine::suspended::Suspended;
+use gnatsd_core::engine::held::Suspended;
 
 use crate::shared::Step;
 

@@ -3,7 +3,7 @@
 //! An event is an operation that a client sends, a response or message that it has read completely,
 //! or the end of its connection. Each event has its own logical time, a [`Tick`], which follows the
 //! real order of events. This order is stricter than what clients can learn from each other, and
-//! the rules K1 to K3 guarantee that much (see `crossing.rs` in `gnatsd-core`).
+//! the rules K1 to K3 guarantee that much (see `engine/peers/mod.rs` in `gnatsd-core`).
 //!
 //! An operation is *confirmed* when a client has read proof that the server has processed it. This
 //! can be a PONG, a `+OK`, a status message or a published message. The proof also confirms all

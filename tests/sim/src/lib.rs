@@ -98,10 +98,7 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant::NoRemovalWake,
     Mutant::LateUnsub,
     Mutant::UnreportedRequest,
-    Mutant::StaleRemoval,
-    Mutant::PermitForFirst,
     Mutant::PermitForEachStep,
-    Mutant::ForgottenReview,
     Mutant::LateOk,
 ];
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gnatsd_core::engine::suspended::Suspended;
+use gnatsd_core::engine::held::Suspended;
 use gnatsd_core::engine::{EngineConfig, Mutant, NewConnection};
 use gnatsd_core::meter::take_steps;
 use gnatsd_core::route::{DialId, Task};

@@ -3,12 +3,13 @@
 //! The other shards receive the following:
 //! - for a literal subject: the hash of its account and text, and whether there are subscriptions
 //! - for a wildcard subject: its account and text, and whether there are subscriptions
-//! - for a queue group: the account, the subject, the name, and the number of members, called *weight*
+//! - for a queue group: the account, the subject, the name, and the number of members, called
+//!   *weight*
 //!
 //! A SUB that begins interest and an UNSUB that ends it are encoded at once, because clients rely
 //! on them. The operation waits until all lanes have room (rule K1). All other changes, mainly the
 //! subscriptions of closed connections, are only marked as pending (rule K4). Their latest value is
-//! encoded when there is room. The rules are defined in `engine/crossing.rs`.
+//! encoded when there is room. The rules are defined in `engine/peers/mod.rs`.
 
 use super::arena::Arena;
 use super::hash::{Hashes, fold, spread};

@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 
 /// Record type for a new subscription. Must not collide with the record types in
-/// `engine/records.rs`, which share the same batches.
+/// `engine/peers/records.rs`, which share the same batches.
 pub(crate) const STARTED: u8 = 9;
 /// Record type for a removed subscription.
 pub(crate) const ENDED: u8 = 10;

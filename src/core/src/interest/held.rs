@@ -7,9 +7,10 @@
 
 use std::sync::Arc;
 
+use super::filters::Filters;
 use super::match_set::MatchSet;
 use super::sub_table::SubTable;
-use super::subs::SubId;
+use super::subs::{SubId, Subs};
 
 /// Snapshot of a message's receivers that stays valid until released. See
 /// [`Interest::hold`](super::Interest::hold).
@@ -27,6 +28,24 @@ impl HeldMatch {
     #[inline]
     pub fn set(&self) -> &MatchSet {
         &self.set
+    }
+}
+
+/// Tells which receivers of a [`HeldMatch`] still get its message.
+#[derive(Debug)]
+pub struct StillReceives<'a> {
+    pub(super) held: &'a HeldMatch,
+    pub(super) removals: &'a Removals,
+    pub(super) filters: &'a Filters,
+}
+
+impl StillReceives<'_> {
+    /// Returns `false` if the subscription `id` has been removed, or is now denied the subject.
+    #[inline]
+    pub fn contains(&self, subs: &Subs, id: SubId) -> bool {
+        let filter = || self.filters.get(id, &subs[id]);
+        !self.removals.has_left(self.held, id)
+            && !filter().is_some_and(|f| f.denies(self.held.set.subject()))
     }
 }
 

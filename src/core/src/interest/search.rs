@@ -139,7 +139,7 @@ impl Interest {
     ///
     /// # Errors
     /// Returns the ID of the suspended search if the work exceeds `work_max`.
-    #[inline]
+    #[inline(always)]
     pub fn match_within(
         &mut self,
         account: AccountId,

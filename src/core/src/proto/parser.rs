@@ -112,9 +112,10 @@ pub struct Repeat<'a> {
 #[inline(always)]
 pub fn parse_repeat<'a>(buf: &'a [u8], subject: &[u8], limits: &ParseLimits) -> Option<Repeat<'a>> {
     let (named, rest) = buf.strip_prefix(b"PUB ")?.split_at_checked(subject.len())?;
-    let rest = rest
-        .strip_prefix(b" ")
-        .filter(|_| bytes_equal(named, subject))?;
+    let rest = rest.strip_prefix(b" ")?;
+    if !bytes_equal(named, subject) {
+        return None;
+    }
     let (reply, size_at) = match rest.first()? {
         b'0'..=b'9' if is_size(rest) => (None, 0),
         _ if is_reserved_reply(rest) => return None,

@@ -66,6 +66,20 @@ impl<'a> Run<'a> {
         self.body_len
     }
 
+    /// Returns the bytes after the subject of the first message.
+    #[inline]
+    pub fn first_tail(&self) -> &'a [u8] {
+        &self.bytes[..self.tail_len]
+    }
+
+    /// Returns the bytes and the stride from which [`new`](Self::new) creates this run again.
+    pub fn span(&self) -> (&'a [u8], usize) {
+        (
+            &self.bytes[..(self.count - 1) * self.stride + self.tail_len],
+            self.stride,
+        )
+    }
+
     /// Returns the first `count` messages, or all of them if there are fewer.
     #[inline]
     pub fn first(&self, count: usize) -> Self {

@@ -120,18 +120,14 @@ impl Judge<'_> {
     /// responders has received it. The request must not have been lost with a connection.
     ///
     /// Unless all are denied the subject, the publisher's shard may count on a responder of its own
-    /// that then leaves. A request for several queue groups may be sent in parts.
+    /// that then leaves.
     fn must_report(&self, known: &[&Sub], msg: &Msg) -> bool {
         let is_single = known.iter().all(|sub| sub.conn == known[0].conn)
             || known
                 .iter()
                 .all(|sub| sub.queue.is_some() && sub.queue == known[0].queue);
-        let queue = known.iter().find_map(|sub| sub.queue);
-        let has_one_group = known.iter().all(|s| s.queue.is_none() || s.queue == queue);
         let are_denied = known.iter().all(|sub| is_denied(self.history, sub, msg));
         let mut conns = known.iter().map(|sub| &self.history.conns[sub.conn]);
-        has_one_group
-            && (is_single || are_denied)
-            && conns.all(|conn| conn.stays_open() || conn.ended < msg.sent)
+        (is_single || are_denied) && conns.all(|conn| conn.stays_open() || conn.ended < msg.sent)
     }
 }

@@ -104,16 +104,29 @@ fn room_for_a_forwarded_message_wakes_its_shard() {
     assert!(!is_woken(Some(Mutant::NoForwardWake)));
 }
 
-/// Lets two clients of shard 0 publish faster than the lanes allow, to subscribers on the shards in
+/// Lets clients of shard 0 publish faster than the lanes allow, to two subscribers on the shards in
 /// `to`. Returns whether each subscriber gets at least a third as many messages as the other.
+///
+/// One message fills a batch. For two lanes it also uses up the share of the waiting connections,
+/// and each lane has several publishers, so that one always waits.
 fn is_shared_fairly(to: [usize; 2], mutant: Option<Mutant>) -> bool {
-    let mut server = Server::small(3, 64 * 1024, mutant);
+    let (turn_work, publishers) = if to[0] == to[1] {
+        (1 << 20, 1)
+    } else {
+        (64 * 1024, 6)
+    };
+    let mut server = Server::small(3, turn_work, mutant);
     let pairs = [("a", to[0]), ("b", to[1])].map(|(subject, shard)| {
-        let subscriber = server.client(shard, &format!("SUB {subject} 1\r\n"));
-        (subject, server.client(0, ""), subscriber)
+        (
+            subject,
+            server.client(shard, &format!("SUB {subject} 1\r\n")),
+        )
     });
-    for (subject, publisher, _) in pairs {
-        // One message fills a batch and uses up the share of the waiting connections.
+    let mut clients = Vec::new();
+    for (subject, _) in pairs {
+        clients.extend((0..publishers).map(|_| (subject, server.client(0, ""))));
+    }
+    for (subject, publisher) in clients {
         server.send(publisher, &messages(subject, 33 * 1024, 60));
     }
     server.run_alone(0);
@@ -122,7 +135,7 @@ fn is_shared_fairly(to: [usize; 2], mutant: Option<Mutant>) -> bool {
         server.run_alone(2);
         server.turn(0);
     }
-    let [a, b] = pairs.map(|(subject, _, subscriber)| server.received(subscriber, subject));
+    let [a, b] = pairs.map(|(subject, subscriber)| server.received(subscriber, subject));
     println!("{mutant:?}: {a} and {b} messages");
     assert!(a + b >= 10);
     assert_eq!(server.shared.borrow().memory.excess, None);

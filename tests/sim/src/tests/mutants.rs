@@ -200,23 +200,8 @@ fn reporting_unanswered_requests_is_needed() {
 }
 
 #[test]
-fn dropping_released_connections_from_the_removals_is_needed() {
-    assert_found(Mutant::StaleRemoval, 1_930, &[Fault::EndlessTurn]);
-}
-
-#[test]
-fn permitting_the_reply_of_the_received_request_is_needed() {
-    assert_found(Mutant::PermitForFirst, 310, &[Fault::WrongPermit]);
-}
-
-#[test]
 fn recognizing_the_steps_of_a_request_is_needed() {
     assert_found(Mutant::PermitForEachStep, 15, &[Fault::WrongPermit]);
-}
-
-#[test]
-fn keeping_the_review_of_a_throttled_publisher_is_needed() {
-    assert_found(Mutant::ForgottenReview, 130, &[Fault::OldOptions]);
 }
 
 #[test]

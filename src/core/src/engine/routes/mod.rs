@@ -12,7 +12,7 @@
 //! Every server has a route to every other one, so that a message needs only one hop. It is sent to
 //! another route only for a queue group that has no member left here (`passing.rs`).
 //!
-//! - `input.rs` parses the operations of other servers.
+//! - `input.rs` handles the operations of other servers, and `interest.rs` stores their interest.
 //! - `session.rs` handles the start of a connection, and `register.rs` the INFO of other servers.
 //! - `name.rs` decides about the name of the cluster.
 //! - `probe.rs` finds dead routes, and holds duplicates meanwhile.
@@ -23,6 +23,7 @@
 mod dials;
 mod from_routes;
 mod input;
+mod interest;
 mod name;
 mod passing;
 mod probe;
@@ -30,24 +31,23 @@ mod register;
 mod reload;
 mod session;
 mod to_routes;
-mod trace;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use super::snapshot::RouteSnapshot;
-use super::{Edge, Engine, Level, Mutant};
-use crate::auth::Secret;
+use super::context::Context;
+use super::parts::Parts;
+use super::peers::GroupList;
+use super::snapshot::{ConnSnapshot, RouteSnapshot};
+use super::{ClusterConfig, Edge, Level, Mutant};
+use crate::client::CloseReason;
+use crate::engine::connections::Farewell;
 use crate::interest::ConnKey;
-use crate::permissions::Permissions;
-use crate::proto::route::{RouteInfo, write};
-use crate::route::{Address, DownRoute, Mesh, MeshConfig, Task};
+use crate::proto::route::RouteInfo;
+use crate::route::{Address, DownRoute, Mesh, Task};
 use crate::time::Time;
-pub use dials::ErrorReports;
 use passing::Passing;
 use session::Session;
-use to_routes::{Receiver, SentLine};
-pub(super) use trace::trace_sent;
+use to_routes::Receiver;
 
 /// Maximum number of pending bytes to queue on a new route when announcing existing subscriptions.
 /// The remaining subscriptions follow as the data is sent.
@@ -56,31 +56,9 @@ const ANNOUNCED_AHEAD_BYTES: usize = 64 * 1024;
 /// change.
 const IMPORTS_PER_TURN: u32 = 4096;
 
-/// Configuration for cluster routes.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct ClusterConfig {
-    /// INFO that the local server sends to its peers. Its cluster name is empty if none is
-    /// configured.
-    pub info: RouteInfo,
-    /// Default username and password for route URLs that contain no credentials.
-    pub credentials: Option<(String, Secret)>,
-    /// Servers to connect to.
-    pub mesh: MeshConfig,
-    /// Which failed attempts to reach a server are logged as errors.
-    pub error_reports: ErrorReports,
-    /// Subscribe permissions that select which client subscriptions are announced to other servers.
-    /// `None` allows all.
-    pub import: Option<Arc<Permissions>>,
-    /// Subscribe permissions that select which subscriptions are accepted from other servers.
-    /// `None` allows all.
-    ///
-    /// Messages on denied subjects are also withheld from wildcard subscriptions.
-    pub export: Option<Arc<Permissions>>,
-}
-
 /// State of all routes to peer servers, owned by the cluster shard.
 #[derive(Debug)]
-pub(super) struct Routes {
+pub(crate) struct Routes {
     mesh: Mesh,
     /// INFO that the local server sends to its peers. Its cluster name may be adopted from a peer.
     info: RouteInfo,
@@ -92,8 +70,7 @@ pub(super) struct Routes {
     info_revision: u32,
     /// Whether an updated INFO still needs to be sent to peers.
     is_info_changed: bool,
-    /// Value of [`Updates::revision`](super::reconfigure::Updates) when the export permissions last
-    /// changed.
+    /// Revision of the options in which the export permissions last changed.
     export_revision: u32,
     /// Connections to close after a reload. Those to servers that were removed have their URL.
     removed: Vec<(ConnKey, Option<Address>)>,
@@ -110,12 +87,12 @@ pub(super) struct Routes {
     receivers: Vec<Receiver>,
     /// Reusable buffer for building a protocol line prefix.
     line: Vec<u8>,
-    /// Outgoing message lines waiting to be logged. Empty unless protocol tracing is enabled.
-    sent_lines: Vec<SentLine>,
+    /// Reusable list of the queue groups that a message of another server names.
+    groups: GroupList,
 }
 
 impl Routes {
-    pub(super) fn new(config: Option<&ClusterConfig>, seed: u64) -> Self {
+    pub(crate) fn new(config: Option<&ClusterConfig>, seed: u64) -> Self {
         let info = config.map(|config| config.info.clone());
         let mut info = info.unwrap_or_default();
         info.cluster_dynamic |= info.cluster.is_empty();
@@ -135,17 +112,17 @@ impl Routes {
             passing: Passing::new(),
             receivers: Vec::new(),
             line: Vec::new(),
-            sent_lines: Vec::new(),
+            groups: GroupList::default(),
         }
     }
 
     /// Returns when the next lookup, dial or report is due.
-    pub(super) fn next_deadline(&self) -> Option<Time> {
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
         self.mesh.next_deadline()
     }
 
     /// Returns the number of other servers that have joined.
-    pub(super) fn member_count(&self) -> usize {
+    pub(crate) fn member_count(&self) -> usize {
         self.mesh.len()
     }
 
@@ -156,123 +133,130 @@ impl Routes {
     }
 
     /// Returns whether the routes have pending work that requires another turn immediately.
-    pub(super) fn has_work(&self) -> bool {
-        self.has_more_to_announce || self.is_info_changed || !self.removed.is_empty()
+    pub(crate) fn has_work(&self) -> bool {
+        self.has_more_to_announce
+            || self.are_urls_changed
+            || self.is_info_changed
+            || !self.removed.is_empty()
     }
-}
 
-impl Engine {
-    /// Starts connecting to the configured peers. Does nothing on shards that serve clients.
-    pub fn start_routes(&mut self, now: Time) {
-        self.now = now;
-        if let (Some(routes), Some(cluster)) = (&mut self.routes, &self.config.cluster) {
+    /// Returns the session of a route whose end is not finished.
+    fn session(&mut self, key: ConnKey) -> &mut Session {
+        self.sessions.get_mut(&key.0).expect("a session")
+    }
+
+    /// Starts connecting to the configured servers.
+    pub(crate) fn start(&mut self, cx: &Context) {
+        if let Some(cluster) = &cx.config.cluster {
             // There are no routes yet that could be closed.
-            let _ = routes.mesh.configure(cluster.mesh.clone(), now);
+            let _ = self.mesh.configure(cluster.mesh.clone(), cx.now);
         }
     }
 
-    /// Returns a snapshot of the main connection to each member.
+    /// Returns a snapshot of each member, with the result of `connection` for its main route.
     ///
     /// # Cost
     /// Linear in the number of other servers.
-    pub fn routes(&self) -> Vec<RouteSnapshot> {
-        let Some(routes) = &self.routes else {
-            return Vec::new();
-        };
-        let sessions = routes.sessions.iter();
-        let registered = sessions.filter(|(_, session)| session.is_main);
-        registered
-            .filter_map(|(&key, session)| {
-                let key = ConnKey(key);
-                let info = routes.mesh.info(key)?;
-                Some(RouteSnapshot {
-                    connection: self.connection_snapshot(key, super::report::SUBJECT_BYTES_MAX)?,
-                    remote_id: info.server_id.clone(),
-                    remote_name: info.server_name.clone(),
-                    import: info.import.clone(),
-                    export: info.export.clone(),
-                    is_dialled: session.dial.is_some(),
-                    is_configured: routes.mesh.is_configured(key),
-                    connection_count: routes.mesh.connection_count(key),
-                })
+    pub(crate) fn snapshots(
+        &self,
+        connection: impl Fn(ConnKey) -> ConnSnapshot,
+    ) -> Vec<RouteSnapshot> {
+        let main = self.sessions.iter().filter(|(_, session)| session.is_main);
+        main.filter_map(|(&key, session)| {
+            let key = ConnKey(key);
+            let info = self.mesh.info(key)?;
+            Some(RouteSnapshot {
+                connection: connection(key),
+                remote_id: info.server_id.clone(),
+                remote_name: info.server_name.clone(),
+                import: info.import.clone(),
+                export: info.export.clone(),
+                is_dialled: session.dial.is_some(),
+                is_configured: self.mesh.is_configured(key),
+                connection_count: self.mesh.connection_count(key),
             })
-            .collect()
+        })
+        .collect()
     }
 
     /// Returns the configured routes that lead to no member.
-    pub fn down_routes(&self) -> Vec<DownRoute> {
-        let routes = self.routes.as_ref();
-        routes.map_or_else(Vec::new, |routes| routes.mesh.down_routes())
+    pub(crate) fn down_routes(&self) -> Vec<DownRoute> {
+        self.mesh.down_routes()
     }
 
-    /// Returns whether this shard owns the routes to other servers.
-    #[inline]
-    pub fn is_cluster_shard(&self) -> bool {
-        self.routes.is_some()
-    }
-
-    /// Starts any connection attempts that are due and announces subscription changes to all peers.
+    /// Starts the attempts to connect that are due, and tells the other servers what has changed.
     ///
     /// # Cost
     /// Linear in the number of other servers.
     #[cold]
-    pub(super) fn serve_routes(&mut self, edge: &mut impl Edge) {
-        self.close_removed_routes(edge);
-        let Some(routes) = &mut self.routes else {
-            return;
-        };
-        while let Some(task) = routes.mesh.next_task(self.now) {
+    pub(crate) fn serve(&mut self, parts: &mut Parts, edge: &mut impl Edge) {
+        self.close_removed(parts);
+        while let Some(task) = self.mesh.next_task(parts.cx.now) {
             match task {
                 Task::Resolve(lookup) => edge.resolve(lookup),
                 Task::Dial(dial) => {
-                    if self.config.debug {
-                        dials::log_dial(&mut self.log, &dial);
-                    }
+                    dials::log_dial(&mut parts.cx, &dial);
                     edge.dial(dial);
                 }
             }
         }
-        if std::mem::take(&mut routes.are_urls_changed) {
-            let urls = routes.mesh.client_urls();
-            if urls != routes.client_urls {
+        if std::mem::take(&mut self.are_urls_changed) {
+            let urls = self.mesh.client_urls();
+            if urls != self.client_urls {
                 edge.announce_client_urls(&urls);
-                routes.client_urls = urls;
+                self.client_urls = urls;
             }
         }
-        if routes.announced_name != routes.info.cluster {
-            routes.announced_name.clone_from(&routes.info.cluster);
-            edge.announce_cluster_name(&routes.announced_name);
+        if self.announced_name != self.info.cluster {
+            self.announced_name.clone_from(&self.info.cluster);
+            edge.announce_cluster_name(&self.announced_name);
         }
-        if let Some(report) = routes.mesh.next_report(self.now) {
-            self.send_report(report);
+        if let Some(report) = self.mesh.next_report(parts.cx.now) {
+            register::send_report(parts, report);
         }
-        self.send_changed_info();
-        self.announce_subscriptions();
+        self.send_changed_info(parts);
+        self.announce_subscriptions(parts);
     }
 
-    /// Announces client subscription changes to all peers, and existing subscriptions to newly
-    /// connected peers.
+    /// Announces the changes of clients' subscriptions now. Another server must know the
+    /// subscription for a reply before it gets the request.
+    #[inline]
+    pub(crate) fn announce_changes(&mut self, parts: &mut Parts) {
+        if parts
+            .interest
+            .clients()
+            .is_some_and(|clients| clients.has_changes())
+        {
+            self.announce_subscriptions(parts);
+        }
+    }
+
+    /// Announces the changes of clients' subscriptions to all servers, and the existing ones to new
+    /// servers.
     ///
     /// # Cost
     /// Each route gets the changes since the last call, and about [`ANNOUNCED_AHEAD_BYTES`] of
-    /// older subscriptions. [`enqueue`](Self::enqueue) charges for these bytes.
-    fn announce_subscriptions(&mut self) {
-        let skips_blocked = self.is_mutant(Mutant::LostInterest);
-        let (Some(routes), Some(clients)) = (&mut self.routes, self.interest.clients()) else {
+    /// older subscriptions. These bytes are charged when they are sent.
+    fn announce_subscriptions(&mut self, parts: &mut Parts) {
+        let Parts {
+            cx,
+            connections,
+            interest,
+            ..
+        } = parts;
+        let Some(clients) = interest.clients() else {
             return;
         };
         clients.review_some(IMPORTS_PER_TURN);
         clients.encode_changes();
-        routes.has_more_to_announce = clients.is_reviewing();
-        let mut announcements = Vec::new();
-        for (&key, session) in &mut routes.sessions {
-            let key = ConnKey(key);
-            let connection = self.connections.find(key).filter(|c| c.is_open());
-            let Some(connection) = connection.filter(|_| session.is_main) else {
+        self.has_more_to_announce = clients.is_reviewing();
+        for (&key, session) in &mut self.sessions {
+            let connection = &connections[ConnKey(key)];
+            if !connection.is_open() || !session.is_main {
                 continue;
-            };
+            }
             let mut lines = Vec::new();
-            if !(skips_blocked && connection.is_blocked) {
+            if !(cx.is_mutant(Mutant::LostInterest) && connection.is_blocked) {
                 clients.write_changes(session.progress, &mut lines);
             }
             // A repetition starts only when the other server gets all changes.
@@ -282,35 +266,38 @@ impl Engine {
             };
             if let Some(progress) = progress {
                 let pending = connection.outbox.pending_bytes() + lines.len();
-                let room = ANNOUNCED_AHEAD_BYTES.saturating_sub(pending);
-                if room > 0 {
+                if let room @ 1.. = ANNOUNCED_AHEAD_BYTES.saturating_sub(pending) {
                     clients.write_existing(progress, &mut lines, room);
                 }
                 if progress.is_complete() {
-                    let text = format_args!("Sent local subscriptions to route");
-                    self.log.add(Level::Debug, &connection.peer, text);
+                    cx.log.add(
+                        Level::Debug,
+                        &connection.peer,
+                        format_args!("Sent local subscriptions to route"),
+                    );
                 }
             }
-            session.repetition = session
+            session
                 .repetition
-                .filter(|progress| !progress.is_complete());
+                .take_if(|progress| progress.is_complete());
             let is_complete = session.progress.is_complete() && session.repetition.is_none();
-            routes.has_more_to_announce |= !is_complete && !connection.is_blocked;
+            self.has_more_to_announce |= !is_complete && !connection.is_blocked;
             if !lines.is_empty() {
-                announcements.push((key, lines));
+                connections.send(cx, ConnKey(key), &lines);
             }
         }
         clients.clear_changes();
-        for (key, lines) in announcements {
-            self.enqueue(key, &lines);
-        }
     }
 }
 
-/// Builds a synthetic sid for a subscription received over the nats-server 2.x route protocol.
-/// `number` distinguishes the members of a queue group.
-fn interest_sid(subject: &[u8], queue: &[u8], number: u32) -> Vec<u8> {
-    let mut sid = Vec::with_capacity(subject.len() + queue.len() + 12);
-    write::interest(&mut sid, subject, queue, number + 1);
-    sid
+/// Closes a route after its pending data.
+fn end(parts: &mut Parts, key: ConnKey, reason: CloseReason) {
+    parts
+        .connections
+        .end(&mut parts.cx, key, reason, Farewell::Flush);
+}
+
+/// Logs a line about a route.
+fn log(parts: &mut Parts, level: Level, key: ConnKey, text: std::fmt::Arguments<'_>) {
+    parts.cx.log.add(level, &parts.connections[key].peer, text);
 }

@@ -12,11 +12,8 @@
 //! A Go server does not count how often a message is passed on, so it must not have a reason to
 //! return it. And nats-server delivers each `RMSG` to its subscriptions outside of queue groups.
 
-use super::Engine;
-use crate::engine::rechoice::FORWARDS_MAX;
-use crate::engine::records::{GroupList, Message, Origin, Rechosen};
-use crate::engine::requests::{Recent, RequestId};
-use crate::engine::{Edge, Mutant};
+use crate::engine::peers::{Envelope, FORWARDS_MAX, Forwarded, Permit, Recent, RequestId};
+use crate::engine::refs::Origin;
 use crate::proto::route::Via;
 use crate::shard_set::ShardSet;
 
@@ -29,7 +26,7 @@ const ROUTE_FORWARDS: u16 = FORWARDS_MAX / 10;
 struct Publisher {
     origin: Origin,
     is_no_echo: bool,
-    permits_reply: bool,
+    permit: Permit,
 }
 
 /// Publishers of recent messages that another server may pass back.
@@ -45,34 +42,41 @@ impl Passing {
         }
     }
 
-    /// Remembers the publisher of a message that leaves for a queue group. `origin` is where the
-    /// message has come from, unless it was forwarded.
-    pub(super) fn remember(&mut self, message: &Message<'_>, origin: Origin) {
+    /// Remembers the publisher of a message that leaves for a queue group.
+    pub(super) fn remember(&mut self, message: &Envelope<'_>) {
+        let Envelope {
+            origin,
+            is_no_echo,
+            permit,
+            ..
+        } = *message;
         if let Some(id) = message.request {
-            let publisher = Publisher {
-                origin: message.rechosen.map_or(origin, |rechosen| rechosen.origin),
-                is_no_echo: message.is_no_echo,
-                permits_reply: message.permits_reply,
-            };
-            self.publishers.insert(id, publisher);
+            self.publishers.insert(
+                id,
+                Publisher {
+                    origin,
+                    is_no_echo,
+                    permit,
+                },
+            );
         }
     }
 
-    /// Prepares a message that the route `origin` has passed on. Stores how often that happened.
-    /// If the message was published on this server, also restores the options of its publisher.
-    pub(super) fn restore(&self, message: &mut Message<'_>, via: Via, origin: Origin) {
+    /// Stores how often another server has passed a message on. If it was published on this server,
+    /// this also restores its publisher.
+    pub(super) fn restore(&self, message: &mut Envelope<'_>, via: Via) {
         if via.forwards == 0 {
             return;
         }
-        let publisher = message.request.and_then(|id| self.publishers.find(&id));
-        message.rechosen = Some(Rechosen {
-            tried: ShardSet::NONE,
-            forwards: via.forwards,
-            origin: publisher.map_or(origin, |publisher| publisher.origin),
-        });
-        if let Some(publisher) = publisher {
-            message.is_no_echo = publisher.is_no_echo;
-            message.permits_reply = publisher.permits_reply;
+        let (tried, forwards) = (ShardSet::NONE, via.forwards);
+        message.forwarded = Some(Forwarded { tried, forwards });
+        if let Some(Publisher {
+            origin,
+            is_no_echo,
+            permit,
+        }) = message.request.and_then(|id| self.publishers.find(&id))
+        {
+            (message.origin, message.is_no_echo, message.permit) = (origin, is_no_echo, permit);
         }
     }
 }
@@ -80,40 +84,10 @@ impl Passing {
 /// Returns what a server of this implementation must know about a message besides its content, or
 /// `None` if there is nothing.
 #[inline]
-pub(super) fn via_of(message: &Message<'_>) -> Option<Via> {
-    let forwards = message.rechosen.map(|rechosen| rechosen.forwards);
+pub(super) fn via_of(message: &Envelope<'_>) -> Option<Via> {
+    let forwards = message.forwarded.map(|way| way.forwards);
     (message.request.is_some() || forwards.is_some()).then(|| Via {
         request: RequestId::encode(message.request),
         forwards: forwards.map_or(0, |forwards| forwards.saturating_add(ROUTE_FORWARDS)),
     })
-}
-
-impl Engine {
-    /// Passes a message from the route `origin` on, for the queue groups in `unserved`.
-    #[cold]
-    pub(super) fn pass_on(
-        &mut self,
-        edge: &mut impl Edge,
-        origin: Origin,
-        message: &Message<'_>,
-        unserved: &GroupList,
-    ) {
-        let rechosen = message.rechosen.unwrap_or(Rechosen {
-            tried: ShardSet::NONE,
-            forwards: 0,
-            origin,
-        });
-        if rechosen.forwards >= FORWARDS_MAX || self.is_mutant(Mutant::DroppedQueueMessage) {
-            return;
-        }
-        let message = Message {
-            to_plain: false,
-            rechosen: Some(rechosen),
-            groups: unserved.groups(),
-            ..*message
-        };
-        // The message counts as sent from this shard to itself.
-        self.stats.crossed_out += 1;
-        self.deliver_to_routes(edge, origin, &message, &mut None);
-    }
 }

@@ -2,14 +2,17 @@
 //! changes or third servers.
 
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
-use super::Engine;
 use super::dials::server_name;
-use super::session::{Stage, shown};
+use super::probe::schedule_first_ping;
+use super::session::{Held, Stage, shown};
+use super::{Routes, end, log};
 use crate::client::CloseReason;
-use crate::engine::connection::Peer;
-use crate::engine::flow::Flow;
-use crate::engine::{Edge, Level};
+use crate::engine::Level;
+use crate::engine::connections::{Peer, Wait};
+use crate::engine::parts::Parts;
+use crate::engine::schedule::Class;
 use crate::interest::{ConnKey, Progress};
 use crate::proto::route::RouteInfo;
 use crate::route::{InfoSubject, Registration, Rejection, Slot};
@@ -17,86 +20,84 @@ use crate::route::{InfoSubject, Registration, Rejection, Slot};
 /// Lowest `proto` version that supports INFO updates. Older servers mistake a second INFO for a
 /// duplicate route and close the connection.
 const PROTO_WITH_UPDATES: i64 = 1;
+/// Shortest time that a duplicate of another implementation is held.
+///
+/// If both servers have dialled at once, the peer closes the other connection in this time. It also
+/// limits how often a peer without backoff can dial.
+const HOLD_MIN: Duration = Duration::from_millis(250);
+/// Time between two checks of a held connection.
+const HOLD_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
-impl Engine {
-    /// Handles an INFO received from another server, which describes either the sender or a third
-    /// server.
-    pub(super) fn handle_route_info(
-        &mut self,
-        edge: &mut impl Edge,
-        key: ConnKey,
-        json: &[u8],
-    ) -> Flow {
+impl Routes {
+    /// Handles an INFO, which describes either its sender or a third server.
+    pub(super) fn handle_info(&mut self, parts: &mut Parts, key: ConnKey, json: &[u8]) {
         let mut info = match RouteInfo::parse(json) {
             Ok(info) => info,
-            Err(error) => return self.refuse_json(edge, key, &error),
+            Err(error) => return parts.connections.refuse_json(&mut parts.cx, key, &error),
         };
-        let (Some(connection), Some(routes)) = (self.connections.find(key), &mut self.routes)
-        else {
-            return Flow::Closed;
-        };
-        let Some(session) = routes.sessions.get_mut(&key.0) else {
-            return Flow::Closed;
-        };
-        if session.stage == Stage::Registered {
-            self.handle_further_info(key, info);
-            return Flow::Continue;
+        if self.session(key).stage == Stage::Registered {
+            return self.handle_further_info(parts, key, info);
         }
         if info.client_id.is_some() {
             let text = "Attempted to connect to a client port";
-            self.log
-                .add(Level::Error, &connection.peer, format_args!("{text}"));
-            session.error = Some((self.now, text.to_owned()));
+            log(parts, Level::Error, key, format_args!("{text}"));
+            self.session(key).error = Some((parts.cx.now, text.to_owned()));
             // The own port for clients is refused below, and so is not dialled again.
-            if info.server_id != routes.info.server_id {
-                self.end(edge, key, CloseReason::ProtocolViolation);
-                return Flow::Closed;
+            if info.server_id != self.info.server_id {
+                return end(parts, key, CloseReason::ProtocolViolation);
             }
         }
         if info.ip.is_empty() {
-            info.ip = format!("nats-route://{}/", route_address(&connection.peer, &info));
+            info.ip = format!(
+                "nats-route://{}/",
+                route_address(&parts.connections[key].peer, &info)
+            );
         }
         // This server may have taken the name of another cluster since it sent its CONNECT.
-        if let Some(text) = routes.name_conflict(&info.cluster, info.cluster_dynamic) {
-            return self.refuse_route(edge, key, &text);
+        if let Some(text) = self.name_conflict(&info.cluster, info.cluster_dynamic) {
+            return self.refuse(parts, key, &text);
         }
-        routes.adopt_name(&info.cluster, info.cluster_dynamic);
-        self.register_route(edge, key, &info)
+        self.adopt_name(&info.cluster, info.cluster_dynamic);
+        self.register(parts, key, &info);
     }
 
     /// Handles an INFO on a registered route.
-    fn handle_further_info(&mut self, key: ConnKey, info: RouteInfo) {
-        let Some(routes) = &mut self.routes else {
-            return;
-        };
+    fn handle_further_info(&mut self, parts: &mut Parts, key: ConnKey, mut info: RouteInfo) {
         if !info.route_acc_add_reqid.is_empty() {
             // A reload of nats-server pins an account, and waits for the request to come back.
-            if info.route_account.is_some() {
-                let route_account = None;
-                self.enqueue(
-                    key,
-                    &RouteInfo {
-                        route_account,
-                        ..info
-                    }
-                    .line(),
-                );
+            if info.route_account.take().is_some() {
+                parts.connections.send(&mut parts.cx, key, &info.line());
             }
             return;
         }
         let InfoSubject::Peer {
             accepts_more,
             is_renamed,
-        } = routes.mesh.update(key, &info)
+        } = self.mesh.update(key, &info)
         else {
-            return routes.mesh.handle_report(key, &info, self.now);
+            return self.mesh.handle_report(key, &info, parts.cx.now);
         };
-        routes.are_urls_changed = true;
+        self.are_urls_changed = true;
         if is_renamed {
-            routes.follow_renaming(&info.cluster, info.cluster_dynamic);
+            self.follow_renaming(&info.cluster, info.cluster_dynamic);
         }
-        if let Some(session) = accepts_more.and_then(|main| routes.sessions.get_mut(&main.0)) {
+        if let Some(session) = accepts_more.and_then(|main| self.sessions.get_mut(&main.0)) {
             session.repetition = Some(Progress::new(session.progress.dialect()));
+        }
+    }
+
+    /// Handles the timer of a route.
+    pub(crate) fn check_deadline(&mut self, parts: &mut Parts, key: ConnKey) {
+        let session = self.session(key);
+        if let Stage::Opening { until } = session.stage {
+            self.check_opening(parts, key, until);
+        } else if let Some(info) = session.held.as_ref().map(|held| held.info.clone()) {
+            self.register(parts, key, &info);
+            if self.session(key).stage == Stage::Registered {
+                parts.connections[key].wake(&mut parts.cx, Wait::Hold, Class::Busy);
+            }
+        } else {
+            self.check_probe(parts, key);
         }
     }
 
@@ -104,126 +105,133 @@ impl Engine {
     ///
     /// # Cost
     /// Linear in the number of other servers and of their addresses.
-    pub(super) fn register_route(
-        &mut self,
-        edge: &mut impl Edge,
-        key: ConnKey,
-        info: &RouteInfo,
-    ) -> Flow {
-        let Some(routes) = &mut self.routes else {
-            return Flow::Closed;
-        };
-        let Some(session) = routes.sessions.get_mut(&key.0) else {
-            return Flow::Closed;
-        };
-        let (is_main, is_pinned) = match routes.mesh.register(key, session.dial, info, self.now) {
+    fn register(&mut self, parts: &mut Parts, key: ConnKey, info: &RouteInfo) {
+        let (now, dial, revision) = (parts.cx.now, self.session(key).dial, self.info_revision);
+        let (is_main, is_pinned) = match self.mesh.register(key, dial, info, now) {
             Registration::Accepted { is_main, is_pinned } => (is_main, is_pinned),
             Registration::Duplicate { of, peer_decides } => {
-                self.greet_route(key);
-                return self.hold_duplicate(edge, key, info, (of, peer_decides));
+                return self.hold_duplicate(parts, key, info, of, peer_decides);
             }
-            Registration::Refused(rejection) => return self.reject_route(edge, key, &rejection),
+            Registration::Refused(rejection) => return self.reject(parts, key, &rejection),
         };
-        (session.stage, session.held, session.last_input) = (Stage::Registered, None, self.now);
+        let session = self.session(key);
+        (session.stage, session.held, session.last_input) = (Stage::Registered, None, now);
         (session.is_main, session.is_pinned) = (is_main, is_pinned);
         session.has_headers = info.headers;
         session.accepts_updates = info.proto >= PROTO_WITH_UPDATES;
         session.progress = Progress::new(info.dialect());
         // INFO may have changed since it was sent.
-        let is_outdated = |greeted| greeted < routes.info_revision;
-        routes.is_info_changed |= session.greeted.is_some_and(is_outdated);
-        routes.are_urls_changed = true;
-        routes.has_more_to_announce = true;
-        let (reports, namesakes) = (routes.mesh.reports(key), routes.mesh.namesakes(info));
-        self.log_registration(key, info, is_main);
-        self.greet_route(key);
-        self.schedule_first_ping(key);
+        self.is_info_changed |= session.greeted.is_some_and(|greeted| greeted < revision);
+        (self.are_urls_changed, self.has_more_to_announce) = (true, true);
+        let (reports, namesakes) = (self.mesh.reports(key), self.mesh.namesakes(info));
+        self.log_registration(parts, key, info, is_main);
+        self.greet(parts, key);
+        schedule_first_ping(parts, key);
         for namesake in namesakes {
-            self.probe_route(namesake, false);
+            self.probe(parts, namesake, false);
         }
         for report in reports {
-            self.send_report(report);
+            send_report(parts, report);
         }
-        Flow::Continue
     }
 
-    fn log_registration(&mut self, key: ConnKey, info: &RouteInfo, is_main: bool) {
-        let (Some(connection), Some(routes)) = (self.connections.find(key), &self.routes) else {
-            return;
-        };
-        let (peer, id, name) = (
-            &connection.peer,
-            shown(info.server_id.as_bytes()),
-            server_name(info),
-        );
-        self.log.add(
+    fn log_registration(&self, parts: &mut Parts, key: ConnKey, info: &RouteInfo, is_main: bool) {
+        let (id, name) = (shown(info.server_id.as_bytes()), server_name(info));
+        log(
+            parts,
             Level::Debug,
-            peer,
+            key,
             format_args!("Registering remote route \"{id}\""),
         );
-        if !is_main {
-            return;
+        if is_main {
+            log(
+                parts,
+                Level::Info,
+                key,
+                format_args!("Server joined the cluster - Remote: {name}"),
+            );
         }
-        let text = format_args!("Server joined the cluster - Remote: {name}");
-        self.log.add(Level::Info, peer, text);
-        if !info.server_name.is_empty() && info.server_name == routes.info.server_name {
-            let text = format_args!("Remote server has a duplicate name: \"{name}\"");
-            self.log.add(Level::Error, peer, text);
-        }
-    }
-
-    /// Sends the INFO of a member on the given connections.
-    ///
-    /// # Cost
-    /// Linear in the number of other servers.
-    pub(super) fn send_report(&mut self, (info, listeners): (RouteInfo, Vec<ConnKey>)) {
-        let line = info.line();
-        for listener in listeners {
-            self.enqueue(listener, &line);
+        if is_main && !info.server_name.is_empty() && info.server_name == self.info.server_name {
+            log(
+                parts,
+                Level::Error,
+                key,
+                format_args!("Remote server has a duplicate name: \"{name}\""),
+            );
         }
     }
 
-    fn reject_route(&mut self, edge: &mut impl Edge, key: ConnKey, rejection: &Rejection) -> Flow {
+    /// Holds the connection `key` for as long as the older connection `of` may be dead, and closes
+    /// it otherwise. The module [`probe`](super::probe) explains why.
+    fn hold_duplicate(
+        &mut self,
+        parts: &mut Parts,
+        key: ConnKey,
+        info: &RouteInfo,
+        of: ConnKey,
+        peer_decides: bool,
+    ) {
+        self.greet(parts, key);
+        let now = parts.cx.now;
+        let held = self.session(key).held.take().unwrap_or_else(|| {
+            self.probe(parts, of, peer_decides);
+            let until = if info.bilingual { now } else { now + HOLD_MIN };
+            Box::new(Held {
+                info: info.clone(),
+                until,
+            })
+        });
+        if self.check_probe(parts, of) && held.until <= now {
+            let id = shown(info.server_id.as_bytes());
+            log(
+                parts,
+                Level::Debug,
+                key,
+                format_args!("Detected duplicate remote route \"{id}\""),
+            );
+            return end(parts, key, CloseReason::DuplicateRoute);
+        }
+        let session = self.session(key);
+        (session.stage, session.held) = (Stage::Held, Some(held));
+        parts.connections[key].wait(Wait::Hold);
+        parts
+            .connections
+            .schedule_timer(key, now + HOLD_CHECK_INTERVAL);
+    }
+
+    fn reject(&mut self, parts: &mut Parts, key: ConnKey, rejection: &Rejection) {
         // A nats-server 2.x that closes without having seen INFO would try again for ever.
-        self.greet_route(key);
-        let has_pool = self.routes.as_ref().is_some_and(|r| r.info.pool_size() > 0);
+        self.greet(parts, key);
         let text = match rejection {
             // The end of the connection is logged by the side that has opened it.
             Rejection::Own => None,
             Rejection::Removed => Some("Ignoring a route that is no longer configured"),
-            Rejection::Slot(Slot::Account(_)) if !has_pool => {
+            Rejection::Slot(Slot::Account(_)) if self.info.pool_size() == 0 => {
                 Some("Ignoring a route for a single account")
             }
             Rejection::Slot(Slot::Account(name)) => {
                 let text = format!("No route for account \"{}\"", shown(name.as_bytes()));
-                return self.refuse_route(edge, key, &text);
+                return self.refuse(parts, key, &text);
             }
             Rejection::Slot(Slot::Index(index)) => {
-                return self.refuse_route(edge, key, &format!("Invalid route pool index: {index}"));
+                return self.refuse(parts, key, &format!("Invalid route pool index: {index}"));
             }
         };
-        if let (Some(text), Some(connection)) = (text, self.connections.find(key)) {
-            self.log
-                .add(Level::Debug, &connection.peer, format_args!("{text}"));
+        if let Some(text) = text {
+            log(parts, Level::Debug, key, format_args!("{text}"));
         }
-        self.end(edge, key, CloseReason::DuplicateRoute);
-        Flow::Closed
+        end(parts, key, CloseReason::DuplicateRoute);
     }
+}
 
-    /// Closes a connection because another one to the server in `info` is alive.
-    pub(super) fn close_duplicate(
-        &mut self,
-        edge: &mut impl Edge,
-        key: ConnKey,
-        info: &RouteInfo,
-    ) -> Flow {
-        if let Some(connection) = self.connections.find(key) {
-            let id = shown(info.server_id.as_bytes());
-            let text = format_args!("Detected duplicate remote route \"{id}\"");
-            self.log.add(Level::Debug, &connection.peer, text);
-        }
-        self.end(edge, key, CloseReason::DuplicateRoute);
-        Flow::Closed
+/// Sends the INFO of a member on the given connections.
+///
+/// # Cost
+/// Linear in the number of other servers.
+pub(super) fn send_report(parts: &mut Parts, (info, listeners): (RouteInfo, Vec<ConnKey>)) {
+    let line = info.line();
+    for listener in listeners {
+        parts.connections.send(&mut parts.cx, listener, &line);
     }
 }
 

@@ -6,10 +6,11 @@
 //! addresses for clients change, because these servers read them only in the first INFO.
 
 use super::session::Stage;
-use super::{Engine, Routes};
+use super::{Routes, end};
 use crate::client::CloseReason;
+use crate::engine::parts::Parts;
 use crate::engine::{Edge, EngineConfig, Level};
-use crate::interest::{ConnKey, SubId};
+use crate::interest::ConnKey;
 use crate::proto::route::RouteInfo;
 use crate::time::Time;
 
@@ -34,121 +35,103 @@ impl Routes {
         self.info = info;
         self.mark_info_changed();
     }
-}
 
-impl Engine {
-    /// Applies the configuration changes that are common to all routes. Individual routes are
-    /// updated later by [`update_route`](Self::update_route).
-    pub(in crate::engine) fn reconfigure_routes(&mut self, new: &EngineConfig) {
-        let (Some(routes), Some(old), Some(new)) =
-            (&mut self.routes, &self.config.cluster, &new.cluster)
-        else {
+    /// Applies what is common to all routes, before the shard switches to the options `new`.
+    pub(crate) fn reconfigure(&mut self, parts: &mut Parts, new: &EngineConfig) {
+        let (Some(old), Some(new)) = (&parts.cx.config.cluster, &new.cluster) else {
             return;
         };
         if old.mesh != new.mesh {
-            let removed = routes.mesh.configure(new.mesh.clone(), self.now);
-            routes
-                .removed
+            let removed = self.mesh.configure(new.mesh.clone(), parts.cx.now);
+            self.removed
                 .extend(removed.into_iter().map(|(key, url)| (key, Some(url))));
         }
-        routes.update_info(&new.info, self.now);
+        self.update_info(&new.info, parts.cx.now);
         if old.import != new.import
-            && let Some(clients) = self.interest.clients()
+            && let Some(clients) = parts.interest.clients()
         {
             clients.set_import(new.import.clone());
-            routes.has_more_to_announce = true;
+            self.has_more_to_announce = true;
         }
         if old.export != new.export {
-            routes.export_revision = self.updates.revision;
+            self.export_revision = parts.connections.revision();
         }
     }
 
-    /// Updates a route from configuration revision `old_revision` to the current one.
-    pub(in crate::engine) fn update_route(
-        &mut self,
-        edge: &mut impl Edge,
-        key: ConnKey,
-        old_revision: u32,
-    ) {
-        let Some(routes) = &self.routes else {
-            return;
-        };
-        let Some(session) = routes.sessions.get(&key.0) else {
-            return;
-        };
-        let has_new_export = old_revision < routes.export_revision;
-        let is_registered = session.stage == Stage::Registered;
-        // This server may have ignored subscriptions that it accepts now.
-        if has_new_export && is_registered && !session.accepts_updates {
-            return self.end(edge, key, CloseReason::RouteRemoved);
+    /// Applies the current options to all routes at once.
+    ///
+    /// # Cost
+    /// Linear in the number of other servers, and of their subscriptions if the export permissions
+    /// have changed. Only an operator can cause this.
+    #[cold]
+    pub(crate) fn update_all(&mut self, parts: &mut Parts, edge: &mut impl Edge) {
+        for key in parts
+            .connections
+            .open_keys(|c| parts.connections.is_outdated(c))
+        {
+            self.update(parts, edge, key);
         }
-        // Only a server that has connected to this one sends credentials.
-        if session.dial.is_none() {
-            self.update_login(edge, key);
+    }
+
+    /// Applies the current options to a route if it is outdated.
+    pub(crate) fn update(&mut self, parts: &mut Parts, edge: &mut impl Edge, key: ConnKey) {
+        let Parts {
+            cx,
+            connections,
+            interest,
+            ..
+        } = parts;
+        let Some(old_revision) = connections.begin_update(cx, key) else {
+            return;
+        };
+        let has_new_export = old_revision < self.export_revision;
+        let session = self.session(key);
+        if has_new_export && session.stage == Stage::Registered && !session.accepts_updates {
+            // This server may have ignored subscriptions that it accepts now.
+            return end(parts, key, CloseReason::RouteRemoved);
         }
         if has_new_export {
-            self.review_subscriptions(key);
+            connections.review_some(cx, interest, key, connections[key].subs.len(), usize::MAX);
         }
-    }
-
-    /// Removes a peer server's subscription if the export permissions no longer allow it. Returns
-    /// `true` if it was kept.
-    pub(in crate::engine) fn review_route_subscription(&mut self, key: ConnKey, id: SubId) -> bool {
-        let sub = self.interest.sub(id);
-        let is_allowed = self.may_export(sub.subject(), sub.queue());
-        if is_allowed {
-            let filter = self.export_filter(sub.subject(), sub.queue());
-            self.interest.set_filter(id, filter);
-        } else if let Some(connection) = self.connections.find_mut(key) {
-            self.interest.remove(&mut connection.subs, id);
+        // Only a server that has connected to this one sends credentials.
+        if session.dial.is_none() && connections.update_login(cx, interest, edge, key) {
+            self.finish_connect(parts, key);
         }
-        is_allowed
     }
 
     /// Closes the routes to servers that are no longer configured, and those to open again.
     ///
     /// # Cost
     /// Linear in the number of other servers.
-    pub(super) fn close_removed_routes(&mut self, edge: &mut impl Edge) {
-        let Some(routes) = &mut self.routes else {
-            return;
-        };
-        for (key, url) in std::mem::take(&mut routes.removed) {
-            let is_main = self
-                .route_session(key)
-                .is_some_and(|session| session.is_main);
-            if let Some(url) = url.filter(|_| is_main) {
-                self.log
+    pub(super) fn close_removed(&mut self, parts: &mut Parts) {
+        for (key, url) in std::mem::take(&mut self.removed) {
+            if let Some(url) = url.filter(|_| self.session(key).is_main) {
+                parts
+                    .cx
+                    .log
                     .add_plain(Level::Info, format_args!("Removed route {url}"));
             }
-            self.end(edge, key, CloseReason::RouteRemoved);
+            end(parts, key, CloseReason::RouteRemoved);
         }
     }
 
-    /// Sends the changed INFO to all servers that accept INFO updates.
+    /// Sends the changed INFO to all servers that accept another one.
     ///
     /// # Cost
     /// Linear in the number of other servers.
-    pub(super) fn send_changed_info(&mut self) {
-        let Some(routes) = &mut self.routes else {
-            return;
-        };
-        if !std::mem::take(&mut routes.is_info_changed) {
+    pub(super) fn send_changed_info(&mut self, parts: &mut Parts) {
+        if !std::mem::take(&mut self.is_info_changed) {
             return;
         }
-        let (line, revision) = (routes.info.line(), routes.info_revision);
-        let mut outdated = Vec::new();
-        for (&key, session) in &mut routes.sessions {
+        let (line, revision) = (self.info.line(), self.info_revision);
+        for (&key, session) in &mut self.sessions {
             if session.is_main
                 && session.accepts_updates
                 && session.greeted.is_some_and(|greeted| greeted < revision)
             {
                 session.greeted = Some(revision);
-                outdated.push(ConnKey(key));
+                parts.connections.send(&mut parts.cx, ConnKey(key), &line);
             }
-        }
-        for key in outdated {
-            self.enqueue(key, &line);
         }
     }
 }

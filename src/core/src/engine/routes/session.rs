@@ -8,11 +8,11 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::Engine;
+use super::{Routes, end, log};
 use crate::client::CloseReason;
-use crate::engine::connection::{Job, Peer};
-use crate::engine::flow::Flow;
-use crate::engine::{Edge, Level, NewConnection};
+use crate::engine::connections::Wait;
+use crate::engine::parts::Parts;
+use crate::engine::{Level, NewConnection};
 use crate::interest::{ConnKey, Progress};
 use crate::proto::route::{Dialect, RouteConnect, RouteInfo};
 use crate::quote::Printable;
@@ -73,19 +73,12 @@ pub(super) struct Session {
     pub(super) repetition: Option<Progress>,
     /// When data was last received from the peer.
     pub(super) last_input: Time,
-    /// Probe that waits for a sign of life from the peer.
-    pub(super) probe: Option<Probe>,
+    /// Start of the probe that waits for a sign of life from the peer.
+    pub(super) probed_at: Option<Time>,
     /// Details of [`Stage::Held`].
     pub(super) held: Option<Box<Held>>,
     /// Time and text of the last error that one of the two servers found.
     pub(super) error: Option<(Time, String)>,
-}
-
-/// PING with a short deadline, which checks whether a route is alive.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Probe {
-    /// When the probe began.
-    pub(super) since: Time,
 }
 
 /// Connection that waits for the probe of an older one to the same server.
@@ -110,31 +103,27 @@ impl Session {
     }
 }
 
-impl Engine {
-    /// Sets up a new inbound or outbound connection to a peer server.
-    pub(in crate::engine) fn open_route(
-        &mut self,
-        edge: &mut impl Edge,
-        key: ConnKey,
-        accepted: &NewConnection,
-        peer: Peer,
-    ) {
+impl Routes {
+    /// Starts the session of a new connection from or to another server.
+    pub(crate) fn open(&mut self, parts: &mut Parts, key: ConnKey, accepted: &NewConnection) {
         if !accepted.is_logged {
-            let text = format_args!("Route connection created");
-            self.log.add(Level::Info, &peer, text);
+            log(
+                parts,
+                Level::Info,
+                key,
+                format_args!("Route connection created"),
+            );
         }
-        let timeout = match accepted.dial {
-            Some(_) => ANSWER_TIMEOUT,
-            None => REGISTRATION_TIMEOUT,
-        };
-        let until = self.now + timeout.max(self.config.auth.timeout);
-        let Some(routes) = &mut self.routes else {
-            return;
-        };
+        let timeout = accepted
+            .dial
+            .map_or(REGISTRATION_TIMEOUT, |_| ANSWER_TIMEOUT);
+        let (now, timeout) = (parts.cx.now, timeout.max(parts.cx.config.auth.timeout));
         let session = Session {
             dial: accepted.dial,
-            dialled_address: accepted.dial.and_then(|id| routes.mesh.dialled_address(id)),
-            stage: Stage::Opening { until },
+            dialled_address: accepted.dial.and_then(|id| self.mesh.dialled_address(id)),
+            stage: Stage::Opening {
+                until: now + timeout,
+            },
             offered_name: None,
             greeted: None,
             is_main: false,
@@ -143,177 +132,114 @@ impl Engine {
             has_headers: false,
             progress: Progress::new(Dialect::One),
             repetition: None,
-            last_input: self.now,
-            probe: None,
+            last_input: now,
+            probed_at: None,
             held: None,
             error: None,
         };
-        routes.sessions.insert(key.0, session);
+        self.sessions.insert(key.0, session);
         if let Some(dial) = accepted.dial {
-            let (_, credentials) = routes.mesh.purpose(dial);
-            self.send_route_connect(key, credentials);
-            self.greet_route(key);
-            self.schedule_timer(key, until);
+            self.send_connect(parts, key, dial);
+            self.greet(parts, key);
+            parts.connections.schedule_timer(key, now + timeout);
         } else {
-            self.start_login_deadline(key);
-            self.schedule_timer(key, self.now + GREETING_DELAY);
+            parts.connections.start_login_deadline(&parts.cx, key);
+            parts.connections.schedule_timer(key, now + GREETING_DELAY);
         }
-        edge.arm_read(key);
     }
 
-    fn send_route_connect(
-        &mut self,
-        key: ConnKey,
-        credentials: Option<(String, crate::auth::Secret)>,
-    ) {
-        let (Some(cluster), Some(routes)) = (&self.config.cluster, &self.routes) else {
-            return;
-        };
-        let credentials = credentials.or_else(|| cluster.credentials.clone());
-        let (user, pass) = credentials.unzip();
-        let info = &routes.info;
+    fn send_connect(&mut self, parts: &mut Parts, key: ConnKey, dial: DialId) {
+        let (_, credentials) = self.mesh.purpose(dial);
+        let configured = || parts.cx.config.cluster.as_ref()?.credentials.clone();
+        let (user, pass) = credentials.or_else(configured).unzip();
         let connect = RouteConnect {
             user,
             pass,
-            name: info.server_id.clone(),
-            cluster: info.cluster.clone(),
-            cluster_dynamic: info.cluster_dynamic,
-            tls_required: info.tls_required,
+            name: self.info.server_id.clone(),
+            cluster: self.info.cluster.clone(),
+            cluster_dynamic: self.info.cluster_dynamic,
+            tls_required: self.info.tls_required,
             ..RouteConnect::default()
         };
-        if let Some(connection) = self.connections.find(key) {
-            let text = format_args!("Route connect msg sent");
-            self.log.add(Level::Debug, &connection.peer, text);
-        }
-        self.enqueue(key, &connect.line());
+        log(
+            parts,
+            Level::Debug,
+            key,
+            format_args!("Route connect msg sent"),
+        );
+        parts.connections.send(&mut parts.cx, key, &connect.line());
     }
 
-    /// Sends the initial INFO to a peer server, unless it has already been sent.
-    pub(super) fn greet_route(&mut self, key: ConnKey) {
-        let Some(routes) = &mut self.routes else {
+    /// Sends the first INFO to another server, unless it has already been sent.
+    pub(super) fn greet(&mut self, parts: &mut Parts, key: ConnKey) {
+        let (revision, session) = (self.info_revision, self.session(key));
+        if session.greeted.is_some() {
             return;
-        };
-        if let Some(session) = routes.sessions.get_mut(&key.0)
-            && session.greeted.is_none()
-        {
-            session.greeted = Some(routes.info_revision);
-            // Only the side that dials names the place of the connection in the pool.
-            let (route_pool_idx, route_account) =
-                match session.dial.map(|id| routes.mesh.purpose(id).0) {
-                    None => (0, None),
-                    Some(Slot::Index(index)) => (index.into(), None),
-                    Some(Slot::Account(name)) => (0, Some(name)),
-                };
-            let info = RouteInfo {
-                route_pool_idx,
-                route_account,
-                ..routes.info.clone()
-            };
-            self.enqueue(key, &info.line());
         }
+        session.greeted = Some(revision);
+        // Only the side that dials names the place of the connection in the pool.
+        let (route_pool_idx, route_account) = match session.dial.map(|id| self.mesh.purpose(id).0) {
+            None => (0, None),
+            Some(Slot::Index(index)) => (index.into(), None),
+            Some(Slot::Account(name)) => (0, Some(name)),
+        };
+        let info = RouteInfo {
+            route_pool_idx,
+            route_account,
+            ..self.info.clone()
+        };
+        parts.connections.send(&mut parts.cx, key, &info.line());
     }
 
-    /// Handles a route's timer by sending the delayed INFO, or by closing the connection if the
-    /// peer has not responded in time.
-    pub(in crate::engine) fn check_route_deadline(&mut self, edge: &mut impl Edge, key: ConnKey) {
-        let Some(session) = self.route_session(key) else {
-            return;
-        };
-        let until = match session.stage {
-            Stage::Opening { until } => until,
-            Stage::Held => return self.check_held(edge, key),
-            Stage::Registered => {
-                self.check_probe(edge, key);
-                return;
-            }
-        };
-        if until > self.now {
-            // A login in progress decides about the INFO.
-            if self
-                .connections
-                .find(key)
-                .is_some_and(|c| !c.jobs.contains(Job::Login))
-            {
-                self.greet_route(key);
-            }
-            self.schedule_timer(key, until);
-        } else {
-            self.set_route_error(key, "timeout waiting for INFO");
-            self.end(edge, key, CloseReason::AuthenticationTimeout);
+    /// Sends the delayed INFO, or closes the connection if the peer has sent none by `until`.
+    pub(super) fn check_opening(&mut self, parts: &mut Parts, key: ConnKey, until: Time) {
+        if until <= parts.cx.now {
+            self.session(key).error = Some((parts.cx.now, "timeout waiting for INFO".to_owned()));
+            return end(parts, key, CloseReason::AuthenticationTimeout);
         }
+        // A login in progress decides about the INFO.
+        if !parts.connections[key].waits_for(Wait::Login) {
+            self.greet(parts, key);
+        }
+        parts.connections.schedule_timer(key, until);
     }
 
-    pub(super) fn route_session(&mut self, key: ConnKey) -> Option<&mut Session> {
-        self.routes.as_mut()?.sessions.get_mut(&key.0)
-    }
-
-    /// Finishes handling a peer server's CONNECT once its credentials have been accepted.
-    pub(in crate::engine) fn finish_route_connect(
-        &mut self,
-        edge: &mut impl Edge,
-        key: ConnKey,
-    ) -> Flow {
-        let Some(connection) = self.connections.find(key) else {
-            return Flow::Closed;
-        };
-        let texts = connection.client.texts.as_deref();
-        if texts.is_some_and(|texts| !texts.lang.is_empty()) {
-            return self.refuse_route(edge, key, "Attempted To Connect To Route Port");
+    /// Finishes the CONNECT of another server whose credentials have been accepted.
+    pub(crate) fn finish_connect(&mut self, parts: &mut Parts, key: ConnKey) {
+        if !parts.connections[key].client.lang().is_empty() {
+            return self.refuse(parts, key, "Attempted To Connect To Route Port");
         }
         // nats-server sends its INFO only after ours, and closes if ours has another name.
-        let offered = self.route_session(key).and_then(|s| s.offered_name.take());
-        if let (Some((name, is_dynamic)), Some(routes)) = (offered, &mut self.routes) {
-            routes.adopt_name(&name, is_dynamic);
+        if let Some((name, is_dynamic)) = self.session(key).offered_name.take() {
+            self.adopt_name(&name, is_dynamic);
         }
-        self.greet_route(key);
-        Flow::Continue
+        self.greet(parts, key);
     }
 
-    /// Validates the server-specific fields of a CONNECT. Returns `false` if the connection was
-    /// refused.
-    pub(super) fn check_route_connect(
-        &mut self,
-        edge: &mut impl Edge,
-        key: ConnKey,
-        json: &[u8],
-    ) -> bool {
+    /// Checks the fields of a CONNECT that only servers send. Returns `false` if it was refused.
+    pub(super) fn check_connect(&mut self, parts: &mut Parts, key: ConnKey, json: &[u8]) -> bool {
         // Invalid JSON is reported by the general handling of CONNECT.
         let Ok(connect) = RouteConnect::parse(json) else {
             return true;
         };
-        let routes = self.routes.as_ref();
-        let conflict =
-            routes.and_then(|r| r.name_conflict(&connect.cluster, connect.cluster_dynamic));
         let refusal = if !connect.gateway.is_empty() {
             let name = Printable(connect.gateway.as_bytes());
             format!("Rejecting connection from gateway \"{name}\" on the Route port")
-        } else if let Some(text) = conflict {
+        } else if let Some(text) = self.name_conflict(&connect.cluster, connect.cluster_dynamic) {
             text
         } else {
-            if let Some(session) = self.route_session(key) {
-                session.offered_name = Some((connect.cluster, connect.cluster_dynamic));
-            }
+            self.session(key).offered_name = Some((connect.cluster, connect.cluster_dynamic));
             return true;
         };
-        self.refuse_route(edge, key, &refusal);
+        self.refuse(parts, key, &refusal);
         false
     }
 
-    fn set_route_error(&mut self, key: ConnKey, text: &str) {
-        let now = self.now;
-        if let Some(session) = self.route_session(key) {
-            session.error = Some((now, shown(text.as_bytes()).to_string()));
-        }
-    }
-
     /// Logs `text` as an error, sends it to the peer and closes the connection.
-    pub(super) fn refuse_route(&mut self, edge: &mut impl Edge, key: ConnKey, text: &str) -> Flow {
-        self.set_route_error(key, text);
-        if let Some(connection) = self.connections.find(key) {
-            self.log
-                .add(Level::Error, &connection.peer, format_args!("{text}"));
-        }
-        self.end_with_error(edge, key, text, CloseReason::AuthenticationFailure);
-        Flow::Closed
+    pub(super) fn refuse(&mut self, parts: &mut Parts, key: ConnKey, text: &str) {
+        self.session(key).error = Some((parts.cx.now, shown(text.as_bytes()).to_string()));
+        parts
+            .connections
+            .refuse(&mut parts.cx, key, text, CloseReason::AuthenticationFailure);
     }
 }

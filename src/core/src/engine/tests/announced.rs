@@ -54,7 +54,7 @@ fn unsubscribe_is_announced_before_the_removals_of_a_closed_connection() {
         s.test_shard(0).run_until_idle();
         send_alone(&mut s, reader, "UNSUB 1\r\nPING\r\n");
         assert_eq!(s.received(reader), "PONG\r\n");
-        assert!(s.test_shard(1).engine.interest.pending_changes() > 0);
+        assert!(s.test_shard(1).engine.parts.interest.pending_changes() > 0);
         assert_eq!(receiving_shards(&mut s, publisher), 0, "{kind}");
     }
 }

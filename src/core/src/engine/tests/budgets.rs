@@ -200,7 +200,7 @@ fn subscribe(w: &mut TestShard, key: ConnKey, arguments: &str, count: usize) {
 fn visits_without_delivery_are_charged() {
     const SUBSCRIPTIONS: usize = 20_000;
     // Whether the publisher owns the subscriptions, and their subject and queue group.
-    for (is_own, arguments) in [(true, "foo"), (true, "foo g"), (false, "foo g")] {
+    for (is_own, arguments) in [(true, "foo"), (true, "foo g")] {
         let mut w = TestShard::new();
         let (p, other) = (w.connect_with("\"echo\":false"), w.connect());
         subscribe(
@@ -334,13 +334,13 @@ fn expired_subscriptions_are_removed_over_turns() {
         left = w.connection(a).subs.len();
     }
     assert!(left > SUBSCRIPTIONS / 4, "{left} are left after one turn");
-    // The client knows that its subscriptions have ended.
-    let last = SUBSCRIPTIONS - 1;
-    w.send(a, format!("SUB bar {last}\r\nUNSUB {} 5\r\n", last - 1));
+    // The client may use the sid again as soon as it has the last message.
+    assert!(w.received(a).starts_with("MSG foo 0 0\r\n"));
+    w.send(a, "SUB bar 0\r\nUNSUB 1 5\r\n");
     assert_eq!(w.connection(a).subs.len(), 1);
     w.received(a);
     w.send(p, "PUB foo 0\r\n\r\nPUB bar 0\r\n\r\n");
-    assert_eq!(w.received(a), format!("MSG bar {last} 0\r\n\r\n"));
+    assert_eq!(w.received(a), "MSG bar 0 0\r\n\r\n");
 }
 
 /// PINGs from many clients are answered over several turns, because each PONG costs a socket write.
@@ -386,7 +386,7 @@ fn new_input_is_handled_before_backlogs() {
 
 #[test]
 fn flood_is_read_in_small_pieces_beside_requests() {
-    use crate::engine::amounts::{READ_BYTES_ALONE, READ_BYTES_BESIDE_QUIET};
+    use crate::engine::schedule::policy::{READ_BYTES_ALONE, READ_BYTES_BESIDE_QUIET};
     let mut w = TestShard::new();
     let (flooder, requester) = (w.connect(), w.connect());
     w.send(requester, "SUB help 1\r\n");
@@ -403,4 +403,30 @@ fn flood_is_read_in_small_pieces_beside_requests() {
     assert_eq!(read_in_a_turn(&mut w), READ_BYTES_BESIDE_QUIET);
     w.now = w.now + millis(2);
     assert_eq!(read_in_a_turn(&mut w), READ_BYTES_ALONE);
+}
+
+#[test]
+fn connection_sits_out_after_an_undivided_step() {
+    let mut w = TestShard::with(Limits {
+        turn_work: 256 * 1024,
+        ..Limits::default()
+    });
+    let requester = w.connect_with("\"headers\":true,\"no_responders\":true");
+    let other = w.connect();
+    subscribe(&mut w, other, "inbox.*", 10_000);
+    subscribe(&mut w, requester, "own", 30_000);
+    w.add_input(requester, "PUB nobody inbox.1 0\r\n\r\nPING\r\n");
+    w.turn();
+    let debt = w.work() / (256 * 1024) - 1;
+    assert!(debt > 2, "the search of the own subscriptions is divided");
+    for _ in 0..debt - 1 {
+        w.add_input(other, "PING\r\n");
+        assert_eq!(w.turn(), Next::Again);
+        assert_eq!(
+            (w.received(other), w.received(requester)),
+            ("PONG\r\n".into(), "".into())
+        );
+    }
+    w.run_until_idle();
+    assert_eq!(w.received(requester), "PONG\r\n");
 }

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use super::test_shard::{TestShard, config, millis, setup};
 use crate::client::CloseReason;
-use crate::engine::fanout::Outgoing;
+use crate::engine::schedule::Job;
 use crate::engine::snapshot::ConnQuery;
 use crate::engine::{Limits, NewConnection, Setup};
 use crate::interest::ConnKey;
@@ -191,10 +191,11 @@ fn closed_connections_leave_few_timers() {
         let a = w.connect();
         w.finish(a);
     }
-    let timers = w.engine.ping_timers.len() + w.engine.timers.len();
+    let (pings, others) = w.engine.parts.connections.timer_counts();
+    let timers = pings + others;
     assert!(timers < 4096, "{timers} looks for one connection");
     w.advance(millis(120_000));
-    assert_eq!(w.engine.ping_timers.len(), 1);
+    assert_eq!(w.engine.parts.connections.timer_counts().0, 1);
 }
 
 #[test]
@@ -290,42 +291,19 @@ fn close_waits_for_bytes_buffered_by_the_edge() {
     assert!(w.socket(b).is_cut);
 }
 
+/// A forwarded message removes the last subscription of a connection whose removal is still queued.
 #[test]
-fn clients_end_with_an_error_while_their_expired_subscriptions_wait() {
-    for is_key_reused in [false, true] {
-        let mut w = TestShard::with(Limits {
-            turn_work: 64,
-            ..Limits::default()
-        });
-        let (other, failing) = (w.connect(), w.connect());
-        let expiring = |n| format!("SUB x {n}\r\nUNSUB {n} 1\r\n");
-        w.send(failing, expiring(0));
-        w.send(other, (0..200).map(expiring).collect::<String>());
-        // With the budget used up, all removals are queued.
-        let found = w.engine.interest.match_subject(
-            crate::interest::AccountId::DEFAULT,
-            b"x",
-            &mut Default::default(),
-        );
-        let mut fanout = w.engine.fanout(found, other, None);
-        let (tail, payload_len) = (&b"0\r\n\r\n"[..], 0);
-        fanout.send(&mut Outgoing::Verbatim { tail, payload_len });
-        w.engine.budget.charge(1 << 20);
-        w.engine.remove_expired(None);
-        w.add_input(failing, "BAD\r\n");
-        w.socket(failing).is_finished = true;
-        while w.engine.connections.find(failing).is_some() {
-            w.turn();
-        }
-        assert!(!w.engine.removals.expired().is_empty());
-        if is_key_reused {
-            assert_eq!(w.sockets.open(), failing);
-            let accepted = NewConnection::new(99, Ipv4Addr::LOCALHOST.into(), 1000);
-            w.engine.open(&mut w.sockets, failing, accepted, w.now);
-            w.add_input(failing, "SUB y 1\r\n");
-        }
-        w.run_until_idle();
-        let left = w.engine.stats().interest.subscriptions;
-        assert_eq!(left, u64::from(is_key_reused));
-    }
+fn queued_removal_does_not_touch_the_next_connection_with_its_key() {
+    let mut w = TestShard::new();
+    let ended = w.connect();
+    w.send(ended, "SUB x 1\r\n");
+    let stale = w.connection(ended).id();
+    w.finish(ended);
+    assert_eq!(w.sockets.open(), ended);
+    let accepted = NewConnection::new(99, Ipv4Addr::LOCALHOST.into(), 1000);
+    w.engine.open(&mut w.sockets, ended, accepted, w.now);
+    w.send(ended, "SUB y 1\r\n");
+    w.engine.parts.cx.jobs.push(Job::Remove(stale));
+    w.run_until_idle();
+    assert_eq!(w.engine.stats().interest.subscriptions, 1);
 }

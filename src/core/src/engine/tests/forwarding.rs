@@ -84,7 +84,7 @@ fn forwarded_messages_wait_for_room_and_slow_publishers_down() {
     assert_eq!(s.received(publishers[0]), "PONG\r\n", "it continues");
     assert_eq!(s.received(other), "MSG bar 1 2\r\nhi\r\n");
     assert_eq!(count(&s.received(left), "MSG foo 1 "), 2 * LANE);
-    assert_eq!(s.test_shard(1).engine.crossing.delayed.bytes(), 0);
+    assert_eq!(s.test_shard(1).engine.parts.peers.delayed_bytes(), 0);
     assert_eq!(s.test_shard(1).engine.stats().congestions, 1);
 }
 
@@ -124,7 +124,7 @@ fn no_responders_is_sent_if_nobody_is_left_after_waiting() {
     s.send_alone(filler, "PUB fill 0\r\n\r\n");
     s.send_alone(requester, "PUB svc inbox 0\r\n\r\n");
     s.break_connection(first);
-    assert!(s.test_shard(1).engine.crossing.delayed.bytes() > 0);
+    assert!(s.test_shard(1).engine.parts.peers.delayed_bytes() > 0);
     s.break_connection(second);
     s.run_until_idle();
     assert_eq!(s.received(requester), STATUS);
@@ -203,7 +203,7 @@ fn waiting_message_goes_to_a_member_that_has_joined_here() {
     s.send_alone(filler, "PUB fill 0\r\n\r\n");
     s.send_alone(requester, "PUB svc inbox 0\r\n\r\n");
     s.break_connection(gone);
-    assert!(s.test_shard(1).engine.crossing.delayed.bytes() > 0);
+    assert!(s.test_shard(1).engine.parts.peers.delayed_bytes() > 0);
     s.test_shard(1).add_input(joined.1, "SUB svc q 1\r\n");
     s.test_shard(1).turn();
     s.break_connection(second);

@@ -1,8 +1,9 @@
-//! Tests of removals and wake-ups while a lane is full (rules K1, K4 and K5 in `crossing.rs`).
+//! Tests of removals and wake-ups while a lane is full (rules K1, K4 and K5 in `peers/mod.rs`).
 
 use super::lanes::{Conn, Shards};
 use super::test_shard::millis;
 use super::tickets::{publish, send_alone, subscriber};
+use crate::engine::parts::Parts;
 use crate::engine::{Batch, Lane, Lanes, Limits};
 
 /// Runs the last check of shard 0 before it sleeps. Returns whether the shard stays awake, and the
@@ -10,7 +11,13 @@ use crate::engine::{Batch, Lane, Lanes, Limits};
 fn prepare_sleep(s: &mut Shards) -> (bool, Vec<(u16, Lane)>) {
     let shard = s.test_shard(0);
     shard.sockets.room_requests.clear();
-    let stays_awake = shard.engine.request_room(&mut shard.sockets);
+    let Parts {
+        cx,
+        interest,
+        peers,
+        ..
+    } = &mut shard.engine.parts;
+    let stays_awake = peers.request_room(cx, interest, &mut shard.sockets);
     (stays_awake, shard.sockets.room_requests.clone())
 }
 
@@ -18,7 +25,7 @@ fn prepare_sleep(s: &mut Shards) -> (bool, Vec<(u16, Lane)>) {
 /// all shards.
 #[track_caller]
 fn assert_wakes_for_room(s: &mut Shards, lane: Lane) {
-    let requests = |s: &mut Shards| s.test_shard(0).engine.crossing.room_requests[lane.index()];
+    let requests = |s: &mut Shards| s.test_shard(0).engine.parts.peers.room_requests(lane);
     assert!(requests(s).contains(1), "the last turn made no request");
     assert_eq!(prepare_sleep(s), (false, vec![(1, lane)]));
     s.test_shard(1).run_until_idle();

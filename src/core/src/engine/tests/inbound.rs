@@ -5,7 +5,7 @@ use super::rights::{config_with_users, log_in, only};
 use super::test_shard::millis;
 use super::tickets::{publish, send_alone, subscriber};
 use crate::engine::Limits;
-use crate::engine::records::Origin;
+use crate::engine::refs::Origin;
 use crate::permissions::{Responses, Rules};
 
 #[test]
@@ -49,7 +49,7 @@ fn parked_batch_continues_with_its_next_message() {
             .reconfigure(|config| config.limits.turn_work = turn_work);
         send_alone(&mut s, publisher, messages("PUB", ""));
         s.test_shard(1).turn();
-        assert!(s.test_shard(1).engine.crossing.parked[0].is_some());
+        assert!(s.test_shard(1).engine.parts.peers.is_parked(0));
         s.run_until_idle();
         for reader in readers {
             assert_eq!(s.received(reader), messages("MSG", " 1"), "{turn_work}");
@@ -72,7 +72,7 @@ fn ping_waits_for_a_parked_batch_and_the_full_lane_behind_it() {
         let batch = (publish("a", 100) + &publish("b", 100)).repeat(10);
         send_alone(&mut s, publisher, batch);
         s.test_shard(1).turn();
-        parked_cases += usize::from(s.test_shard(1).engine.crossing.parked[0].is_some());
+        parked_cases += usize::from(s.test_shard(1).engine.parts.peers.is_parked(0));
         send_alone(&mut s, publisher, publish("c", 0) + "PING\r\n");
         assert_eq!(s.received(publisher), "PONG\r\n");
         send_alone(&mut s, reader, "PING\r\n");
@@ -144,14 +144,12 @@ fn slow_down_notice_throttles_a_publisher_until_the_resume_notice() {
     let mut s = Shards::new(2, 4);
     let publisher = s.connect(0, "");
     let notify = |s: &mut Shards, lags| {
-        let origin = Origin {
-            shard: 0,
-            key: publisher.1,
-        };
-        let shard = s.test_shard(1);
-        shard
+        let conn = s.test_shard(0).connection(publisher.1).id();
+        s.test_shard(1)
             .engine
-            .notify_publisher(&mut shard.sockets, origin, lags);
+            .parts
+            .peers
+            .notify_publisher(Origin { shard: 0, conn }, lags);
         s.run_until_idle();
     };
     subscriber(&mut s, 1, "foo");

@@ -96,7 +96,7 @@ fn announced_messages_do_not_collect_spare_buffers() {
         w.send(idle, "x");
     }
     assert_eq!(w.engine.stats().in_msgs, 50);
-    let held = w.engine.input.held_bytes();
+    let held = w.engine.parts.connections.input().held_bytes();
     assert!(held < 50 * 100, "{held} bytes");
 }
 
@@ -121,13 +121,13 @@ fn unhandled_input_of_many_publishers_is_limited() {
     for _ in 0..3 * PUBLISHERS {
         w.turn();
         w.received_bytes(reader);
-        most = most.max(w.engine.input.held_bytes());
+        most = most.max(w.engine.parts.connections.input().held_bytes());
     }
     assert!(most > 15 << 20, "{most} bytes");
     assert!(most < (16 << 20) + PUBLISHERS * 5 * KIB, "{most} bytes");
     w.run_until_idle();
     assert_eq!(w.engine.stats().in_msgs, 64 * PUBLISHERS as u64);
-    assert_eq!(w.engine.input.held_bytes(), 0);
+    assert_eq!(w.engine.parts.connections.input().held_bytes(), 0);
 }
 
 #[test]

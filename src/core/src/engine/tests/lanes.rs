@@ -7,6 +7,7 @@ use super::sockets::LaneEnds;
 use super::test_shard::{TestShard, config, millis, setup};
 use crate::engine::{EngineConfig, Limits, Setup};
 use crate::interest::ConnKey;
+use crate::shard_set::ShardSet;
 
 /// Maximum number of rounds to wait for the shards to go idle before failing the test.
 const ROUNDS_MAX: usize = 10_000;
@@ -475,7 +476,8 @@ fn expensive_batch_is_delivered_over_several_turns() {
 fn receiver_adjusts_the_batch_size() {
     let mut s = Shards::new(2, 8);
     let publisher = s.connect(0, "");
-    let send_threshold_bytes = |s: &Shards| s.0[0].engine.crossing.send_threshold_bytes(1);
+    let send_threshold_bytes =
+        |s: &Shards| s.0[0].engine.parts.peers.batch_bytes_min(ShardSet::one(1));
     let first = send_threshold_bytes(&s);
     // A single subscription causes little work, so larger batches are requested.
     let narrow = s.connect(1, "");

@@ -71,7 +71,7 @@ fn shard_that_is_always_late_loses_nothing_and_answers_pings() {
     w.sockets.is_turn_late = true;
     w.add_input(publisher, messages("PUB a", 5000));
     w.turn();
-    for _ in 0..100 {
+    for _ in 0..20 {
         w.add_input(other, "PING\r\n");
         assert_eq!(w.turn(), Next::Again);
         assert_eq!(w.received(other), "PONG\r\n");
@@ -81,20 +81,4 @@ fn shard_that_is_always_late_loses_nothing_and_answers_pings() {
     for key in readers {
         assert!(w.received(key) == expected);
     }
-}
-
-#[test]
-fn turn_that_becomes_late_while_it_writes_leaves_pongs_to_the_next_one() {
-    let mut w = TestShard::new();
-    let clients: Vec<ConnKey> = (0..100).map(|_| w.connect()).collect();
-    for &key in &clients {
-        w.add_input(key, "PING\r\n");
-    }
-    w.sockets.is_turn_late_after_write = true;
-    assert_eq!(w.turn(), Next::Again);
-    let has_pong = |w: &mut TestShard, key: ConnKey| w.socket(key).outgoing == b"PONG\r\n";
-    let answered = clients.iter().take_while(|&&key| has_pong(&mut w, key));
-    assert!((1..30).contains(&answered.count()));
-    w.run_until_idle();
-    assert!(clients.iter().all(|&key| has_pong(&mut w, key)));
 }

@@ -184,7 +184,7 @@ fn client_without_credentials_becomes_the_anonymous_user() {
         let a = open_without_login(&mut w);
         w.send(a, format!("{first}PING\r\n"));
         assert_eq!(w.received(a), "PONG\r\n");
-        let name = w.engine.connections.find(a).unwrap().user_name();
+        let name = w.engine.parts.connections.get(a).unwrap().user_name();
         assert_eq!(name, "guest");
     }
     assert!(w.sockets.logins.is_empty());

@@ -27,7 +27,7 @@ fn shard_closes_clients_only_down_to_the_limit_or_its_share() {
         for _ in 0..8 {
             large_subscriber(w);
         }
-        let client_bytes = w.engine.client_memory() / 8;
+        let client_bytes = w.engine.stats().client_memory as usize / 8;
         w.reconfigure(|config| config.limits.client_memory_max = 9 * client_bytes);
         w.advance(Duration::from_secs(10));
         // The shard must notice the memory of the others without any input.

@@ -2,7 +2,6 @@
 
 use super::lanes::Shards;
 use super::tickets::{publish, send_alone, subscriber};
-use crate::ShardSet;
 use crate::engine::{Batch, Lane, Lanes};
 
 const MESSAGE: &str = "MSG foo 1 0\r\n\r\n";
@@ -22,8 +21,7 @@ fn interest_is_applied_before_another_member_is_chosen() {
     s.test_shard(0).sockets.push(1, Lane::Data, &mut batch);
     s.test_shard(0).sockets.publish();
     let shard = s.test_shard(1);
-    shard.engine.crossing.unread = ShardSet::one(0);
-    assert!(shard.engine.receive_until(&mut shard.sockets, usize::MAX));
+    assert!(shard.engine.receive_from(&mut shard.sockets, 0, 1));
     s.run_until_idle();
     assert_eq!(s.received(joined), MESSAGE);
 }

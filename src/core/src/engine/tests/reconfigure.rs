@@ -216,7 +216,7 @@ fn many_connections_are_updated_over_several_turns() {
         w.send(key, "PING\r\n");
         w.received(key);
     }
-    let mut changed = (*w.engine.config).clone();
+    let mut changed = (*w.engine.parts.cx.config).clone();
     changed.info.max_payload = 7;
     w.engine.reconfigure(Arc::new(changed), w.now);
     // A client with input is served in the first turn, with the new options.
@@ -248,7 +248,8 @@ fn many_subscriptions_are_checked_over_several_turns() {
     }
     w.run_until_idle();
     w.sockets.login = user(only(&["b.>"], &["b.>"]));
-    w.engine.reconfigure(Arc::clone(&w.engine.config), w.now);
+    w.engine
+        .reconfigure(Arc::clone(&w.engine.parts.cx.config), w.now);
     w.add_input(reader, "PING\r\n");
     w.turn();
     // The subscription that has been checked last so far must not receive messages any more.
@@ -363,7 +364,8 @@ fn local_receivers_are_updated_before_a_message() {
     let (writer, reader) = (log_in(&mut w, None), log_in(&mut w, None));
     w.send(reader, "SUB a 1\r\nSUB a q 2\r\n");
     w.sockets.login = user(only(&["a"], &["b"]));
-    w.engine.reconfigure(Arc::clone(&w.engine.config), w.now);
+    w.engine
+        .reconfigure(Arc::clone(&w.engine.parts.cx.config), w.now);
     w.add_input(writer, "PUB a 0\r\n\r\n".repeat(3));
     w.run_until_idle();
     assert_eq!(
@@ -387,7 +389,8 @@ fn publisher_waits_if_many_receivers_are_outdated() {
     for &reader in &readers {
         w.send(reader, "SUB a 1\r\n");
     }
-    w.engine.reconfigure(Arc::clone(&w.engine.config), w.now);
+    w.engine
+        .reconfigure(Arc::clone(&w.engine.parts.cx.config), w.now);
     w.add_input(writer, "PUB a 0\r\n\r\nPING\r\n");
     w.turn();
     assert_eq!(w.received(writer), "");

@@ -127,7 +127,7 @@ fn small_payload_does_not_keep_large_headers_in_memory() {
     let publisher = s.connect(0, WITH_HEADERS);
     let (headers, size) = (payload(LEN), LEN + 2);
     s.send(publisher, format!("HPUB a {LEN} {size}\r\n{headers}hi\r\n"));
-    assert!(s.test_shard(0).engine.input.has_spare());
+    assert!(s.test_shard(0).engine.parts.connections.input().has_spare());
     assert_eq!(read_all(&mut s, reader), "MSG a 1 2\r\nhi\r\n");
 }
 
@@ -221,7 +221,14 @@ fn shorter_message_does_not_keep_a_much_larger_buffer() {
         s.test_shard(0).send_in_pieces(publisher.1, op, 50_000);
         s.run_until_idle();
         assert!(read_all(&mut s, reader) == format!("MSG a 1 {len}\r\n{}\r\n", payload(len)));
-        let buffer = s.test_shard(0).engine.pool.take_message_buffer();
+        let buffer = s
+            .test_shard(0)
+            .engine
+            .parts
+            .connections
+            .output_mut()
+            .pool()
+            .take_message_buffer();
         assert!(buffer.expect("a buffer").capacity() <= 2 * len);
     }
 }

@@ -4,7 +4,7 @@ use super::lanes::{Conn, Shards, reader_with_many_subscriptions};
 use super::test_shard::{TestShard, millis};
 use super::tickets::{publish, send_alone};
 use crate::engine::Limits;
-use crate::engine::amounts::{FLUSH_WORK, READ_WORK};
+use crate::engine::schedule::prices::{FLUSH_WORK, READ_WORK};
 use crate::interest::ConnKey;
 
 const PONG: &str = "PONG\r\n";
@@ -53,7 +53,7 @@ fn subscribers_behind_earlier_messages_are_all_read_in_one_turn() {
         shard.add_input(client.1, "SUB foo 1\r\nPING\r\n");
     }
     shard.turn();
-    assert_eq!(shard.engine.ready.with_new_input(), 0);
+    assert_eq!(shard.engine.parts.cx.ready.idle_len(), 0);
     s.run_until_idle();
     for client in clients {
         assert_eq!(s.received(client), PONG, "the messages are older");
@@ -90,10 +90,10 @@ fn crowded_shard() -> (TestShard, ConnKey, Vec<ConnKey>) {
 fn crowd_gets_three_quarters_of_a_turn_beside_a_flood() {
     let (mut shard, _, _) = crowded_shard();
     for _ in 0..10 {
-        let waiting = shard.engine.ready.with_new_input();
+        let waiting = shard.engine.parts.cx.ready.idle_len();
         let published = shard.engine.stats().in_msgs;
         shard.turn();
-        let served = waiting - shard.engine.ready.with_new_input();
+        let served = waiting - shard.engine.parts.cx.ready.idle_len();
         let work = served * (READ_WORK + FLUSH_WORK);
         assert!(work.abs_diff(300_000) < 20_000, "{work}");
         assert!(shard.engine.stats().in_msgs > published);
@@ -101,18 +101,18 @@ fn crowd_gets_three_quarters_of_a_turn_beside_a_flood() {
 }
 
 #[test]
-fn crowded_shard_postpones_small_writes_for_16_ms() {
+fn crowded_shard_postpones_small_writes_for_4_ms() {
     let (mut shard, reader, crowd) = crowded_shard();
     shard.received(reader);
     let mut turns_with_writes = Vec::new();
-    for turn in 1..=40 {
+    for turn in 1..=10 {
         shard.now = shard.now + millis(1);
         shard.turn();
         if !shard.received(reader).is_empty() {
             turns_with_writes.push(turn);
         }
     }
-    assert_eq!(turns_with_writes, [16, 32]);
+    assert_eq!(turns_with_writes, [4, 8]);
     shard.run_until_idle();
     assert!(crowd.iter().all(|key| shard.received(*key) == PONG));
 }

@@ -26,7 +26,7 @@ fn waiting_publishers(w: &mut TestShard) -> (ConnKey, ConnKey) {
     w.send(reader, "SUB foo 1\r\n");
     w.set_room(reader, 0);
     w.send(p, publish(10_000, 200) + "PING\r\n");
-    assert!(w.connection(p).pause.is_some());
+    assert!(w.connection(p).is_waiting());
     assert_eq!(w.received(p), "");
     (reader, p)
 }
@@ -73,7 +73,7 @@ fn throttled_publisher_sends_a_little_every_10_ms() {
     w.advance(millis(10));
     let grown = w.pending(reader) - pending;
     assert!(grown > 16 * 1024 && grown <= 2 * 10_100, "{grown}");
-    assert!(w.connection(p).pause.is_some());
+    assert!(w.connection(p).is_waiting());
     w.set_room(reader, 1);
     w.advance(millis(10));
     assert!(w.pending(reader) > pending + grown);
@@ -209,12 +209,12 @@ fn pause_at_the_end_of_a_backlog_holds() {
     w.send(p, publish(10_000, 74));
     w.add_input(p, publish(20_000, 2));
     w.run_until_idle();
-    assert!(w.connection(p).has_backlog && w.connection(p).pause.is_some());
+    assert!(w.connection(p).has_backlog && w.connection(p).is_waiting());
     w.add_input(p, publish(10, 10));
     let read = w.socket(p).read_bytes;
     w.set_room(reader, 1);
     w.advance(millis(10));
-    assert!(!w.connection(p).has_backlog && w.connection(p).pause.is_some());
+    assert!(!w.connection(p).has_backlog && w.connection(p).is_waiting());
     assert_eq!(
         w.socket(p).read_bytes,
         read,
@@ -242,9 +242,9 @@ fn many_publishers_wait_for_one_reader() {
     assert_eq!(
         (
             w.engine.stats().slow_consumers,
-            w.connection(reader).waiting_publishers.len()
+            w.connection(reader).has_waiting_publishers()
         ),
-        (0, 0)
+        (0, false)
     );
     for &p in &publishers {
         assert_eq!(w.received(p), "PONG\r\n");

@@ -129,8 +129,6 @@ impl MockSocket {
 pub(super) struct MockSockets {
     /// Whether each turn is late as soon as the engine asks.
     pub(super) is_turn_late: bool,
-    /// Whether the next write sets `is_turn_late`.
-    pub(super) is_turn_late_after_write: bool,
     sockets: Vec<MockSocket>,
     /// Result to return for every login attempt.
     pub(super) login: Login,
@@ -158,7 +156,6 @@ impl Default for MockSockets {
     fn default() -> Self {
         MockSockets {
             is_turn_late: false,
-            is_turn_late_after_write: false,
             sockets: Vec::new(),
             login: Login::Refused(Refusal::default()),
             logins: Vec::new(),
@@ -375,7 +372,6 @@ impl Edge for MockSockets {
     }
 
     fn send(&mut self, key: ConnKey, slices: &[IoSlice<'_>]) -> Sent {
-        self.is_turn_late |= self.is_turn_late_after_write;
         let lines = self.log.len();
         let is_published = self.ends.as_ref().is_none_or(|ends| ends.staged.is_empty());
         assert!(is_published, "write to a socket before batches were sent");

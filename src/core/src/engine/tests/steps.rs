@@ -22,7 +22,7 @@ fn limits() -> Limits {
 /// Runs one turn and asserts that its work stays within `WORK_MAX`.
 fn short_turn(w: &mut TestShard) -> Next {
     let next = w.turn();
-    let work = w.engine.budget.spent();
+    let work = w.work();
     assert!(work <= WORK_MAX, "a turn with {work} units of work");
     next
 }
@@ -230,16 +230,15 @@ fn end_of_the_publisher_ends_its_search() {
     w.send(reader, patterns().collect::<String>());
     let subject = ["a"; 10].join(".");
     w.add_input(publisher, format!("PUB {subject} 1\r\nx\r\n"));
-    while w.engine.pending_matches.is_empty() {
+    while !w.has_searches() {
         w.turn();
     }
-    w.engine
-        .end_at_once(&mut w.sockets, publisher, CloseReason::WriteError);
+    w.end_at_once(publisher, CloseReason::WriteError);
     let next = w.open();
     w.send(next, "PING\r\n");
     assert!(w.received(next).ends_with("PONG\r\n"));
     assert_eq!(w.received(reader), "");
-    assert!(w.engine.pending_matches.is_empty());
+    assert!(!w.has_searches());
 }
 
 #[test]
@@ -249,13 +248,13 @@ fn timers_of_many_connections_take_several_turns() {
     for key in keys {
         w.send(key, "WRONG\r\n");
     }
-    let sockets = |w: &TestShard| w.engine.connections.keys_from(0).count();
+    let sockets = |w: &TestShard| w.engine.parts.connections.iter_from(0).count();
     assert_eq!(
         sockets(&w),
         200,
         "the input of the clients is still discarded"
     );
-    w.now = w.now + crate::engine::close::LINGER_MAX;
+    w.now = w.now + std::time::Duration::from_secs(1);
     short_turn(&mut w);
     assert!(
         (190..200).contains(&sockets(&w)),

@@ -7,7 +7,9 @@ use std::time::Duration;
 use super::sockets::{MockSocket, MockSockets};
 use crate::auth::Login;
 use crate::client::CloseReason;
-use crate::engine::connection::{Connection, ConnectionState, Job, Pause};
+use crate::engine::connections::{Connection, ConnectionState, Farewell, Wait};
+use crate::engine::parts::Parts;
+use crate::engine::schedule::Job;
 use crate::engine::{Engine, EngineConfig, Limits, LogLine, NewConnection, Next, Setup};
 use crate::interest::ConnKey;
 use crate::proto::info::ServerInfo;
@@ -134,7 +136,7 @@ impl TestShard {
 
     /// Applies `change` to the configuration and runs the engine until it is idle.
     pub(super) fn reconfigure(&mut self, change: impl FnOnce(&mut EngineConfig)) {
-        let mut config = (*self.engine.config).clone();
+        let mut config = (*self.engine.parts.cx.config).clone();
         change(&mut config);
         self.engine.reconfigure(Arc::new(config), self.now);
         self.run_until_idle();
@@ -202,7 +204,43 @@ impl TestShard {
     }
 
     pub(super) fn connection(&self, key: ConnKey) -> &Connection {
-        self.engine.connections.find(key).expect("a connection")
+        self.engine
+            .parts
+            .connections
+            .get(key)
+            .expect("a connection")
+    }
+
+    /// Ends a connection as a broken socket would, without running a turn.
+    pub(super) fn end_at_once(&mut self, key: ConnKey, reason: CloseReason) {
+        let Parts {
+            cx, connections, ..
+        } = &mut self.engine.parts;
+        connections.end(cx, key, reason, Farewell::AtOnce);
+        self.engine.finish_ends(&mut self.sockets);
+    }
+
+    pub(super) fn has_searches(&self) -> bool {
+        self.engine
+            .parts
+            .cx
+            .jobs
+            .iter()
+            .any(|job| matches!(job, Job::Search(..)))
+    }
+
+    pub(super) fn has_removals(&self) -> bool {
+        self.engine
+            .parts
+            .cx
+            .jobs
+            .iter()
+            .any(|job| matches!(job, Job::Remove(_)))
+    }
+
+    /// Returns the work of the last turn.
+    pub(super) fn work(&self) -> usize {
+        self.engine.parts.cx.quota.spent()
     }
 
     pub(super) fn pending(&self, key: ConnKey) -> usize {
@@ -270,32 +308,30 @@ impl TestShard {
     /// Checks that an idle engine has not forgotten any work.
     fn check_idle(&mut self, until: Option<Time>) {
         self.engine.check_invariants();
-        assert!(self.engine.writes.is_empty() && self.engine.ready.is_empty());
-        let keys: Vec<ConnKey> = self.engine.connections.keys_from(0).collect();
-        for key in keys {
-            let connection = self.engine.connections.find(key).expect("a key in use");
+        let Parts {
+            cx, connections, ..
+        } = &self.engine.parts;
+        assert!(connections.output().is_empty() && cx.ready.is_empty() && cx.jobs.is_empty());
+        for connection in connections.iter_from(0) {
+            let key = connection.id().key();
             let socket = self.sockets.peer(key);
-            assert!(
-                !connection.queued.is_ready(),
-                "{key:?} is still marked as ready"
-            );
-            if let Some(at) = connection.timer_at {
+            if let Some(at) = connection.timer_at() {
                 assert!(
                     until.is_some_and(|until| until <= at),
                     "the engine sleeps longer than the timer of {key:?}"
                 );
             }
-            let is_looked_at = connection.timer_at.is_some();
-            match connection.state {
+            let is_looked_at = connection.timer_at().is_some();
+            match connection.state() {
                 ConnectionState::Open => {
-                    if let Some(pause) = connection.pause {
-                        // The lane ends a pause for room.
-                        let is_told = matches!(pause, Pause::Room { .. });
-                        assert!(is_told || is_looked_at, "nothing ends the pause of {key:?}");
-                    } else if !connection.jobs.is_empty() {
-                        let is_held = connection.jobs.contains(Job::Hold) && is_looked_at;
-                        let is_told = connection.jobs.contains(Job::Login) || is_held;
-                        assert!(is_told, "nothing ends the job of {key:?}");
+                    if connection.is_waiting() {
+                        let waits_for = |reasons: [Wait; 2]| {
+                            reasons.into_iter().any(|r| connection.waits_for(r))
+                        };
+                        // The lane or the edge ends these waits, and a timer the others.
+                        let is_told = waits_for([Wait::Room, Wait::Login]);
+                        let is_timed = waits_for([Wait::Subscriber, Wait::Hold]) && is_looked_at;
+                        assert!(is_told || is_timed, "nothing ends the wait of {key:?}");
                     } else {
                         assert!(!connection.has_backlog, "{key:?} has unprocessed input");
                         assert!(
@@ -305,7 +341,7 @@ impl TestShard {
                     }
                     // A client that has not answered its PINGs is checked again 1 ms later, or
                     // within 1 s while it waits for room.
-                    let waits = matches!(connection.pause, Some(Pause::Room { .. }));
+                    let waits = connection.waits_for(Wait::Room);
                     let delay = millis(if waits { 1000 } else { 1 });
                     let asked_by = connection.ping.due().max(self.now + delay);
                     assert!(
@@ -325,7 +361,9 @@ impl TestShard {
                         "{key:?} cannot finish lingering"
                     )
                 }
-                ConnectionState::Gone => panic!("{key:?} is closed and still registered"),
+                ConnectionState::Dropped | ConnectionState::Gone => {
+                    panic!("{key:?} is closed and still registered")
+                }
             }
             if connection.outbox.pending_bytes() > 0 {
                 assert!(

@@ -159,5 +159,5 @@ fn ping_is_answered_before_waiting_publishers_use_the_budget() {
         shard.turn();
         assert_eq!(shard.received(pinging.1), "PONG\r\n");
     }
-    assert!(!shard.engine.crossing.tickets.is_empty());
+    assert!(shard.engine.parts.peers.tickets() > 0);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::test_shard::{TestShard, millis};
 use crate::client::CloseReason;
 use crate::engine::Limits;
-use crate::engine::connection::FinalRead;
+use crate::engine::connections::Wait;
 
 fn test_shard() -> TestShard {
     TestShard::with(Limits {
@@ -158,16 +158,16 @@ fn paused_publisher_is_not_stale() {
     w.add_input(p, line.repeat(100));
     w.add_input(p, "PONG\r\n");
     // The publisher is paused before its input has been read completely.
-    while w.connection(p).pause.is_none() {
+    while !w.connection(p).waits_for(Wait::Subscriber) {
         w.turn();
         w.now = w.now + millis(1);
     }
-    assert!(matches!(w.connection(p).final_read, FinalRead::Done { .. }));
+    assert!(w.connection(p).has_final_read());
     for _ in 0..5 {
         w.turn();
         w.now = w.now + millis(1);
     }
-    assert!(w.connection(p).pause.is_some());
+    assert!(w.connection(p).is_waiting());
     assert_eq!(w.ended(p), None);
     w.set_room(reader, usize::MAX);
     w.advance(millis(100));
@@ -191,10 +191,7 @@ fn pong_counts_if_the_process_stops_just_after_the_final_read() {
     let client = w.connect();
     w.advance(interval * 3);
     assert_eq!(w.received(client), "PING\r\n".repeat(2));
-    assert!(matches!(
-        w.connection(client).final_read,
-        FinalRead::Done { .. }
-    ));
+    assert!(w.connection(client).has_final_read());
     w.add_input(client, "PONG\r\n");
     w.jump_unread(millis(5000));
     w.advance(millis(10));

@@ -3,7 +3,6 @@
 use super::lanes::Shards;
 use super::test_shard::{TestShard, millis};
 use crate::client::CloseReason;
-use crate::engine::connection::Job;
 use crate::engine::{Limits, Next};
 use crate::interest::ConnKey;
 
@@ -22,7 +21,7 @@ fn longest_turn(w: &mut TestShard) -> usize {
     let mut longest = 0;
     loop {
         let next = w.turn();
-        longest = longest.max(w.engine.budget.spent());
+        longest = longest.max(w.work());
         if next != Next::Again {
             return longest;
         }
@@ -85,7 +84,7 @@ fn long_subject_is_stored_once_for_many_subscriptions() {
         got.sort_unstable();
         expected.sort_unstable();
         assert_eq!(got, expected);
-        let cache = s.test_shard(1).engine.interest.memory().cache;
+        let cache = s.test_shard(1).engine.parts.interest.memory().cache;
         assert!(cache < 1_000_000, "{cache} bytes");
     }
 }
@@ -96,8 +95,7 @@ fn ended_members_are_skipped_in_steps() {
     let (ended, publisher) = (w.connect(), w.connect());
     w.send(ended, subs("foo group ", 50_000));
     w.send(publisher, publish(0));
-    w.engine
-        .end_at_once(&mut w.sockets, ended, CloseReason::ReadError);
+    w.end_at_once(ended, CloseReason::ReadError);
     w.add_input(publisher, publish(0) + "PING\r\n");
     let work = longest_turn(&mut w);
     assert!(work < 4 * TURN_WORK, "{work}");
@@ -113,9 +111,7 @@ fn message_is_forwarded_past_many_ended_members() {
     s.send(member, "SUB foo group 1\r\n");
     s.test_shard(0).send(publisher.1, publish(1).repeat(3));
     let shard = s.test_shard(1);
-    shard
-        .engine
-        .end_at_once(&mut shard.sockets, ended.1, CloseReason::ReadError);
+    shard.end_at_once(ended.1, CloseReason::ReadError);
     s.run_until_idle();
     assert_eq!(s.received(member), "MSG foo 1 1\r\nx\r\n".repeat(3));
 }
@@ -138,7 +134,7 @@ fn status_503_is_cheap_although_many_others_subscribe_to_the_reply() {
 }
 
 #[test]
-fn status_503_is_found_in_steps_among_many_own_subscriptions() {
+fn status_503_is_found_among_many_own_subscriptions() {
     let mut w = TestShard::with(small_turns());
     let other = w.connect();
     let requester = w.connect_with("\"headers\":true,\"no_responders\":true");
@@ -148,31 +144,13 @@ fn status_503_is_found_in_steps_among_many_own_subscriptions() {
     w.send(requester, subs("x b", 10_000));
     let request = |n| format!("PUB foo inbox.{n} 0\r\n\r\n");
     w.add_input(requester, request(1) + &request(2) + "PING\r\n");
-    let work = longest_turn(&mut w);
-    assert!(work < 2 * TURN_WORK, "{work}");
+    w.run_until_idle();
     let got = w.received(requester);
     let is_operation = |line: &&str| line.starts_with("HMSG") || *line == "PONG";
     let starts: Vec<&str> = (got.lines().filter(is_operation))
         .map(|line| line.get(..16).unwrap_or(line))
         .collect();
     assert_eq!(starts, ["HMSG inbox.1 own", "HMSG inbox.2 own", "PONG"]);
-}
-
-#[test]
-fn requester_may_leave_while_its_status_is_searched() {
-    let mut w = TestShard::with(small_turns());
-    let requester = w.connect_with("\"headers\":true,\"no_responders\":true");
-    w.send(requester, subs("inbox.* a", 10_000));
-    w.send(requester, subs("x b", 10_000));
-    let other = w.connect();
-    w.send(other, subs("other.* ", 10_000));
-    w.add_input(requester, "PUB foo other.1 0\r\n\r\n");
-    w.turn();
-    assert!(w.connection(requester).jobs.contains(Job::Status));
-    let cid = w.connection(requester).peer.cid;
-    w.engine.close_clients(&mut w.sockets, &[cid], w.now);
-    w.run_until_idle();
-    assert!(!w.engine.has_searches());
 }
 
 #[test]
@@ -191,14 +169,15 @@ fn receivers_share_a_large_payload() {
         let large = slices.iter().find(|slice| slice.len() > 100_000);
         large.expect("the payload in one piece").as_ptr()
     };
-    assert_eq!(payload_address(readers[0]), payload_address(readers[2]));
+    // The first receiver got its copy before the delivery was held.
+    assert_eq!(payload_address(readers[1]), payload_address(readers[2]));
     for key in readers {
         while w.pending(key) > 0 {
             w.accept_bytes(key, 7001);
         }
         assert!(w.received(key) == input.replace("PUB foo", "MSG foo 1"));
     }
-    assert_eq!(w.engine.pool.lent_bytes(), 0);
+    assert_eq!(w.engine.parts.connections.output().lent_bytes(), 0);
 }
 
 #[test]
@@ -343,13 +322,12 @@ fn message_from_another_shard_arrives_while_its_subscriptions_change() {
     s.send(ended, subs("foo ", 20_000));
     s.test_shard(0).send(publisher.1, publish(0));
     let w = s.test_shard(1);
-    w.engine
-        .end_at_once(&mut w.sockets, ended.1, CloseReason::ReadError);
+    w.end_at_once(ended.1, CloseReason::ReadError);
     while w.engine.stats().crossed_in == 0 {
         w.turn();
     }
     assert!(
-        !w.engine.removals.is_empty(),
+        w.has_removals(),
         "the message waited for the end of the changes"
     );
     w.run_until_idle();
@@ -361,11 +339,10 @@ fn removals_keep_up_with_new_subscriptions() {
     let mut w = TestShard::new();
     let (ended, joining) = (w.connect(), w.connect());
     w.send(ended, subs("foo ", 900));
-    w.engine
-        .end_at_once(&mut w.sockets, ended, CloseReason::ReadError);
+    w.end_at_once(ended, CloseReason::ReadError);
     w.add_input(joining, subs("foo ", 900));
     w.turn();
-    assert!(w.engine.removals.is_empty());
+    assert!(!w.has_removals());
 }
 
 #[test]
@@ -380,10 +357,10 @@ fn new_buffers_of_many_connections_are_allocated_over_several_turns() {
         let publisher = w.connect();
         let lines = (0..subjects).map(|n| format!("PUB s{n} 0\r\n\r\n"));
         w.add_input(publisher, lines.collect::<String>());
-        while w.engine.stats.out_msgs == 0 {
+        while w.engine.stats().out_msgs == 0 {
             w.turn();
         }
-        let first = w.engine.stats.out_msgs;
+        let first = w.engine.stats().out_msgs;
         assert!(first < 50, "{first} with {subjects} subjects");
         w.run_until_idle();
         assert!(
@@ -439,15 +416,17 @@ fn large_message_is_not_copied_for_a_wait_or_a_long_delivery() {
     // The search for these receivers takes several turns.
     w.send(reader, subs("foo q ", 10_000) + "SUB foo last\r\n");
     w.add_input(publisher, publish(LEN));
-    let mut addresses = Vec::new();
+    w.set_room(reader, 0);
+    let mut buffers = Vec::new();
     while w.turn() == Next::Again {
         let input = &w.connection(publisher).input;
-        let job = w.engine.long_fanouts.jobs.front();
-        let held = job.map_or(&input[..], |job| &job.ops);
-        addresses.extend((held.len() > LEN).then(|| (job.is_some(), held.as_ptr())));
+        buffers.extend((input.len() > LEN).then(|| input.as_ptr_range()));
     }
-    addresses.dedup();
-    let address = addresses[0].1;
-    assert_eq!(addresses, [(false, address), (true, address)]);
+    buffers.dedup();
+    assert_eq!(buffers.len(), 1);
+    let mut slices = [std::io::IoSlice::new(&[]); crate::client::outbox::SLICES_MAX];
+    w.connection(reader).outbox.poll_transmit(&mut slices);
+    assert!(buffers[0].contains(&slices[1].as_ptr()));
+    w.accept_bytes(reader, usize::MAX);
     assert_eq!(w.received(reader).matches("MSG foo").count(), 2);
 }

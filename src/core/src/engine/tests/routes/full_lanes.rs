@@ -14,7 +14,7 @@ fn removal_requests_room_and_a_new_subscription_waits() {
     }
     lanes.publish();
     s.break_connection(gone);
-    let requests = s.test_shard(0).engine.crossing.room_requests[Lane::Data.index()];
+    let requests = s.test_shard(0).engine.parts.peers.room_requests(Lane::Data);
     assert!(requests.contains(CLUSTER_SHARD as u16));
     send_alone(
         &mut s,

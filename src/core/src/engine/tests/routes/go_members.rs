@@ -157,7 +157,7 @@ fn slow_route_stays_open_while_any_bytes_move() {
         &format!("PUB a 500000\r\n{}\r\n", "x".repeat(500_000)),
     );
     let shard = cluster.cluster_shard(0);
-    let deadline = shard.engine.config.limits.write_deadline;
+    let deadline = shard.engine.parts.cx.config.limits.write_deadline;
     for _ in 0..3 {
         // The socket has room for a few bytes, but is not reported as writable.
         shard.advance(deadline - millis(1));

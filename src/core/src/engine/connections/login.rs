@@ -1,0 +1,305 @@
+//! Login of clients and other servers: CONNECT, its timeout and the check of the credentials.
+//!
+//! If a login is required, an operation before CONNECT closes the connection, as in gnatsd 1.2.0.
+//! This does not apply if an anonymous user is configured. The [`Edge`] checks the credentials and
+//! may return the result later. The connection waits until then.
+//!
+//! A function that can complete a CONNECT returns whether it has, because a route then has more to
+//! do.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::connection::{FinalRead, LoginGate};
+use super::{Connections, Wait};
+use crate::auth::{Login, LoginName, Refusal, User};
+use crate::client::CloseReason;
+use crate::engine::context::Context;
+use crate::engine::schedule::prices::{CONNECT_WORK, SIGNATURE_WORK};
+use crate::engine::{Edge, Level};
+use crate::interest::{ConnKey, Interest};
+use crate::proto::{ProtocolError, connect};
+use crate::quote::Printable;
+use crate::time::Time;
+
+/// Time allowed for verifying credentials, even if the login timeout is shorter. The client is then
+/// waiting for the server, so this only guards against a check that never completes.
+const CREDENTIAL_CHECK_TIMEOUT: Duration = Duration::from_secs(60);
+
+impl Connections {
+    /// Starts the login timeout of a new connection, if a login is required.
+    pub(crate) fn start_login_deadline(&mut self, cx: &Context, key: ConnKey) {
+        if cx.config.auth.is_required {
+            let until = cx.now + cx.config.auth.timeout;
+            self[key].gate = LoginGate::AwaitingConnect { until };
+            self.schedule_timer(key, until);
+        }
+    }
+
+    /// Handles a connection without a login whose next operation begins with the byte `first`.
+    /// Returns `false` if it has been closed.
+    ///
+    /// Any operation but CONNECT logs a client in as the anonymous user, if there is one.
+    #[cold]
+    pub(crate) fn admit(
+        &mut self,
+        cx: &mut Context,
+        interest: &mut Interest,
+        key: ConnKey,
+        first: u8,
+    ) -> bool {
+        if first.eq_ignore_ascii_case(&b'C') {
+            return true;
+        }
+        let anonymous = cx.config.auth.anonymous.clone();
+        let login = match anonymous.filter(|_| !cx.is_cluster_shard) {
+            Some(user) => Login::Granted(user),
+            None => Login::Refused(Refusal::default()),
+        };
+        self.apply_login(cx, interest, key, login)
+    }
+
+    pub(crate) fn handle_connect(
+        &mut self,
+        cx: &mut Context,
+        interest: &mut Interest,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        json: &[u8],
+    ) -> bool {
+        self[key].last_activity = cx.now;
+        let parsed = match connect::parse_connect(json) {
+            Ok(parsed) => parsed,
+            Err(error) => {
+                self.refuse_json(cx, key, &error);
+                return false;
+            }
+        };
+        let connection = &mut self[key];
+        if connection.is_traced {
+            let shown = match parsed.has_secret {
+                true => parsed.redacted().to_string(),
+                false => Printable(json).to_string(),
+            };
+            cx.log.add(
+                Level::Trace,
+                &connection.peer,
+                format_args!("->> [CONNECT {shown}]"),
+            );
+        }
+        cx.quota
+            .charge(CONNECT_WORK + parsed.signature.as_ref().map_or(0, |_| SIGNATURE_WORK));
+        connection.client.merge(parsed);
+        self.check_login(cx, interest, edge, key)
+    }
+
+    /// Checks the credentials of a CONNECT.
+    fn check_login(
+        &mut self,
+        cx: &mut Context,
+        interest: &mut Interest,
+        edge: &mut impl Edge,
+        key: ConnKey,
+    ) -> bool {
+        if !cx.config.auth.is_required {
+            self.set_user(cx, interest, key, None);
+            return self.finish_connect(cx, key);
+        }
+        let login = self.check_credentials(cx, edge, key, None);
+        if login == Login::Pending {
+            self.wait_for_login(cx, key, |until| LoginGate::Checking { until });
+            return false;
+        }
+        self.apply_login(cx, interest, key, login) && self.finish_connect(cx, key)
+    }
+
+    /// Checks whether a connection may stay logged in under new options, and as which user.
+    pub(crate) fn update_login(
+        &mut self,
+        cx: &mut Context,
+        interest: &mut Interest,
+        edge: &mut impl Edge,
+        key: ConnKey,
+    ) -> bool {
+        match self[key].gate {
+            // The result of the first check came after the options had changed.
+            LoginGate::Checking { .. } => return self.check_login(cx, interest, edge, key),
+            _ if !cx.config.auth.is_required => self.set_user(cx, interest, key, None),
+            LoginGate::AwaitingConnect { .. } => {}
+            LoginGate::Open | LoginGate::CheckingAgain { .. } => {
+                match self.check_credentials(cx, edge, key, self[key].user.as_ref()) {
+                    Login::Pending => {
+                        self.wait_for_login(cx, key, |until| LoginGate::CheckingAgain { until })
+                    }
+                    login => self.apply_repeated_login(cx, interest, key, login),
+                }
+            }
+        }
+        false
+    }
+
+    /// Asks the edge about the credentials of a connection, which was logged in as `user`.
+    fn check_credentials(
+        &self,
+        cx: &Context,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        user: Option<&Arc<User>>,
+    ) -> Login {
+        let (credentials, nonce) = (self[key].client.credentials(), self[key].nonce.as_deref());
+        match (&cx.config.auth.anonymous, user) {
+            // Wrong credentials are refused, and do not lead to the anonymous user.
+            (Some(user), _) if credentials.is_empty() => Login::Granted(Arc::clone(user)),
+            (_, Some(user)) => edge.log_in_again(key, user, credentials, nonce),
+            (_, None) => edge.log_in(key, credentials, nonce),
+        }
+    }
+
+    /// Lets a connection wait for the check of its credentials. `gate` gets the deadline.
+    fn wait_for_login(&mut self, cx: &Context, key: ConnKey, gate: impl FnOnce(Time) -> LoginGate) {
+        let until = cx.now + cx.config.auth.timeout.max(CREDENTIAL_CHECK_TIMEOUT);
+        self[key].gate = gate(until);
+        self[key].wait(Wait::Login);
+        self.schedule_timer(key, until);
+    }
+
+    /// Applies the result of a check that was [`Login::Pending`].
+    pub(crate) fn complete_login(
+        &mut self,
+        cx: &mut Context,
+        interest: &mut Interest,
+        key: ConnKey,
+        login: Login,
+    ) -> bool {
+        if let LoginGate::CheckingAgain { .. } = self[key].gate {
+            self.apply_repeated_login(cx, interest, key, login);
+            return false;
+        }
+        self.apply_login(cx, interest, key, login) && self.finish_connect(cx, key)
+    }
+
+    /// Applies the result of a check after a reload. The log tells who is closed.
+    fn apply_repeated_login(
+        &mut self,
+        cx: &mut Context,
+        interest: &mut Interest,
+        key: ConnKey,
+        login: Login,
+    ) {
+        match login {
+            Login::Refused(refusal) => {
+                let who = self[key].identity(!cx.config.auth.has_users);
+                self.refuse_login(cx, key, &refusal, &who);
+            }
+            login => drop(self.apply_login(cx, interest, key, login)),
+        }
+    }
+
+    /// Applies a final result. Returns `false` if the connection has been closed.
+    fn apply_login(
+        &mut self,
+        cx: &mut Context,
+        interest: &mut Interest,
+        key: ConnKey,
+        login: Login,
+    ) -> bool {
+        let refusal = match login {
+            Login::Granted(user) => {
+                self[key].final_read = FinalRead::NotNeeded;
+                self.set_user(cx, interest, key, Some(user));
+                return true;
+            }
+            Login::Refused(refusal) => refusal,
+            // The result must be final now, so a second `Pending` counts as a refusal.
+            Login::Pending => Refusal::default(),
+        };
+        self.refuse_login(cx, key, &refusal, "");
+        false
+    }
+
+    /// Checks the options of a CONNECT whose credentials were accepted, and confirms it.
+    fn finish_connect(&mut self, cx: &mut Context, key: ConnKey) -> bool {
+        if let Err(error) = self[key].client.accept() {
+            let reason = match error {
+                ProtocolError::NoRespondersRequiresHeaders => {
+                    CloseReason::NoRespondersRequiresHeaders
+                }
+                _ => CloseReason::BadClientProtocol,
+            };
+            self.refuse(cx, key, error.wire_text(), reason);
+            return false;
+        }
+        if !cx.is_cluster_shard {
+            self.confirm(cx, key);
+        }
+        true
+    }
+
+    /// Opens the gate of a connection, and gives it the permissions of `user`.
+    fn set_user(
+        &mut self,
+        cx: &mut Context,
+        interest: &mut Interest,
+        key: ConnKey,
+        user: Option<Arc<User>>,
+    ) {
+        let permissions = user.as_ref().and_then(|user| user.permissions.clone());
+        let connection = &mut self[key];
+        (connection.gate, connection.user) = (LoginGate::Open, user);
+        self.set_permissions(cx, interest, key, permissions);
+    }
+
+    /// Closes a connection whose login was refused. `who` ends the line in the log.
+    fn refuse_login(&mut self, cx: &mut Context, key: ConnKey, refusal: &Refusal, who: &str) {
+        if refusal.is_late {
+            return self.end_late_login(cx, key);
+        }
+        let connection = &self[key];
+        if let Some(detail) = refusal.detail {
+            cx.log
+                .add(Level::Debug, &connection.peer, format_args!("{detail}"));
+        }
+        let user = match cx.config.auth.has_users {
+            true => format!(" - {}", LoginName(connection.client.credentials())),
+            false => String::new(),
+        };
+        cx.log.add(
+            Level::Error,
+            &connection.peer,
+            format_args!("Authorization Error{user}{who}"),
+        );
+        let text = ProtocolError::AuthorizationViolation.wire_text();
+        self.end_with_error(cx, key, text, CloseReason::AuthenticationFailure);
+    }
+
+    /// Closes a connection that has not logged in before its deadline.
+    pub(super) fn check_login_deadline(&mut self, cx: &mut Context, key: ConnKey) {
+        let result = match self[key].gate {
+            LoginGate::Open => return,
+            LoginGate::AwaitingConnect { until }
+            | LoginGate::Checking { until }
+            | LoginGate::CheckingAgain { until }
+                if until > cx.now =>
+            {
+                Err(until)
+            }
+            // CONNECT may be unread, for example after the process was stopped.
+            LoginGate::AwaitingConnect { .. } => self[key].read_finally(cx),
+            _ => Ok(()),
+        };
+        match result {
+            Ok(()) => self.end_late_login(cx, key),
+            Err(again) => self.schedule_timer(key, again),
+        }
+    }
+
+    fn end_late_login(&mut self, cx: &mut Context, key: ConnKey) {
+        cx.log.add(
+            Level::Debug,
+            &self[key].peer,
+            format_args!("Authentication Timeout"),
+        );
+        let text = ProtocolError::AuthenticationTimeout.wire_text();
+        self.end_with_error(cx, key, text, CloseReason::AuthenticationTimeout);
+    }
+}

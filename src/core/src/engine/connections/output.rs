@@ -1,0 +1,255 @@
+//! Memory of the outboxes, and the queues of the connections that have data to write.
+
+use std::collections::VecDeque;
+use std::mem;
+
+use super::{Connection, Connections, Peer, PeerKind};
+use crate::client::ChunkPool;
+use crate::engine::Level;
+use crate::engine::context::Context;
+use crate::engine::interface::log::Log;
+use crate::engine::refs::ConnRef;
+use crate::engine::schedule::policy::early_flush_bytes;
+use crate::engine::schedule::prices::FLUSH_WORK;
+use crate::interest::ConnKey;
+use crate::proto::encode;
+use crate::quote::Printable;
+
+/// Whether a connection is queued for the writes at the end of the turn, which it can be only once.
+#[derive(Debug, Default)]
+pub(super) struct DirtyMark(bool);
+
+impl DirtyMark {
+    pub(super) fn is_set(&self) -> bool {
+        self.0
+    }
+}
+
+/// Appends `conn` to `list`. Returns `false` and does nothing if it is already the last one.
+#[inline]
+fn push_once(list: &mut VecDeque<ConnRef>, conn: ConnRef) -> bool {
+    let is_new = list.back() != Some(&conn);
+    if is_new {
+        list.push_back(conn);
+    }
+    is_new
+}
+
+/// Pending data of all connections.
+#[derive(Debug, Default)]
+pub(crate) struct Output {
+    pool: ChunkPool,
+    /// Connections to write at the end of the turn, oldest first.
+    dirty: VecDeque<ConnRef>,
+    /// Connections that return to `dirty` in the next turn.
+    postponed: VecDeque<ConnRef>,
+    /// Connections with a PONG. They are written first, so that a large fan-out does not delay it.
+    urgent: VecDeque<ConnRef>,
+    /// Connections with enough pending data to be written at once.
+    large: VecDeque<ConnRef>,
+    /// Connections that exceed `max_pending` and must be closed as slow consumers.
+    overfull: VecDeque<ConnRef>,
+}
+
+impl Output {
+    /// Returns the memory from which outboxes take their chunks.
+    #[inline]
+    pub(crate) fn pool(&mut self) -> &mut ChunkPool {
+        &mut self.pool
+    }
+
+    /// Returns the memory of all outboxes in bytes.
+    #[inline]
+    pub(crate) fn lent_bytes(&self) -> usize {
+        self.pool.lent_bytes()
+    }
+
+    /// Queues a connection for the end of the turn. Returns `false` if it was already queued.
+    #[inline]
+    pub(crate) fn mark_dirty(&mut self, connection: &mut Connection) -> bool {
+        if connection.dirty.0 {
+            return false;
+        }
+        connection.dirty.0 = true;
+        self.dirty.push_back(connection.id);
+        true
+    }
+
+    /// Queues a connection that was just taken from the queue for the next turn.
+    pub(crate) fn postpone(&mut self, connection: &mut Connection) {
+        connection.dirty.0 = true;
+        self.postponed.push_back(connection.id);
+    }
+
+    /// Makes the postponed connections part of the next flush.
+    #[inline]
+    pub(crate) fn resume_postponed(&mut self) {
+        if !self.postponed.is_empty() {
+            self.dirty.append(&mut self.postponed);
+        }
+    }
+
+    /// Queues a connection for a write after the current operation.
+    pub(crate) fn mark_large(&mut self, conn: ConnRef) {
+        push_once(&mut self.large, conn);
+    }
+
+    /// Queues a connection to be closed as a slow consumer.
+    #[cold]
+    pub(crate) fn mark_overfull(&mut self, conn: ConnRef) {
+        push_once(&mut self.overfull, conn);
+    }
+
+    /// Begins the writes at the end of a turn, which replace the early ones. Returns their number.
+    #[inline]
+    pub(crate) fn begin_flush(&mut self) -> usize {
+        self.large.clear();
+        self.dirty.len()
+    }
+
+    #[inline]
+    pub(crate) fn pop_urgent(&mut self) -> Option<ConnRef> {
+        self.urgent.pop_front()
+    }
+
+    #[inline]
+    pub(crate) fn pop_large(&mut self) -> Option<ConnRef> {
+        self.large.pop_front()
+    }
+
+    #[inline]
+    pub(super) fn pop_overfull(&mut self) -> Option<ConnRef> {
+        self.overfull.pop_front()
+    }
+
+    /// Returns whether connections other than the postponed ones wait for a write.
+    #[inline]
+    pub(crate) fn has_dirty(&self) -> bool {
+        !self.dirty.is_empty()
+    }
+
+    #[inline]
+    pub(crate) fn has_urgent(&self) -> bool {
+        !self.urgent.is_empty()
+    }
+
+    #[inline]
+    pub(crate) fn has_large(&self) -> bool {
+        !self.large.is_empty()
+    }
+
+    #[inline]
+    pub(crate) fn has_overfull(&self) -> bool {
+        !self.overfull.is_empty()
+    }
+
+    /// Returns whether no connection waits for a write, not even in the next turn.
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.dirty.is_empty() && self.postponed.is_empty()
+    }
+
+    /// Returns the connections that wait for a write, for consistency checks.
+    pub(super) fn queued(&self) -> impl Iterator<Item = ConnRef> {
+        self.dirty.iter().chain(&self.postponed).copied()
+    }
+}
+
+impl Connections {
+    /// Takes the connection that has waited longest for a write. Returns `None` if there is none,
+    /// or if it has been released.
+    #[inline]
+    pub(crate) fn pop_dirty(&mut self) -> Option<ConnKey> {
+        let connection = self.table.find_mut(self.output.dirty.pop_front()?)?;
+        connection.dirty.0 = false;
+        Some(connection.id.key())
+    }
+
+    /// Appends protocol lines to the outbox of a connection, unless it has ended.
+    pub(crate) fn send(&mut self, cx: &mut Context, key: ConnKey, lines: &[u8]) {
+        let (connection, output) = self.with_output(key);
+        if !connection.is_open() {
+            return;
+        }
+        if connection.is_traced {
+            trace_sent(&mut cx.log, &connection.peer, lines);
+        }
+        connection.outbox.push(&mut output.pool, lines, &[]);
+        cx.quota.charge(lines.len());
+        let (pending, limits) = (connection.outbox.pending_bytes(), &cx.config.limits);
+        if pending > limits.pending_bytes_max {
+            output.mark_overfull(connection.id);
+        } else if pending >= early_flush_bytes(limits) && !connection.is_blocked {
+            output.mark_large(connection.id);
+        }
+        output.mark_dirty(connection);
+    }
+
+    /// Sends `-ERR '<text>'` without closing the connection.
+    pub(crate) fn send_error(&mut self, cx: &mut Context, key: ConnKey, text: &str) {
+        self.send(cx, key, &encode::error_line(text));
+    }
+
+    /// Sends `+OK` if the client is verbose.
+    pub(crate) fn confirm(&mut self, cx: &mut Context, key: ConnKey) {
+        if self[key].client.verbose {
+            self.send(cx, key, encode::OK);
+        }
+    }
+
+    pub(crate) fn send_info(&mut self, cx: &mut Context, key: ConnKey) {
+        let Connection { peer, nonce, .. } = &self[key];
+        let line = cx.config.info.line(peer.cid, peer.ip, nonce.as_deref());
+        self.send(cx, key, &line);
+    }
+
+    /// Answers the PING of a client, ahead of the data for other connections.
+    pub(crate) fn send_pong(&mut self, cx: &mut Context, key: ConnKey) {
+        let (connection, output) = self.with_output(key);
+        let client = &mut connection.client;
+        let is_first = client.is_connected && !client.had_first_pong;
+        client.had_first_pong |= is_first;
+        let missed_info =
+            is_first && client.protocol >= 1 && mem::take(&mut connection.misses_info);
+        if push_once(&mut output.urgent, connection.id) {
+            cx.quota.charge(FLUSH_WORK);
+        }
+        self.send(cx, key, encode::PONG);
+        if missed_info {
+            self.send_info(cx, key);
+        }
+    }
+}
+
+impl Connection {
+    /// Logs protocol lines that are sent to this connection, if it is traced.
+    pub(crate) fn trace_sent(&self, cx: &mut Context, lines: &[u8]) {
+        if self.is_traced {
+            trace_sent(&mut cx.log, &self.peer, lines);
+        }
+    }
+}
+
+/// Logs lines that the server sends, for example `<<- [PONG]`. For a client, only the first line is
+/// logged. INFO is never logged, and neither is CONNECT, which contains a password.
+///
+/// # Cost
+/// Linear in the length of `lines`, which were charged when they were sent.
+#[cold]
+fn trace_sent(log: &mut Log, peer: &Peer, lines: &[u8]) {
+    let count = if peer.is_route() { usize::MAX } else { 1 };
+    for line in lines.split(|&byte| byte == b'\n').take(count) {
+        let line = line.trim_ascii_end();
+        if line.is_empty() || line.starts_with(b"INFO ") || line.starts_with(b"CONNECT ") {
+            continue;
+        }
+        let text = match peer.kind {
+            PeerKind::Route => Printable(line).to_string(),
+            PeerKind::Client => {
+                let line = line.strip_prefix(b"+").unwrap_or(line);
+                Printable(line).to_string().replace('\'', "")
+            }
+        };
+        log.add(Level::Trace, peer, format_args!("<<- [{text}]"));
+    }
+}

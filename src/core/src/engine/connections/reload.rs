@@ -1,0 +1,169 @@
+//! Applies changed options to the connections that are already open.
+//!
+//! The options of a shard are replaced at once. The connections are updated by a job, because there
+//! can be many. Each client gets the new INFO, its login is checked again, and its new permissions
+//! are applied.
+//!
+//! A client that has seen an effect of the new options never sees the old ones again:
+//!
+//! - All shards switch to the new options at the same moment, see [`Edge::take_config`].
+//! - A connection is updated before its next input is handled.
+//! - A receiver is updated before it gets a message, so the permissions that it has lost apply.
+//!
+//! There is one exception: while the password of a client is compared by bcrypt, it still receives
+//! messages with its old permissions.
+
+use std::{fmt, mem};
+
+use super::connection::ping_interval;
+use super::{Connection, Connections, Wait};
+use crate::engine::context::Context;
+use crate::engine::schedule::prices::UPDATE_WORK;
+use crate::engine::schedule::{Job, Step};
+use crate::engine::{Edge, Level};
+use crate::interest::{ConnKey, Interest};
+
+/// Most removed subscriptions that a shard logs one by one for a reload. More would flood the log.
+const LOGGED_REMOVALS_MAX: u64 = 1000;
+
+/// Progress of applying new options and permissions.
+#[derive(Debug, Default)]
+pub(super) struct Reload {
+    /// Number of changes of the options.
+    revision: u32,
+    /// Revision in which INFO last changed.
+    info_revision: u32,
+    /// Key of the next connection to update. `None` if there is no [`Job::Update`].
+    next: Option<u32>,
+    /// Number of jobs that update connections or review subscriptions.
+    jobs: usize,
+    /// Number of subscriptions that were removed because the new options do not allow them.
+    removals: u64,
+}
+
+impl Reload {
+    pub(super) fn revision(&self) -> u32 {
+        self.revision
+    }
+
+    /// Counts a new job.
+    pub(super) fn begin_review(&mut self) {
+        self.jobs += 1;
+    }
+
+    /// Counts the end of a job. The last one logs the removals that had no line of their own.
+    pub(super) fn end_review(&mut self, cx: &mut Context) {
+        self.jobs -= 1;
+        if self.jobs == 0
+            && let others @ 1.. = mem::take(&mut self.removals).saturating_sub(LOGGED_REMOVALS_MAX)
+        {
+            let text = format_args!("Removed {others} more subs - not authorized");
+            cx.log.add_plain(Level::Info, text);
+        }
+    }
+
+    /// Logs the removal of a subscription that is no longer allowed, unless there were too many.
+    pub(super) fn log_removal(&mut self, cx: &mut Context, text: fmt::Arguments<'_>) {
+        self.removals += u64::from(self.jobs > 0);
+        if self.removals <= LOGGED_REMOVALS_MAX {
+            cx.log.add_plain(Level::Info, text);
+        }
+    }
+}
+
+impl Connections {
+    /// Marks all connections as outdated, and queues the job that updates them.
+    pub(crate) fn begin_reload(&mut self, cx: &mut Context, has_new_info: bool) {
+        let reload = &mut self.reload;
+        reload.revision += 1;
+        if has_new_info {
+            reload.info_revision = reload.revision;
+        }
+        if reload.next.replace(0).is_none() {
+            reload.begin_review();
+            cx.jobs.push(Job::Update);
+        }
+    }
+
+    /// Returns the number of changes of the options.
+    pub(crate) fn revision(&self) -> u32 {
+        self.reload.revision
+    }
+
+    /// Returns whether connections still have old options, or subscriptions old permissions.
+    #[inline]
+    pub(crate) fn is_reloading(&self) -> bool {
+        self.reload.jobs > 0
+    }
+
+    /// Returns whether a connection must be updated before it sends or receives anything. One whose
+    /// credentials are being checked is updated when the result arrives.
+    pub(crate) fn is_outdated(&self, connection: &Connection) -> bool {
+        connection.revision != self.reload.revision
+            && connection.is_open()
+            && !connection.waits_for(Wait::Login)
+    }
+
+    /// Makes a step of [`Job::Update`].
+    pub(crate) fn continue_reload(
+        &mut self,
+        cx: &mut Context,
+        interest: &mut Interest,
+        edge: &mut impl Edge,
+    ) -> Step {
+        while let Some(next) = self.reload.next {
+            let key = self.iter_from(next).next().map(|c| c.id.key());
+            self.reload.next = key.map(|key| key.0 + 1);
+            if let Some(key) = key {
+                self.update_client(cx, interest, edge, key);
+                if cx.quota.is_spent(edge) {
+                    return Step::Again(Job::Update);
+                }
+            }
+        }
+        self.reload.end_review(cx);
+        Step::Done
+    }
+
+    /// Applies the current options to a client if it is outdated.
+    #[cold]
+    pub(crate) fn update_client(
+        &mut self,
+        cx: &mut Context,
+        interest: &mut Interest,
+        edge: &mut impl Edge,
+        key: ConnKey,
+    ) {
+        let Some(old_revision) = self.begin_update(cx, key) else {
+            return;
+        };
+        if old_revision < self.reload.info_revision {
+            // A client that does not accept another INFO yet gets it after its first PONG.
+            let connection = &mut self[key];
+            connection.misses_info = !connection.client.accepts_async_info();
+            if !connection.misses_info {
+                self.send_info(cx, key);
+            }
+        }
+        self.update_login(cx, interest, edge, key);
+    }
+
+    /// Applies the current timeouts to an outdated connection, and returns its old revision. The
+    /// caller must update the rest. Returns `None` if the connection is not outdated.
+    pub(crate) fn begin_update(&mut self, cx: &mut Context, key: ConnKey) -> Option<u32> {
+        if !self.is_outdated(&self[key]) {
+            return None;
+        }
+        cx.quota.charge(UPDATE_WORK);
+        let connection = self.table.at(key);
+        let old_revision = mem::replace(&mut connection.revision, self.reload.revision);
+        if connection.ping.shorten(cx.now, ping_interval(cx)) {
+            self.ping_timers.push(connection.ping.due(), connection.id);
+        }
+        if connection.is_blocked {
+            let half = connection.last_progress + cx.config.limits.write_deadline / 2;
+            self.schedule_timer(key, half);
+        }
+        Some(old_revision)
+    }
+}

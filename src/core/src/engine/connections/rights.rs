@@ -1,0 +1,275 @@
+//! Checks what connections may publish and subscribe to.
+//!
+//! The permission lists are in `crate::permissions`. After a refusal, the client gets an error and
+//! its connection stays open, as in gnatsd 1.2.0.
+
+use std::sync::Arc;
+
+use super::{Connection, Connections, Wait};
+use crate::engine::Level;
+use crate::engine::context::Context;
+use crate::engine::refs::ConnRef;
+use crate::engine::schedule::prices::{
+    DENIED_TOKEN_WORK, QUOTED_BYTE_WORK, REFUSAL_WORK, STEP_WORK,
+};
+use crate::engine::schedule::{Class, Job, Step};
+use crate::interest::{ConnKey, Interest, Sub, SubId};
+use crate::permissions::{DeliveryFilter, Permissions, PublishChecker, ReplySubject};
+use crate::quote::{Printable, Quoted};
+use crate::subject::{has_wildcard, is_valid_subscription};
+use crate::time::Time;
+
+/// Prefix of the subjects that only the server publishes to. Clients can subscribe to them. Source:
+/// gnatsd 1.2.0.
+const SYSTEM_PREFIX: &[u8] = b"_SYS.";
+
+/// Result of checking a subscription: `None` if it is not allowed, and otherwise the filter that
+/// keeps denied subjects from it, if it needs one.
+pub(crate) type Verdict = Option<Option<Arc<DeliveryFilter>>>;
+
+/// Checks a subscription of a client, and charges the work.
+#[inline]
+pub(crate) fn subscription_filter(
+    cx: &mut Context,
+    connection: &Connection,
+    subject: &[u8],
+    queue: Option<&[u8]>,
+) -> Verdict {
+    let Some(rights) = &connection.rights else {
+        return Some(None);
+    };
+    let permissions = rights.permissions();
+    let tokens = if has_wildcard(subject) {
+        permissions.denied_tokens()
+    } else {
+        0
+    };
+    cx.quota.charge(subject.len() + tokens * DENIED_TOKEN_WORK);
+    permissions
+        .may_subscribe(subject, queue)
+        .then(|| permissions.filter_for(subject, queue))
+}
+
+/// Checks a subscription of another server. An invalid subject passes, and is reported elsewhere.
+pub(crate) fn may_export(cx: &Context, subject: &[u8], queue: Option<&[u8]>) -> Verdict {
+    let export = cx.config.cluster.as_ref().and_then(|c| c.export.as_deref());
+    match export.filter(|_| is_valid_subscription(subject)) {
+        None => Some(None),
+        Some(export) => export
+            .may_subscribe(subject, queue)
+            .then(|| export.filter_for(subject, queue)),
+    }
+}
+
+impl Connection {
+    #[inline]
+    pub(crate) fn has_permissions(&self) -> bool {
+        self.rights.is_some()
+    }
+
+    /// Returns whether the client may publish to a subject. If this is only allowed as a reply, it
+    /// uses up a reply permit.
+    #[inline]
+    pub(crate) fn may_publish(&mut self, subject: &[u8], now: Time) -> bool {
+        !subject.starts_with(SYSTEM_PREFIX)
+            && self
+                .rights
+                .as_mut()
+                .is_none_or(|rights| rights.allows(subject, now))
+    }
+
+    /// Returns whether a request of this client may permit its receivers to publish to `reply`
+    /// (`allow_responses`).
+    ///
+    /// The client itself must be allowed to receive on that subject. Otherwise it could grant
+    /// access that neither side has.
+    pub(crate) fn may_permit_reply(&self, reply: &[u8]) -> bool {
+        self.rights
+            .as_ref()
+            .is_none_or(|rights| rights.permissions().may_receive(reply))
+    }
+
+    /// Permits the client to publish to `reply`, if it has `allow_responses`.
+    pub(crate) fn allow_reply(&mut self, reply: &mut ReplySubject<'_>, now: Time) {
+        if let Some(rights) = &mut self.rights {
+            rights.allow_reply(reply, now);
+        }
+    }
+
+    /// Returns whether `sub` may get a message for `subject`, although the check against new
+    /// permissions may not have reached it yet.
+    pub(crate) fn may_still_receive(&self, cx: &mut Context, sub: &Sub, subject: &[u8]) -> bool {
+        !self.waits_for(Wait::Review)
+            || subscription_filter(cx, self, sub.subject(), sub.queue())
+                .is_some_and(|filter| filter.is_none_or(|filter| !filter.denies(subject)))
+    }
+}
+
+impl Connections {
+    /// Refuses a publish because of its subject, or because of its `reply` subject if that is set.
+    #[cold]
+    pub(crate) fn refuse_publish(
+        &mut self,
+        cx: &mut Context,
+        key: ConnKey,
+        subject: &[u8],
+        reply: Option<&[u8]>,
+    ) {
+        let (refused, words, name) = match reply {
+            None => (Quoted(subject), "to", "Subject"),
+            Some(reply) => (Quoted(reply), "with Reply of", "Reply"),
+        };
+        cx.quota
+            .charge(REFUSAL_WORK + refused.0.len() * QUOTED_BYTE_WORK);
+        self.send_error(
+            cx,
+            key,
+            &format!("Permissions Violation for Publish {words} {refused}"),
+        );
+        let user = Quoted(self[key].user_name().as_bytes());
+        let text = format_args!("Publish Violation - User {user}, {name} {refused}");
+        cx.log.add(Level::Error, &self[key].peer, text);
+    }
+
+    #[cold]
+    pub(crate) fn refuse_subscription(
+        &mut self,
+        cx: &mut Context,
+        key: ConnKey,
+        subject: &[u8],
+        queue: Option<&[u8]>,
+        sid: &[u8],
+    ) {
+        let quoted = subject.len() + queue.map_or(0, <[u8]>::len) + sid.len();
+        cx.quota.charge(REFUSAL_WORK + quoted * QUOTED_BYTE_WORK);
+        let subject = Quoted(subject);
+        let mut text = format!("Permissions Violation for Subscription to {subject}");
+        let mut logged = String::new();
+        // Clients find the refused subscription by its subject and its group.
+        if let Some(queue) = queue {
+            text += &format!(" using queue {}", Quoted(queue));
+            logged = format!(", Queue: {}", Quoted(queue));
+        }
+        self.send_error(cx, key, &text);
+        let (user, sid) = (Quoted(self[key].user_name().as_bytes()), Printable(sid));
+        let text = format_args!(
+            "Subscription Violation - User {user}, Subject {subject}{logged}, SID {sid}"
+        );
+        cx.log.add(Level::Error, &self[key].peer, text);
+    }
+
+    /// Replaces the permissions of a connection, and checks its subscriptions against them.
+    pub(super) fn set_permissions(
+        &mut self,
+        cx: &mut Context,
+        interest: &mut Interest,
+        key: ConnKey,
+        permissions: Option<Arc<Permissions>>,
+    ) {
+        let connection = self.table.at(key);
+        let present = connection
+            .rights
+            .as_ref()
+            .map(|rights| rights.permissions());
+        if present.map(Arc::as_ptr) == permissions.as_ref().map(Arc::as_ptr) {
+            return;
+        }
+        let has_permits = permissions
+            .as_ref()
+            .is_some_and(|p| p.responses().is_some());
+        connection.is_watched = (connection.is_traced || has_permits) && !cx.is_cluster_shard;
+        let checker = |p| {
+            Box::new(PublishChecker::with_memory(
+                p,
+                self.hash_seed,
+                &self.permits,
+            ))
+        };
+        connection.rights = permissions.map(checker);
+        let (conn, count) = (connection.id, connection.subs.len());
+        if connection.waits_for(Wait::Review) {
+            // The unfinished check starts again.
+            cx.jobs
+                .take(|job| matches!(job, Job::Review(other, _) if *other == conn));
+            cx.jobs.push(Job::Review(conn, count));
+        } else if let left @ 1.. =
+            self.review_some(cx, interest, key, count, cx.quota.search_work())
+        {
+            self[key].wait(Wait::Review);
+            self.reload.begin_review();
+            cx.jobs.push(Job::Review(conn, left));
+        }
+    }
+
+    /// Makes a step of [`Job::Review`], which has `left` subscriptions to check.
+    pub(crate) fn continue_review(
+        &mut self,
+        cx: &mut Context,
+        interest: &mut Interest,
+        conn: ConnRef,
+        left: usize,
+    ) -> Step {
+        if self.find_open(conn).is_some() {
+            let work = cx.quota.left().min(cx.quota.search_work());
+            if let left @ 1.. = self.review_some(cx, interest, conn.key(), left, work) {
+                return Step::Again(Job::Review(conn, left));
+            }
+            self.wake(cx, conn, Wait::Review, Class::Busy);
+        }
+        self.reload.end_review(cx);
+        Step::Done
+    }
+
+    /// Checks the first `count` subscriptions of a connection, until `work` is done. Those that
+    /// stay move to the end of its list. Returns how many are left to check.
+    pub(crate) fn review_some(
+        &mut self,
+        cx: &mut Context,
+        interest: &mut Interest,
+        key: ConnKey,
+        count: usize,
+        work: usize,
+    ) -> usize {
+        let work_max = cx.quota.spent().saturating_add(work);
+        for left in (0..count).rev() {
+            // Some may have reached their maximum number of messages in the meantime.
+            let Some(id) = self[key].subs.first() else {
+                break;
+            };
+            let sub = interest.sub(id);
+            let verdict = match cx.is_cluster_shard {
+                true => may_export(cx, sub.subject(), sub.queue()),
+                false => subscription_filter(cx, &self[key], sub.subject(), sub.queue()),
+            };
+            match verdict {
+                Some(filter) => {
+                    interest.set_filter(id, filter);
+                    interest.rotate(&mut self[key].subs);
+                }
+                None => self.revoke(cx, interest, key, id),
+            }
+            cx.quota.charge(STEP_WORK);
+            cx.charge_interest(interest);
+            if cx.quota.spent() >= work_max {
+                return left;
+            }
+        }
+        0
+    }
+
+    /// Removes a subscription that is no longer allowed. A client gets an error.
+    fn revoke(&mut self, cx: &mut Context, interest: &mut Interest, key: ConnKey, id: SubId) {
+        if !cx.is_cluster_shard {
+            let sub = interest.sub(id);
+            cx.quota
+                .charge((sub.subject().len() + sub.sid().len()) * QUOTED_BYTE_WORK);
+            let (subject, sid) = (Quoted(sub.subject()), Printable(sub.sid()));
+            let text = format!("Permissions Violation for Subscription to {subject} (sid {sid})");
+            self.send_error(cx, key, &text);
+            let user = Quoted(self.table.at(key).user_name().as_bytes());
+            let text = format_args!("Removed sub {subject} for user {user} - not authorized");
+            self.reload.log_removal(cx, text);
+        }
+        interest.remove(&mut self[key].subs, id);
+    }
+}

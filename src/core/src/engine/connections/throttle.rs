@@ -1,0 +1,157 @@
+//! Pauses publishers briefly while one of their subscribers *lags*: it reads too slowly, but it
+//! still reads.
+
+use std::collections::BTreeSet;
+use std::mem;
+use std::time::Duration;
+
+use super::{Connection, Connections, Wait};
+use crate::engine::context::Context;
+use crate::engine::refs::{ConnRef, Origin};
+use crate::engine::schedule::Class;
+use crate::interest::ConnKey;
+use crate::time::Time;
+
+/// Longest pause of a publisher. Source: nats-server 2.15.
+const THROTTLE_TIME: Duration = Duration::from_millis(10);
+/// How long a publisher stays throttled after a notice from another shard. The notice is repeated
+/// while the subscriber lags, and a subscriber that gets stuck sends none.
+const REMOTE_THROTTLE_TIME: Duration = Duration::from_millis(20);
+/// How long a subscriber may accept no data before publishers stop waiting for it.
+const STUCK_AFTER: Duration = Duration::from_millis(50);
+/// Number of bytes that all publishers of a subscriber may send between two pauses. One of them
+/// gets at most a quarter, with which a subscriber that reads 2 MB/s keeps up.
+const CREDIT_BYTES: u32 = 64 * 1024;
+
+/// Number of connections with unhandled input from which a shard can be *overloaded*.
+const OVERLOAD_INPUTS_MIN: usize = 512;
+/// Memory of all outboxes from which a shard can be overloaded, in bytes.
+const OVERLOAD_PENDING_BYTES_MIN: usize = 8 * 1024 * 1024;
+/// Number of pending bytes above which a subscriber of an overloaded shard lags.
+const OVERLOAD_LAG_BYTES: usize = 128 * 1024;
+
+impl Connection {
+    /// Returns whether this publisher is throttled for a subscriber on another shard.
+    #[inline]
+    pub(crate) fn is_throttled(&self, now: Time) -> bool {
+        self.lagging_until > now
+    }
+
+    /// Returns whether this subscriber has recently accepted data. Nobody waits for one that is
+    /// stuck.
+    pub(crate) fn is_reading(&self, now: Time) -> bool {
+        now.since(self.last_progress) <= STUCK_AFTER
+    }
+
+    #[inline]
+    pub(crate) fn has_waiting_publishers(&self) -> bool {
+        !self.waiting_publishers.is_empty()
+    }
+
+    /// Lets `publisher` continue when this subscriber has caught up.
+    pub(crate) fn add_waiting_publisher(&mut self, publisher: Origin) {
+        self.waiting_publishers.insert(publisher);
+    }
+}
+
+impl Connections {
+    /// Returns the number of pending bytes above which a subscriber lags.
+    ///
+    /// This is `usual`, so that a burst does not delay its publisher. But if hundreds of publishers
+    /// already wait for the shard, such backlogs only use memory.
+    #[inline]
+    pub(crate) fn lag_bytes(&self, usual: usize) -> usize {
+        let is_overloaded = self.input.held_count() >= OVERLOAD_INPUTS_MIN
+            && self.output.lent_bytes() >= OVERLOAD_PENDING_BYTES_MIN;
+        match is_overloaded {
+            true => usual.min(OVERLOAD_LAG_BYTES),
+            false => usual,
+        }
+    }
+
+    /// Charges an operation of `len` bytes to the credit of a publisher whose subscriber lags, and
+    /// pauses it when the credit is used up. `reader` is that subscriber if it is on this shard.
+    pub(crate) fn throttle(
+        &mut self,
+        cx: &mut Context,
+        conn: ConnRef,
+        len: usize,
+        reader: Option<ConnKey>,
+    ) {
+        let Some(publisher) = self.find_open(conn) else {
+            return;
+        };
+        if reader.is_none() && !publisher.is_throttled(cx.now) {
+            return;
+        }
+        let len = u32::try_from(len).unwrap_or(u32::MAX);
+        publisher.throttle_credit_bytes = publisher.throttle_credit_bytes.saturating_sub(len);
+        if publisher.throttle_credit_bytes == 0 {
+            let waiting = reader.map_or(0, |reader| self[reader].waiting_publishers.len());
+            self.pause_briefly(cx, conn.key(), waiting);
+            if let Some(reader) = reader {
+                let shard = cx.shard;
+                self[reader].add_waiting_publisher(Origin { shard, conn });
+            }
+        }
+    }
+
+    /// Pauses a publisher for [`THROTTLE_TIME`]. `waiting` others wait for the same subscriber.
+    fn pause_briefly(&mut self, cx: &mut Context, key: ConnKey, waiting: usize) {
+        let publisher = &mut self[key];
+        publisher.stall(cx, Wait::Subscriber);
+        // A shard has fewer than 2^32 connections.
+        publisher.throttle_credit_bytes = CREDIT_BYTES / waiting.max(4) as u32;
+        cx.stats.stalled_clients += 1;
+        self.schedule_timer(key, cx.now + THROTTLE_TIME);
+    }
+
+    /// Handles the notice of another shard that a subscriber of `conn` lags, or has caught up.
+    pub(crate) fn handle_lag_notice(&mut self, cx: &mut Context, conn: ConnRef, lags: bool) {
+        // A route is never throttled, because its messages come from many publishers.
+        let Some(publisher) = self.find_open(conn).filter(|c| !c.peer.is_route()) else {
+            return;
+        };
+        if !lags {
+            publisher.lagging_until = Time::ZERO;
+            return self.resume(cx, conn);
+        }
+        publisher.lagging_until = cx.now + REMOTE_THROTTLE_TIME;
+        if !publisher.waits_for(Wait::Subscriber) && !publisher.waits_for(Wait::Room) {
+            self.pause_briefly(cx, conn.key(), 0);
+        }
+    }
+
+    /// Ends the pause of a publisher early, because its subscriber has caught up. It gets no
+    /// credit.
+    pub(crate) fn resume(&mut self, cx: &mut Context, conn: ConnRef) {
+        if let Some(publisher) = self
+            .find_open(conn)
+            .filter(|c| c.waits_for(Wait::Subscriber))
+        {
+            publisher.throttle_credit_bytes = 0;
+            publisher.wake(cx, Wait::Subscriber, Class::Busy);
+        }
+    }
+
+    /// Takes the publishers that wait for a subscriber, if it has caught up or has ended.
+    pub(crate) fn take_resumed(&mut self, cx: &Context, key: ConnKey) -> BTreeSet<Origin> {
+        let lag_bytes = self.lag_bytes(cx.config.limits.pending_bytes_max / 2);
+        let reader = &mut self[key];
+        match reader.is_open() && reader.outbox.pending_bytes() > lag_bytes {
+            true => BTreeSet::new(),
+            false => mem::take(&mut reader.waiting_publishers),
+        }
+    }
+
+    /// Ends the pause of a publisher if its time is over.
+    pub(super) fn check_throttle(&mut self, cx: &mut Context, key: ConnKey) {
+        let publisher = &mut self[key];
+        let until = publisher.stalled_at + THROTTLE_TIME;
+        match publisher.waits_for(Wait::Subscriber) {
+            true if until <= cx.now => publisher.wake(cx, Wait::Subscriber, Class::Busy),
+            true => self.schedule_timer(key, until),
+            false => {}
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Timers of connections, and the PINGs that find dead ones.
+//!
+//! A passed deadline alone does not close a connection. Its socket is read or written once more
+//! first. Data may have arrived in time without being read, if the connection was waiting or the
+//! whole process was stopped.
+
+use std::time::Duration;
+
+use super::connection::{FinalRead, ping_interval};
+use super::{Connection, ConnectionState, Connections, Wait};
+use crate::client::{CloseReason, PingAction};
+use crate::conf::GoDuration;
+use crate::engine::Level;
+use crate::engine::context::Context;
+use crate::engine::schedule::Class;
+use crate::interest::ConnKey;
+use crate::proto::{ProtocolError, encode};
+use crate::time::Time;
+
+/// Number of timers from which those of released connections are removed.
+const TIMERS_MIN: usize = 1024;
+/// Longest time to keep reading after a timeout, in case the expected PONG or CONNECT follows much
+/// other data.
+const FINAL_READ_MAX: Duration = Duration::from_secs(1);
+
+/// Timer that has expired.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Due {
+    /// One of the deadlines of this open connection may have passed.
+    Deadline(ConnKey),
+    /// This open connection may need a PING.
+    Ping(ConnKey),
+}
+
+impl Connection {
+    /// Returns the time of the connection's next timer, not counting the PING timer.
+    #[cfg(test)]
+    pub(crate) fn timer_at(&self) -> Option<Time> {
+        self.timer_at
+    }
+
+    /// Returns whether the socket has been read since a timeout.
+    #[cfg(test)]
+    pub(crate) fn has_final_read(&self) -> bool {
+        matches!(self.final_read, FinalRead::Done { .. })
+    }
+
+    /// Returns whether the socket was read again after a timeout. If not, queues it for reading,
+    /// and returns when to ask again.
+    pub(crate) fn read_finally(&mut self, cx: &mut Context) -> Result<(), Time> {
+        let is_done = !self.is_waiting()
+            && match self.final_read {
+                // More data than a PONG may be unread, but reading must end at some time. The time
+                // counts from the first read, because the deadline may have passed long ago while
+                // the process was stopped.
+                FinalRead::Done { since } if self.is_ready() => {
+                    cx.now.since(since) >= FINAL_READ_MAX
+                }
+                // An old read proves nothing, because the process may have been stopped after it.
+                FinalRead::Done { since } if cx.now.since(since) < FINAL_READ_MAX => true,
+                _ => {
+                    self.final_read = FinalRead::Requested;
+                    self.mark_ready(cx, Class::Busy);
+                    false
+                }
+            };
+        // The delay grows during a wait for room, because the other shard may be stopped for long.
+        let waited = match self.waits_for(Wait::Room) {
+            true => cx.now.since(self.stalled_at),
+            false => Duration::ZERO,
+        };
+        let delay = waited.clamp(Duration::from_millis(1), FINAL_READ_MAX);
+        if is_done { Ok(()) } else { Err(cx.now + delay) }
+    }
+}
+
+impl Connections {
+    /// Sets a connection's timer to `at`, unless it expires earlier.
+    pub(crate) fn schedule_timer(&mut self, key: ConnKey, at: Time) {
+        let connection = self.table.at(key);
+        if connection.timer_at.is_none_or(|asked| at < asked) {
+            connection.timer_at = Some(at);
+            self.timers.push(at, connection.id);
+        }
+    }
+
+    /// Sends the next PING of a connection at `due`, unless it is planned earlier.
+    pub(crate) fn advance_ping(&mut self, key: ConnKey, due: Time) {
+        let connection = self.table.at(key);
+        if connection.ping.advance_to(due) {
+            self.ping_timers.push(due, connection.id);
+        }
+    }
+
+    /// Returns the time of the earliest timer, or [`Time::NEVER`].
+    #[inline]
+    pub(crate) fn next_timer(&self) -> Time {
+        self.timers.next().min(self.ping_timers.next())
+    }
+
+    /// Returns the number of PING timers and of other timers, including outdated ones.
+    #[cfg(test)]
+    pub(crate) fn timer_counts(&self) -> (usize, usize) {
+        (self.ping_timers.len(), self.timers.len())
+    }
+
+    /// Takes the earliest timer, which must have expired. Returns `None` if the caller has nothing
+    /// to do for it.
+    pub(crate) fn pop_timer(&mut self, cx: &mut Context) -> Option<Due> {
+        if self.ping_timers.next() < self.timers.next() {
+            let (at, conn) = self.ping_timers.pop_due(cx.now)?;
+            let connection = self.find_open(conn)?;
+            return (connection.ping.due() <= at).then_some(Due::Ping(conn.key()));
+        }
+        let (at, conn) = self.timers.pop_due(cx.now)?;
+        let connection = self.table.find_mut(conn)?;
+        connection.timer_at.take_if(|asked| *asked == at)?;
+        let key = conn.key();
+        match connection.state {
+            ConnectionState::Open => {
+                self.check_throttle(cx, key);
+                self.check_login_deadline(cx, key);
+                return self[key].is_open().then_some(Due::Deadline(key));
+            }
+            ConnectionState::Lingering { until, .. } | ConnectionState::Flushing { until, .. }
+                if until > cx.now =>
+            {
+                self.schedule_timer(key, until)
+            }
+            _ => self.drop_socket(cx, key),
+        }
+        None
+    }
+
+    /// Removes outdated timers once there are many. Otherwise those of closed connections would
+    /// stay for a whole PING interval.
+    ///
+    /// # Cost
+    /// Amortized constant time, because the timers are only visited when most of them are outdated.
+    #[inline]
+    pub(crate) fn drop_outdated_timers(&mut self) {
+        let (table, many) = (&self.table, TIMERS_MIN + 2 * self.table.slots.len());
+        if self.ping_timers.len() > many {
+            let is_wanted = |at, c: &Connection| c.is_open() && c.ping.due() <= at;
+            self.ping_timers
+                .retain(|at, conn| table.find(conn).is_some_and(|c| is_wanted(at, c)));
+        }
+        if self.timers.len() > many {
+            self.timers
+                .retain(|at, conn| table.find(conn).is_some_and(|c| c.timer_at == Some(at)));
+        }
+    }
+
+    /// Sends a PING, or closes a connection that has left too many unanswered. `activity` is the
+    /// time of the traffic that delays the PING, if any.
+    pub(crate) fn handle_ping_timer(
+        &mut self,
+        cx: &mut Context,
+        key: ConnKey,
+        activity: Option<Time>,
+    ) {
+        let (interval, ping_max) = (ping_interval(cx), cx.config.limits.ping_max);
+        let connection = self.table.at(key);
+        if connection.ping.will_be_stale(ping_max)
+            && let Err(again) = connection.read_finally(cx)
+        {
+            return self.ping_timers.push(again, connection.id);
+        }
+        connection.final_read = FinalRead::NotNeeded;
+        let action = connection
+            .ping
+            .handle_timeout(cx.now, activity, interval, ping_max);
+        let peer = connection.peer;
+        cx.log.add(
+            Level::Debug,
+            &peer,
+            format_args!("{} Ping Timer", peer.kind),
+        );
+        if !matches!(action, PingAction::Close) {
+            self.ping_timers.push(connection.ping.due(), connection.id);
+        }
+        match action {
+            PingAction::Wait => {
+                let quiet = GoDuration(cx.now.since(activity.unwrap_or(cx.now)));
+                let text = format_args!("Delaying PING due to activity {quiet} ago");
+                cx.log.add(Level::Debug, &peer, text);
+            }
+            PingAction::Ping => self.send(cx, key, encode::PING),
+            PingAction::Close => {
+                cx.stats.stale_connections += 1;
+                let text = format_args!("Stale {} Connection - Closing", peer.kind);
+                cx.log.add(Level::Debug, &peer, text);
+                let text = ProtocolError::StaleConnection.wire_text();
+                self.end_with_error(cx, key, text, CloseReason::StaleConnection);
+            }
+        }
+    }
+}

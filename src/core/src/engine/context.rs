@@ -1,0 +1,72 @@
+//! What every part of the engine may use: the time, the options, the log, the counters and the
+//! schedule.
+
+use std::sync::Arc;
+
+use super::interface::log::Log;
+use super::interface::snapshot::ShardStats;
+use super::schedule::{Jobs, Quota, ReadyQueue};
+use super::{EngineConfig, Mutant, Setup};
+use crate::interest::Interest;
+use crate::time::Time;
+
+/// Surroundings of the current turn. No connection, subscription or lane is reachable from here.
+#[derive(Debug)]
+pub(crate) struct Context {
+    /// Index of this shard.
+    pub(crate) shard: u16,
+    /// Whether this shard owns the routes to other servers. It then has no clients.
+    pub(crate) is_cluster_shard: bool,
+    pub(crate) now: Time,
+    pub(crate) config: Arc<EngineConfig>,
+    pub(crate) log: Log,
+    pub(crate) stats: ShardStats,
+    pub(crate) quota: Quota,
+    pub(crate) ready: ReadyQueue,
+    pub(crate) jobs: Jobs,
+    #[cfg(feature = "mutants")]
+    pub(crate) mutant: Option<Mutant>,
+}
+
+impl Context {
+    pub(crate) fn new(setup: &Setup, now: Time) -> Self {
+        Context {
+            shard: setup.shard,
+            is_cluster_shard: setup.cluster_shard == Some(setup.shard),
+            now,
+            config: Arc::clone(&setup.config),
+            log: Log {
+                lines: Vec::new(),
+                is_busy: false,
+                config: Arc::clone(&setup.config),
+            },
+            stats: ShardStats::default(),
+            quota: Quota::new(setup.config.limits.turn_work),
+            ready: ReadyQueue::default(),
+            jobs: Jobs::default(),
+            #[cfg(feature = "mutants")]
+            mutant: None,
+        }
+    }
+
+    /// Returns whether a simulation has injected the fault `rule`.
+    #[inline]
+    pub(crate) fn is_mutant(&self, rule: Mutant) -> bool {
+        #[cfg(feature = "mutants")]
+        return self.mutant == Some(rule);
+        #[cfg(not(feature = "mutants"))]
+        {
+            let _ = rule;
+            false
+        }
+    }
+
+    /// Charges the work that `interest` has done since the last call.
+    #[inline]
+    pub(crate) fn charge_interest(&mut self, interest: &mut Interest) {
+        let work = interest.take_work();
+        if !self.is_mutant(Mutant::FreeVisits) {
+            self.quota.charge(work);
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! What the caller asks of an engine between two turns. It must run a turn afterwards.
+
+use std::net::SocketAddr;
+use std::ops::RangeInclusive;
+
+use super::connections::{Connection, Farewell, Wait};
+use super::parts::{Parts, apply_interest};
+use super::refs::{ConnRef, Source};
+use super::schedule::{Class, Job, Share};
+use super::snapshot::ConnSnapshot;
+use super::{Edge, Engine, Level, Mutant, NewConnection, STOP_MAX};
+use crate::auth::Login;
+use crate::client::CloseReason;
+use crate::interest::ConnKey;
+use crate::proto::ProtocolError;
+use crate::route::DialId;
+use crate::time::Time;
+
+impl Engine {
+    /// Starts serving an accepted connection. INFO is sent before any input is read.
+    pub fn open(&mut self, edge: &mut impl Edge, key: ConnKey, accepted: NewConnection, now: Time) {
+        let Parts {
+            cx, connections, ..
+        } = &mut self.parts;
+        cx.now = now;
+        connections.insert(cx, Connection::new(cx, key, &accepted));
+        if let Some(routes) = &mut self.routes {
+            routes.open(&mut self.parts, key, &accepted);
+            return edge.arm_read(key);
+        }
+        if !accepted.is_logged {
+            cx.log.add(
+                Level::Debug,
+                &connections[key].peer,
+                format_args!("Client connection created"),
+            );
+        }
+        if !accepted.is_greeted {
+            connections.send_info(cx, key);
+        }
+        if accepted.is_refused {
+            connections.refuse_surplus(cx, key);
+            self.finish_ends(edge);
+        } else {
+            connections.start_login_deadline(cx, key);
+            edge.arm_read(key);
+        }
+    }
+
+    /// Records a connection that failed before it was opened, for example in its TLS handshake.
+    pub fn record_failed_connection(
+        &mut self,
+        accepted: &NewConnection,
+        reason: CloseReason,
+        start: Time,
+        now: Time,
+    ) {
+        self.parts.cx.stats.connections_total += 1;
+        self.closed.push(ConnSnapshot {
+            stop: Some((now, reason)),
+            ..ConnSnapshot::new(accepted.cid, accepted.ip, accepted.port, start)
+        });
+    }
+
+    /// Applies the final result of a login that was [`Login::Pending`]. Does nothing if the
+    /// connection with the id `cid` has ended.
+    pub fn handle_login_result(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        cid: u64,
+        login: Login,
+        now: Time,
+    ) {
+        let Parts {
+            cx,
+            connections,
+            interest,
+            ..
+        } = &mut self.parts;
+        cx.now = now;
+        let connection = connections.find_open(ConnRef::new(key, cid));
+        let Some(connection) = connection.filter(|c| c.waits_for(Wait::Login)) else {
+            return;
+        };
+        connection.wake(cx, Wait::Login, Class::Busy);
+        if connections.is_outdated(&connections[key]) {
+            // The options have changed since the check began, so its result no longer counts.
+            match &mut self.routes {
+                Some(routes) => routes.update(&mut self.parts, edge, key),
+                None => connections.update_client(cx, interest, edge, key),
+            }
+        } else if connections.complete_login(cx, interest, key, login)
+            && let Some(routes) = &mut self.routes
+        {
+            routes.finish_connect(&mut self.parts, key);
+        }
+        self.finish_ends(edge);
+    }
+
+    /// Returns the ids of all open client connections, in no particular order.
+    ///
+    /// # Cost
+    /// Visits all connections in one turn. Only an operator can cause this call.
+    pub fn client_ids(&self) -> Vec<u64> {
+        let clients = self
+            .parts
+            .connections
+            .iter_from(0)
+            .filter(|c| c.is_open() && !c.peer.is_route());
+        clients.map(|c| c.peer.cid).collect()
+    }
+
+    /// Closes the clients with the given ids, because the server has too many connections.
+    ///
+    /// # Cost
+    /// Visits all connections in one turn. Only an operator can cause this call.
+    pub fn close_surplus(&mut self, edge: &mut impl Edge, ids: RangeInclusive<u64>, now: Time) {
+        let Parts {
+            cx, connections, ..
+        } = &mut self.parts;
+        cx.now = now;
+        for key in connections.open_keys(|c| !c.peer.is_route() && ids.contains(&c.peer.cid)) {
+            connections.refuse_surplus(cx, key);
+        }
+        self.finish_ends(edge);
+    }
+
+    /// Closes the clients with the given ids, after the messages that other shards have sent them.
+    ///
+    /// # Cost
+    /// Visits all connections in one turn. Only an operator can cause this call.
+    pub fn close_clients(&mut self, edge: &mut impl Edge, ids: &[u64], now: Time) {
+        self.receive_all(edge, now);
+        let Parts {
+            cx, connections, ..
+        } = &mut self.parts;
+        let how = Farewell::LingerFor(cx.config.limits.write_deadline.max(STOP_MAX));
+        for key in connections.open_keys(|c| ids.contains(&c.peer.cid)) {
+            connections.end(cx, key, CloseReason::ServerShutdown, how);
+        }
+        self.finish_ends(edge);
+    }
+
+    /// Sends an error to a client whose TLS certificate is no longer trusted, and closes it.
+    pub fn close_untrusted(&mut self, edge: &mut impl Edge, key: ConnKey, now: Time) {
+        let Parts {
+            cx, connections, ..
+        } = &mut self.parts;
+        cx.now = now;
+        if connections.get(key).is_some() {
+            let text = ProtocolError::AuthorizationViolation.wire_text();
+            connections.end_with_error(cx, key, text, CloseReason::AuthenticationFailure);
+            self.finish_ends(edge);
+        }
+    }
+
+    /// Delivers all messages that other shards have sent before this call.
+    ///
+    /// Call this when new options are announced, so that messages that were confirmed to their
+    /// publishers are delivered under the old permissions.
+    pub fn prepare_reconfiguration(&mut self, edge: &mut impl Edge, now: Time) {
+        if !self.parts.cx.is_mutant(Mutant::EarlyOptions) {
+            self.receive_all(edge, now);
+        }
+    }
+
+    /// Delivers the visible messages of other shards without a budget, after the jobs that their
+    /// lanes wait for.
+    fn receive_all(&mut self, edge: &mut impl Edge, now: Time) {
+        self.parts.cx.now = now;
+        self.parts.cx.quota.begin(Share::All);
+        apply_interest(&mut self.parts, edge);
+        let is_of_lane = |job: &Job| matches!(job.source(), Some(Source::Lane(_)));
+        while let Some(job) = self.parts.cx.jobs.take(is_of_lane) {
+            self.run_job(edge, job);
+        }
+        let is_done = self.receive_visible(edge);
+        debug_assert!(is_done, "nothing is suspended without a budget");
+        self.finish_ends(edge);
+    }
+
+    /// Starts connecting to the configured servers. Does nothing on shards that serve clients.
+    pub fn start_routes(&mut self, now: Time) {
+        self.parts.cx.now = now;
+        if let Some(routes) = &mut self.routes {
+            routes.start(&self.parts.cx);
+        }
+    }
+
+    /// Reports the result of [`Edge::resolve`]: at least one address, or an error message.
+    pub fn handle_lookup(&mut self, id: DialId, result: Result<&[SocketAddr], &str>, now: Time) {
+        self.parts.cx.now = now;
+        if let Some(routes) = &mut self.routes {
+            routes.handle_lookup(&mut self.parts.cx, id, result);
+        }
+    }
+
+    /// Reports that a connection to another server could not be opened because of `error`.
+    pub fn handle_failed_dial(&mut self, id: DialId, error: &str, now: Time) {
+        self.parts.cx.now = now;
+        if let Some(routes) = &mut self.routes {
+            routes.handle_failed_dial(&mut self.parts.cx, id, error);
+        }
+    }
+}

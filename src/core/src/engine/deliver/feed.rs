@@ -1,0 +1,67 @@
+//! What the pipeline needs to know about the source of a message, and about routes as receivers.
+
+use super::Fanout;
+use crate::engine::peers::Envelope;
+use crate::engine::refs::Source;
+use crate::proto::Run;
+
+/// Shards on which the messages of a feed are still to be delivered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reach {
+    /// A client has published them.
+    AllShards,
+    /// Another shard has sent them.
+    ThisShard,
+    /// Another server has sent them. The subscriptions of this shard belong to routes, too.
+    OtherShards,
+}
+
+/// Input that stands at a message. The messages after it that have the same publisher and subject
+/// are a *series*, which shares one match and one pass through the pipeline. The defaults are for a
+/// single message.
+pub(crate) trait Feed<'a> {
+    const REACH: Reach;
+
+    fn source(&self) -> Source;
+
+    /// Returns whether `message`, which is the current one, may begin a series.
+    fn has_series(&self, _message: &Envelope<'a>) -> bool {
+        false
+    }
+
+    /// Returns whether the current message may begin a run. This must cost almost nothing.
+    fn may_have_run(&self) -> bool {
+        false
+    }
+
+    /// Returns `message` and the equal ones after it, at most `count_max`.
+    fn run(&self, _message: &Envelope<'a>, _count_max: usize) -> Option<Run<'a>> {
+        None
+    }
+
+    /// Moves past `count` messages, of which `message` is the first.
+    fn consume(&mut self, _message: &Envelope<'a>, _count: usize) {}
+
+    /// Changes `message` into the next one of its series. Returns `false` if there is none.
+    fn next(&mut self, _message: &mut Envelope<'a>) -> bool {
+        false
+    }
+
+    /// Like [`next`](Self::next), but may be faster if the next message has the same line.
+    #[inline(always)]
+    fn next_after_run(&mut self, message: &mut Envelope<'a>) -> bool {
+        self.next(message)
+    }
+
+    /// Returns the routes if they are the receivers on this shard.
+    #[inline(always)]
+    fn wire(&mut self) -> Option<&mut dyn Wire> {
+        None
+    }
+}
+
+/// Receivers that are other servers. They get a message once for all of their subscriptions.
+pub(crate) trait Wire {
+    /// Copies `message`, or the `run` that it begins, to the routes.
+    fn copy(&mut self, fanout: &mut Fanout<'_>, message: &Envelope<'_>, run: Option<&Run<'_>>);
+}

@@ -1,0 +1,101 @@
+//! The delivery pipeline. Every message passes through it, whether it comes from a client, a lane
+//! or a route.
+//!
+//! ```text
+//!   match ──> reserve ──> choose groups, send to shards ──> copy to receivers ──> settle
+//!   can stop  rule K1     never stops                       can stop              after each step
+//!   pipeline.rs           pipeline.rs, groups.rs            copy.rs, runs.rs      settle.rs
+//! ```
+//!
+//! The pipeline does not predict whether a delivery is long. It starts on the stack with borrowed
+//! bytes, and moves to the heap only if its share of the turn ends (`held.rs`).
+
+mod copy;
+mod feed;
+mod forward;
+mod groups;
+mod held;
+mod pipeline;
+mod runs;
+mod settle;
+
+use super::Edge;
+use super::parts::Parts;
+use super::peers::Unanswered;
+use super::refs::Source;
+use super::schedule::Step;
+use crate::interest::SearchId;
+pub(crate) use copy::Fanout;
+use copy::Scratch;
+pub(crate) use feed::{Feed, Reach, Wire};
+use held::HeldDeliveries;
+pub(crate) use pipeline::{Blocked, Outcome};
+
+/// Owner of the deliveries of a shard.
+#[derive(Debug)]
+pub(crate) struct Deliveries {
+    scratch: Scratch,
+    held: HeldDeliveries,
+}
+
+impl Deliveries {
+    pub(crate) fn new(shard: u16, shards: u16, seed: u64) -> Self {
+        Deliveries {
+            scratch: Scratch::new(shard, shards, seed),
+            held: HeldDeliveries::default(),
+        }
+    }
+
+    /// Makes a step of a held delivery.
+    pub(crate) fn continue_delivery(
+        &mut self,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        source: Source,
+        number: u64,
+    ) -> Step {
+        self.held
+            .deliver(&mut self.scratch, parts, edge, source, number)
+    }
+
+    /// Makes a step of a search. When it is done, the caller must serve the source at once.
+    pub(crate) fn continue_search(
+        &mut self,
+        parts: &mut Parts,
+        source: Source,
+        search: SearchId,
+    ) -> Step {
+        self.held.search(parts, source, search)
+    }
+
+    /// Resumes publishers for which there is a place now.
+    pub(crate) fn admit_publishers(&mut self, parts: &mut Parts) -> Step {
+        self.held.admit(parts)
+    }
+
+    /// Handles the report of another shard that nobody has received a copy of a request.
+    pub(crate) fn handle_unanswered(
+        &mut self,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        report: &Unanswered<'_>,
+    ) {
+        settle::handle_unanswered(&mut self.scratch.requests, parts, edge, report);
+    }
+
+    /// Returns whether a message has not reached all of its receivers on this shard yet.
+    pub(crate) fn has_held(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    /// Returns the input that held deliveries keep, in bytes, for consistency checks.
+    pub(crate) fn input_bytes(&self) -> usize {
+        self.held.input_bytes()
+    }
+
+    /// Returns the memory of the receivers of held deliveries in bytes.
+    #[cfg(feature = "mutants")]
+    pub(crate) fn receiver_bytes(&self) -> usize {
+        self.held.bytes()
+    }
+}

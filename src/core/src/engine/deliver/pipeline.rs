@@ -1,0 +1,364 @@
+//! Finds the receivers of a message, and takes it through the stages of its delivery.
+
+use super::copy::{Ending, Fanout, copy_to_only_receiver};
+use super::groups::{Among, Member, choose_member};
+use super::held::Stopped;
+use super::runs::{Allowance, Plan};
+use super::settle::{check_permit, settle};
+use super::{Deliveries, Feed, Reach};
+use crate::engine::parts::{Parts, send_batches};
+use crate::engine::peers::{Envelope, FullLane, Needs, Peers, Permit};
+use crate::engine::refs::Source;
+use crate::engine::{Edge, Mutant};
+use crate::interest::{AccountId, MatchRef};
+use crate::meter::CHOICE_WORK;
+use crate::proto::Run;
+use crate::shard_set::ShardSet;
+
+/// Why an operation cannot be handled now. It has had no effect, and is tried again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Blocked {
+    /// The connection must take a ticket for this lane.
+    Room(FullLane),
+    /// The source already has its reason to wait.
+    Waiting,
+}
+
+impl From<FullLane> for Blocked {
+    fn from(full: FullLane) -> Self {
+        Blocked::Room(full)
+    }
+}
+
+/// How a delivery has ended. The feed knows how many messages it has consumed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// Nothing but copies were made.
+    Plain,
+    /// There were consequences. The source may have ended, or may have to wait.
+    Settled,
+}
+
+impl Deliveries {
+    /// Finds the receivers of the next message of `source`.
+    ///
+    /// # Errors
+    /// If the search takes too long, it becomes a job, and the source waits for it.
+    #[inline(always)]
+    pub(crate) fn find_receivers(
+        &mut self,
+        parts: &mut Parts,
+        source: Source,
+        account: AccountId,
+        subject: &[u8],
+    ) -> Result<MatchRef, Blocked> {
+        let hint = match source {
+            Source::Conn(conn) => &mut parts.connections[conn.key()].hint,
+            Source::Lane(from) => parts.peers.hint(from),
+        };
+        let result =
+            parts
+                .interest
+                .match_within(account, subject, hint, parts.cx.quota.search_work());
+        result.map_err(|search| self.held.suspend_search(parts, source, search))
+    }
+
+    /// Reserves what the message of a connection needs: room in its lanes (rule K1), and memory in
+    /// case its delivery is held. A delivery cannot be refused once it has begun.
+    ///
+    /// # Errors
+    /// Returns what the connection must wait for.
+    #[inline(always)]
+    pub(crate) fn reserve(
+        &mut self,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        source: Source,
+        found: MatchRef,
+    ) -> Result<(), Blocked> {
+        let needs = Needs {
+            message: parts.interest.shards(found),
+            ..Needs::default()
+        };
+        parts
+            .peers
+            .reserve(&parts.cx, &mut parts.interest, edge, needs)?;
+        self.held.reserve(parts, source, found)
+    }
+
+    /// Delivers `message` to the receivers in `found`, and as much of its series as needs no more
+    /// than copies.
+    ///
+    /// A client waits in front of a long run if too many of these are under way.
+    #[inline(always)]
+    pub(crate) fn deliver<'a, F: Feed<'a>>(
+        &mut self,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        found: MatchRef,
+        mut message: Envelope<'a>,
+        feed: &mut F,
+    ) -> Outcome {
+        // For a single message, this fast path needs neither a loop nor the feed in memory.
+        if !feed.has_series(&message)
+            && copy_to_only_receiver(parts, found, &mut message, feed, false)
+        {
+            return Outcome::Plain;
+        }
+        self.deliver_series(parts, edge, found, message, feed)
+    }
+
+    #[inline(never)]
+    fn deliver_series<'a, F: Feed<'a>>(
+        &mut self,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        found: MatchRef,
+        mut message: Envelope<'a>,
+        feed: &mut F,
+    ) -> Outcome {
+        if !feed.may_have_run() && copy_to_only_receiver(parts, found, &mut message, feed, true) {
+            return Outcome::Plain;
+        }
+        let Parts {
+            cx,
+            interest,
+            peers,
+            ..
+        } = parts;
+        let allowance = Allowance {
+            work: cx.quota.left(),
+            may_write: !peers.has_unsent(interest) && cx.log.lines.is_empty(),
+            may_hold_run: self.held.has_place(),
+        };
+        let (set, subs) = interest.matched(found);
+        let owners = (cx, &mut parts.connections, subs, &mut self.scratch);
+        let mut fanout = Fanout::new(owners, set, &message, F::REACH);
+        let stop = copy_series(&mut fanout, peers, edge, &mut message, feed, allowance);
+        let is_plain = matches!(stop, Stop::AfterMessage) && !fanout.needs_settling(&message);
+        let (progress, scratch) = (fanout.finish(), &mut self.scratch);
+        match stop {
+            Stop::AfterMessage if is_plain => {}
+            Stop::AfterMessage => settle(
+                scratch,
+                parts,
+                edge,
+                &mut message,
+                &progress,
+                Ending::Finished,
+            ),
+            Stop::InMessage(run) => {
+                let stopped = Stopped {
+                    found,
+                    message,
+                    run,
+                    progress,
+                };
+                self.held.hold(scratch, parts, edge, feed.source(), stopped);
+            }
+            Stop::BeforeLongRun => self.held.wait_for_place(parts, feed.source()),
+        }
+        if parts.peers.has_full_batch() {
+            send_batches(parts, edge);
+        }
+        if is_plain {
+            Outcome::Plain
+        } else {
+            Outcome::Settled
+        }
+    }
+}
+
+/// Where the first step of a delivery has ended.
+enum Stop<'a> {
+    AfterMessage,
+    /// Receivers of the current message are left. Holds the run that it begins, if any.
+    InMessage(Option<Run<'a>>),
+    /// The current message begins a run that cannot be held now.
+    BeforeLongRun,
+}
+
+/// Sends `message` and its series to the other shards and copies them on this one, until one has a
+/// consequence or the allowance is used up. `message` is then the last one that was begun.
+#[inline(always)]
+fn copy_series<'a, F: Feed<'a>>(
+    fanout: &mut Fanout<'_>,
+    peers: &mut Peers,
+    edge: &mut impl Edge,
+    message: &mut Envelope<'a>,
+    feed: &mut F,
+    allowance: Allowance,
+) -> Stop<'a> {
+    let is_local = F::REACH == Reach::ThisShard
+        || F::REACH == Reach::AllShards && fanout.set.shards().is_empty();
+    let (mut may_run, mut is_repeat) = (fanout.may_run(message, is_local), false);
+    loop {
+        fanout.begin(message, F::REACH);
+        let mut plan = Plan::Single;
+        if may_run && feed.may_have_run() {
+            plan = fanout.plan_run(peers, feed, message, allowance);
+            may_run = fanout.accepts_runs != Some(false);
+        }
+        if let Some(run) = plan.run() {
+            if matches!(plan, Plan::Long(_)) && !allowance.may_hold_run {
+                return Stop::BeforeLongRun;
+            }
+            is_repeat = !is_local && spread_run(fanout, peers, message, run);
+            feed.consume(message, run.count());
+            match feed.wire() {
+                Some(wire) => wire.copy(fanout, message, Some(run)),
+                None if fanout.copy_planned(edge, message, &plan) => {}
+                None => return Stop::InMessage(Some(*run)),
+            }
+        } else {
+            is_repeat = !is_local && spread(fanout, peers, message, F::REACH, is_repeat);
+            feed.consume(message, 1);
+            match feed.wire() {
+                Some(wire) => wire.copy(fanout, message, None),
+                None if fanout.copy(message, None) => {}
+                None => return Stop::InMessage(None),
+            }
+        }
+        let goes_on = !fanout.needs_settling(message)
+            && fanout.work() < allowance.work
+            && !fanout.has_large_outbox()
+            && (is_local || !peers.has_full_batch())
+            && match plan {
+                Plan::Single => feed.next(message),
+                _ => feed.next_after_run(message),
+            };
+        if !goes_on {
+            return Stop::AfterMessage;
+        }
+    }
+}
+
+/// Sends a message to the other shards that have receivers. Each gets it
+/// at most once. The queue groups whose chosen member is on this shard are left in `fanout`.
+///
+/// Returns whether the batches now end with this publisher and subject. `is_repeat` is that result
+/// for the previous message of the series.
+#[inline(always)]
+fn spread(
+    fanout: &mut Fanout<'_>,
+    peers: &mut Peers,
+    message: &mut Envelope<'_>,
+    reach: Reach,
+    is_repeat: bool,
+) -> bool {
+    let set = fanout.set;
+    if message.permit == Permit::Unchecked {
+        check_permit(fanout.connections, message);
+    }
+    if !(set.groups.is_empty() && message.is_plain()) {
+        spread_with_choices(fanout, peers, message, reach);
+        return false;
+    }
+    for shard in set.plain_shards().iter() {
+        let bytes = peers.push_plain(shard, message, is_repeat);
+        fanout.count_crossing(bytes, 1);
+    }
+    true
+}
+
+/// Like [`spread`], for the `run` that begins with a plain `message`.
+fn spread_run(
+    fanout: &mut Fanout<'_>,
+    peers: &mut Peers,
+    message: &Envelope<'_>,
+    run: &Run<'_>,
+) -> bool {
+    for shard in fanout.set.plain_shards().iter() {
+        let bytes = peers.push_run(shard, message, run);
+        fanout.count_crossing(bytes, run.count());
+    }
+    true
+}
+
+#[inline(never)]
+fn spread_with_choices(
+    fanout: &mut Fanout<'_>,
+    peers: &mut Peers,
+    message: &mut Envelope<'_>,
+    reach: Reach,
+) {
+    let set = fanout.set;
+    let plain_shards = if message.to_plain {
+        set.plain_shards()
+    } else {
+        ShardSet::NONE
+    };
+    let shards = plain_shards | choose_shards(fanout, message, reach);
+    let is_here = fanout.has_receivers();
+    // Each copy is reported if nobody receives it, and the status follows when all are.
+    let copies = shards.iter().count() + usize::from(is_here);
+    let has_groups =
+        !set.groups.is_empty() && (reach == Reach::AllShards || !message.groups.is_empty());
+    let needs_id = has_groups && set.may_deliver_twice()
+        || message.wants_no_responders && copies > 1
+        || has_groups && reach == Reach::AllShards && matters_on_return(fanout, peers, message);
+    if needs_id && message.request.is_none() {
+        message.request = fanout.scratch.requests.next_id(copies);
+    }
+    for shard in shards.iter() {
+        let chosen = &mut fanout.scratch.chosen[usize::from(shard)];
+        let copy = Envelope {
+            to_plain: plain_shards.contains(shard),
+            groups: chosen.groups(),
+            ..*message
+        };
+        let bytes = peers.push_message(shard, &copy);
+        chosen.clear();
+        fanout.count_crossing(bytes, 1);
+    }
+    message.wants_no_responders &= is_here || shards.is_empty();
+}
+
+/// Chooses the shard of a member for each queue group of a message. Returns the other shards among
+/// them.
+fn choose_shards(fanout: &mut Fanout<'_>, message: &Envelope<'_>, reach: Reach) -> ShardSet {
+    let (set, mut shards) = (fanout.set, ShardSet::NONE);
+    let among = Among {
+        is_here: reach == Reach::AllShards,
+        excluded: fanout
+            .no_echo_to()
+            .filter(|_| !fanout.cx.is_mutant(Mutant::EchoOffWeights)),
+        skipped: ShardSet::NONE,
+    };
+    let mut choose = |fanout: &mut Fanout<'_>, at: usize| {
+        let (group, scratch) = (&set.groups[at], &mut *fanout.scratch);
+        fanout.meter.charge(CHOICE_WORK);
+        match choose_member(group, among, &mut scratch.rng, &mut fanout.meter) {
+            Some(Member::Here(_)) => scratch.groups.push(at),
+            Some(Member::OnShard(shard)) => {
+                scratch.chosen[usize::from(shard)].push(group.name_hash);
+                shards.insert(shard);
+            }
+            None if reach == Reach::OtherShards => fanout.leave_unserved(group.name_hash),
+            None => {}
+        }
+    };
+    if reach == Reach::AllShards {
+        fanout.list_groups();
+        (0..set.groups.len()).for_each(|at| choose(fanout, at));
+    } else {
+        let named = message
+            .groups
+            .iter()
+            .filter_map(|hash| set.group_position(hash));
+        named.for_each(|at| choose(fanout, at));
+    }
+    shards
+}
+
+/// Returns whether the publisher matters if another server passes its message back for a queue
+/// group: it must not receive the message, or the message must not grant it or anybody a reply
+/// permit.
+fn matters_on_return(fanout: &Fanout<'_>, peers: &Peers, message: &Envelope<'_>) -> bool {
+    peers.route_shard(fanout.cx).is_some() && {
+        let publisher = &fanout.connections[message.origin.conn.key()];
+        message.is_no_echo
+            || message.permit == Permit::Denied
+            || publisher.is_watched() && publisher.has_permissions()
+    }
+}

@@ -1,0 +1,269 @@
+//! Settles the consequences of a delivery: permits, traces, maxima, slow consumers, forwarding, the
+//! status 503 and throttling.
+
+use std::mem;
+
+use super::Reach;
+use super::copy::{Ending, Progress, Scratch};
+use super::forward::forward;
+use crate::engine::connections::Connections;
+use crate::engine::parts::Parts;
+use crate::engine::peers::{Envelope, Permit, Requests, Unanswered};
+use crate::engine::schedule::prices::{PERMIT_WORK, QUOTED_BYTE_WORK, TRACE_WORK};
+use crate::engine::{Edge, Level, Mutant};
+use crate::permissions::ReplySubject;
+use crate::proto::encode;
+use crate::proto::route::split_stream_reply;
+use crate::quote::Printable;
+
+/// Most work for the search of a requester's own subscriptions, which is not divided. This is
+/// enough for about 300 000 ordinary ones.
+const OWN_SEARCH_WORK_MAX: usize = 32 * 1024 * 1024;
+
+/// Settles a step of the delivery of `message`. In a series, this is the last message of the step,
+/// because the first consequence ends it.
+#[inline(never)]
+pub(super) fn settle(
+    scratch: &mut Scratch,
+    parts: &mut Parts,
+    edge: &mut impl Edge,
+    message: &mut Envelope<'_>,
+    progress: &Progress,
+    ending: Ending,
+) {
+    let (origin, is_finished) = (message.origin, ending != Ending::Unfinished);
+    if is_finished && message.wants_ok && parts.connections.find(origin.conn).is_some() {
+        parts
+            .connections
+            .send(&mut parts.cx, origin.conn.key(), encode::OK);
+    }
+    if !scratch.watched.is_empty() {
+        check_permit(&parts.connections, message);
+        handle_watched(scratch, parts, message);
+    }
+    remove_expired(scratch, parts, message);
+    parts.connections.close_overfull(&mut parts.cx);
+    if !is_finished {
+        return;
+    }
+    message.wants_no_responders &= !progress.is_received;
+    let is_forwarded = !scratch.unserved.is_empty() && {
+        check_permit(&parts.connections, message);
+        let unserved = mem::take(&mut scratch.unserved);
+        let rest = Envelope {
+            to_plain: false,
+            groups: unserved.groups(),
+            ..*message
+        };
+        forward(parts, edge, &mut scratch.rng, rest, progress.reach, ending)
+    };
+    if message.wants_no_responders
+        && !is_forwarded
+        && !(parts.cx.is_mutant(Mutant::UnreportedRequest) && progress.reach == Reach::ThisShard)
+        && let Some(reply) = message.line().reply
+    {
+        let (request, subject) = (message.request, message.subject);
+        handle_unanswered(
+            &mut scratch.requests,
+            parts,
+            edge,
+            &Unanswered {
+                origin,
+                request,
+                subject,
+                reply,
+            },
+        );
+    }
+    throttle(parts, message, progress);
+}
+
+/// Slows the publisher of a finished delivery down if one of its subscribers lags.
+fn throttle(parts: &mut Parts, message: &Envelope<'_>, progress: &Progress) {
+    let Parts {
+        cx,
+        connections,
+        peers,
+        ..
+    } = parts;
+    let origin = message.origin;
+    let reader = progress
+        .lagging
+        .and_then(|reader| connections.find_open(reader));
+    match (progress.reach, reader) {
+        (Reach::AllShards, reader) => {
+            // The protocol line counts, too. Otherwise empty messages would never use up the
+            // credit.
+            let len = b"PUB  9\r\n\r\n".len() + message.subject.len() + message.body_len;
+            let reader = reader.map(|reader| reader.id().key());
+            connections.throttle(cx, origin.conn, len, reader);
+        }
+        (Reach::ThisShard, Some(reader)) if message.forwarded.is_none() => {
+            reader.add_waiting_publisher(origin);
+            peers.notify_publisher(origin, true);
+        }
+        _ => {}
+    }
+}
+
+/// Checks whether a message permits a reply, if that is not known yet, and returns the answer.
+pub(super) fn check_permit(connections: &Connections, message: &mut Envelope<'_>) -> bool {
+    if message.permit == Permit::Unchecked {
+        let publisher = &connections[message.origin.conn.key()];
+        message.permit = match message
+            .line()
+            .reply
+            .is_none_or(|reply| publisher.may_permit_reply(reply))
+        {
+            true => Permit::Granted,
+            false => Permit::Denied,
+        };
+    }
+    message.permit == Permit::Granted
+}
+
+/// Logs the copies for traced receivers, as in `<<- [MSG foo 1 5]`, and grants reply permits.
+///
+/// The publisher gains no permit from its own message, because it could then publish to any
+/// subject.
+fn handle_watched(scratch: &mut Scratch, parts: &mut Parts, message: &Envelope<'_>) {
+    let Parts {
+        cx,
+        connections,
+        interest,
+        ..
+    } = parts;
+    // A message is one request, even if it matches several subscriptions of a connection.
+    scratch.duplicate_check += 1;
+    let (line, check) = (message.line(), scratch.duplicate_check);
+    let shown = |reply| split_stream_reply(reply).map_or(reply, |(reply, _)| reply);
+    let permitted = line.reply.filter(|_| message.permit == Permit::Granted);
+    let mut permitted = permitted.map(shown).map(ReplySubject::new);
+    let reply_len = line.reply.map_or(0, <[u8]>::len);
+    for id in scratch.watched.drain(..) {
+        let sub = interest.sub(id);
+        let receiver = &mut connections[sub.conn()];
+        let is_publisher = message.origin.shard == cx.shard && message.origin.conn == receiver.id();
+        if let Some(reply) = &mut permitted
+            && receiver.has_permissions()
+            && !is_publisher
+            && mem::replace(&mut receiver.duplicate_check, check) != check
+        {
+            if message
+                .request
+                .is_none_or(|id| scratch.requests.is_first_copy(id, receiver.peer.cid))
+            {
+                receiver.allow_reply(reply, cx.now);
+            }
+            cx.quota.charge(PERMIT_WORK + reply_len);
+        }
+        if receiver.is_traced() {
+            let quoted = message.subject.len() + sub.sid().len() + reply_len;
+            cx.quota.charge(TRACE_WORK + quoted * QUOTED_BYTE_WORK);
+            let verb = if message.headers_len > 0 && receiver.client.headers {
+                "HMSG"
+            } else {
+                "MSG"
+            };
+            let reply = line.reply.map(|reply| format!("{} ", Printable(reply)));
+            let (subject, sid, size) = (
+                Printable(message.subject),
+                Printable(sub.sid()),
+                Printable(line.size_text),
+            );
+            let reply = reply.unwrap_or_default();
+            cx.log.add(
+                Level::Trace,
+                &receiver.peer,
+                format_args!("<<- [{verb} {subject} {sid} {reply}{size}]"),
+            );
+        }
+    }
+}
+
+/// Removes the subscriptions that have just reached their maximum.
+fn remove_expired(scratch: &mut Scratch, parts: &mut Parts, message: &Envelope<'_>) {
+    let Parts {
+        cx,
+        connections,
+        interest,
+        ..
+    } = parts;
+    for id in scratch.expired.drain(..) {
+        let sub = interest.sub(id);
+        let sid = Printable(sub.sid());
+        if let Some(publisher) = connections
+            .find(message.origin.conn)
+            .filter(|_| message.origin.shard == cx.shard)
+        {
+            let text = format_args!(
+                "Auto-unsubscribe limit of {} reached for sid '{sid}'",
+                sub.max
+            );
+            cx.log.add(Level::Debug, &publisher.peer, text);
+        }
+        let connection = &mut connections[sub.conn()];
+        if connection.is_traced() {
+            cx.log.add(
+                Level::Trace,
+                &connection.peer,
+                format_args!("<-> [DELSUB {sid}]"),
+            );
+        }
+        interest.remove(&mut connection.subs, id);
+        cx.charge_interest(interest);
+    }
+}
+
+/// Takes the report that nobody has received a copy of a request to the shard of its publisher.
+/// That shard does not know which subjects are denied to the subscribers of the others, and it can
+/// learn late that the last one has left.
+///
+/// When all copies are reported, the publisher gets the status 503 on a subscription that matches
+/// the reply subject. It does not count towards that subscription's maximum, as in nats-server 2.9
+/// to 2.15.
+#[cold]
+pub(super) fn handle_unanswered(
+    requests: &mut Requests,
+    parts: &mut Parts,
+    edge: &mut impl Edge,
+    report: &Unanswered<'_>,
+) {
+    let Parts {
+        cx,
+        connections,
+        interest,
+        peers,
+    } = parts;
+    if report.origin.shard != cx.shard {
+        return peers.report(cx, edge, report);
+    }
+    let is_last = report
+        .request
+        .is_none_or(|id| requests.is_unanswered_everywhere(id));
+    let Some(publisher) = connections
+        .find_open(report.origin.conn)
+        .filter(|_| is_last)
+    else {
+        return;
+    };
+    let (account, key, search_work) = (
+        publisher.account(),
+        report.origin.conn.key(),
+        cx.quota.search_work(),
+    );
+    let own = interest.find_own(
+        account,
+        key,
+        &publisher.subs,
+        report.reply,
+        search_work,
+        OWN_SEARCH_WORK_MAX,
+    );
+    cx.charge_interest(interest);
+    if let Some(own) = own {
+        let mut line = [b"HMSG ", report.reply, b" ", interest.sub(own).sid(), b" "].concat();
+        encode::push_no_responders(&mut line, report.subject);
+        connections.send(cx, key, &line);
+    }
+}

@@ -1,0 +1,329 @@
+//! Hands the messages of other shards to the delivery pipeline, and lets operations wait for them
+//! (rule K3).
+
+use crate::engine::connections::{CatchUp, Wait};
+use crate::engine::deliver::{Feed, Outcome, Reach, Wire};
+use crate::engine::output::flush_large;
+use crate::engine::parts::{Parts, apply_interest};
+use crate::engine::peers::{Envelope, Notice, Reader, Record};
+use crate::engine::refs::Source;
+use crate::engine::routes::Routes;
+use crate::engine::schedule::policy::{BATCHES_PER_TURN, QUIET_BYTES_MAX};
+use crate::engine::schedule::{Class, Share};
+use crate::engine::{Edge, Engine, Lane, Mutant, TurnPart};
+use crate::interest::ConnKey;
+use crate::proto::{Op, Run};
+
+/// Batch that stands at a message.
+struct Records<'a, 'b> {
+    from: u16,
+    reader: &'b mut Reader<'a>,
+    routes: Option<&'b mut Routes>,
+    /// Whether the first message of the series is [plain](Envelope::is_plain).
+    is_plain: bool,
+    /// Number of consumed messages.
+    messages: u64,
+}
+
+impl<'a> Feed<'a> for Records<'a, '_> {
+    const REACH: Reach = Reach::ThisShard;
+
+    fn source(&self) -> Source {
+        Source::Lane(self.from)
+    }
+
+    #[inline(always)]
+    fn has_series(&self, _: &Envelope<'a>) -> bool {
+        self.reader.has_repeats()
+    }
+
+    #[inline(always)]
+    fn may_have_run(&self) -> bool {
+        self.reader.run().is_some()
+    }
+
+    #[inline]
+    fn run(&self, _: &Envelope<'a>, count_max: usize) -> Option<Run<'a>> {
+        self.reader.run().map(|run| run.first(count_max))
+    }
+
+    #[inline(always)]
+    fn consume(&mut self, _: &Envelope<'a>, count: usize) {
+        self.reader.consume(count);
+        self.messages += count as u64;
+    }
+
+    #[inline(always)]
+    fn next(&mut self, message: &mut Envelope<'a>) -> bool {
+        // Repeats are plain, whatever the message before them was.
+        let next = self.is_plain.then(|| self.reader.read_repeat()).flatten();
+        next.map(|next| (message.tail, message.body_len) = next)
+            .is_some()
+    }
+
+    #[inline(always)]
+    fn wire(&mut self) -> Option<&mut dyn Wire> {
+        self.routes.as_deref_mut().map(|routes| routes as _)
+    }
+}
+
+impl Engine {
+    /// Delivers messages from the lanes. Each has a share of its own.
+    #[inline]
+    pub(in crate::engine) fn receive_batches(&mut self, edge: &mut impl Edge) {
+        apply_interest(&mut self.parts, edge);
+        if !self.parts.peers.senders().is_empty() || self.parts.peers.has_checkpoints() {
+            self.receive_from_each(edge);
+        }
+    }
+
+    #[inline(never)]
+    fn receive_from_each(&mut self, edge: &mut impl Edge) {
+        let (senders, start) = (self.parts.peers.senders(), self.parts.cx.quota.spent());
+        for from in senders.iter() {
+            self.parts
+                .cx
+                .quota
+                .begin(Share::Lane(senders.iter().count()));
+            // Each delayed record is a batch.
+            let count = if from == self.parts.cx.shard {
+                usize::MAX
+            } else {
+                BATCHES_PER_TURN
+            };
+            self.receive_from(edge, from, count);
+        }
+        let Parts {
+            cx,
+            connections,
+            peers,
+            ..
+        } = &mut self.parts;
+        cx.quota.attribute(TurnPart::OtherShards, start);
+        while let Some(passed) = peers.pass_checkpoint(cx) {
+            for (conn, then) in passed {
+                if let Some(connection) = connections.find_open(conn) {
+                    connection.catch_up = then;
+                    connection.wake(cx, Wait::Inbound, Class::Quiet);
+                }
+            }
+        }
+    }
+
+    /// Delivers at most `count` batches from shard `from`. Returns `false` if it has stopped before
+    /// that although there may be more, because the share has ended or the lane waits for a job.
+    pub(in crate::engine) fn receive_from(
+        &mut self,
+        edge: &mut impl Edge,
+        from: u16,
+        count: usize,
+    ) -> bool {
+        for _ in 0..count {
+            let Some(mut batch) = self.parts.peers.take_batch(edge, from) else {
+                return !self.parts.peers.is_parked(from);
+            };
+            // The messages may have been sent after a change of the options.
+            if !self.parts.cx.is_mutant(Mutant::LateOptions) {
+                self.poll_config(edge, self.parts.cx.now);
+            }
+            let cx = &mut self.parts.cx;
+            if cx.ready.len(Class::Busy) > 0
+                && batch.unread_len().is_some_and(|len| len <= QUIET_BYTES_MAX)
+            {
+                cx.ready.shorten_reads(cx.now);
+            }
+            batch.read(|reader| self.handle_records(edge, from, reader));
+            let Parts {
+                cx,
+                connections,
+                peers,
+                ..
+            } = &mut self.parts;
+            peers.put_back(cx, connections.output_mut().pool(), from, batch);
+            if peers.is_parked(from) || cx.quota.is_spent(edge) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Handles records until the batch or the share ends, or the lane must wait for a job. Returns
+    /// the work that this has taken.
+    #[inline(never)]
+    fn handle_records(
+        &mut self,
+        edge: &mut impl Edge,
+        from: u16,
+        reader: &mut Reader<'_>,
+    ) -> usize {
+        let Engine {
+            parts,
+            deliveries,
+            routes,
+            ..
+        } = self;
+        let (start, routes) = (parts.cx.quota.spent(), routes.as_deref_mut());
+        let mut feed = Records {
+            from,
+            reader,
+            routes,
+            is_plain: false,
+            messages: 0,
+        };
+        while let Some(record) = feed.reader.read() {
+            let message = match record {
+                Record::Message(message) => message,
+                Record::Notice(notice) => {
+                    handle_notice(parts, from, notice);
+                    continue;
+                }
+                Record::Unanswered(report) => {
+                    deliveries.handle_unanswered(parts, edge, &report);
+                    if parts.cx.quota.is_spent(edge) {
+                        break;
+                    } else {
+                        continue;
+                    }
+                }
+                Record::Client(change) => {
+                    parts.interest.apply_client_change(change);
+                    continue;
+                }
+            };
+            if message.forwarded.is_some() {
+                // The shard that has forwarded the message has also announced that its members
+                // left.
+                apply_interest(parts, edge);
+            }
+            if let Some(routes) = &mut feed.routes {
+                routes.announce_changes(parts);
+            }
+            let Ok(found) =
+                deliveries.find_receivers(parts, feed.source(), message.account, message.subject)
+            else {
+                feed.reader.unread();
+                break;
+            };
+            feed.is_plain = message.is_plain();
+            let outcome = deliveries.deliver(parts, edge, found, message, &mut feed);
+            parts.cx.charge_interest(&mut parts.interest);
+            flush_large(parts, edge);
+            if outcome != Outcome::Plain && parts.peers.is_blocked(from)
+                || parts.cx.quota.is_spent(edge)
+            {
+                break;
+            }
+        }
+        parts.cx.stats.crossed_in += feed.messages;
+        parts.cx.quota.spent() - start
+    }
+
+    /// Delivers the messages of other shards that are visible now, until the share ends. Returns
+    /// whether none of them are left.
+    ///
+    /// Later messages are left for the next call. Otherwise a fast sender could keep this one busy.
+    ///
+    /// # Cost
+    /// Each lane stops at the end of the share.
+    pub(in crate::engine) fn receive_visible(&mut self, edge: &mut impl Edge) -> bool {
+        let count = edge.entries(Lane::Data);
+        self.parts.peers.unread().iter().all(|from| {
+            let count = count + usize::from(self.parts.peers.is_parked(from));
+            self.receive_from(edge, from, count)
+        })
+    }
+
+    /// Like [`receive_visible`](Self::receive_visible), for the operation of a connection.
+    ///
+    /// Nothing is delivered while others wait for a checkpoint. The attempt would probably fail
+    /// again, and a few such attempts use up the share of all quiet connections.
+    fn try_catch_up(&mut self, edge: &mut impl Edge) -> bool {
+        apply_interest(&mut self.parts, edge);
+        match self.parts.peers.has_checkpoints() {
+            true => self.parts.peers.unread().is_empty(),
+            false => self.receive_visible(edge),
+        }
+    }
+
+    /// Calls [`catch_up`](Self::catch_up) if `op` is a PING, SUB or UNSUB. `is_last` tells whether
+    /// no input follows it.
+    ///
+    /// A client without subscriptions cannot receive any of these messages. Its last PING is
+    /// therefore answered at once, and its next operation waits instead.
+    #[inline]
+    pub(super) fn catch_up_before(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        op: &Op<'_>,
+        is_last: bool,
+    ) -> bool {
+        let Parts {
+            cx,
+            connections,
+            peers,
+            ..
+        } = &mut self.parts;
+        let is_concerned = match op {
+            Op::Ping | Op::Subscribe { .. } => true,
+            Op::Unsubscribe { .. } => !cx.is_mutant(Mutant::UnsubBeforeData),
+            _ => false,
+        };
+        if !is_concerned || peers.others().is_empty() || cx.is_mutant(Mutant::UnseenData) {
+            return true;
+        }
+        let connection = &connections[key];
+        if is_last
+            && matches!(op, Op::Ping)
+            && connection.subs.is_empty()
+            && connection.catch_up == CatchUp::Behind
+        {
+            let outer = cx.quota.narrow(Share::BeforeEarlyPong);
+            let is_done = self.try_catch_up(edge);
+            self.parts.cx.quota.widen(outer);
+            self.parts.connections[key].had_early_pong = !is_done;
+            return self.parts.connections[key].is_active();
+        }
+        self.catch_up(edge, key, CatchUp::Done)
+    }
+
+    /// Delivers the messages that other shards sent before the last read from a connection, which
+    /// then has the state `then`.
+    ///
+    /// Returns whether the connection can go on. If the share ends first, it waits for a
+    /// checkpoint. The messages can also have closed it, or have applied new options to it.
+    pub(super) fn catch_up(&mut self, edge: &mut impl Edge, key: ConnKey, then: CatchUp) -> bool {
+        if self.parts.peers.others().is_empty()
+            || self.parts.connections[key].catch_up == CatchUp::Done
+        {
+            return true;
+        }
+        let is_done = self.try_catch_up(edge);
+        let connection = &mut self.parts.connections[key];
+        if is_done {
+            connection.catch_up = then;
+        } else if connection.is_open() {
+            connection.wait(Wait::Inbound);
+            self.parts
+                .peers
+                .add_checkpoint(edge, (connection.id(), then));
+        }
+        connection.is_active()
+    }
+}
+
+#[inline(never)]
+fn handle_notice(parts: &mut Parts, from: u16, notice: Notice) {
+    let Parts {
+        cx,
+        connections,
+        peers,
+        ..
+    } = parts;
+    match notice {
+        Notice::Lag(conn, lags) => connections.handle_lag_notice(cx, conn, lags),
+        Notice::BatchSize(bytes) => peers.set_batch_bytes(from, bytes),
+        Notice::Congestion(is_congested) => peers.set_congested(from, is_congested),
+        Notice::StopReport(has_messages) => peers.record_stop_report(from, has_messages),
+    }
+}

@@ -1,0 +1,21 @@
+//! Takes input from sockets and lanes, and handles it.
+
+mod lanes;
+mod operations;
+mod publish;
+mod read;
+
+use super::deliver::Blocked;
+
+/// Result of handling the operation at the start of some input.
+#[derive(Clone, Copy, Debug)]
+enum Handled {
+    /// This many bytes are handled, and the connection can go on.
+    Plain(usize),
+    /// This many bytes are handled. The connection may have ended, or may have to wait.
+    Done(usize),
+    /// The operation is incomplete, and needs this many bytes in all. 0 means an unknown number.
+    Incomplete(usize),
+    /// The operation is tried again later.
+    Blocked(Blocked),
+}

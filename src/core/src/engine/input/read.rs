@@ -1,0 +1,434 @@
+//! Reads from a connection, and divides its input into operations. This is the first step on the
+//! path of a PUB.
+
+use super::publish::{Operation, handle_publish};
+use super::{Handled, operations, publish};
+use crate::client::CloseReason;
+use crate::client::outbox::MESSAGE_BUFFER_BYTES_MAX;
+use crate::engine::connections::{CatchUp, Farewell, PARTIAL_INPUT_COPIED_BYTES_MAX, Wait};
+use crate::engine::deliver::Blocked;
+use crate::engine::output::flush_large;
+use crate::engine::parts::{Parts, apply_interest};
+use crate::engine::schedule::prices::{OPERATION_BYTE_WORK, READ_WORK, RECEIVED_BYTES_PER_WORK};
+use crate::engine::schedule::{Class, Job};
+use crate::engine::{Edge, Engine, Mutant, Received};
+use crate::interest::ConnKey;
+use crate::proto::route::{ParsedRoute, RouteOp};
+use crate::proto::{self, Op, ParseError, ParseLimits, Parsed, encode};
+
+/// Returns whether `held` bytes are enough to parse an operation of `needed` bytes again. A wrong
+/// end of the payload can be found one byte early.
+#[inline]
+fn may_be_complete(held: usize, needed: usize) -> bool {
+    held + 1 >= needed
+}
+
+impl Engine {
+    /// Reads at most `bytes_max` bytes from a connection and handles its input. Queues it again if
+    /// it may have more. Returns the number of received bytes.
+    pub(in crate::engine) fn serve(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        bytes_max: usize,
+    ) -> usize {
+        let start = self.parts.cx.quota.spent();
+        let (received, has_more) = self.read(edge, key, bytes_max);
+        let Parts {
+            cx, connections, ..
+        } = &mut self.parts;
+        if let turns @ 1.. = cx.quota.debt(start)
+            && connections[key].is_open()
+        {
+            connections[key].wait(Wait::Debt);
+            cx.jobs.push(Job::Repay(connections[key].id(), turns));
+        } else if has_more {
+            connections[key].mark_ready(cx, Class::Busy);
+        }
+        received
+    }
+
+    /// Returns the number of received bytes, and whether there may be more input.
+    #[inline(always)]
+    fn read(&mut self, edge: &mut impl Edge, key: ConnKey, bytes_max: usize) -> (usize, bool) {
+        let Parts {
+            cx, connections, ..
+        } = &mut self.parts;
+        let (connection, buffers) = connections.with_input(key);
+        if !connection.is_active() {
+            return (0, connections.discard_input(cx, edge, key));
+        }
+        if connection.catch_up == CatchUp::Ended {
+            connections.end(cx, key, CloseReason::ClientClosed, Farewell::Flush);
+            return (0, false);
+        }
+        if connection.has_backlog {
+            let input = buffers.take(&mut connection.input);
+            self.handle_owned_input(edge, key, input);
+            let connection = &self.parts.connections[key];
+            if connection.has_backlog || !connection.is_active() {
+                return (0, connection.is_active());
+            }
+        }
+        let (received, asked) = self.receive(edge, key, bytes_max);
+        let Parts {
+            cx, connections, ..
+        } = &mut self.parts;
+        cx.quota.charge(READ_WORK + edge.take_read_overhead());
+        let connection = &mut connections[key];
+        connection.record_read(cx.now);
+        match received {
+            Received::Bytes(n) => {
+                cx.quota.charge(n / RECEIVED_BYTES_PER_WORK);
+                let has_more = n == asked || connection.has_backlog;
+                if connection.is_active() && !has_more {
+                    edge.arm_read(key);
+                }
+                return (n, connection.is_active() && has_more);
+            }
+            Received::Blocked => edge.arm_read(key),
+            Received::Eof => {
+                // The client may have closed only its write side, and still expect earlier
+                // messages.
+                if self.catch_up(edge, key, CatchUp::Ended) {
+                    let Parts {
+                        cx, connections, ..
+                    } = &mut self.parts;
+                    connections.end(cx, key, CloseReason::ClientClosed, Farewell::Flush);
+                }
+            }
+            Received::Failed => connections.end(cx, key, CloseReason::ReadError, Farewell::AtOnce),
+        }
+        (0, false)
+    }
+
+    /// Reads once and handles the input. Returns the result and the number of bytes that were asked
+    /// for.
+    #[inline(always)]
+    fn receive(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        bytes_max: usize,
+    ) -> (Received, usize) {
+        let (connection, buffers) = self.parts.connections.with_input(key);
+        let (held, asked) = (connection.input.len(), buffers.read_bytes(bytes_max));
+        connection.catch_up = CatchUp::Behind;
+        if connection.input_needed.max(held) > PARTIAL_INPUT_COPIED_BYTES_MAX {
+            return self.receive_large(edge, key, asked);
+        }
+        let mut buffer = buffers.lend_shared();
+        if held > 0 {
+            buffer[..held].copy_from_slice(&connection.input);
+        }
+        let received = edge.receive(key, &mut buffer[held..held + asked]);
+        if let Received::Bytes(n) = received {
+            buffers.discard(&mut connection.input);
+            self.prepare_input(edge);
+            let input = &buffer[..held + n];
+            if let rest @ [_, ..] = &input[self.handle_input(edge, key, input)..] {
+                self.parts
+                    .connections
+                    .keep_input(&mut self.parts.cx, key, rest);
+            }
+        }
+        self.parts.connections.input_mut().return_shared(buffer);
+        (received, asked)
+    }
+
+    /// Like [`receive`](Self::receive), for an operation that has a buffer of its own.
+    #[inline(never)]
+    fn receive_large(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        bytes_max: usize,
+    ) -> (Received, usize) {
+        let (received, asked) = self.parts.connections.receive_large(edge, key, bytes_max);
+        let (connection, buffers) = self.parts.connections.with_input(key);
+        if matches!(received, Received::Bytes(_))
+            && may_be_complete(connection.input.len(), connection.input_needed)
+        {
+            let input = buffers.take(&mut connection.input);
+            self.prepare_input(edge);
+            if let Some(buffer) = self.handle_owned_input(edge, key, input) {
+                self.parts.connections.input_mut().recycle_large(buffer);
+            }
+        }
+        (received, asked)
+    }
+
+    /// Applies the options and the interest that a client may have known when it sent its input
+    /// (rule K3).
+    #[inline(always)]
+    fn prepare_input(&mut self, edge: &mut impl Edge) {
+        if !self.parts.cx.is_mutant(Mutant::LateOptions) {
+            self.poll_config(edge, self.parts.cx.now);
+        }
+        if !self.parts.cx.is_mutant(Mutant::UnseenInterest) {
+            apply_interest(&mut self.parts, edge);
+        }
+    }
+
+    /// Handles input in a buffer of its own, and returns that buffer if it can be reused.
+    ///
+    /// If nothing was handled, the connection keeps the buffer. If it contains a large message, the
+    /// receivers may keep it.
+    #[inline(never)]
+    fn handle_owned_input(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        input: Vec<u8>,
+    ) -> Option<Vec<u8>> {
+        let handle = |engine: &mut Engine, edge: &mut _, input: &[u8]| {
+            let at = engine.handle_input(edge, key, input);
+            if (1..input.len()).contains(&at) {
+                engine
+                    .parts
+                    .connections
+                    .keep_input(&mut engine.parts.cx, key, &input[at..]);
+            }
+            at
+        };
+        let (at, input) = if input.len() >= self.parts.cx.config.limits.large_message_bytes {
+            let input = self.parts.connections.input_mut().begin_sharing(input);
+            let at = handle(self, edge, &input);
+            (
+                at,
+                self.parts
+                    .connections
+                    .input_mut()
+                    .end_sharing(input, at == 0)?,
+            )
+        } else {
+            (handle(self, edge, &input), input)
+        };
+        let connections = &mut self.parts.connections;
+        if at == 0 && !input.is_empty() {
+            connections[key].input = connections.input_mut().hold_buffer(input);
+        } else if input.capacity() > MESSAGE_BUFFER_BYTES_MAX {
+            connections.output_mut().pool().retire(input);
+        } else {
+            return Some(input);
+        }
+        None
+    }
+
+    /// Handles operations until `input` has no complete one, the connection must wait, or its share
+    /// ends. Returns the number of bytes that are no longer needed.
+    fn handle_input(&mut self, edge: &mut impl Edge, key: ConnKey, input: &[u8]) -> usize {
+        let connection = &self.parts.connections[key];
+        let (at, stop) = if (connection.had_early_pong | self.parts.connections.is_reloading())
+            && !self.admit_input(edge, key, input)
+        {
+            (0, Handled::Blocked(Blocked::Waiting))
+        } else if let needed = self.parts.connections[key].input_needed
+            && !may_be_complete(input.len(), needed)
+        {
+            (0, Handled::Incomplete(needed))
+        } else {
+            self.handle_operations(edge, key, input)
+        };
+        let Parts {
+            cx,
+            connections,
+            peers,
+            ..
+        } = &mut self.parts;
+        let connection = &mut connections[key];
+        if !connection.is_open() {
+            return input.len();
+        }
+        (connection.input_needed, connection.has_backlog) = match stop {
+            Handled::Incomplete(needed) => (needed, false),
+            _ => (0, at < input.len()),
+        };
+        if at > 0 && !cx.is_mutant(Mutant::KeptTicket) {
+            // The connection has been served, so its next wait starts at the end of the queue.
+            connection.ticket = 0;
+        }
+        if let Handled::Blocked(Blocked::Room(lane)) = stop {
+            connection.stall(cx, Wait::Room);
+            cx.stats.lane_stalls += 1;
+            peers.take_ticket(connection.id(), &mut connection.ticket, lane);
+        }
+        at
+    }
+
+    /// Delivers the messages that an early PONG has overtaken, and applies new options to a client.
+    /// Returns whether its input can be handled now.
+    #[cold]
+    fn admit_input(&mut self, edge: &mut impl Edge, key: ConnKey, input: &[u8]) -> bool {
+        if input != encode::PING && std::mem::take(&mut self.parts.connections[key].had_early_pong)
+        {
+            self.catch_up(edge, key, CatchUp::Done);
+        }
+        let Parts {
+            cx,
+            connections,
+            interest,
+            ..
+        } = &mut self.parts;
+        if !cx.is_mutant(Mutant::OutdatedInput) {
+            connections.update_client(cx, interest, edge, key);
+        }
+        connections[key].is_active()
+    }
+
+    /// Returns the number of handled bytes, and the result of the last operation.
+    #[inline(always)]
+    fn handle_operations(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        input: &[u8],
+    ) -> (usize, Handled) {
+        let (mut at, mut handled) = (0, Handled::Plain(0));
+        let (mut limits, mut may_publish) = self.parser_state(key);
+        while at < input.len() {
+            let rest = &input[at..];
+            handled =
+                if may_publish && let Some((publish, len)) = proto::parse_publish(rest, &limits) {
+                    let op = Operation {
+                        publish: &publish,
+                        len,
+                        input: rest,
+                        limits: &limits,
+                    };
+                    handle_publish(&mut self.deliveries, &mut self.parts, edge, key, op)
+                } else {
+                    self.handle_general(edge, key, rest, at, &limits)
+                };
+            let (Handled::Plain(len) | Handled::Done(len)) = handled else {
+                break;
+            };
+            at += len;
+            if flush_large(&mut self.parts, edge) | matches!(handled, Handled::Done(_)) {
+                if !self.parts.connections[key].is_active() {
+                    break;
+                }
+                (limits, may_publish) = self.parser_state(key);
+            }
+            if self.parts.cx.quota.is_spent(edge) {
+                break;
+            }
+        }
+        (at, handled)
+    }
+
+    /// Returns the limits for the parser, and whether the connection is a client that has logged
+    /// in. A CONNECT can change both.
+    #[inline]
+    fn parser_state(&self, key: ConnKey) -> (ParseLimits, bool) {
+        let (cx, connection) = (&self.parts.cx, &self.parts.connections[key]);
+        let limits = ParseLimits {
+            control_line_bytes_max: cx.config.limits.control_line_bytes_max,
+            payload_bytes_max: cx.config.limits.payload_bytes_max,
+            headers: connection.client.headers,
+        };
+        (limits, connection.has_login() & !cx.is_cluster_shard)
+    }
+
+    /// Handles any operation at the start of `input`, which follows `offset` handled bytes.
+    #[inline(never)]
+    fn handle_general(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        input: &[u8],
+        offset: usize,
+        limits: &ParseLimits,
+    ) -> Handled {
+        let parts = &mut self.parts;
+        if !parts.connections[key].has_login()
+            && !parts
+                .connections
+                .admit(&mut parts.cx, &mut parts.interest, key, input[0])
+        {
+            return Handled::Done(0);
+        }
+        if parts.cx.is_cluster_shard {
+            return self.handle_route_operation(edge, key, input);
+        }
+        match proto::parse(input, limits) {
+            Ok(Parsed::Op(Op::Publish(publish), len)) if publish.has_line_break() => {
+                publish::refuse_invalid(parts, key, &publish);
+                Handled::Done(len)
+            }
+            Ok(Parsed::Op(Op::Publish(publish), len)) => {
+                let op = Operation {
+                    publish: &publish,
+                    len,
+                    input,
+                    limits,
+                };
+                handle_publish(&mut self.deliveries, parts, edge, key, op)
+            }
+            Ok(Parsed::Op(op, len)) => {
+                if !self.catch_up_before(edge, key, &op, len == input.len()) {
+                    return Handled::Blocked(Blocked::Waiting);
+                }
+                self.parts.cx.quota.charge(len * OPERATION_BYTE_WORK);
+                match operations::handle(&mut self.parts, edge, key, &op) {
+                    Ok(()) => Handled::Done(len),
+                    Err(lane) => Handled::Blocked(lane.into()),
+                }
+            }
+            Ok(Parsed::More) => Handled::Incomplete(0),
+            Ok(Parsed::Body { subject, needed }) => {
+                publish::check_partial(parts, key, subject);
+                Handled::Incomplete(needed)
+            }
+            Err(mut error) => {
+                publish::check_unterminated(parts, key, input, limits);
+                if let ParseError::UnknownOperation { at, .. } = &mut error {
+                    *at += offset;
+                }
+                parts.connections.refuse_input(&mut parts.cx, key, &error);
+                Handled::Done(0)
+            }
+        }
+    }
+
+    /// Handles the operation of another server at the start of `input`.
+    fn handle_route_operation(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        input: &[u8],
+    ) -> Handled {
+        let parsed = self
+            .routes
+            .as_mut()
+            .map(|routes| routes.parse(&self.parts, key, input));
+        let (op, len) = match parsed.unwrap_or(Ok(ParsedRoute::More)) {
+            Ok(ParsedRoute::Op(op, len)) => (op, len),
+            Ok(ParsedRoute::More) => return Handled::Incomplete(0),
+            Ok(ParsedRoute::Body(needed)) => return Handled::Incomplete(needed),
+            Err(error) => {
+                self.parts
+                    .connections
+                    .refuse_input(&mut self.parts.cx, key, &error);
+                return Handled::Done(0);
+            }
+        };
+        // The PONG confirms that earlier messages of clients have been sent.
+        if matches!(op, RouteOp::Ping) && !self.catch_up(edge, key, CatchUp::Done) {
+            return Handled::Blocked(Blocked::Waiting);
+        }
+        let Engine {
+            parts,
+            deliveries,
+            routes,
+            ..
+        } = self;
+        let result = routes
+            .as_mut()
+            .map(|routes| routes.handle(deliveries, parts, edge, key, &op, &input[..len]));
+        match result {
+            Some(Err(blocked)) => Handled::Blocked(blocked),
+            _ => Handled::Done(len),
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Options of the server that its engines use.
+
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use super::limits::Limits;
+use crate::auth::{AuthRules, Secret};
+use crate::permissions::Permissions;
+use crate::proto::info::ServerInfo;
+use crate::proto::route::RouteInfo;
+use crate::route::MeshConfig;
+
+/// Server options used by each shard's engine.
+///
+/// All shards share one immutable instance, which is replaced when the options change.
+#[derive(Clone, Debug, Default)]
+pub struct EngineConfig {
+    /// Limits that apply to every connection.
+    pub limits: Limits,
+    /// Information about the server that clients receive in INFO.
+    pub info: ServerInfo,
+    /// Authentication rules for clients.
+    pub auth: AuthRules,
+    /// Options for the routes to other servers. `None` if the server is not in a cluster.
+    pub cluster: Option<ClusterConfig>,
+    /// Whether [`Level::Debug`](super::log::Level::Debug) logging is enabled.
+    pub debug: bool,
+    /// Whether protocol lines are logged at [`Level::Trace`](super::log::Level::Trace).
+    pub trace: bool,
+    /// Maximum number of message bytes shown in a trace log line. 0 means no limit.
+    pub traced_bytes_max: usize,
+}
+
+/// Configuration for cluster routes.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ClusterConfig {
+    /// INFO that the local server sends to its peers. Its cluster name is empty if none is
+    /// configured.
+    pub info: RouteInfo,
+    /// Default username and password for route URLs that contain no credentials.
+    pub credentials: Option<(String, Secret)>,
+    /// Servers to connect to.
+    pub mesh: MeshConfig,
+    /// Which failed attempts to reach a server are logged as errors.
+    pub error_reports: ErrorReports,
+    /// Subscribe permissions that select which client subscriptions are announced to other servers.
+    /// `None` allows all.
+    pub import: Option<Arc<Permissions>>,
+    /// Subscribe permissions that select which subscriptions are accepted from other servers.
+    /// `None` allows all.
+    ///
+    /// Messages on denied subjects are also withheld from wildcard subscriptions.
+    pub export: Option<Arc<Permissions>>,
+}
+
+/// How many failed attempts to reach a server there are for each one that is logged as an error.
+/// The first one always is, and the others are debug lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ErrorReports {
+    /// Number of attempts for a URL that has never led to a route.
+    pub connect: NonZeroU32,
+    /// Number of attempts after a route was lost.
+    pub reconnect: NonZeroU32,
+}
+
+impl Default for ErrorReports {
+    /// Returns the defaults of nats-server: 3600 and 1.
+    fn default() -> Self {
+        ErrorReports {
+            connect: NonZeroU32::MIN.saturating_add(3599),
+            reconnect: NonZeroU32::MIN,
+        }
+    }
+}

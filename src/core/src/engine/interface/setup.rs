@@ -1,0 +1,72 @@
+//! What the caller tells an engine about its shard and about a new connection.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use super::config::EngineConfig;
+use crate::auth::Nonce;
+use crate::route::DialId;
+
+/// Maximum number of shards in a server. A set of shards must fit into 64 bits.
+pub const SHARDS_MAX: u16 = 64;
+
+/// Configuration of a new engine.
+#[derive(Clone, Debug)]
+pub struct Setup {
+    /// Index of this shard, starting at 0.
+    pub shard: u16,
+    /// Total number of shards in the server, at most [`SHARDS_MAX`].
+    pub shards: u16,
+    /// Shard that owns the routes to other servers. `None` if the server is not in a cluster.
+    pub cluster_shard: Option<u16>,
+    /// Server options, shared by all shards.
+    pub config: Arc<EngineConfig>,
+    /// Seed of the random number generator. Use a different random value for each shard, or a fixed
+    /// one for a reproducible simulation.
+    pub seed: u64,
+    /// Seed for hashing subjects, which must be the same on all shards. Use a random value, or a
+    /// fixed one for a reproducible simulation.
+    pub hash_seed: u64,
+    /// Maximum number of closed connections to keep for monitoring.
+    pub closed_max: usize,
+}
+
+/// Connection that the server has accepted.
+#[derive(Clone, Copy, Debug)]
+pub struct NewConnection {
+    /// Connection id, unique in the server.
+    pub cid: u64,
+    /// IP address of the client.
+    pub ip: IpAddr,
+    /// Port of the client.
+    pub port: u16,
+    /// Whether the connection limit is exceeded. The client then gets an error and is disconnected.
+    pub is_refused: bool,
+    /// Nonce that the client signs to log in with an nkey. `None` if no user has an nkey.
+    pub nonce: Option<Nonce>,
+    /// Whether INFO has already been sent, in clear text before the TLS handshake.
+    pub is_greeted: bool,
+    /// Whether INFO has changed since it was sent.
+    pub misses_info: bool,
+    /// Whether the new connection has already been logged.
+    pub is_logged: bool,
+    /// Outbound connection attempt that produced this connection. `None` for inbound connections.
+    pub dial: Option<DialId>,
+}
+
+impl NewConnection {
+    /// Creates a `NewConnection` with no nonce and all flags cleared.
+    pub fn new(cid: u64, ip: IpAddr, port: u16) -> Self {
+        NewConnection {
+            cid,
+            ip,
+            port,
+            is_refused: false,
+            nonce: None,
+            is_greeted: false,
+            misses_info: false,
+            is_logged: false,
+            dial: None,
+        }
+    }
+}

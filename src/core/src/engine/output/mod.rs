@@ -1,0 +1,9 @@
+//! Writes pending data to the sockets.
+
+mod deadline;
+mod flush;
+
+pub(crate) use deadline::check_write_deadline;
+pub(crate) use flush::{
+    flush, flush_dirty, flush_large, flush_log, flush_urgent, resume_publishers,
+};

@@ -1,0 +1,81 @@
+//! Records that wait until a lane has room.
+//!
+//! A shard always receives what the others send, even if it has no room to pass a message on. Two
+//! kinds of records can therefore be left over: forwarded messages for queue groups, and reports
+//! about requests that nobody received. They wait here and are never dropped. When their lane has
+//! room, the shard receives them from itself and decides again, because members may have moved.
+//!
+//! Their memory is limited on the side of the publishers. If too much is waiting, the shard tells
+//! the others that it is *congested*. Clients that publish to it then wait as if its lane were
+//! full. Forwarded messages are still sent to it, so two congested shards cannot wait for each
+//! other.
+
+use std::collections::VecDeque;
+
+use crate::engine::Batch;
+use crate::shard_set::ShardSet;
+
+/// Memory in bytes above which a shard is congested. It stays so until half of that is left.
+const DELAYED_BYTES_MAX: usize = 1024 * 1024;
+
+/// Delayed records. Each is a batch of its own.
+#[derive(Debug)]
+pub(super) struct DelayedRecords {
+    /// One queue for each destination, oldest first.
+    queues: Vec<VecDeque<Batch>>,
+    shards: ShardSet,
+    bytes: usize,
+    is_congested: bool,
+}
+
+/// Returns the approximate memory of a delayed record in bytes.
+fn memory_bytes(record: &Batch) -> usize {
+    record.memory_bytes() + size_of::<Batch>() + 16
+}
+
+impl DelayedRecords {
+    pub(super) fn new(shards: u16) -> Self {
+        DelayedRecords {
+            queues: (0..shards).map(|_| VecDeque::new()).collect(),
+            shards: ShardSet::NONE,
+            bytes: 0,
+            is_congested: false,
+        }
+    }
+
+    /// Returns the shards for which records wait.
+    #[inline]
+    pub(super) fn shards(&self) -> ShardSet {
+        self.shards
+    }
+
+    /// Returns the memory of all records in bytes.
+    #[cfg(any(test, feature = "mutants"))]
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Adds a record for shard `to`. Returns whether this begins a congestion.
+    pub(super) fn push(&mut self, to: u16, record: Batch) -> bool {
+        self.bytes += memory_bytes(&record);
+        self.queues[usize::from(to)].push_back(record);
+        self.shards.insert(to);
+        let begins = !self.is_congested && self.bytes > DELAYED_BYTES_MAX;
+        self.is_congested |= begins;
+        begins
+    }
+
+    /// Takes the oldest record for shard `to`. Also returns whether this ends a congestion.
+    pub(super) fn pop(&mut self, to: u16) -> Option<(Batch, bool)> {
+        let queue = &mut self.queues[usize::from(to)];
+        let record = queue.pop_front()?;
+        self.bytes -= memory_bytes(&record);
+        if queue.is_empty() {
+            *queue = VecDeque::new();
+            self.shards.remove(to);
+        }
+        let ends = self.is_congested && self.bytes <= DELAYED_BYTES_MAX / 2;
+        self.is_congested &= !ends;
+        Some((record, ends))
+    }
+}

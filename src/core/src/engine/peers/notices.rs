@@ -1,0 +1,81 @@
+//! Notices that other shards have not got yet.
+//!
+//! A notice is a state and not an event. Only its latest value is kept, and it is added to the next
+//! batch that leaves. A full lane therefore delays a notice, but cannot drop it.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use super::Notice;
+use crate::engine::refs::{ConnRef, Origin};
+use crate::shard_set::ShardSet;
+
+/// Unsent notices for one shard.
+#[derive(Debug, Default)]
+struct Unsent {
+    batch_bytes: Option<usize>,
+    congestion: Option<bool>,
+    /// Whether a subscriber lags, for each publisher.
+    lags: BTreeMap<ConnRef, bool>,
+}
+
+/// Unsent notices for all shards.
+#[derive(Debug)]
+pub(super) struct Notices {
+    unsent: Vec<Unsent>,
+    shards: ShardSet,
+}
+
+impl Notices {
+    pub(super) fn new(shards: u16) -> Self {
+        Notices {
+            unsent: (0..shards).map(|_| Unsent::default()).collect(),
+            shards: ShardSet::NONE,
+        }
+    }
+
+    /// Returns the shards for which there are notices.
+    #[inline]
+    pub(super) fn shards(&self) -> ShardSet {
+        self.shards
+    }
+
+    fn of(&mut self, shard: u16) -> &mut Unsent {
+        self.shards.insert(shard);
+        &mut self.unsent[usize::from(shard)]
+    }
+
+    pub(super) fn set_batch_bytes(&mut self, to: u16, bytes: usize) {
+        self.of(to).batch_bytes = Some(bytes);
+    }
+
+    pub(super) fn set_congestion(&mut self, others: ShardSet, is_congested: bool) {
+        for shard in others.iter() {
+            self.of(shard).congestion = Some(is_congested);
+        }
+    }
+
+    pub(super) fn set_lag(&mut self, publisher: Origin, lags: bool) {
+        self.of(publisher.shard).lags.insert(publisher.conn, lags);
+    }
+
+    /// Encodes the notices for shard `to`, which then count as sent.
+    ///
+    /// # Cost
+    /// Linear in the number of publishers. Each was charged for the message that caused its notice.
+    pub(super) fn write(&mut self, to: u16, out: &mut Vec<u8>) {
+        let unsent = mem::take(&mut self.unsent[usize::from(to)]);
+        self.shards.remove(to);
+        let lags = unsent
+            .lags
+            .into_iter()
+            .map(|(conn, lags)| Notice::Lag(conn, lags));
+        let size = unsent.batch_bytes.map(Notice::BatchSize);
+        for notice in lags
+            .chain(size)
+            .chain(unsent.congestion.map(Notice::Congestion))
+        {
+            notice.write(out);
+        }
+    }
+}

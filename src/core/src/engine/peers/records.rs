@@ -1,0 +1,605 @@
+//! Encoding of the messages and notices that one shard sends to another.
+//!
+//! A *batch* is a sequence of records without gaps. (Batches of interest changes have an encoding
+//! of their own.)
+//!
+//! ```text
+//! publisher    1 | conn u64 | account u32                      publisher of the next messages
+//! message      2 | flags | subject u32 | tail u32 | body u32
+//!                | [headers u32] [forwarded] [groups] | subject | tail
+//!                  forwarded: tried u64 | forwards u16 | origin | account u32
+//!                  groups: request u64 | count u32 | (hash of the name u64)*
+//! repeat       3 | tail u32 | body u32 | tail                  one more message like the last one
+//! run          4 | count u32 | tail u32 | body u32 | tails     several messages like the last one
+//! shared       5 | index u32 | message                         the body is beside the records
+//! unanswered   6 | origin | request u64 | lengths | subject | reply       nobody received it
+//! notice       7 | kind | value u64                            see `Notice`
+//! started      9 | cid u64 | lengths | sid | subject | queue   a client has a new subscription
+//! ended       10 | cid u64 | lengths | sid                     a subscription has ended
+//! ```
+//!
+//! All numbers are little-endian. In a message, `subject`, `tail` and `body` are lengths in bytes.
+//! `headers` is twice their length, plus 1 for a message of a stream. `origin` is a shard u16 and a
+//! [`ConnRef`] u64, and `request` is a [`RequestId`] or 0. The parts of an operation are shorter
+//! than 2 GiB, so their lengths fit.
+//!
+//! The messages in a repeat or a run have the publisher and the subject of the message before them,
+//! and are [plain](Envelope::is_plain).
+
+use std::ops::Range;
+
+use super::envelope::{Envelope, Forwarded, Groups, HASH_BYTES, Permit};
+use super::requests::RequestId;
+use crate::bytes::take;
+use crate::engine::Batch;
+use crate::engine::refs::{ConnRef, Origin};
+use crate::interest::{AccountId, ClientChange, client_changes};
+use crate::proto::Run;
+use crate::shard_set::ShardSet;
+
+const PUBLISHER: u8 = 1;
+const MESSAGE: u8 = 2;
+const REPEAT: u8 = 3;
+const RUN: u8 = 4;
+const SHARED: u8 = 5;
+const UNANSWERED: u8 = 6;
+const NOTICE: u8 = 7;
+
+const TO_PLAIN: u8 = 1;
+/// Flag of a message whose subject is left out, because it is that of the previous one.
+const SAME_SUBJECT: u8 = 2;
+const HEADERS: u8 = 4;
+const FORWARDED: u8 = 8;
+const NO_ECHO: u8 = 16;
+const WANTS_NO_RESPONDERS: u8 = 32;
+/// Flag of a message for queue groups, or with a [`RequestId`].
+const GROUPS: u8 = 64;
+const NO_REPLY_PERMIT: u8 = 128;
+
+/// Record in a batch.
+#[derive(Debug)]
+pub(crate) enum Record<'a> {
+    Message(Envelope<'a>),
+    Notice(Notice),
+    Unanswered(Unanswered<'a>),
+    /// A client's subscription has begun or ended. Only the shard that owns the routes gets this.
+    Client(ClientChange<'a>),
+}
+
+/// What one shard tells another about its state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Notice {
+    /// Whether a subscriber of this publisher lags, or has caught up.
+    Lag(ConnRef, bool),
+    /// Size of the batches that the shard wants to receive, in bytes.
+    BatchSize(usize),
+    /// Whether the shard is congested, so that clients must not publish to it.
+    Congestion(bool),
+    /// The shard is stopping. Holds whether it has sent messages since its previous report.
+    StopReport(bool),
+}
+
+/// Report that nobody has received a copy of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Unanswered<'a> {
+    pub(crate) origin: Origin,
+    pub(crate) request: Option<RequestId>,
+    pub(crate) subject: &'a [u8],
+    pub(crate) reply: &'a [u8],
+}
+
+impl Notice {
+    pub(super) fn write(self, out: &mut Vec<u8>) {
+        let (kind, value) = match self {
+            Notice::Lag(conn, lags) => (lags.into(), conn.bits()),
+            Notice::BatchSize(bytes) => (2, bytes as u64),
+            Notice::Congestion(is_congested) => (3, is_congested.into()),
+            Notice::StopReport(has_messages) => (4, has_messages.into()),
+        };
+        out.extend_from_slice(&[NOTICE, kind]);
+        out.extend_from_slice(&value.to_le_bytes());
+    }
+
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        let ([kind], value) = (take_array(bytes)?, take_u64(bytes)?);
+        Some(match kind {
+            0 | 1 => Notice::Lag(ConnRef::from_bits(value), kind == 1),
+            2 => Notice::BatchSize(value as usize),
+            3 => Notice::Congestion(value != 0),
+            _ => Notice::StopReport(value != 0),
+        })
+    }
+}
+
+impl<'a> Unanswered<'a> {
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        out.push(UNANSWERED);
+        push_origin(out, self.origin);
+        out.extend_from_slice(&RequestId::encode(self.request).to_le_bytes());
+        push_len(out, self.subject.len());
+        push_len(out, self.reply.len());
+        out.extend_from_slice(self.subject);
+        out.extend_from_slice(self.reply);
+    }
+
+    fn read(bytes: &mut &'a [u8]) -> Option<Self> {
+        let (origin, request) = (take_origin(bytes)?, RequestId::decode(take_u64(bytes)?));
+        let (subject_len, reply_len) = (take_len(bytes)?, take_len(bytes)?);
+        Some(Unanswered {
+            origin,
+            request,
+            subject: take(bytes, subject_len)?,
+            reply: take(bytes, reply_len)?,
+        })
+    }
+}
+
+#[inline]
+pub(super) fn push_publisher(out: &mut Vec<u8>, conn: ConnRef, account: AccountId) {
+    let mut record = [PUBLISHER; 13];
+    record[1..9].copy_from_slice(&conn.bits().to_le_bytes());
+    record[9..].copy_from_slice(&account.0.to_le_bytes());
+    out.extend_from_slice(&record);
+}
+
+/// Appends a message with the publisher and the subject of the previous one.
+#[inline]
+pub(super) fn push_repeat(out: &mut Vec<u8>, tail: &[u8], body_len: usize) {
+    let lens = u64::from(tail.len() as u32) | (body_len as u64) << 32;
+    let mut head = [REPEAT; 9];
+    head[1..].copy_from_slice(&lens.to_le_bytes());
+    out.reserve(head.len() + tail.len());
+    out.extend_from_slice(&head);
+    out.extend_from_slice(tail);
+}
+
+/// Appends several messages with the publisher and the subject of the previous one.
+pub(super) fn push_run(out: &mut Vec<u8>, run: &Run<'_>) {
+    out.push(RUN);
+    for len in [run.count(), run.tail_len(), run.body_len()] {
+        push_len(out, len);
+    }
+    run.append_to(out, &[]);
+}
+
+/// Appends a message. Its subject is left out if `is_same_subject` is set.
+#[inline]
+pub(super) fn push_message(batch: &mut Batch, message: &Envelope<'_>, is_same_subject: bool) {
+    debug_assert_ne!(
+        message.permit,
+        Permit::Unchecked,
+        "only this shard can check it"
+    );
+    let out = &mut batch.bytes;
+    if let Some(body) = message.shared_body {
+        out.push(SHARED);
+        push_len(out, batch.bodies.len());
+        batch.bodies.push(body.clone());
+    }
+    let subject = if is_same_subject {
+        &[]
+    } else {
+        message.subject
+    };
+    let headers = message.headers_len * 2 + usize::from(message.is_from_stream);
+    let has_groups = !message.groups.is_empty() || message.request.is_some();
+    let flag = |flag: u8, is_set: bool| flag * u8::from(is_set);
+    let mut head = [MESSAGE; 14];
+    head[1] = flag(TO_PLAIN, message.to_plain)
+        | flag(SAME_SUBJECT, is_same_subject)
+        | flag(HEADERS, headers > 0)
+        | flag(FORWARDED, message.forwarded.is_some())
+        | flag(NO_ECHO, message.is_no_echo)
+        | flag(WANTS_NO_RESPONDERS, message.wants_no_responders)
+        | flag(GROUPS, has_groups)
+        | flag(NO_REPLY_PERMIT, message.permit != Permit::Granted);
+    head[2..6].copy_from_slice(&(subject.len() as u32).to_le_bytes());
+    head[6..10].copy_from_slice(&(message.tail.len() as u32).to_le_bytes());
+    head[10..].copy_from_slice(&(message.body_len as u32).to_le_bytes());
+    out.reserve(64 + message.groups.bytes.len() + subject.len() + message.tail.len());
+    out.extend_from_slice(&head);
+    if headers > 0 {
+        push_len(out, headers);
+    }
+    if let Some(forwarded) = message.forwarded {
+        out.extend_from_slice(&forwarded.tried.bits().to_le_bytes());
+        out.extend_from_slice(&forwarded.forwards.to_le_bytes());
+        push_origin(out, message.origin);
+        out.extend_from_slice(&message.account.0.to_le_bytes());
+    }
+    if has_groups {
+        out.extend_from_slice(&RequestId::encode(message.request).to_le_bytes());
+        push_len(out, message.groups.iter().len());
+        out.extend_from_slice(message.groups.bytes);
+    }
+    out.extend_from_slice(subject);
+    out.extend_from_slice(message.tail);
+}
+
+/// Place in a batch at which reading continues in a later turn.
+#[derive(Clone, Debug)]
+pub(super) struct Position {
+    /// Offset of the next record.
+    at: usize,
+    /// Subject of the previous message.
+    subject: Range<usize>,
+    origin: Origin,
+    account: AccountId,
+    /// Number, tail length and body length of the messages that are left of the run before `at`.
+    run: [usize; 3],
+}
+
+impl Position {
+    /// Returns the start of a batch from shard `from`.
+    #[inline]
+    pub(super) fn start(from: u16) -> Self {
+        let conn = ConnRef::from_bits(u64::MAX);
+        Position {
+            at: 0,
+            subject: 0..0,
+            origin: Origin { shard: from, conn },
+            account: AccountId::DEFAULT,
+            run: [0; 3],
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_end_of(&self, batch: &Batch) -> bool {
+        self.at == batch.bytes.len() && self.run[0] == 0
+    }
+}
+
+/// Reads the records of a batch.
+#[derive(Debug)]
+pub(crate) struct Reader<'a> {
+    batch: &'a Batch,
+    rest: &'a [u8],
+    /// Value of `rest` before the last record was read.
+    before: &'a [u8],
+    subject: &'a [u8],
+    origin: Origin,
+    account: AccountId,
+    /// Messages of the last record that are not consumed yet, if it was a run.
+    run: Option<Run<'a>>,
+}
+
+impl<'a> Reader<'a> {
+    #[inline]
+    pub(super) fn new(batch: &'a Batch, position: &Position) -> Self {
+        let ([count, tail_len, body_len], bytes) = (position.run, &batch.bytes[..]);
+        let tails = &bytes[position.at - count * tail_len..];
+        Reader {
+            batch,
+            rest: &bytes[position.at..],
+            before: &[],
+            subject: &bytes[position.subject.clone()],
+            origin: position.origin,
+            account: position.account,
+            run: Run::new(tails, tail_len, tail_len, body_len, count),
+        }
+    }
+
+    #[inline]
+    pub(super) fn position(&self) -> Position {
+        let bytes = &self.batch.bytes;
+        let subject_at = self.subject.as_ptr().addr() - bytes.as_ptr().addr();
+        let lens = |run: Run<'_>| [run.count(), run.tail_len(), run.body_len()];
+        Position {
+            at: bytes.len() - self.rest.len(),
+            subject: subject_at..subject_at + self.subject.len(),
+            origin: self.origin,
+            account: self.account,
+            run: self.run.map_or([0; 3], lens),
+        }
+    }
+
+    /// Returns the next record, or `None` at the end of the batch. For a run, this is its first
+    /// message that was not [consumed](Self::consume).
+    ///
+    /// # Panics
+    /// If the batch is malformed, which only a fault of the sending shard can cause.
+    #[inline(always)]
+    pub(crate) fn read(&mut self) -> Option<Record<'a>> {
+        if self.rest.first() == Some(&PUBLISHER) && self.run.is_none() {
+            self.read_publisher().expect("a valid publisher");
+        }
+        self.before = self.rest;
+        if let Some((tail, body_len)) = self.read_repeat() {
+            let message = Envelope::plain(self.account, self.origin, self.subject, tail, body_len);
+            return Some(Record::Message(message));
+        }
+        let record = match *self.rest.first()? {
+            MESSAGE => self.read_message().map(Record::Message),
+            kind => self.read_other(kind),
+        };
+        Some(record.expect("a valid record"))
+    }
+
+    /// Lets [`read`](Self::read) return its last message again.
+    pub(crate) fn unread(&mut self) {
+        if self.run.is_none() {
+            self.rest = self.before;
+        }
+    }
+
+    /// Returns the current run, from its first message that was not consumed.
+    #[inline]
+    pub(crate) fn run(&self) -> Option<&Run<'a>> {
+        self.run.as_ref()
+    }
+
+    /// Records that `count` messages of the current run are delivered.
+    #[inline]
+    pub(crate) fn consume(&mut self, count: usize) {
+        if let Some(run) = &self.run {
+            self.run = run.skip(count);
+        }
+    }
+
+    /// Returns whether more messages with the publisher and the subject of the last one follow.
+    #[inline]
+    pub(crate) fn has_repeats(&self) -> bool {
+        self.run.is_some() || matches!(self.rest.first(), Some(&(REPEAT | RUN)))
+    }
+
+    /// Reads the tail and the body length of the next message, if it is a repeat or part of a run.
+    #[inline(always)]
+    pub(crate) fn read_repeat(&mut self) -> Option<(&'a [u8], usize)> {
+        if self.run.is_none() {
+            match self.rest.split_first_chunk::<9>()? {
+                ([REPEAT, lens @ ..], rest) => {
+                    let lens = u64::from_le_bytes(*lens);
+                    let tail;
+                    (tail, self.rest) = rest.split_at_checked(lens as u32 as usize)?;
+                    return Some((tail, (lens >> 32) as usize));
+                }
+                ([RUN, ..], _) => self.run = self.read_run(),
+                _ => return None,
+            }
+        }
+        let run = self.run.as_ref()?;
+        Some((run.first_tail(), run.body_len()))
+    }
+
+    #[inline(never)]
+    fn read_run(&mut self) -> Option<Run<'a>> {
+        let bytes = &mut self.rest;
+        take(bytes, 1)?;
+        let (count, tail_len, body_len) = (take_len(bytes)?, take_len(bytes)?, take_len(bytes)?);
+        Run::new(
+            take(bytes, count * tail_len)?,
+            tail_len,
+            tail_len,
+            body_len,
+            count,
+        )
+    }
+
+    #[inline]
+    fn read_publisher(&mut self) -> Option<()> {
+        let bytes = &mut &take(&mut self.rest, 13)?[1..];
+        self.origin.conn = ConnRef::from_bits(take_u64(bytes)?);
+        self.account = AccountId(u32::from_le_bytes(take_array(bytes)?));
+        Some(())
+    }
+
+    #[inline(always)]
+    fn read_message(&mut self) -> Option<Envelope<'a>> {
+        let bytes = &mut self.rest;
+        let head: [u8; 14] = take_array(bytes)?;
+        let len_at = |at: usize| {
+            u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]) as usize
+        };
+        let has = |flag: u8| head[1] & flag != 0;
+        let mut message = Envelope {
+            to_plain: has(TO_PLAIN),
+            is_no_echo: has(NO_ECHO),
+            wants_no_responders: has(WANTS_NO_RESPONDERS),
+            permit: if has(NO_REPLY_PERMIT) {
+                Permit::Denied
+            } else {
+                Permit::Granted
+            },
+            ..Envelope::plain(self.account, self.origin, &[], &[], len_at(10))
+        };
+        if has(HEADERS) {
+            let headers = take_len(bytes)?;
+            (message.headers_len, message.is_from_stream) = (headers / 2, headers % 2 == 1);
+        }
+        if has(FORWARDED) {
+            let tried = ShardSet::from_bits(take_u64(bytes)?);
+            let forwards = u16::from_le_bytes(take_array(bytes)?);
+            message.forwarded = Some(Forwarded { tried, forwards });
+            message.origin = take_origin(bytes)?;
+            message.account = AccountId(u32::from_le_bytes(take_array(bytes)?));
+        }
+        if has(GROUPS) {
+            message.request = RequestId::decode(take_u64(bytes)?);
+            let count = take_len(bytes)?;
+            message.groups = Groups {
+                bytes: take(bytes, count * HASH_BYTES)?,
+            };
+        }
+        if !has(SAME_SUBJECT) {
+            self.subject = take(bytes, len_at(2))?;
+        }
+        (message.subject, message.tail) = (self.subject, take(bytes, len_at(6))?);
+        Some(message)
+    }
+
+    #[inline(never)]
+    fn read_other(&mut self, kind: u8) -> Option<Record<'a>> {
+        if let client_changes::STARTED | client_changes::ENDED = kind {
+            return ClientChange::read(&mut self.rest).map(Record::Client);
+        }
+        self.rest = &self.rest[1..];
+        match kind {
+            SHARED => {
+                let shared_body = Some(self.batch.bodies.get(take_len(&mut self.rest)?)?);
+                let message = self.read_message()?;
+                Some(Record::Message(Envelope {
+                    shared_body,
+                    ..message
+                }))
+            }
+            UNANSWERED => Unanswered::read(&mut self.rest).map(Record::Unanswered),
+            NOTICE => Notice::read(&mut self.rest).map(Record::Notice),
+            _ => None,
+        }
+    }
+}
+
+#[inline]
+fn push_len(out: &mut Vec<u8>, len: usize) {
+    out.extend_from_slice(&(len as u32).to_le_bytes());
+}
+
+fn push_origin(out: &mut Vec<u8>, origin: Origin) {
+    out.extend_from_slice(&origin.shard.to_le_bytes());
+    out.extend_from_slice(&origin.conn.bits().to_le_bytes());
+}
+
+#[inline]
+fn take_array<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+    take(bytes, N)?.try_into().ok()
+}
+
+#[inline]
+fn take_u64(bytes: &mut &[u8]) -> Option<u64> {
+    take_array(bytes).map(u64::from_le_bytes)
+}
+
+#[inline]
+fn take_len(bytes: &mut &[u8]) -> Option<usize> {
+    take_array(bytes).map(|len| u32::from_le_bytes(len) as usize)
+}
+
+#[inline]
+fn take_origin(bytes: &mut &[u8]) -> Option<Origin> {
+    let shard = u16::from_le_bytes(take_array(bytes)?);
+    let conn = ConnRef::from_bits(take_u64(bytes)?);
+    Some(Origin { shard, conn })
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::super::GroupList;
+    use super::*;
+    use crate::interest::ConnKey;
+
+    fn origin(shard: u16, key: u32) -> Origin {
+        let conn = ConnRef::new(ConnKey(key), 77);
+        Origin { shard, conn }
+    }
+
+    fn read_message<'a>(reader: &mut Reader<'a>) -> Envelope<'a> {
+        match reader.read() {
+            Some(Record::Message(message)) => message,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn messages_round_trip() {
+        let mut list = GroupList::default();
+        (0..200_000).for_each(|hash| list.push(hash));
+        let body = Bytes::from_static(b"xyz\r\n");
+        let first = Envelope::plain(AccountId(5), origin(1, 4), b"a.b", b"reply 3\r\nxyz\r\n", 3);
+        let second = Envelope {
+            account: AccountId(6),
+            origin: origin(7, 9),
+            tail: b"2 3\r\n",
+            headers_len: 2,
+            shared_body: Some(&body),
+            is_from_stream: true,
+            to_plain: false,
+            groups: list.groups(),
+            is_no_echo: true,
+            wants_no_responders: true,
+            permit: Permit::Denied,
+            request: RequestId::decode(u64::MAX - 1),
+            forwarded: Some(Forwarded {
+                tried: ShardSet::one(63) | ShardSet::one(2),
+                forwards: u16::MAX,
+            }),
+            ..first
+        };
+        let third = Envelope {
+            tail: b"1\r\nx\r\n",
+            body_len: 1,
+            ..first
+        };
+        let mut batch = Batch::default();
+        push_publisher(&mut batch.bytes, first.origin.conn, first.account);
+        push_message(&mut batch, &first, false);
+        push_message(&mut batch, &second, true);
+        push_repeat(&mut batch.bytes, third.tail, third.body_len);
+
+        let mut reader = Reader::new(&batch, &Position::start(1));
+        for sent in [first, second, third] {
+            read_message(&mut reader);
+            reader.unread();
+            reader = Reader::new(&batch, &reader.position());
+            assert_eq!(
+                format!("{:?}", read_message(&mut reader)),
+                format!("{sent:?}")
+            );
+        }
+        assert!(reader.read().is_none() && reader.position().is_end_of(&batch));
+        assert_eq!(first.line().reply, Some(&b"reply"[..]));
+        let line = second.line();
+        assert_eq!(
+            (line.reply, line.sizes, line.size_text),
+            (None, &b"2 3\r\n"[..], &b"3"[..])
+        );
+    }
+
+    #[test]
+    fn run_continues_after_its_consumed_messages() {
+        let tails = b"1\r\na\r\n1\r\nb\r\n1\r\nc\r\n";
+        let mut batch = Batch::default();
+        push_run(
+            &mut batch.bytes,
+            &Run::new(tails, 6, 6, 1, 3).expect("a run"),
+        );
+        let mut position = Position::start(1);
+        for tail in tails.chunks(6) {
+            assert!(!position.is_end_of(&batch));
+            let mut reader = Reader::new(&batch, &position);
+            assert_eq!(read_message(&mut reader).tail, tail);
+            reader.consume(1);
+            position = reader.position();
+        }
+        assert!(position.is_end_of(&batch));
+    }
+
+    #[test]
+    fn notices_and_reports_round_trip() {
+        let report = Unanswered {
+            origin: origin(2, 3),
+            request: RequestId::decode(u64::MAX - 1),
+            subject: b"help",
+            reply: b"re",
+        };
+        let notices = [
+            Notice::Lag(report.origin.conn, true),
+            Notice::Lag(report.origin.conn, false),
+            Notice::BatchSize(4096),
+            Notice::Congestion(true),
+            Notice::StopReport(false),
+        ];
+        let mut batch = Batch::default();
+        report.write(&mut batch.bytes);
+        notices
+            .iter()
+            .for_each(|notice| notice.write(&mut batch.bytes));
+        let mut reader = Reader::new(&batch, &Position::start(1));
+        assert!(matches!(reader.read(), Some(Record::Unanswered(read)) if read == report));
+        for notice in notices {
+            assert!(matches!(reader.read(), Some(Record::Notice(read)) if read == notice));
+        }
+        assert!(reader.read().is_none());
+    }
+}

@@ -1,0 +1,156 @@
+//! Recognizes the copies of one request.
+//!
+//! A request is usually delivered at once. But its delivery can take several steps, it can go to
+//! several shards, and it can be forwarded for a queue group, also to other servers. Its copies
+//! then carry a [`RequestId`], for three rules:
+//!
+//! - A connection gets one reply permit for the request, however many copies it receives.
+//! - The publisher gets the status 503 when each shard has reported that nobody received its copy.
+//! - A message that another server passes back still follows the options of its publisher.
+//!
+//! No shard knows when the last copy has arrived, so only recent requests are remembered. A
+//! forgotten request can grant a second permit for its reply subject, or miss its status.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU64;
+
+/// Number of entries that a shard remembers at least. It keeps at most twice as many, in about
+/// 1 MiB. A full lane holds about 6000 of the shortest requests.
+const REMEMBERED_MIN: usize = 16 * 1024;
+
+/// Identifies a message among all shards of a cluster.
+///
+/// From the lowest bit, it holds the number of shards that got a copy (8 bits), the shard of the
+/// publisher (8 bits), and a serial number of that shard, which starts at a random value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RequestId(NonZeroU64);
+
+impl RequestId {
+    /// Returns an optional id as a number for other shards and servers. `None` becomes 0.
+    #[inline]
+    pub(crate) fn encode(id: Option<Self>) -> u64 {
+        id.map_or(0, |id| id.0.get())
+    }
+
+    /// Decodes the result of [`encode`](Self::encode).
+    #[inline]
+    pub(crate) fn decode(number: u64) -> Option<Self> {
+        NonZeroU64::new(number).map(RequestId)
+    }
+
+    fn shards(self) -> u8 {
+        self.0.get() as u8
+    }
+}
+
+/// Event that can happen several times for one request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Event {
+    /// The connection with this id has received a copy.
+    Received(u64),
+    /// A shard has reported that nobody received its copy.
+    Unanswered,
+}
+
+/// Map that keeps at least its latest [`REMEMBERED_MIN`] entries.
+#[derive(Debug)]
+pub(crate) struct Recent<K, V> {
+    newer: BTreeMap<K, V>,
+    /// Previous content of `newer`, which is dropped when `newer` is full again.
+    older: BTreeMap<K, V>,
+}
+
+impl<K: Ord, V: Copy> Recent<K, V> {
+    pub(crate) fn new() -> Self {
+        Recent {
+            newer: BTreeMap::new(),
+            older: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn find(&self, key: &K) -> Option<V> {
+        self.newer.get(key).or_else(|| self.older.get(key)).copied()
+    }
+
+    pub(crate) fn insert(&mut self, key: K, value: V) {
+        if self.newer.len() >= REMEMBERED_MIN {
+            self.older = std::mem::take(&mut self.newer);
+        }
+        self.newer.insert(key, value);
+    }
+}
+
+/// Creates the ids of a shard's requests, and counts what happened to recent requests.
+#[derive(Debug)]
+pub(crate) struct Requests {
+    /// Last id, without the number of shards.
+    last: u64,
+    counts: Recent<(RequestId, Event), u8>,
+}
+
+impl Requests {
+    pub(crate) fn new(shard: u16, seed: u64) -> Self {
+        Requests {
+            // The multiplication separates similar seeds.
+            last: (seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16) << 16 | u64::from(shard) << 8,
+            counts: Recent::new(),
+        }
+    }
+
+    /// Returns the id for a new message that is sent to `shards` other shards.
+    #[inline]
+    pub(crate) fn next_id(&mut self, shards: usize) -> Option<RequestId> {
+        self.last = self.last.wrapping_add(1 << 16);
+        NonZeroU64::new(self.last | shards as u64).map(RequestId)
+    }
+
+    /// Records that the connection `cid` has received a request. Returns whether it is its first
+    /// copy.
+    pub(crate) fn is_first_copy(&mut self, id: RequestId, cid: u64) -> bool {
+        self.count(id, Event::Received(cid)) == 1
+    }
+
+    /// Records that nobody has received a request on one shard. Returns whether this is now true of
+    /// all shards that got it.
+    pub(crate) fn is_unanswered_everywhere(&mut self, id: RequestId) -> bool {
+        id.shards() <= 1 || self.count(id, Event::Unanswered) == id.shards()
+    }
+
+    /// Counts an event, and returns how often it has happened.
+    fn count(&mut self, id: RequestId, event: Event) -> u8 {
+        let count = self
+            .counts
+            .find(&(id, event))
+            .unwrap_or(0)
+            .saturating_add(1);
+        self.counts.insert((id, event), count);
+        count
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_needs_a_report_of_each_shard() {
+        let mut requests = Requests::new(3, 7);
+        let (wide, single) = (requests.next_id(3).unwrap(), requests.next_id(1).unwrap());
+        let reports = [wide, single, wide, wide].map(|id| requests.is_unanswered_everywhere(id));
+        assert_eq!(reports, [false, true, false, true]);
+    }
+
+    #[test]
+    fn recent_copies_are_remembered_in_bounded_memory() {
+        let mut requests = Requests::new(0, 7);
+        let mut ids = Vec::new();
+        for at in 0..3 * REMEMBERED_MIN {
+            ids.push(requests.next_id(0).unwrap());
+            assert!(requests.is_first_copy(ids[at], 7));
+            assert!(!requests.is_first_copy(ids[at.saturating_sub(1000)], 7));
+            let Recent { newer, older } = &requests.counts;
+            assert!(newer.len() + older.len() <= 2 * REMEMBERED_MIN);
+        }
+        assert!(requests.is_first_copy(ids[ids.len() - 1], 8));
+    }
+}

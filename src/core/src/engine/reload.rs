@@ -1,0 +1,54 @@
+//! Switches a shard to new options. `connections/reload.rs` applies them to the open connections.
+
+use std::sync::Arc;
+
+use super::parts::Parts;
+use super::{Edge, Engine, EngineConfig};
+use crate::time::Time;
+
+impl Engine {
+    /// Replaces the options. They apply to new connections at once, and to the open ones over the
+    /// next few turns.
+    ///
+    /// This affects a single shard. A server uses [`Edge::take_config`] to switch all shards
+    /// together.
+    pub fn reconfigure(&mut self, config: Arc<EngineConfig>, now: Time) {
+        let Parts {
+            cx, connections, ..
+        } = &mut self.parts;
+        cx.now = now;
+        connections.begin_reload(cx, config.info != cx.config.info);
+        if let Some(routes) = &mut self.routes {
+            routes.reconfigure(&mut self.parts, &config);
+        }
+        let cx = &mut self.parts.cx;
+        (cx.log.config, cx.log.is_busy) = (Arc::clone(&config), true);
+        cx.config = config;
+    }
+
+    /// Returns whether new options are still being applied to open connections. Connections that
+    /// wait for the check of a password do not count.
+    #[inline]
+    pub fn is_reconfiguring(&self) -> bool {
+        self.parts.connections.is_reloading()
+    }
+
+    /// Switches to the options that [`Edge::take_config`] returns, if any.
+    ///
+    /// The engine does this itself before it handles input and messages. Call it before accepting a
+    /// connection, because the client may already know about the change.
+    ///
+    /// # Cost
+    /// Constant for each reload since the last call.
+    #[inline]
+    pub fn poll_config(&mut self, edge: &mut impl Edge, now: Time) {
+        while let Some(config) = edge.take_config() {
+            self.reconfigure(config, now);
+        }
+        if self.is_reconfiguring()
+            && let Some(routes) = &mut self.routes
+        {
+            routes.update_all(&mut self.parts, edge);
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Work of a turn that no input starts: jobs, timers, and the rest of a connection's end.
+
+use super::connections::{Due, Ended, Wait};
+use super::output::{check_write_deadline, flush, flush_log, resume_publishers};
+use super::parts::Parts;
+use super::refs::Source;
+use super::schedule::policy::READ_BYTES;
+use super::schedule::prices::STEP_WORK;
+use super::schedule::{Class, Job, Share, Step};
+use super::{Edge, Engine, Level, TurnPart};
+
+impl Engine {
+    /// Serves the jobs in rotation until their share ends.
+    #[inline]
+    pub(super) fn run_jobs(&mut self, edge: &mut impl Edge) {
+        if !self.parts.cx.jobs.is_empty() {
+            self.run_each_job(edge);
+        }
+    }
+
+    #[inline(never)]
+    fn run_each_job(&mut self, edge: &mut impl Edge) {
+        self.parts
+            .cx
+            .quota
+            .begin(Share::Jobs(self.deliveries.has_held()));
+        while let Some(job) = self.parts.cx.jobs.pop() {
+            let outer = self.parts.cx.quota.narrow(Share::OneJob);
+            self.run_job(edge, job);
+            self.parts.cx.quota.widen(outer);
+            if self.parts.cx.quota.is_spent(edge) {
+                break;
+            }
+        }
+        self.parts.cx.jobs.end_turn();
+    }
+
+    /// Makes one step of a job, and queues its rest.
+    pub(super) fn run_job(&mut self, edge: &mut impl Edge, job: Job) {
+        let (start, source) = (self.parts.cx.quota.spent(), job.source());
+        let is_search = matches!(job, Job::Search(..));
+        let Engine {
+            parts, deliveries, ..
+        } = self;
+        let Parts {
+            cx,
+            connections,
+            interest,
+            ..
+        } = parts;
+        let step = match job {
+            Job::Deliver(source, number) => {
+                deliveries.continue_delivery(parts, edge, source, number)
+            }
+            Job::Search(source, search) => deliveries.continue_search(parts, source, search),
+            Job::Admit => deliveries.admit_publishers(parts),
+            Job::Remove(conn) => connections.remove_subscriptions(cx, interest, edge, conn),
+            Job::Review(conn, left) => connections.continue_review(cx, interest, conn, left),
+            Job::Update => connections.continue_reload(cx, interest, edge),
+            Job::Repay(conn, 0) => {
+                connections.wake(cx, conn, Wait::Debt, Class::Busy);
+                Step::Done
+            }
+            Job::Repay(conn, turns) => Step::NextTurn(Job::Repay(conn, turns - 1)),
+        };
+        let is_found = is_search && matches!(step, Step::Done);
+        parts.cx.jobs.put_back(step);
+        parts.cx.quota.charge(STEP_WORK);
+        if let Some(Source::Lane(from)) = source {
+            parts.peers.add_work(from, parts.cx.quota.spent() - start);
+        }
+        match source.filter(|_| is_found) {
+            Some(Source::Lane(from)) => {
+                self.receive_from(edge, from, 1);
+            }
+            Some(Source::Conn(conn))
+                if !self.is_stopping() && self.parts.connections.find_open(conn).is_some() =>
+            {
+                self.serve(edge, conn.key(), READ_BYTES);
+            }
+            _ => {}
+        }
+        self.finish_ends(edge);
+        let part = source.map_or(TurnPart::Maintenance, |_| TurnPart::LongOperations);
+        self.parts.cx.quota.attribute(part, start);
+    }
+
+    /// Handles the timers that have expired, until their share ends.
+    #[inline]
+    pub(super) fn run_timers(&mut self, edge: &mut impl Edge) {
+        self.parts.connections.drop_outdated_timers();
+        if self.parts.connections.next_timer() <= self.parts.cx.now {
+            self.run_each_timer(edge);
+        }
+    }
+
+    #[inline(never)]
+    fn run_each_timer(&mut self, edge: &mut impl Edge) {
+        let start = self.parts.cx.quota.spent();
+        self.parts.cx.quota.begin(Share::Timers);
+        while self.parts.connections.next_timer() <= self.parts.cx.now {
+            let Engine { parts, routes, .. } = self;
+            parts.cx.quota.charge(STEP_WORK);
+            match parts.connections.pop_timer(&mut parts.cx) {
+                Some(Due::Deadline(key)) => {
+                    if let Some(routes) = routes {
+                        routes.check_deadline(parts, key);
+                    }
+                    check_write_deadline(parts, edge, key);
+                }
+                Some(Due::Ping(key)) => {
+                    // For a client, traffic in either direction delays a PING, as in gnatsd 1.2.0.
+                    let activity = match routes {
+                        Some(routes) => routes.is_opening(key).then_some(parts.cx.now),
+                        None => Some(parts.connections[key].last_activity),
+                    };
+                    parts
+                        .connections
+                        .handle_ping_timer(&mut parts.cx, key, activity);
+                }
+                None => {}
+            }
+            self.finish_ends(edge);
+            if self.parts.cx.quota.is_spent(edge) {
+                break;
+            }
+        }
+        self.parts.cx.quota.attribute(TurnPart::Maintenance, start);
+    }
+
+    /// Finishes the ends of connections that the last step has caused. Besides the removal of the
+    /// last subscription, only this releases a connection.
+    #[inline(always)]
+    pub(super) fn finish_ends(&mut self, edge: &mut impl Edge) {
+        if self.parts.connections.has_ended() {
+            self.finish_each_end(edge);
+        }
+    }
+
+    /// # Cost
+    /// Each end was charged when it began.
+    #[inline(never)]
+    fn finish_each_end(&mut self, edge: &mut impl Edge) {
+        let Engine {
+            parts,
+            routes,
+            closed,
+            ..
+        } = self;
+        while let Some(Ended { key, cause }) = parts.connections.pop_ended() {
+            let Some(cause @ (reason, _)) = cause else {
+                flush_log(&mut parts.cx, edge);
+                parts.connections.close_socket(edge, key);
+                continue;
+            };
+            closed.record(
+                &mut parts.cx,
+                &parts.connections[key],
+                &parts.interest,
+                cause,
+            );
+            resume_publishers(parts, key);
+            parts
+                .connections
+                .start_removal(&mut parts.cx, &mut parts.interest, key);
+            edge.ended(key, reason);
+            match routes {
+                Some(routes) => routes.forget(parts, key, reason),
+                None => {
+                    let text = format_args!("Client connection closed");
+                    parts
+                        .cx
+                        .log
+                        .add(Level::Debug, &parts.connections[key].peer, text);
+                }
+            }
+            flush_log(&mut parts.cx, edge);
+            flush(parts, edge, key);
+        }
+    }
+}
