@@ -16,6 +16,7 @@ mod parse;
 #[allow(dead_code, reason = "only the tests of the engine use all of it")]
 #[path = "../../src/engine/tests/sockets.rs"]
 mod sockets;
+mod subjects;
 mod test_server;
 mod turns;
 
@@ -29,6 +30,7 @@ fn main() {
         .chain(matching::CASES)
         .chain(enqueue::CASES)
         .chain(turns::CASES)
+        .chain(subjects::CASES)
         .collect();
     frame::run(&cases);
 }

@@ -9,11 +9,11 @@ use crate::frame::{Case, Measured, measure};
 use crate::test_server::{Client, TestServer};
 
 /// Number of bytes that a busy publisher sends per event loop iteration.
-const FLOOD_BYTES: usize = 232 * 1024;
+pub(crate) const FLOOD_BYTES: usize = 232 * 1024;
 /// Number of warm-up iterations run before measuring, to fill tables, pools and caches.
-const WARM_UP: u32 = 20;
+pub(crate) const WARM_UP: u32 = 20;
 /// Number of event loop iterations measured in the busy-publisher benchmarks.
-const FLOODS: u32 = 4;
+pub(crate) const FLOODS: u32 = 4;
 /// Number of event loop iterations measured in the single-message benchmarks.
 const SINGLES: u32 = 2000;
 /// Number of iterations' worth of distinct input to generate. Longer runs cycle through it.
@@ -54,7 +54,11 @@ pub(crate) const CASES: [Case; 26] = [
     single("turn/ping", "PING", ping),
 ];
 
-const fn flood(name: &'static str, unit: &'static str, run: fn(u32) -> Measured) -> Case {
+pub(crate) const fn flood(
+    name: &'static str,
+    unit: &'static str,
+    run: fn(u32) -> Measured,
+) -> Case {
     Case {
         name,
         unit,
@@ -72,7 +76,7 @@ const fn single(name: &'static str, unit: &'static str, run: fn(u32) -> Measured
     }
 }
 
-fn message(subject: &str, size: usize) -> String {
+pub(crate) fn message(subject: &str, size: usize) -> String {
     format!("PUB {subject} {size}\r\n{}\r\n", "x".repeat(size))
 }
 
@@ -151,14 +155,21 @@ fn flood_in(
         test_server.connect(0, hello);
     }
     test_server.repeat(publisher, flood_of(&stream));
+    flood_from(&mut test_server, publisher, repeats)
+}
+
+/// Measures the deliveries of a publisher that has data for every turn.
+pub(crate) fn flood_from(
+    test_server: &mut TestServer,
+    publisher: Client,
+    repeats: u32,
+) -> Measured {
     flooded(
-        &mut test_server,
+        test_server,
         publisher,
         repeats,
         TestServer::deliveries,
-        |w, p| {
-            w.send(p, FLOOD_BYTES);
-        },
+        |w, p| w.send(p, FLOOD_BYTES),
     )
 }
 

@@ -1,0 +1,101 @@
+//! Cases for whole turns of an engine in which every message has another subject, as in
+//! applications that put IDs into their subjects.
+//!
+//! The subjects are drawn at random with a fixed seed. Each message has one receiver.
+
+use std::ops::RangeInclusive;
+
+use crate::frame::{Case, Measured};
+use crate::test_server::TestServer;
+use crate::turns::{FLOOD_BYTES, FLOODS, WARM_UP, flood, flood_from, message};
+
+pub(crate) const CASES: [Case; 6] = [
+    flood("turn/subjects/1k", "delivery", |n| devices(n, 100)),
+    flood("turn/subjects/10k", "delivery", |n| devices(n, 1000)),
+    flood("turn/subjects/million", "delivery", million),
+    flood("turn/subjects/literal", "delivery", literal),
+    flood("turn/subjects/headers", "delivery", headers),
+    flood("turn/subjects/queue", "delivery", queue_group),
+];
+
+/// Measures 10 sites with `devices` subjects each, and a wildcard subscriber for each site.
+fn devices(repeats: u32, devices: usize) -> Measured {
+    let pattern = |site| format!("site.{site}.>");
+    changing(repeats, (10, 10), pattern, |random| {
+        let (site, device) = (random.pick(0..=9), random.pick(1..=devices));
+        let subject = format!("site.{site}.device.{device}.temperature");
+        message(&subject, random.pick(40..=200))
+    })
+}
+
+/// Measures a million subjects that match 100 patterns.
+fn million(repeats: u32) -> Measured {
+    let pattern = |n| format!("m.{n}.*.*");
+    changing(repeats, (4, 100), pattern, |random| {
+        let [a, b, c] = [0; 3].map(|_| random.pick(0..=99));
+        message(&format!("m.{a}.{b}.{c}"), 64)
+    })
+}
+
+/// Measures 100 000 subjects with a literal subscription each.
+fn literal(repeats: u32) -> Measured {
+    let subject = |user| format!("user.{user}.inbox");
+    changing(repeats, (50, 100_000), subject, |random| {
+        message(&subject(random.pick(0..=99_999)), random.pick(40..=200))
+    })
+}
+
+/// Measures messages with a trace header on 100 subjects.
+fn headers(repeats: u32) -> Measured {
+    let pattern = |n| format!("orders.{n}.*");
+    changing(repeats, (4, 100), pattern, |random| {
+        let (order, trace) = (random.pick(0..=99), random.pick(0..=1 << 30));
+        let block = format!("NATS/1.0\r\ntraceparent: 00-{trace:032x}-{trace:016x}-01\r\n\r\n");
+        let body = "x".repeat(random.pick(100..=600));
+        let (len, total) = (block.len(), block.len() + body.len());
+        format!("HPUB orders.{order}.created {len} {total}\r\n{block}{body}\r\n")
+    })
+}
+
+/// Measures 100 000 subjects that match a queue group of 16.
+fn queue_group(repeats: u32) -> Measured {
+    let pattern = |_| "jobs.*.resize workers".to_owned();
+    changing(repeats, (16, 16), pattern, |random| {
+        let subject = format!("jobs.{}.resize", random.pick(0..=99_999));
+        message(&subject, random.pick(40..=200))
+    })
+}
+
+/// Linear congruential generator with the constants of Knuth's MMIX.
+struct Random(u64);
+
+impl Random {
+    fn pick(&mut self, range: RangeInclusive<usize>) -> usize {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005);
+        self.0 = self.0.wrapping_add(1_442_695_040_888_963_407);
+        range.start() + (self.0 >> 33) as usize % (range.end() - range.start() + 1)
+    }
+}
+
+/// Measures a publisher that sends the messages that `next` returns. The subscriptions are spread
+/// over the receivers, and `arguments` returns the subject and the queue group of each.
+fn changing(
+    repeats: u32,
+    (receivers, subscriptions): (usize, usize),
+    arguments: impl Fn(usize) -> String,
+    mut next: impl FnMut(&mut Random) -> String,
+) -> Measured {
+    let mut test_server = TestServer::new(1);
+    let publisher = test_server.connect(0, "");
+    for receiver in 0..receivers {
+        let own = (receiver..subscriptions).step_by(receivers).zip(1..);
+        let subs = own.map(|(n, sid)| format!("SUB {} {sid}\r\n", arguments(n)));
+        test_server.connect(0, &subs.collect::<String>());
+    }
+    let (mut random, mut stream) = (Random(1), String::new());
+    while stream.len() < FLOOD_BYTES * (WARM_UP + FLOODS) as usize {
+        stream += &next(&mut random);
+    }
+    test_server.repeat(publisher, stream.into_bytes());
+    flood_from(&mut test_server, publisher, repeats)
+}
