@@ -5,6 +5,9 @@
 //! limited in the number of results and in bytes. A clock algorithm evicts results that have not
 //! been used recently.
 //!
+//! Replacing a result costs more than a simple search. A full cache therefore replaces results only
+//! in proportion to the work of the searches that it could have saved, see [`REPLACEMENT_WORK`].
+//!
 //! When a literal subscription is added or removed, the cached result for its subject is updated at
 //! once. Changes of wildcard subscriptions are applied when a result is next used (see
 //! [`super::change_log`]).
@@ -32,6 +35,12 @@ pub(super) const SLOT_EMPTY: u32 = 0;
 /// Reserved cache slot in which new match results are built. A result may later be moved to a
 /// regular slot.
 pub(super) const SLOT_LAST: u32 = 1;
+
+/// Work of searches for repeated subjects after which a full cache replaces one result.
+///
+/// About one in 30 of the simplest searches is then cached, and every search that finds several
+/// hundred receivers. A subject is chosen the sooner, the more its searches cost in total.
+pub(super) const REPLACEMENT_WORK: usize = 32 * 1024;
 
 /// Limits for the cache of match results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +83,8 @@ pub(super) struct Cache {
     bytes: usize,
     limits: CacheLimits,
     recent_subjects: RecentSubjects,
+    /// Work of the searches for repeated subjects since the full cache last replaced a result.
+    missed_work: usize,
 }
 
 impl Cache {
@@ -86,6 +97,7 @@ impl Cache {
             bytes: 0,
             limits,
             recent_subjects: RecentSubjects::new(),
+            missed_work: 0,
         }
     }
 
@@ -211,12 +223,25 @@ impl Cache {
         slot
     }
 
-    /// Caches the newly built match result if its subject has been seen recently. Returns the
-    /// result's slot.
+    /// Caches the newly built match result if its subject has been seen recently, and if there is
+    /// room or a replacement is due. `work` is the work of its search. Returns the result's slot.
     #[inline]
-    pub(super) fn admit(&mut self, hash: u64, hashes: &Hashes, meter: &mut Meter) -> u32 {
+    pub(super) fn admit(
+        &mut self,
+        hash: u64,
+        work: usize,
+        hashes: &Hashes,
+        meter: &mut Meter,
+    ) -> u32 {
         if !self.recent_subjects.check_and_insert(hash) {
             return SLOT_LAST;
+        }
+        if self.table.len() >= self.limits.sets_max {
+            self.missed_work += work;
+            if self.missed_work < REPLACEMENT_WORK {
+                return SLOT_LAST;
+            }
+            self.missed_work = 0;
         }
         self.keep_last(hashes, meter)
     }

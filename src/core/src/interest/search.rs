@@ -13,7 +13,7 @@
 
 use std::sync::Arc;
 
-use super::cache::{SLOT_EMPTY, SLOT_LAST};
+use super::cache::{REPLACEMENT_WORK, SLOT_EMPTY, SLOT_LAST};
 use super::hash::fold;
 use super::lists::{ListCursor, SubList};
 use super::match_set::{MatchSet, Receiver, Target};
@@ -259,13 +259,15 @@ impl Interest {
         found: Option<u32>,
         work_max: usize,
     ) -> Result<u32, SearchId> {
+        let before = self.meter.work();
         if let Some(search) = self.build(hash, account, subject, work_max) {
             self.trie.hold_nodes();
             return Err(self.searches.add(search));
         }
+        let work = self.meter.work() - before;
         Ok(match found {
             Some(slot) => self.cache.replace(slot, &mut self.meter),
-            None => self.cache.admit(hash, &self.hashes, &mut self.meter),
+            None => self.cache.admit(hash, work, &self.hashes, &mut self.meter),
         })
     }
 
@@ -465,7 +467,10 @@ impl Interest {
         self.cache.built(fold(hash), &self.change_log);
         let slot = match self.cache.find(fold(hash), account, &search.subject) {
             Some(slot) => self.cache.replace(slot, meter),
-            None => self.cache.admit(hash, &self.hashes, meter),
+            // A search that was suspended is always worth a replacement.
+            None => self
+                .cache
+                .admit(hash, REPLACEMENT_WORK, &self.hashes, meter),
         };
         MatchHint { slot }
     }

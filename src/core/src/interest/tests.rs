@@ -503,6 +503,29 @@ fn cache_is_bounded() {
 }
 
 #[test]
+fn full_cache_replaces_results_in_proportion_to_their_work() {
+    let mut table = TestTable::with_limits(CacheLimits {
+        sets_max: 10,
+        ..CacheLimits::default()
+    });
+    table.sub("narrow.>", None, "narrow");
+    for n in 0..1000 {
+        table.sub("wide", None, &n.to_string());
+    }
+    for n in 0..10 {
+        table.publish_until_cached(&format!("old.{n}"));
+    }
+    table.publish_until_cached("wide");
+    // Subjects that are published to once do not keep a repeated one out of the cache.
+    let misses = (0..1000).position(|n| {
+        table.publish(&format!("narrow.{n}"));
+        table.is_cache_hit("narrow.repeated")
+    });
+    assert!(matches!(misses, Some(10..100)), "{misses:?}");
+    table.interest.check_invariants();
+}
+
+#[test]
 fn remove_some_respects_the_limit() {
     let mut table = TestTable::new();
     let mut other = ConnSubs::default();
