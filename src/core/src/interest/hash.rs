@@ -9,13 +9,12 @@ use std::hash::{BuildHasher, Hasher};
 use ahash::RandomState;
 
 use super::subs::AccountId;
+use super::token::{HEAD_BYTES, TokenKey};
 
 /// Keyed hash functions for a subscription table.
 #[derive(Clone, Debug)]
 pub(super) struct Hashes {
     state: RandomState,
-    /// Odd multiplier used to hash trie nodes. See [`Hashes::child`].
-    child_key: u64,
     /// Odd multiplier used to hash accounts. See [`Hashes::account`].
     account_key: u64,
 }
@@ -35,7 +34,6 @@ impl Hashes {
         };
         Self {
             state: RandomState::with_seeds(next(), next(), next(), next()),
-            child_key: next() | 1,
             account_key: next() | 1,
         }
     }
@@ -90,12 +88,16 @@ impl Hashes {
         hasher.finish()
     }
 
-    /// Computes a trie node's hash from its parent's ID and its token's hash.
-    #[inline]
-    pub(super) fn child(&self, node: u32, token: u64) -> u32 {
-        let mixed =
-            (token ^ (u64::from(node) << 32 | u64::from(node))).wrapping_mul(self.child_key);
-        fold(mixed ^ (mixed >> 29))
+    /// Returns the hash of a trie node, given its parent's ID and its first token.
+    #[inline(always)]
+    pub(super) fn child(&self, parent: u32, token: TokenKey<'_>) -> u32 {
+        let mut hasher = self.state.build_hasher();
+        let place = u64::from(parent) << 32 | token.text.len() as u64;
+        hasher.write_u128(u128::from(place) << 64 | u128::from(token.head));
+        if token.text.len() > HEAD_BYTES {
+            hasher.write(token.text);
+        }
+        fold(hasher.finish())
     }
 }
 

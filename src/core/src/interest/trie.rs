@@ -11,12 +11,14 @@
 
 mod series;
 
+use std::ops::Range;
+
 use super::arena::Arena;
 use super::hash::{Hashes, fold, spread};
 use super::lists::{SubList, SubLists};
 use super::split_table::{Hashed, SplitTable};
 use super::subs::{AccountId, Sub, SubId, Subs};
-use super::token::Token;
+use super::token::{Token, TokenKey};
 use crate::meter::{Meter, NODE_WORK, count_steps};
 use crate::subject::{self, TOKEN_SEPARATOR};
 
@@ -97,22 +99,25 @@ impl Hashed for Root {
     }
 }
 
-/// Position of a token in the published subject.
+/// Node that a search has reached, with the position of the next token in the subject.
 #[derive(Clone, Copy, Debug)]
-struct Span {
-    start: u32,
-    end: u32,
-    /// Lazily computed hash of the token.
-    hash: Option<u64>,
+struct Visit {
+    node: u32,
+    /// Number of tokens before the next one.
+    depth: u32,
+    /// Index of the first byte of the next token. Greater than the length of the subject if no
+    /// token is left.
+    start: usize,
 }
 
 /// Scratch buffers reused across trie searches.
 #[derive(Debug, Default)]
 pub(super) struct WalkBuffers {
-    spans: Vec<Span>,
-    /// Stack of trie nodes left to visit, with their depths. Used instead of recursion, which could
-    /// overflow the call stack on subjects with many tokens.
-    pending: Vec<(u32, u32)>,
+    /// Positions of all tokens of the subject. Empty until the search reaches a series.
+    spans: Vec<Range<usize>>,
+    /// Stack of trie nodes left to visit. Used instead of recursion, which could overflow the
+    /// call stack on subjects with many tokens.
+    pending: Vec<Visit>,
     /// Work meter reading at which the search is suspended.
     work_max: usize,
 }
@@ -127,7 +132,7 @@ impl WalkBuffers {
     /// Removes and returns the next node to visit. Returns `None` if there is none, or if the work
     /// limit is reached.
     #[inline]
-    fn next_pending(&mut self, meter: &Meter) -> Option<(u32, u32)> {
+    fn next_pending(&mut self, meter: &Meter) -> Option<Visit> {
         if meter.work() >= self.work_max {
             return None;
         }
@@ -255,7 +260,12 @@ impl Trie {
         };
         walk.spans.clear();
         walk.work_max = work_max;
-        self.walk_from((root, 0), hashes, subject, walk, meter, found);
+        let visit = Visit {
+            node: root,
+            depth: 0,
+            start: 0,
+        };
+        self.walk_from(visit, hashes, subject, walk, meter, found);
     }
 
     /// Resumes a trie search that stopped early. Takes the same arguments as [`walk`](Self::walk).
@@ -274,11 +284,11 @@ impl Trie {
         }
     }
 
-    /// Searches the trie, starting at the given node and depth.
-    #[inline]
+    /// Searches the trie, starting with `visit`.
+    #[inline(always)]
     fn walk_from(
         &self,
-        (mut at, mut depth): (u32, u32),
+        mut visit: Visit,
         hashes: &Hashes,
         subject: &[u8],
         walk: &mut WalkBuffers,
@@ -288,43 +298,47 @@ impl Trie {
         loop {
             count_steps(1);
             meter.charge(NODE_WORK);
-            let node = &self.nodes[at];
-            if depth as usize == walk.spans.len() {
-                push_next_span(subject, &mut walk.spans);
-            }
-            let Some(span) = walk.spans.get_mut(depth as usize) else {
-                if !node.exact.is_none() {
-                    meter.charge(found(node.exact));
-                }
-                match walk.next_pending(meter) {
-                    Some(next) => (at, depth) = next,
-                    None => return,
-                }
-                continue;
-            };
-            if !node.full_wildcard.is_none() {
-                meter.charge(found(node.full_wildcard));
-            }
-            let mut next = node.star_child;
-            if depth >= SINGLE_TOKENS {
-                self.push_matching_series((at, depth), hashes, subject, walk, meter);
-                next = NIL;
-            } else if node.children != 0 {
-                let token = &subject[span.start as usize..span.end as usize];
-                let token_hash = *span.hash.get_or_insert_with(|| hashes.text(token));
-                if let Some(child) = self.child(hashes.child(at, token_hash), at, token) {
-                    if next != NIL {
-                        walk.pending.push((next, depth + 1));
-                    }
-                    next = child;
-                }
-            }
-            if next != NIL {
-                (at, depth) = (next, depth + 1);
-            } else if let Some(next) = walk.next_pending(meter) {
-                (at, depth) = next;
+            let node = &self.nodes[visit.node];
+            let has_token = visit.start <= subject.len();
+            let list = if has_token {
+                node.full_wildcard
             } else {
-                return;
+                node.exact
+            };
+            if !list.is_none() {
+                meter.charge(found(list));
+            }
+            // The rest of the subject is only read if a pattern goes on.
+            if has_token && (node.children != 0 || node.star_child != NIL) {
+                if visit.depth >= SINGLE_TOKENS {
+                    self.push_matching_series(visit, hashes, subject, walk, meter);
+                } else {
+                    let token = TokenKey::at(subject, visit.start);
+                    meter.charge(token.text.len());
+                    let literal = match node.children {
+                        0 => None,
+                        1 => Some(node.child_ids).filter(|&only| self.nodes[only].token.is(token)),
+                        _ => self.child(hashes.child(visit.node, token), visit.node, token),
+                    };
+                    visit = Visit {
+                        node: node.star_child,
+                        depth: visit.depth + 1,
+                        start: visit.start + token.text.len() + 1,
+                    };
+                    if let Some(child) = literal {
+                        if visit.node != NIL {
+                            walk.pending.push(visit);
+                        }
+                        visit.node = child;
+                    }
+                    if visit.node != NIL {
+                        continue;
+                    }
+                }
+            }
+            match walk.next_pending(meter) {
+                Some(next) => visit = next,
+                None => return,
             }
         }
     }
@@ -361,21 +375,22 @@ impl Trie {
         })
     }
 
-    #[inline]
-    fn child(&self, hash: u32, parent: u32, token: &[u8]) -> Option<u32> {
+    #[inline(always)]
+    fn child(&self, hash: u32, parent: u32, token: TokenKey<'_>) -> Option<u32> {
         self.children
             .find(spread(hash), |child| {
                 child.hash == hash && {
                     let node = &self.nodes[child.node];
-                    node.parent == parent && node.token.text() == token
+                    node.parent == parent && node.token.is(token)
                 }
             })
             .map(|child| child.node)
     }
 
     fn find_or_add_child(&mut self, hashes: &Hashes, parent: u32, token: &[u8]) -> u32 {
-        let hash = hashes.child(parent, hashes.text(token));
-        if let Some(child) = self.child(hash, parent, token) {
+        let key = TokenKey::first(token);
+        let hash = hashes.child(parent, key);
+        if let Some(child) = self.child(hash, parent, key) {
             return child;
         }
         let node = self
@@ -465,7 +480,7 @@ impl Trie {
             parents[node.parent as usize] += 1;
             assert_eq!(
                 child.hash,
-                hashes.child(node.parent, hashes.text(node.token.text())),
+                hashes.child(node.parent, TokenKey::first(node.token.text())),
                 "hash of a child"
             );
             assert_eq!(child.hash, node.hash, "hash kept in the node");
@@ -516,26 +531,4 @@ impl Trie {
 /// Returns whether the last token of a valid subscription pattern is `>`.
 fn ends_with_full_wildcard(pattern: &[u8]) -> bool {
     matches!(pattern, b">" | [.., TOKEN_SEPARATOR, b'>'])
-}
-
-/// Appends the position of the next token in `subject` to `spans`. Returns `false` if there is
-/// none.
-///
-/// Subjects are tokenized lazily because most searches end early.
-///
-/// # Cost
-/// Linear in the length of the token.
-#[inline(always)]
-fn push_next_span(subject: &[u8], spans: &mut Vec<Span>) -> bool {
-    let start = spans.last().map_or(0, |last| last.end + 1);
-    let Some(rest) = subject.get(start as usize..) else {
-        return false;
-    };
-    let len = rest.iter().position(|&byte| byte == TOKEN_SEPARATOR);
-    spans.push(Span {
-        start,
-        end: start + len.unwrap_or(rest.len()) as u32,
-        hash: None,
-    });
-    true
 }

@@ -8,9 +8,11 @@
 //! The id of a node stands for the end of its series. When nodes are split or merged, the deeper
 //! one keeps its id. Its children, its subscriptions and suspended searches are then not affected.
 
-use super::{NIL, Node, SINGLE_TOKENS, Span, Trie, WalkBuffers, push_next_span};
+use std::ops::Range;
+
+use super::{NIL, Node, SINGLE_TOKENS, Trie, Visit, WalkBuffers};
 use crate::interest::hash::Hashes;
-use crate::interest::token::Token;
+use crate::interest::token::{Token, TokenKey};
 use crate::meter::{Meter, NODE_WORK, PATTERN_BYTE_WORK};
 use crate::subject::{self, TOKEN_SEPARATOR};
 
@@ -52,13 +54,14 @@ impl Trie {
 
     /// Returns the child of `parent` whose first token is the literal `token`, or [`NIL`].
     fn literal_child(&self, hashes: &Hashes, parent: u32, token: &[u8]) -> u32 {
-        let hash = hashes.child(parent, hashes.text(token));
+        let token = TokenKey::first(token);
+        let hash = hashes.child(parent, token);
         self.child(hash, parent, token).unwrap_or(NIL)
     }
 
     fn add_series(&mut self, hashes: &Hashes, parent: u32, series: &[u8]) -> u32 {
         let token = Token::series(series);
-        let hash = hashes.child(parent, hashes.text(token.text()));
+        let hash = hashes.child(parent, TokenKey::first(token.text()));
         let node = self.nodes.insert(Node {
             is_series: true,
             ..Node::new(NIL, 0, Token::new(b""))
@@ -89,7 +92,7 @@ impl Trie {
         self.link(
             at,
             upper,
-            hashes.child(upper, hashes.text(token.text())),
+            hashes.child(upper, TokenKey::first(token.text())),
             token,
         );
         upper
@@ -116,21 +119,28 @@ impl Trie {
         self.link(child, parent, hash, Token::series(&series));
     }
 
-    /// Queues each child of node `at` whose tokens all match `subject`, starting at token index
-    /// `depth`. The subject must have a token at that index.
+    /// Queues each child of the visited node whose tokens all match the next ones of `subject`. The
+    /// subject must have a next token.
     #[cold]
     pub(super) fn push_matching_series(
         &self,
-        (at, depth): (u32, u32),
+        Visit {
+            node: at, depth, ..
+        }: Visit,
         hashes: &Hashes,
         subject: &[u8],
         walk: &mut WalkBuffers,
         meter: &mut Meter,
     ) {
-        while push_next_span(subject, &mut walk.spans) {
-            meter.charge(PATTERN_BYTE_WORK);
+        if walk.spans.is_empty() {
+            let mut start = 0;
+            for token in subject::tokens(subject) {
+                meter.charge(PATTERN_BYTE_WORK + token.len());
+                walk.spans.push(start..start + token.len());
+                start += token.len() + 1;
+            }
         }
-        let text = |span: &Span| &subject[span.start as usize..span.end as usize];
+        let text = |span: &Range<usize>| &subject[span.clone()];
         let spans = &walk.spans[depth as usize..];
         meter.charge(text(&spans[0]).len());
         let literal = self.literal_child(hashes, at, text(&spans[0]));
@@ -146,8 +156,12 @@ impl Trie {
                     .is_some_and(|token| wanted == b"*" || wanted == token)
             });
             if is_match {
-                walk.pending
-                    .push((child, (walk.spans.len() - given.len()) as u32));
+                let depth = walk.spans.len() - given.len();
+                walk.pending.push(Visit {
+                    node: child,
+                    depth: depth as u32,
+                    start: walk.spans[depth - 1].end + 1,
+                });
             }
         }
     }
