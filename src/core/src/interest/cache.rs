@@ -172,6 +172,7 @@ impl Cache {
 
     /// Starts a new match result in [`SLOT_LAST`] and returns it. Call [`Cache::built`] when it is
     /// complete.
+    #[inline(always)]
     pub(super) fn begin_last(
         &mut self,
         account: AccountId,

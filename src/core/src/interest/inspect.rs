@@ -173,7 +173,7 @@ impl Interest {
                     sub.account() == account && subject::matches(sub.subject(), subject)
                 }) {
                     let receiver = Receiver::new(id, sub, &self.filters);
-                    set.add_with(&receiver, &mut buffers, meter);
+                    set.add(&receiver, meter);
                 }
                 set.hash = self.hashes.name(account, subject);
                 set.set_literal_shards(self.remotes.literal(set.hash), meter);

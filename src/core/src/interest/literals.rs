@@ -28,6 +28,7 @@ pub(super) struct Literals {
 
 impl Literals {
     /// Looks up the subscriptions that match `subject` exactly, using its precomputed `hash`.
+    #[inline(always)]
     pub(super) fn find(
         &self,
         hash: u32,

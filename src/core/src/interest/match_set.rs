@@ -15,7 +15,7 @@ use super::subs::{AccountId, ConnKey, Holder, Sub, SubId, Subs};
 use crate::bytes::bytes_equal;
 use crate::meter::{
     CHOICE_WORK, DELIVERY_WORK, FILTER_WORK, GROUP_WORK, Meter, MeteredVec, RECEIVER_WORK,
-    VISIT_WORK,
+    VISIT_WORK, count_steps,
 };
 use crate::permissions::DeliveryFilter;
 use crate::shard_set::ShardSet;
@@ -282,7 +282,7 @@ impl MatchSet {
 
     /// Returns the matching queue group with this name.
     pub fn group_named(&self, name: &[u8]) -> Option<&Group> {
-        self.group_with_hash(self.hashes.as_ref()?.name(self.account, name))
+        self.group_with_hash(self.name_hash(name))
     }
 
     /// Looks up a matching queue group by its [`Group::name_hash`].
@@ -305,8 +305,14 @@ impl MatchSet {
         found.map(|key| key.at as usize)
     }
 
+    /// Returns the [`Group::name_hash`] for a name. A result that was never built has no groups.
+    fn name_hash(&self, name: &[u8]) -> u64 {
+        let hashes = self.hashes.as_ref();
+        hashes.map_or(0, |hashes| hashes.name(self.account, name))
+    }
+
     fn find_group_of(&self, receiver: &Receiver<'_>) -> Option<usize> {
-        self.group_position(self.hashes.as_ref()?.name(self.account, receiver.queue))
+        self.group_position(self.name_hash(receiver.queue))
     }
 
     pub(super) fn set_literal_shards(&mut self, shards: ShardSet, meter: &mut Meter) {
@@ -406,6 +412,7 @@ impl MatchSet {
     }
 
     /// Returns the approximate heap usage of this match result, in bytes.
+    #[inline]
     pub fn bytes(&self) -> usize {
         (self.plain.capacity() + self.members as usize + self.remote_patterns.capacity())
             * size_of::<Target>()
@@ -420,15 +427,9 @@ impl MatchSet {
         self.garbage as usize > 256 + self.text.len() / 2
     }
 
-    /// Starts building the match result for `subject`, reusing existing allocations.
-    pub(super) fn begin(
-        &mut self,
-        account: AccountId,
-        subject: &[u8],
-        hashes: &Hashes,
-        buffers: &mut BuildBuffers,
-        meter: &mut Meter,
-    ) {
+    /// Removes all queue groups, and passes some of their memory to `buffers`.
+    #[inline(never)]
+    fn clear_groups(&mut self, buffers: &mut BuildBuffers, meter: &mut Meter) {
         for group in self.groups.walk_mut(meter) {
             // Returning a long list to the system takes about as long as visiting it.
             meter.charge(RECEIVER_WORK + group.members.len() * VISIT_WORK);
@@ -445,12 +446,27 @@ impl MatchSet {
             index.clear();
             buffers.index = Some(index);
         }
+    }
+
+    /// Starts building the match result for `subject`, reusing existing allocations.
+    #[inline(always)]
+    pub(super) fn begin(
+        &mut self,
+        account: AccountId,
+        subject: &[u8],
+        hashes: &Hashes,
+        buffers: &mut BuildBuffers,
+        meter: &mut Meter,
+    ) {
+        if !self.groups.is_empty() || self.group_index.is_some() {
+            self.clear_groups(buffers, meter);
+        }
         if self.hashes.is_none() {
             self.hashes = Some(hashes.clone());
+            self.text.extend_from_slice(VERB);
         }
         self.plain.clear();
-        self.text.clear();
-        self.text.extend_from_slice(VERB);
+        self.text.truncate(VERB.len());
         self.text.extend_from_slice(subject);
         self.text.push(b' ');
         // A subject is part of a control line, which is far shorter than 4 GiB.
@@ -466,69 +482,103 @@ impl MatchSet {
         self.shards = ShardSet::NONE;
     }
 
-    /// Adds a receiver to a finished match result. See [`add_with`](Self::add_with).
-    pub(super) fn add(&mut self, receiver: &Receiver<'_>, meter: &mut Meter) -> Option<usize> {
-        self.add_with(receiver, &mut BuildBuffers::default(), meter)
-    }
-
-    /// Adds a receiver to a match result. New queue groups take their memory from `buffers`.
+    /// Adds a receiver to a match result.
     ///
     /// Returns the receiver's position for [`remove_at`](Self::remove_at), or `None` if it does not
     /// receive the subject.
-    pub(super) fn add_with(
+    pub(super) fn add(&mut self, receiver: &Receiver<'_>, meter: &mut Meter) -> Option<usize> {
+        self.add_with(receiver, &mut None, &mut BuildBuffers::default(), meter)
+    }
+
+    /// Adds the subscriptions `ids` to a match result. New queue groups take their memory from
+    /// `buffers`.
+    #[inline(always)]
+    pub(super) fn add_all(
         &mut self,
-        receiver: &Receiver<'_>,
+        ids: &[SubId],
+        (subs, filters): (&Subs, &Filters),
+        buffers: &mut BuildBuffers,
+        meter: &mut Meter,
+    ) {
+        count_steps(ids.len());
+        let mut last_group = None;
+        for &id in ids {
+            let receiver = Receiver::new(id, &subs[id], filters);
+            self.add_with(&receiver, &mut last_group, buffers, meter);
+        }
+    }
+
+    /// Adds a receiver, see [`add`](Self::add). `last_group` remembers the name and the index of a
+    /// queue group, because the next receiver is usually in the same one.
+    #[inline(always)]
+    fn add_with<'a>(
+        &mut self,
+        receiver: &Receiver<'a>,
+        last_group: &mut Option<(&'a [u8], usize)>,
         buffers: &mut BuildBuffers,
         meter: &mut Meter,
     ) -> Option<usize> {
         debug_assert_eq!(receiver.account, self.account, "account of a receiver");
-        meter.charge(RECEIVER_WORK);
+        let Receiver { sub, queue, .. } = *receiver;
+        meter.charge(RECEIVER_WORK + queue.len());
+        let mut group = |set: &mut Self, meter: &mut Meter| match *last_group {
+            Some((name, at)) if name.len() == queue.len() && bytes_equal(name, queue) => at,
+            _ => {
+                last_group
+                    .insert((queue, set.find_or_add_group(queue, buffers, meter)))
+                    .1
+            }
+        };
         let conn = match receiver.holder {
             Holder::Conn(conn) => conn,
-            Holder::Shard { shard, .. } if receiver.queue.is_empty() => {
-                self.add_pattern(receiver, shard);
+            Holder::Shard { shard, .. } if queue.is_empty() => {
+                self.add_pattern(sub, shard);
                 return Some(self.remote_patterns.len() - 1);
             }
             Holder::Shard { shard, weight } => {
-                let at = self.find_or_add_group(receiver, buffers, meter);
-                let sub = receiver.sub;
+                let at = group(self, meter);
                 self.add_members(at, RemoteMembers { shard, weight, sub });
                 return Some(self.groups[at].remote.len() - 1);
             }
         };
-        if receiver.filter.is_some() {
+        if let Some(filter) = receiver.filter {
             meter.charge(FILTER_WORK + self.subject_len as usize);
-        }
-        if receiver.is_denied(self.subject()) {
-            return None;
+            if filter.denies(self.subject()) {
+                return None;
+            }
         }
         let target = self.add_prefix(receiver, conn)?;
         meter.charge(target.prefix_len as usize);
-        let list = if receiver.queue.is_empty() {
+        let list = if queue.is_empty() {
             &mut self.plain
         } else {
             self.members += 1;
-            let at = self.find_or_add_group(receiver, buffers, meter);
+            let at = group(self, meter);
             &mut self.groups[at].members
         };
         list.push(target);
         Some(list.len() - 1)
     }
 
-    /// Returns the index of the receiver's queue group. Adds the group if it is missing.
+    /// Returns the index of the queue group with this name. Adds the group if it is missing.
     fn find_or_add_group(
         &mut self,
-        receiver: &Receiver<'_>,
+        name: &[u8],
         buffers: &mut BuildBuffers,
         meter: &mut Meter,
     ) -> usize {
-        meter.charge(receiver.queue.len());
-        if let Some(at) = self.find_group_of(receiver) {
+        let name_hash = self.name_hash(name);
+        if let Some(at) = self.group_position(name_hash) {
             return at;
         }
-        meter.charge(GROUP_WORK + receiver.queue.len());
-        let members = buffers.lists.pop().unwrap_or_default();
-        self.add_group(receiver, members);
+        meter.charge(GROUP_WORK + name.len());
+        self.groups.push(Group {
+            members: buffers.lists.pop().unwrap_or_default(),
+            remote: Vec::new(),
+            remote_weight: 0,
+            only_remote_shard: None,
+            name_hash,
+        });
         let added = self.groups.len() - 1;
         let indexed = match self.groups.len() {
             _ if self.group_index.is_some() => added,
@@ -545,8 +595,8 @@ impl MatchSet {
     }
 
     /// Adds a non-queue wildcard subscription from another shard (thread).
-    fn add_pattern(&mut self, receiver: &Receiver<'_>, shard: u16) {
-        self.remote_patterns.push((receiver.sub, shard));
+    fn add_pattern(&mut self, sub: SubId, shard: u16) {
+        self.remote_patterns.push((sub, shard));
         self.plain_shards.insert(shard);
         self.shards.insert(shard);
     }
@@ -566,6 +616,7 @@ impl MatchSet {
     ///
     /// Returns `None` if the buffer would exceed 4 GiB, in which case the receiver gets no
     /// messages. At that size, fanning out even one message would take over 4 GiB.
+    #[inline(always)]
     fn add_prefix(&mut self, receiver: &Receiver<'_>, conn: ConnKey) -> Option<Target> {
         let shared = VERB.len() + self.subject_len as usize + 1;
         let grown = self.text.len() + shared + receiver.sid.len() + 1;
@@ -594,17 +645,6 @@ impl MatchSet {
             prefix_start: start as u32,
             prefix_len: (self.text.len() - start) as u32,
         })
-    }
-
-    fn add_group(&mut self, receiver: &Receiver<'_>, members: MeteredVec<Target>) {
-        let hashes = self.hashes.as_ref();
-        self.groups.push(Group {
-            members,
-            remote: Vec::new(),
-            remote_weight: 0,
-            only_remote_shard: None,
-            name_hash: hashes.map_or(0, |hashes| hashes.name(self.account, receiver.queue)),
-        });
     }
 
     /// Releases excess buffer capacity.

@@ -300,42 +300,36 @@ impl Interest {
         let work_max = meter.work().saturating_add(work_max);
         meter.charge(MATCH_WORK);
         let set = cache.begin_last(account, subject, hashes, buffers, meter);
+        let literal = literals.find(fold(hash), account, subject, lists, subs);
         let mut long_lists = Vec::new();
-        let mut push = |list: SubList| {
+        let mut add = |list: SubList| {
             let members = lists.members(&list);
             let mut meter = Meter::default();
             if members.len() > SUBS_PER_STEP {
                 long_lists.push(list);
-                return 0;
-            }
-            count_steps(members.len());
-            for &id in members {
-                let receiver = Receiver::new(id, &subs[id], filters);
-                set.add_with(&receiver, buffers, &mut meter);
+            } else {
+                set.add_all(members, (subs, filters), buffers, &mut meter);
             }
             meter.work()
         };
-        trie.walk(hashes, (account, subject), walk, meter, work_max, &mut push);
-        let literal = literals.find(fold(hash), account, subject, lists, subs);
+        trie.walk(hashes, (account, subject), walk, meter, work_max, &mut add);
         if !literal.is_none() {
-            meter.charge(push(literal));
+            meter.charge(add(literal));
         }
-        let mut rest = Vec::new();
-        while let Some(list) = long_lists.pop() {
-            let mut left = lists.members(&list);
-            while meter.work() < work_max && !left.is_empty() {
-                let some;
-                (some, left) = left.split_at(SUBS_PER_STEP.min(left.len()));
-                count_steps(some.len());
-                for &id in some {
-                    let receiver = Receiver::new(id, &subs[id], filters);
-                    set.add_with(&receiver, buffers, meter);
+        if walk.is_unfinished() || !long_lists.is_empty() {
+            let mut rest = Vec::new();
+            while let Some(list) = long_lists.pop() {
+                let mut steps = lists.members(&list).chunks(SUBS_PER_STEP);
+                while meter.work() < work_max
+                    && let Some(some) = steps.next()
+                {
+                    set.add_all(some, (subs, filters), buffers, meter);
                 }
+                rest.extend(steps.next().map(|_| list));
             }
-            rest.extend((!left.is_empty()).then_some(list));
-        }
-        if walk.is_unfinished() || !rest.is_empty() {
-            return Some(self.suspend(hash, subject, &rest));
+            if walk.is_unfinished() || !rest.is_empty() {
+                return Some(self.suspend(hash, subject, &rest));
+            }
         }
         set.hash = hash;
         let shards = remotes.literal(hash);
@@ -424,7 +418,7 @@ impl Interest {
             for id in some {
                 if !search.positions.is_known(id) {
                     let receiver = Receiver::new(id, &self.subs[id], &self.filters);
-                    let at = set.add_with(&receiver, &mut self.buffers, &mut self.meter);
+                    let at = set.add(&receiver, &mut self.meter);
                     search.positions.set(id, at);
                 }
             }
