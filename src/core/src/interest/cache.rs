@@ -135,15 +135,19 @@ impl Cache {
     }
 
     /// Returns the cache slot of the match result for `subject`. The result may be outdated.
-    #[inline]
+    #[inline(always)]
     pub(super) fn find(&self, hash: u32, account: AccountId, subject: &[u8]) -> Option<u32> {
         self.table
-            .find(spread(hash), |key| {
-                key.hash == hash
-                    && self.slots[key.slot as usize]
-                        .set
-                        .has_subject(account, subject)
-            })
+            .find(
+                spread(hash),
+                #[inline(always)]
+                |key| {
+                    key.hash == hash
+                        && self.slots[key.slot as usize]
+                            .set
+                            .has_subject(account, subject)
+                },
+            )
             .map(|key| key.slot)
     }
 

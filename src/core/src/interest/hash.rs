@@ -39,7 +39,7 @@ impl Hashes {
     }
 
     /// Returns the 64-bit hash of `text`.
-    #[inline]
+    #[inline(always)]
     pub(super) fn text(&self, text: &[u8]) -> u64 {
         let mut hasher = self.state.build_hasher();
         hasher.write(text);
@@ -54,7 +54,7 @@ impl Hashes {
 
     /// Returns the hash of a subject or queue group name in an account. The same name never has the
     /// same hash in two accounts.
-    #[inline]
+    #[inline(always)]
     pub(super) fn name(&self, account: AccountId, name: &[u8]) -> u64 {
         self.text(name) ^ self.account(account)
     }

@@ -154,7 +154,8 @@ pub struct MatchSet {
     /// the subject to compare and the line to send together in memory.
     text: Vec<u8>,
     subject_len: u32,
-    account: AccountId,
+    /// Account and length of the subject, see [`subject_key`].
+    subject_key: u64,
     /// Length in bytes of the longest subscription ID (sid) added so far.
     sid_len_max: u32,
     /// Whether any receiver's stored line prefix may omit the subject. See
@@ -214,6 +215,12 @@ pub(super) struct BuildBuffers {
     lists: Vec<MeteredVec<Target>>,
     /// Empty queue group index.
     index: Option<Box<SplitTable<GroupKey>>>,
+}
+
+/// Combines an account and the length of a subject, so that one comparison checks both.
+#[inline(always)]
+fn subject_key(account: AccountId, subject: &[u8]) -> u64 {
+    u64::from(account.0) << 32 | subject.len() as u64
 }
 
 impl MatchSet {
@@ -308,7 +315,7 @@ impl MatchSet {
     /// Returns the [`Group::name_hash`] for a name. A result that was never built has no groups.
     fn name_hash(&self, name: &[u8]) -> u64 {
         let hashes = self.hashes.as_ref();
-        hashes.map_or(0, |hashes| hashes.name(self.account, name))
+        hashes.map_or(0, |hashes| hashes.name(self.account(), name))
     }
 
     fn find_group_of(&self, receiver: &Receiver<'_>) -> Option<usize> {
@@ -389,15 +396,15 @@ impl MatchSet {
     /// the empty subject, which has [`AccountId::DEFAULT`].
     #[inline]
     pub fn account(&self) -> AccountId {
-        self.account
+        AccountId((self.subject_key >> 32) as u32)
     }
 
     /// Returns whether this is the match result for `subject` in `account`.
     #[inline(always)]
     pub(super) fn has_subject(&self, account: AccountId, subject: &[u8]) -> bool {
-        self.subject_len as usize == subject.len()
-            && self.account == account
-            && bytes_equal(subject, self.subject())
+        let stored = self.text.get(VERB.len()..VERB.len() + subject.len());
+        self.subject_key == subject_key(account, subject)
+            && stored.is_some_and(|stored| bytes_equal(subject, stored))
     }
 
     /// Returns the number of receivers, counting each local non-queue subscription and each queue
@@ -471,7 +478,7 @@ impl MatchSet {
         self.text.push(b' ');
         // A subject is part of a control line, which is far shorter than 4 GiB.
         self.subject_len = subject.len() as u32;
-        self.account = account;
+        self.subject_key = subject_key(account, subject);
         self.sid_len_max = 0;
         self.has_short_prefixes = false;
         self.garbage = 0;
@@ -518,7 +525,7 @@ impl MatchSet {
         buffers: &mut BuildBuffers,
         meter: &mut Meter,
     ) -> Option<usize> {
-        debug_assert_eq!(receiver.account, self.account, "account of a receiver");
+        debug_assert_eq!(receiver.account, self.account(), "account of a receiver");
         let Receiver { sub, queue, .. } = *receiver;
         meter.charge(RECEIVER_WORK + queue.len());
         let mut group = |set: &mut Self, meter: &mut Meter| match *last_group {

@@ -141,8 +141,12 @@ impl WalkBuffers {
 }
 
 /// Trie used to find the wildcard subscriptions that match a published subject.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Trie {
+    /// Account that got the latest subscription. Its root needs no look-up, and is kept when empty.
+    latest_account: AccountId,
+    latest_root: u32,
+    /// Roots of the other accounts.
     roots: SplitTable<Root>,
     nodes: Arena<Node>,
     children: SplitTable<Child>,
@@ -153,6 +157,19 @@ pub(super) struct Trie {
 }
 
 impl Trie {
+    pub(super) fn new() -> Self {
+        let mut nodes = Arena::default();
+        Self {
+            latest_account: AccountId::DEFAULT,
+            latest_root: nodes.insert(Node::new(NIL, 0, Token::new(b""))),
+            roots: SplitTable::default(),
+            nodes,
+            children: SplitTable::default(),
+            searches: 0,
+            retired: Vec::new(),
+        }
+    }
+
     /// Prevents node IDs from being reused while a search is suspended. Undone by
     /// [`release_nodes`](Self::release_nodes).
     pub(super) fn hold_nodes(&mut self) {
@@ -176,7 +193,11 @@ impl Trie {
         meter: &mut Meter,
     ) {
         self.free_some_retired();
-        let mut at = self.find_or_add_root(hashes, subs[id].account());
+        let account = subs[id].account();
+        if account != self.latest_account {
+            self.switch_account(hashes, account);
+        }
+        let mut at = self.latest_root;
         let mut entry = None;
         for (depth, token) in (0..).zip(subject::tokens(pattern)) {
             meter.charge(NODE_WORK);
@@ -224,7 +245,7 @@ impl Trie {
         };
         lists.remove(entry, id, sub.list_index, subs);
         let (mut at, mut removed) = (sub.trie_node, 0);
-        while self.nodes[at].is_empty() {
+        while at != self.latest_root && self.nodes[at].is_empty() {
             count_steps(1);
             removed += 1;
             if self.nodes[at].parent == NIL {
@@ -255,7 +276,10 @@ impl Trie {
         found: impl FnMut(SubList) -> usize,
     ) {
         walk.pending.clear();
-        let Some(root) = self.root(hashes, account) else {
+        let Some(root) = self
+            .root(hashes, account)
+            .filter(|&root| !self.nodes[root].is_empty())
+        else {
             return;
         };
         walk.spans.clear();
@@ -357,22 +381,33 @@ impl Trie {
 
     #[inline]
     fn root(&self, hashes: &Hashes, account: AccountId) -> Option<u32> {
+        if account == self.latest_account {
+            return Some(self.latest_root);
+        }
         let hash = spread(fold(hashes.account(account)));
         let root = self.roots.find(hash, |root| root.account == account);
         root.map(|root| root.node)
     }
 
-    fn find_or_add_root(&mut self, hashes: &Hashes, account: AccountId) -> u32 {
-        self.root(hashes, account).unwrap_or_else(|| {
+    /// Makes another account the latest one, and gives it a root if it has none.
+    fn switch_account(&mut self, hashes: &Hashes, next: AccountId) {
+        let (account, node) = (self.latest_account, self.latest_root);
+        if self.nodes[node].is_empty() {
+            self.free_node(node);
+        } else {
             let hash = fold(hashes.account(account));
-            let node = self.nodes.insert(Node::new(NIL, 0, Token::new(b"")));
             self.roots.insert(Root {
                 hash,
                 account,
                 node,
             });
-            node
-        })
+        }
+        let hash = spread(fold(hashes.account(next)));
+        self.latest_account = next;
+        self.latest_root = match self.roots.remove(hash, |root| root.account == next) {
+            Some(root) => root.node,
+            None => self.nodes.insert(Node::new(NIL, 0, Token::new(b""))),
+        };
     }
 
     #[inline(always)]
@@ -485,12 +520,16 @@ impl Trie {
             );
             assert_eq!(child.hash, node.hash, "hash kept in the node");
         }
-        let mut live = self.roots.len();
+        let mut live = self.roots.len() + 1;
         let start = |root: &Root| (root.node, root.account, Vec::<u8>::new());
         let mut pending: Vec<_> = self.roots.iter().map(start).collect();
+        pending.push((self.latest_root, self.latest_account, Vec::new()));
         while let Some((at, account, path)) = pending.pop() {
             let node = &self.nodes[at];
-            assert!(!node.is_empty(), "an empty node was kept");
+            assert!(
+                at == self.latest_root || !node.is_empty(),
+                "an empty node was kept"
+            );
             assert_eq!(node.children, parents[at as usize], "children of node {at}");
             count += lists.check_entry(node.exact, at, subs)
                 + lists.check_entry(node.full_wildcard, at, subs);
