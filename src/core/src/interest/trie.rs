@@ -11,12 +11,14 @@
 
 mod series;
 
+use std::ops::Range;
+
 use super::arena::Arena;
 use super::hash::{Hashes, fold, spread};
 use super::lists::{SubList, SubLists};
 use super::split_table::{Hashed, SplitTable};
 use super::subs::{AccountId, Sub, SubId, Subs};
-use super::token::Token;
+use super::token::{Token, TokenKey};
 use crate::meter::{Meter, NODE_WORK, count_steps};
 use crate::subject::{self, TOKEN_SEPARATOR};
 
@@ -97,22 +99,25 @@ impl Hashed for Root {
     }
 }
 
-/// Position of a token in the published subject.
+/// Node that a search has reached, with the position of the next token in the subject.
 #[derive(Clone, Copy, Debug)]
-struct Span {
-    start: u32,
-    end: u32,
-    /// Lazily computed hash of the token.
-    hash: Option<u64>,
+struct Visit {
+    node: u32,
+    /// Number of tokens before the next one.
+    depth: u32,
+    /// Index of the first byte of the next token. Greater than the length of the subject if no
+    /// token is left.
+    start: usize,
 }
 
 /// Scratch buffers reused across trie searches.
 #[derive(Debug, Default)]
 pub(super) struct WalkBuffers {
-    spans: Vec<Span>,
-    /// Stack of trie nodes left to visit, with their depths. Used instead of recursion, which could
-    /// overflow the call stack on subjects with many tokens.
-    pending: Vec<(u32, u32)>,
+    /// Positions of all tokens of the subject. Empty until the search reaches a series.
+    spans: Vec<Range<usize>>,
+    /// Stack of trie nodes left to visit. Used instead of recursion, which could overflow the
+    /// call stack on subjects with many tokens.
+    pending: Vec<Visit>,
     /// Work meter reading at which the search is suspended.
     work_max: usize,
 }
@@ -127,7 +132,7 @@ impl WalkBuffers {
     /// Removes and returns the next node to visit. Returns `None` if there is none, or if the work
     /// limit is reached.
     #[inline]
-    fn next_pending(&mut self, meter: &Meter) -> Option<(u32, u32)> {
+    fn next_pending(&mut self, meter: &Meter) -> Option<Visit> {
         if meter.work() >= self.work_max {
             return None;
         }
@@ -136,8 +141,12 @@ impl WalkBuffers {
 }
 
 /// Trie used to find the wildcard subscriptions that match a published subject.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Trie {
+    /// Account that got the latest subscription. Its root needs no look-up, and is kept when empty.
+    latest_account: AccountId,
+    latest_root: u32,
+    /// Roots of the other accounts.
     roots: SplitTable<Root>,
     nodes: Arena<Node>,
     children: SplitTable<Child>,
@@ -148,6 +157,19 @@ pub(super) struct Trie {
 }
 
 impl Trie {
+    pub(super) fn new() -> Self {
+        let mut nodes = Arena::default();
+        Self {
+            latest_account: AccountId::DEFAULT,
+            latest_root: nodes.insert(Node::new(NIL, 0, Token::new(b""))),
+            roots: SplitTable::default(),
+            nodes,
+            children: SplitTable::default(),
+            searches: 0,
+            retired: Vec::new(),
+        }
+    }
+
     /// Prevents node IDs from being reused while a search is suspended. Undone by
     /// [`release_nodes`](Self::release_nodes).
     pub(super) fn hold_nodes(&mut self) {
@@ -171,7 +193,11 @@ impl Trie {
         meter: &mut Meter,
     ) {
         self.free_some_retired();
-        let mut at = self.find_or_add_root(hashes, subs[id].account());
+        let account = subs[id].account();
+        if account != self.latest_account {
+            self.switch_account(hashes, account);
+        }
+        let mut at = self.latest_root;
         let mut entry = None;
         for (depth, token) in (0..).zip(subject::tokens(pattern)) {
             meter.charge(NODE_WORK);
@@ -219,7 +245,7 @@ impl Trie {
         };
         lists.remove(entry, id, sub.list_index, subs);
         let (mut at, mut removed) = (sub.trie_node, 0);
-        while self.nodes[at].is_empty() {
+        while at != self.latest_root && self.nodes[at].is_empty() {
             count_steps(1);
             removed += 1;
             if self.nodes[at].parent == NIL {
@@ -250,12 +276,20 @@ impl Trie {
         found: impl FnMut(SubList) -> usize,
     ) {
         walk.pending.clear();
-        let Some(root) = self.root(hashes, account) else {
+        let Some(root) = self
+            .root(hashes, account)
+            .filter(|&root| !self.nodes[root].is_empty())
+        else {
             return;
         };
         walk.spans.clear();
         walk.work_max = work_max;
-        self.walk_from((root, 0), hashes, subject, walk, meter, found);
+        let visit = Visit {
+            node: root,
+            depth: 0,
+            start: 0,
+        };
+        self.walk_from(visit, hashes, subject, walk, meter, found);
     }
 
     /// Resumes a trie search that stopped early. Takes the same arguments as [`walk`](Self::walk).
@@ -274,11 +308,11 @@ impl Trie {
         }
     }
 
-    /// Searches the trie, starting at the given node and depth.
-    #[inline]
+    /// Searches the trie, starting with `visit`.
+    #[inline(always)]
     fn walk_from(
         &self,
-        (mut at, mut depth): (u32, u32),
+        mut visit: Visit,
         hashes: &Hashes,
         subject: &[u8],
         walk: &mut WalkBuffers,
@@ -288,43 +322,47 @@ impl Trie {
         loop {
             count_steps(1);
             meter.charge(NODE_WORK);
-            let node = &self.nodes[at];
-            if depth as usize == walk.spans.len() {
-                push_next_span(subject, &mut walk.spans);
-            }
-            let Some(span) = walk.spans.get_mut(depth as usize) else {
-                if !node.exact.is_none() {
-                    meter.charge(found(node.exact));
-                }
-                match walk.next_pending(meter) {
-                    Some(next) => (at, depth) = next,
-                    None => return,
-                }
-                continue;
-            };
-            if !node.full_wildcard.is_none() {
-                meter.charge(found(node.full_wildcard));
-            }
-            let mut next = node.star_child;
-            if depth >= SINGLE_TOKENS {
-                self.push_matching_series((at, depth), hashes, subject, walk, meter);
-                next = NIL;
-            } else if node.children != 0 {
-                let token = &subject[span.start as usize..span.end as usize];
-                let token_hash = *span.hash.get_or_insert_with(|| hashes.text(token));
-                if let Some(child) = self.child(hashes.child(at, token_hash), at, token) {
-                    if next != NIL {
-                        walk.pending.push((next, depth + 1));
-                    }
-                    next = child;
-                }
-            }
-            if next != NIL {
-                (at, depth) = (next, depth + 1);
-            } else if let Some(next) = walk.next_pending(meter) {
-                (at, depth) = next;
+            let node = &self.nodes[visit.node];
+            let has_token = visit.start <= subject.len();
+            let list = if has_token {
+                node.full_wildcard
             } else {
-                return;
+                node.exact
+            };
+            if !list.is_none() {
+                meter.charge(found(list));
+            }
+            // The rest of the subject is only read if a pattern goes on.
+            if has_token && (node.children != 0 || node.star_child != NIL) {
+                if visit.depth >= SINGLE_TOKENS {
+                    self.push_matching_series(visit, hashes, subject, walk, meter);
+                } else {
+                    let token = TokenKey::at(subject, visit.start);
+                    meter.charge(token.text.len());
+                    let literal = match node.children {
+                        0 => None,
+                        1 => Some(node.child_ids).filter(|&only| self.nodes[only].token.is(token)),
+                        _ => self.child(hashes.child(visit.node, token), visit.node, token),
+                    };
+                    visit = Visit {
+                        node: node.star_child,
+                        depth: visit.depth + 1,
+                        start: visit.start + token.text.len() + 1,
+                    };
+                    if let Some(child) = literal {
+                        if visit.node != NIL {
+                            walk.pending.push(visit);
+                        }
+                        visit.node = child;
+                    }
+                    if visit.node != NIL {
+                        continue;
+                    }
+                }
+            }
+            match walk.next_pending(meter) {
+                Some(next) => visit = next,
+                None => return,
             }
         }
     }
@@ -343,39 +381,51 @@ impl Trie {
 
     #[inline]
     fn root(&self, hashes: &Hashes, account: AccountId) -> Option<u32> {
+        if account == self.latest_account {
+            return Some(self.latest_root);
+        }
         let hash = spread(fold(hashes.account(account)));
         let root = self.roots.find(hash, |root| root.account == account);
         root.map(|root| root.node)
     }
 
-    fn find_or_add_root(&mut self, hashes: &Hashes, account: AccountId) -> u32 {
-        self.root(hashes, account).unwrap_or_else(|| {
+    /// Makes another account the latest one, and gives it a root if it has none.
+    fn switch_account(&mut self, hashes: &Hashes, next: AccountId) {
+        let (account, node) = (self.latest_account, self.latest_root);
+        if self.nodes[node].is_empty() {
+            self.free_node(node);
+        } else {
             let hash = fold(hashes.account(account));
-            let node = self.nodes.insert(Node::new(NIL, 0, Token::new(b"")));
             self.roots.insert(Root {
                 hash,
                 account,
                 node,
             });
-            node
-        })
+        }
+        let hash = spread(fold(hashes.account(next)));
+        self.latest_account = next;
+        self.latest_root = match self.roots.remove(hash, |root| root.account == next) {
+            Some(root) => root.node,
+            None => self.nodes.insert(Node::new(NIL, 0, Token::new(b""))),
+        };
     }
 
-    #[inline]
-    fn child(&self, hash: u32, parent: u32, token: &[u8]) -> Option<u32> {
+    #[inline(always)]
+    fn child(&self, hash: u32, parent: u32, token: TokenKey<'_>) -> Option<u32> {
         self.children
             .find(spread(hash), |child| {
                 child.hash == hash && {
                     let node = &self.nodes[child.node];
-                    node.parent == parent && node.token.text() == token
+                    node.parent == parent && node.token.is(token)
                 }
             })
             .map(|child| child.node)
     }
 
     fn find_or_add_child(&mut self, hashes: &Hashes, parent: u32, token: &[u8]) -> u32 {
-        let hash = hashes.child(parent, hashes.text(token));
-        if let Some(child) = self.child(hash, parent, token) {
+        let key = TokenKey::first(token);
+        let hash = hashes.child(parent, key);
+        if let Some(child) = self.child(hash, parent, key) {
             return child;
         }
         let node = self
@@ -465,17 +515,21 @@ impl Trie {
             parents[node.parent as usize] += 1;
             assert_eq!(
                 child.hash,
-                hashes.child(node.parent, hashes.text(node.token.text())),
+                hashes.child(node.parent, TokenKey::first(node.token.text())),
                 "hash of a child"
             );
             assert_eq!(child.hash, node.hash, "hash kept in the node");
         }
-        let mut live = self.roots.len();
+        let mut live = self.roots.len() + 1;
         let start = |root: &Root| (root.node, root.account, Vec::<u8>::new());
         let mut pending: Vec<_> = self.roots.iter().map(start).collect();
+        pending.push((self.latest_root, self.latest_account, Vec::new()));
         while let Some((at, account, path)) = pending.pop() {
             let node = &self.nodes[at];
-            assert!(!node.is_empty(), "an empty node was kept");
+            assert!(
+                at == self.latest_root || !node.is_empty(),
+                "an empty node was kept"
+            );
             assert_eq!(node.children, parents[at as usize], "children of node {at}");
             count += lists.check_entry(node.exact, at, subs)
                 + lists.check_entry(node.full_wildcard, at, subs);
@@ -516,26 +570,4 @@ impl Trie {
 /// Returns whether the last token of a valid subscription pattern is `>`.
 fn ends_with_full_wildcard(pattern: &[u8]) -> bool {
     matches!(pattern, b">" | [.., TOKEN_SEPARATOR, b'>'])
-}
-
-/// Appends the position of the next token in `subject` to `spans`. Returns `false` if there is
-/// none.
-///
-/// Subjects are tokenized lazily because most searches end early.
-///
-/// # Cost
-/// Linear in the length of the token.
-#[inline(always)]
-fn push_next_span(subject: &[u8], spans: &mut Vec<Span>) -> bool {
-    let start = spans.last().map_or(0, |last| last.end + 1);
-    let Some(rest) = subject.get(start as usize..) else {
-        return false;
-    };
-    let len = rest.iter().position(|&byte| byte == TOKEN_SEPARATOR);
-    spans.push(Span {
-        start,
-        end: start + len.unwrap_or(rest.len()) as u32,
-        hash: None,
-    });
-    true
 }
