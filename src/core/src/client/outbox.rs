@@ -358,7 +358,7 @@ impl Outbox {
     ///
     /// # Cost
     /// Copies both slices. Allocates only if the pool is empty.
-    #[inline(always)]
+    #[inline]
     pub fn push(&mut self, pool: &mut ChunkPool, head: &[u8], rest: &[u8]) {
         self.pending += head.len() + rest.len();
         if self.tail.capacity() - self.tail.len() >= head.len() + rest.len() {

@@ -60,7 +60,8 @@ impl Engine {
             ..
         } = &mut self.parts;
         self.memory.limit(cx, connections, interest, edge);
-        self.write(edge);
+        flush_dirty(&mut self.parts, edge);
+        self.finish_ends(edge);
         send_batches(&mut self.parts, edge);
         self.next(edge)
     }

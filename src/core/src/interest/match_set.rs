@@ -356,7 +356,7 @@ impl MatchSet {
     ///
     /// Skip the first byte to get the `MSG` form. For long subjects, see
     /// [`start_before`](Self::start_before).
-    #[inline]
+    #[inline(always)]
     pub fn prefix(&self, target: &Target) -> &[u8] {
         &self.text[target.prefix_start as usize..][..target.prefix_len as usize]
     }

@@ -171,7 +171,7 @@ pub(super) fn copy_to_only_receiver<'a, F: Feed<'a>>(
     if !connection.is_open()
         || connection.is_watched()
         || sub.max != 0
-        || connection.id() == message.origin.conn
+        || connection.id() == message.origin.conn && message.origin.shard == cx.shard
         || message.headers_len > 0 && !connection.client.headers
     {
         return false;
