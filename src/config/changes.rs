@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use gnatsd_core::engine::Limits;
 
-use super::options::{Advertise, Authorization, ClusterOptions, Options, TlsOptions};
+use super::settings::{Advertise, Authorization, ClusterOptions, Options, TlsOptions};
 use super::url::Url;
 use crate::text::{duration_text, host_port};
 

@@ -7,10 +7,8 @@ use std::fmt;
 
 use gnatsd_core::conf::Value;
 
-use super::flags::{self, Flag};
-
 /// Parsed command line. `F` is the type that identifies a flag.
-pub(crate) struct CommandLine<F = &'static Flag> {
+pub(crate) struct CommandLine<F> {
     /// Flags in command-line order, including repeats. For a repeated flag, the last value wins.
     pub(crate) given: Vec<GivenFlag<F>>,
     /// First argument that is not a flag.
@@ -18,7 +16,7 @@ pub(crate) struct CommandLine<F = &'static Flag> {
 }
 
 /// Flag from the command line, with its value.
-pub(crate) struct GivenFlag<F = &'static Flag> {
+pub(crate) struct GivenFlag<F> {
     pub(crate) flag: F,
     /// Name of the flag as typed, with its dashes.
     pub(crate) typed: String,
@@ -74,17 +72,7 @@ impl fmt::Display for FlagValue {
     }
 }
 
-/// Parses the server's command-line arguments, excluding the program name.
-///
-/// # Errors
-///
-/// Returns the same error message as Go's `flag` package.
-pub(super) fn parse(arguments: Vec<String>) -> Result<CommandLine, String> {
-    let find = |name: &str| flags::find(name).map(|flag| (flag, flag.kind));
-    parse_flags(arguments, find)
-}
-
-/// Parses command-line arguments, excluding the program name, against a custom set of flags.
+/// Parses command-line arguments, excluding the program name, against a set of flags.
 ///
 /// `find` looks up a flag and its value type by name.
 ///
@@ -195,8 +183,10 @@ fn parse_int(text: &str) -> Result<i64, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::flag::Flag;
+    use crate::config::flags::parse;
 
-    fn parsed(line: &str) -> Result<CommandLine, String> {
+    fn parsed(line: &str) -> Result<CommandLine<&'static Flag>, String> {
         parse(
             line.split_whitespace()
                 .map(|command| command.replace("''", ""))

@@ -1,13 +1,19 @@
 //! Options while they are read from the file and the flags.
 
+pub(super) mod cluster;
+pub(super) mod logins;
+pub(super) mod permissions;
+mod tls_flags;
+
+use std::path::PathBuf;
+
 use gnatsd_core::conf::Position;
 
-use super::block::Positions;
-use super::options::Options;
-use super::options::cluster::ClusterDraft;
-use super::options::commands::Request;
-use super::options::logins::Logins;
-use super::options::tls::TlsFlags;
+use super::findings::Positions;
+use super::settings::Options;
+use cluster::ClusterDraft;
+use logins::Logins;
+use tls_flags::TlsFlags;
 
 /// Partially parsed server options. `load.rs` turns them into the final options.
 #[derive(Default)]
@@ -27,4 +33,18 @@ pub(super) struct Draft {
     pub(super) cluster: ClusterDraft,
     /// Source positions of the top-level options.
     pub(super) positions: Positions,
+}
+
+/// Actions requested on the command line instead of running the server.
+#[derive(Debug, Default)]
+pub(super) struct Request {
+    pub(super) version: bool,
+    pub(super) help: bool,
+    pub(super) help_tls: bool,
+    /// Signal command to send, such as `reload` or `quit=1234`. Empty if none was requested.
+    pub(super) signal: String,
+    /// Whether to validate the configuration file and exit.
+    pub(super) check: bool,
+    /// Previous configuration file to compare against for `--test_reload`.
+    pub(super) reload_from: Option<PathBuf>,
 }

@@ -8,11 +8,12 @@ use std::path::Path;
 
 use gnatsd_core::conf::{self, ConfError, ConfErrors, INPUT_BYTES_MAX, Map, Problem, Sources};
 
-use super::block::{self, Unknown};
 use super::draft::Draft;
+use super::entries::{self, Unknown};
 use super::error::{ConfigError, Reason};
 use super::findings::Findings;
-use super::options::{TOP_LEVEL, logins};
+use super::options::logins;
+use super::table::TOP_LEVEL;
 use crate::files;
 
 /// Reads a configuration file and its includes, using `variable` to look up environment variables.
@@ -71,7 +72,7 @@ pub(super) fn apply(map: &Map) -> Result<(Draft, Findings), Vec<ConfigError>> {
         ..Draft::default()
     };
     let mut findings = Findings::default();
-    draft.positions = block::apply(
+    draft.positions = entries::apply(
         TOP_LEVEL,
         Unknown::WarnAtTop,
         map,

@@ -1,8 +1,13 @@
 //! Errors and warnings that are collected while a configuration file is read.
 
+use std::collections::HashMap;
+
 use gnatsd_core::conf::Position;
 
 use super::error::{ConfigError, Reason};
+
+/// Source positions of a block's values, keyed by canonical option name. Variables are omitted.
+pub(super) type Positions = HashMap<&'static str, Position>;
 
 /// Errors and warnings about a configuration file.
 #[derive(Debug, Default)]

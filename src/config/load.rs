@@ -6,14 +6,45 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::changes::changes;
-use super::cli::{self, CommandLine, GivenFlag};
+use super::cli::CommandLine;
 use super::draft::Draft;
 use super::error::ConfigError;
 use super::findings::Findings;
-use super::flags::{self, Section, usage};
-use super::options::{Options, logins};
+use super::flag::{Flag, GivenFlag, Section};
+use super::flags::{self, usage};
+use super::options::logins;
 use super::prepare::Prepared;
-use super::{Outcome, VERSION, file, help_tls};
+use super::settings::{Options, VERSION};
+use super::{file, help_tls};
+
+/// Action to take after processing the command line. Any non-empty output ends with a newline.
+#[derive(Clone, Debug)]
+pub enum Outcome {
+    /// Run the server.
+    Run {
+        /// Validated server options, ready for use.
+        prepared: Box<Prepared>,
+        /// Lines to print to standard output before the log is started.
+        stdout_notes: Vec<String>,
+        /// Configuration file path and flags, retained for reloads.
+        source: Arc<ConfigSource>,
+    },
+    /// Send a signal to a running server and exit. Holds the `-sl` argument, such as `reload` or
+    /// `quit=1234`.
+    Signal(String),
+    /// Print a message and exit with code 0.
+    Print {
+        /// Text for standard output.
+        stdout: String,
+        /// Text for standard error.
+        stderr: String,
+    },
+    /// Print an error and exit with code 1.
+    Fail {
+        /// Text for standard error.
+        stderr: String,
+    },
+}
 
 /// Loads the configuration from the command line and the configuration file, if any.
 ///
@@ -94,13 +125,13 @@ fn outcome(
 }
 
 /// Parses the command-line arguments, excluding the program name.
-fn parse(args: impl Iterator<Item = OsString>) -> Result<CommandLine, String> {
+fn parse(args: impl Iterator<Item = OsString>) -> Result<CommandLine<&'static Flag>, String> {
     let text = |argument: OsString| {
         argument
             .into_string()
             .map_err(|argument| format!("argument {argument:?} is not UTF-8"))
     };
-    cli::parse(args.map(text).collect::<Result<_, _>>()?)
+    flags::parse(args.map(text).collect::<Result<_, _>>()?)
 }
 
 /// Options from the file and the flags, with all defaults filled in.

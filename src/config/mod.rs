@@ -1,9 +1,18 @@
 //! Reads the command line and the configuration file, and returns the options of the server.
 //!
+//! A file imports only from the lines below its own:
+//!
 //! ```text
-//! cli.rs (Go's flag rules) -> flags.rs --\
-//!                                          options/ -> load.rs -> prepare.rs -> Outcome
-//! file.rs (reads, includes) -> block.rs --/
+//! load                    command line to Outcome
+//! file, flags, prepare    apply the file and the flags, then load certificates and users
+//! changes                 differences for a reload
+//! table, options/         definitions of all options
+//! entries                 applies the entries of a block to its options
+//! block                   Opt, the definition of one option
+//! draft, settings         values while they are read, and the final Options
+//! flag, cli               definition of one flag, and Go's rules for flags
+//! url, values             conversion of single values
+//! findings, error         errors and warnings
 //! ```
 //!
 //! Each option is defined by one block below `options/`: its names, default, description, effect
@@ -14,63 +23,33 @@ mod block;
 mod changes;
 pub(crate) mod cli;
 mod draft;
+mod entries;
 mod error;
 mod file;
 mod findings;
+mod flag;
 mod flags;
 mod help_tls;
 mod load;
 mod options;
 mod prepare;
+mod settings;
+mod table;
 mod url;
 mod values;
-
-use std::sync::Arc;
 
 pub use changes::changes;
 pub use error::{
     ClusterError, ConfigError, LoginError, PermissionError, Reason, TimeoutError, TlsError,
 };
 pub use flags::{secret_values, usage};
-pub use load::{ConfigSource, load, program_name};
-pub use options::{
-    Advertise, Authorization, CONNECTIONS_MAX_DEFAULT, ClusterOptions, HOST_DEFAULT,
-    HandshakeFirst, Options, PORT_DEFAULT, PORT_RANDOM, Pin, TlsOptions, UserEntry,
-};
+pub use load::{ConfigSource, Outcome, load, program_name};
 pub use prepare::Prepared;
+pub use settings::{
+    Advertise, Authorization, CONNECTIONS_MAX_DEFAULT, ClusterOptions, HOST_DEFAULT,
+    HandshakeFirst, Options, PORT_DEFAULT, PORT_RANDOM, Pin, TlsOptions, UserEntry, VERSION,
+};
 pub use url::Url;
-
-/// Version of the server, as sent in INFO.
-pub const VERSION: &str = env!("CARGO_PKG_VERSION");
-
-/// Action to take after processing the command line. Any non-empty output ends with a newline.
-#[derive(Clone, Debug)]
-pub enum Outcome {
-    /// Run the server.
-    Run {
-        /// Validated server options, ready for use.
-        prepared: Box<Prepared>,
-        /// Lines to print to standard output before the log is started.
-        stdout_notes: Vec<String>,
-        /// Configuration file path and flags, retained for reloads.
-        source: Arc<ConfigSource>,
-    },
-    /// Send a signal to a running server and exit. Holds the `-sl` argument, such as `reload` or
-    /// `quit=1234`.
-    Signal(String),
-    /// Print a message and exit with code 0.
-    Print {
-        /// Text for standard output.
-        stdout: String,
-        /// Text for standard error.
-        stderr: String,
-    },
-    /// Print an error and exit with code 1.
-    Fail {
-        /// Text for standard error.
-        stderr: String,
-    },
-}
 
 #[cfg(test)]
 mod reference;

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use super::options::{ClusterOptions, Options, TlsOptions};
+use super::settings::{ClusterOptions, Options, TlsOptions};
 use crate::auth::{Authenticator, Authorization, RouteNames};
 use crate::system_memory;
 use crate::text::{SyslogAddress, log_error_line};

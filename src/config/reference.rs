@@ -11,11 +11,13 @@ use std::path::Path;
 
 use super::block::{Change, Effect, Opt};
 use super::changes::changes;
-use super::flags::{self, Flag};
+use super::flag::Flag;
+use super::flags;
 use super::options::{
-    Options, cluster, commands, limits, listen, logging, logins, monitor, permissions, runtime,
-    services, tls,
+    cluster, commands, limits, listen, logging, logins, monitor, permissions, runtime, services,
+    tls,
 };
+use super::settings::Options;
 use super::test_support::{Expected, Test, errors, read_options, resolve, resolve_line, warnings};
 
 mod command_files;

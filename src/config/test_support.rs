@@ -5,13 +5,15 @@ use std::path::Path;
 use gnatsd_core::conf::{self, Sources};
 
 use super::block::option_name;
-use super::cli::GivenFlag;
 use super::draft::Draft;
 use super::error::ConfigError;
 use super::findings::Findings;
+use super::flag::GivenFlag;
 use super::load::{self, FinishError, Resolved};
-use super::options::{Options, TOP_LEVEL, cluster, logins, permissions, tls};
-use super::{cli, file, prepare};
+use super::options::{cluster, logins, permissions, tls};
+use super::settings::Options;
+use super::table::TOP_LEVEL;
+use super::{file, flags, prepare};
 
 /// Test case for an option: an input and its expected result.
 ///
@@ -115,7 +117,7 @@ pub(super) fn resolve(text: impl AsRef<[u8]>) -> Result<Resolved, Vec<String>> {
 /// Returns a list with a single error message.
 pub(super) fn resolve_line(line: &str) -> Result<Resolved, Vec<String>> {
     let arguments = line.split(' ').map(str::to_owned).collect();
-    let given = cli::parse(arguments).map_err(|error| vec![error])?.given;
+    let given = flags::parse(arguments).map_err(|error| vec![error])?.given;
     finish(&given, Draft::default(), Findings::default())
 }
 

@@ -97,7 +97,10 @@ impl TextFile {
         let is_other = ["/tests/", "/examples/", "/fuzz/", "/benches/"]
             .iter()
             .any(|part| self.path.contains(part));
-        self.path.starts_with(folder) && !is_other && !self.path.ends_with("/tests.rs")
+        let is_test = ["/tests.rs", "/test_support.rs"]
+            .iter()
+            .any(|name| self.path.ends_with(name));
+        self.path.starts_with(folder) && !is_other && !is_test
     }
 
     /// Returns the lines before the test module, without their comments.

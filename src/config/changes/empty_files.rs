@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use crate::config::options::{Authorization, Options, TlsOptions, UserEntry};
+use crate::config::settings::{Authorization, Options, TlsOptions, UserEntry};
 
 /// Returns an error message if a file has become empty and the server would lose a protection.
 pub(super) fn refusal(old: &Options, new: &Options) -> Option<String> {

@@ -2,24 +2,23 @@
 
 use std::time::Duration;
 
-use gnatsd_core::auth::Secret;
 use gnatsd_core::conf::Position;
-use gnatsd_core::permissions::{AccessLists, Entry, Rules};
-use gnatsd_core::proto::route::SubjectLists;
+use gnatsd_core::permissions::Rules;
 
-use super::listen::Advertise;
-use super::logins::{self, Logins};
-use super::permissions::{self, Permissions};
-use super::{PORT_RANDOM, TlsOptions, limits, tls};
-use crate::config::block::{self, Change, Effect, Opt, Unknown};
+use super::{limits, logins, permissions, tls};
+use crate::config::block::{self, Change, Effect, Opt};
 use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
+#[cfg(test)]
+use crate::config::draft::cluster::ALONE;
+use crate::config::draft::cluster::{ClusterDraft, route_url};
+use crate::config::entries::{self, Unknown};
 use crate::config::error::{ClusterError, Reason};
 use crate::config::findings::Findings;
-use crate::config::flags::{Flag, Section};
+use crate::config::flag::{Flag, Section};
+use crate::config::settings::{Advertise, ClusterOptions};
 #[cfg(test)]
 use crate::config::test_support::{does_nothing, fails, reads, warns};
-use crate::config::url::Url;
 use crate::config::values::{self, bool, int, listen, port, positive_or, text};
 
 /// Top-level cluster options and the flags that override them.
@@ -39,7 +38,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
                 position: Some(entry.key_position.clone()),
                 ..ClusterDraft::default()
             };
-            block::apply(
+            entries::apply(
                 &[BLOCK],
                 Unknown::WarnInCluster,
                 map,
@@ -134,228 +133,6 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     },
 ];
 
-/// Size of the route pool. Source: nats-server 2.10, which refuses members with another size.
-const POOL_SIZE_DEFAULT: u32 = 3;
-
-/// Warning about a `cluster` block without a port.
-const ALONE: &str = "the cluster has no port, so the server runs alone";
-
-/// Partially parsed cluster options.
-#[derive(Debug, Default)]
-pub(in crate::config) struct ClusterDraft {
-    /// Settings from the `cluster` block and from flags that override individual options.
-    pub(in crate::config) options: ClusterOptions,
-    /// Position of the `cluster` block in the file.
-    pub(in crate::config) position: Option<Position>,
-    /// Value of `--cluster`.
-    url: Option<String>,
-    /// Value of `--routes`.
-    routes: Option<String>,
-}
-
-impl ClusterDraft {
-    /// Applies `--cluster` and `--routes` on top of the `cluster` block, as gnatsd 1.2.0 does.
-    ///
-    /// Returns `None` for a standalone server.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error message if the flags are invalid.
-    pub(in crate::config) fn finish(
-        self,
-        findings: &mut Findings,
-    ) -> Result<Option<ClusterOptions>, String> {
-        let mut cluster = self.options;
-        let url = self.url.as_deref();
-        match url {
-            None => {}
-            Some("") => cluster.port = 0,
-            Some(text) => {
-                let had_login = !cluster.user.is_empty();
-                cluster.listen_on(text)?;
-                if had_login
-                    && cluster.user.is_empty()
-                    && let Some(position) = &self.position
-                {
-                    let text =
-                        "--cluster has no user, and drops the user and password of this block";
-                    findings.warn(position, text);
-                }
-            }
-        }
-        let routes = self.routes.as_deref();
-        if let Some(routes) = routes {
-            let texts = routes.split(',').filter(|text| !text.trim().is_empty());
-            let urls: Result<_, _> = texts.map(route_url).collect();
-            cluster.routes = urls.map_err(|error| error.to_string())?;
-        }
-        // A block without a port gets a warning below.
-        let has_address = cluster.port != 0 || !cluster.host.is_empty() && url.is_none();
-        if routes.is_some_and(|routes| !routes.is_empty()) && !has_address {
-            let text = "solicited routes require cluster capabilities, e.g. --cluster";
-            return Err(text.to_owned());
-        }
-        let has_url = url.is_some_and(|url| !url.is_empty());
-        if cluster.port != 0 {
-            cluster.origin = match self.position {
-                _ if has_url => "--cluster".to_owned(),
-                Some(position) if routes.is_none() => position.to_string(),
-                _ => "--routes".to_owned(),
-            };
-            return Ok(Some(cluster));
-        }
-        if let Some(position) = self.position.filter(|_| url.is_none()) {
-            findings.warn(&position, ALONE);
-        }
-        Ok(None)
-    }
-}
-
-/// Settings for running the server as part of a cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClusterOptions {
-    /// Cluster name. If `None`, the server adopts that of another one.
-    pub name: Option<String>,
-    /// Address or host name that the server listens on for routes.
-    pub host: String,
-    /// Port for routes: 1 to 65535, or `PORT_RANDOM`.
-    pub port: i32,
-    /// Address to advertise to cluster peers instead of the listen address.
-    pub advertise: Option<Advertise>,
-    /// Whether to hide the addresses of cluster peers from clients.
-    pub no_advertise: bool,
-    /// Number of times to retry connecting to a peer that was discovered rather than configured.
-    pub connect_retries: u32,
-    /// Whether route reconnect attempts back off to a maximum delay of 30 s instead of 1 s.
-    pub connect_backoff: bool,
-    /// Size of the route pool that the server announces to nats-server. 0 means no pool.
-    pub pool_size: u32,
-    /// Time between two PINGs on a route. Defaults to the client setting. At most 30 s apply.
-    pub ping_interval: Option<Duration>,
-    /// Number of unanswered PINGs before a route is closed. Defaults to the client setting.
-    pub ping_max: Option<u32>,
-    /// Write timeout for routes. Defaults to the client setting.
-    pub write_deadline: Option<Duration>,
-    /// User name that cluster peers must authenticate with, or empty if none is required.
-    pub user: String,
-    /// Password that cluster peers must authenticate with.
-    pub password: Secret,
-    /// Authentication timeout for cluster peers.
-    pub timeout: Duration,
-    /// Restricts which subjects are exchanged with cluster peers. `None` allows all subjects.
-    pub permissions: Option<Rules>,
-    /// URLs of the cluster peers to connect to.
-    pub routes: Vec<Url>,
-    /// TLS settings for routes. `None` disables TLS.
-    pub tls: Option<TlsOptions>,
-    /// Where clustering was enabled: a position in the configuration file, or a flag name.
-    pub origin: String,
-}
-
-impl Default for ClusterOptions {
-    fn default() -> Self {
-        ClusterOptions {
-            name: None,
-            host: String::new(),
-            port: 0,
-            advertise: None,
-            no_advertise: false,
-            connect_retries: 0,
-            connect_backoff: false,
-            pool_size: POOL_SIZE_DEFAULT,
-            ping_interval: None,
-            ping_max: None,
-            write_deadline: None,
-            user: String::new(),
-            password: Secret::default(),
-            timeout: Duration::from_secs(1),
-            permissions: None,
-            routes: Vec::new(),
-            tls: None,
-            origin: String::new(),
-        }
-    }
-}
-
-impl ClusterOptions {
-    /// Returns the import permissions as reported in INFO and monitoring, or `None` if
-    /// unrestricted. They limit which local subscriptions are announced to peers.
-    pub fn import(&self) -> Option<SubjectLists> {
-        subject_lists(&self.permissions.as_ref()?.publish)
-    }
-
-    /// Returns the export permissions as reported in INFO and monitoring, or `None` if
-    /// unrestricted. They limit which subscriptions are accepted from peers.
-    pub fn export(&self) -> Option<SubjectLists> {
-        subject_lists(&self.permissions.as_ref()?.subscribe)
-    }
-
-    /// Sets the permissions of routes, and warns about the parts that have no effect.
-    fn set_permissions(&mut self, rules: Rules, position: &Position, findings: &mut Findings) {
-        if rules.responses.is_some() {
-            let text = "\"allow_responses\" is not supported here: routes carry only the subjects in \
-                        import and export";
-            findings.warn(position, text);
-        }
-        if self.permissions.replace(rules).is_some() {
-            let text = "these permissions replace the earlier ones of the cluster";
-            findings.warn(position, text);
-        }
-    }
-
-    /// Sets the cluster listen address and credentials from a URL.
-    fn listen_on(&mut self, url: &str) -> Result<(), String> {
-        // A negative port is not valid in a URL.
-        let free = url.trim().trim_end_matches('/').strip_suffix(":-1");
-        let free = free.and_then(|start| Url::parse(&format!("{start}:0")).ok());
-        let is_free = free.is_some();
-        let url = free
-            .map_or_else(|| Url::parse(url), Ok)
-            .map_err(|error| error.to_string())?;
-        (self.user, self.password) = match url.user {
-            Some((user, Some(password))) => (user, password),
-            Some((_, None)) => return Err("expected cluster password to be set".to_owned()),
-            None => Default::default(),
-        };
-        (self.host, self.port) = (
-            url.host,
-            if is_free {
-                PORT_RANDOM
-            } else {
-                url.port.into()
-            },
-        );
-        Ok(())
-    }
-}
-
-/// Parses the URL of another server.
-fn route_url(text: &str) -> Result<Url, ClusterError> {
-    Url::parse(text).map_err(|_| ClusterError::Route(Url::without_password(text)))
-}
-
-/// Converts permissions to the format used in INFO and monitoring. Returns `None` if all subjects
-/// are allowed.
-fn subject_lists(lists: &AccessLists) -> Option<SubjectLists> {
-    let text = |entry: &Entry| match &entry.queue {
-        None => entry.subject.to_string(),
-        Some(queue) => format!("{} {queue}", entry.subject),
-    };
-    let texts = |entries: &[Entry]| entries.iter().map(text).collect();
-    match (lists.allow.as_deref(), &*lists.deny) {
-        (None, []) => None,
-        // In the other form, an empty list allows everything.
-        (Some([]), _) => Some(SubjectLists {
-            allow: Vec::new(),
-            deny: vec![">".to_owned()],
-        }),
-        (allow, deny) => Some(SubjectLists {
-            allow: texts(allow.unwrap_or_default()),
-            deny: texts(deny),
-        }),
-    }
-}
-
 /// Options in the `cluster` block.
 pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
     Opt {
@@ -448,7 +225,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         inside: Some(|key| block::option_name(&[logins::BLOCK], key)),
         effect: Effect::Read(|cluster, entry, findings| {
             let value = &entry.value;
-            let Some((logins, _)) = Logins::read(value, findings) else {
+            let Some((logins, _)) = logins::read(value, findings) else {
                 return;
             };
             if logins.authorization.users.is_some() {
@@ -462,7 +239,12 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
             }
             if let Some(permissions) = logins.default_permissions() {
                 permissions.warn_for_routes(findings);
-                cluster.set_permissions(permissions.rules.clone(), &value.position, findings);
+                set_permissions(
+                    cluster,
+                    permissions.rules.clone(),
+                    &value.position,
+                    findings,
+                );
             }
             let authorization = logins.authorization;
             cluster.user = authorization.user;
@@ -638,9 +420,9 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         change: Change::Live,
         inside: Some(|key| block::option_name(&[permissions::BLOCK], key)),
         effect: Effect::Read(|cluster, entry, findings| {
-            if let Some(permissions) = Permissions::read(&entry.value, "cluster", findings) {
+            if let Some(permissions) = permissions::read(&entry.value, "cluster", findings) {
                 let position = &entry.value.position;
-                cluster.set_permissions(permissions.into_open_rules(), position, findings);
+                set_permissions(cluster, permissions.into_open_rules(), position, findings);
             }
         }),
         #[cfg(test)]
@@ -745,7 +527,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         effect: Effect::Set(|cluster, value| {
             cluster.pool_size = match int(value)? {
                 ..0 => 0,
-                size => positive_or(size, POOL_SIZE_DEFAULT)?,
+                size => positive_or(size, ClusterOptions::default().pool_size)?,
             };
             Ok(())
         }),
@@ -792,3 +574,21 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
 /// Warning for the unsupported option that pins accounts.
 const PINNED_ACCOUNTS: &str =
     "the server opens a connection of its own only for the system account";
+
+/// Sets the permissions of routes, and warns about the parts that have no effect.
+fn set_permissions(
+    cluster: &mut ClusterOptions,
+    rules: Rules,
+    position: &Position,
+    findings: &mut Findings,
+) {
+    if rules.responses.is_some() {
+        let text = "\"allow_responses\" is not supported here: routes carry only the subjects in \
+                    import and export";
+        findings.warn(position, text);
+    }
+    if cluster.permissions.replace(rules).is_some() {
+        let text = "these permissions replace the earlier ones of the cluster";
+        findings.warn(position, text);
+    }
+}

@@ -1,11 +1,9 @@
 //! Flags that select what the program does.
 
-use std::path::PathBuf;
-
 use crate::config::block::{Effect, Opt};
 use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
-use crate::config::flags::{Flag, Section};
+use crate::config::flag::{Flag, Section};
 #[cfg(test)]
 use crate::config::test_support::reads;
 use crate::config::values::{bool, path, text};
@@ -122,17 +120,3 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
 ];
-
-/// Actions requested on the command line instead of running the server.
-#[derive(Debug, Default)]
-pub(in crate::config) struct Request {
-    pub(in crate::config) version: bool,
-    pub(in crate::config) help: bool,
-    pub(in crate::config) help_tls: bool,
-    /// Signal command to send, such as `reload` or `quit=1234`. Empty if none was requested.
-    pub(in crate::config) signal: String,
-    /// Whether to validate the configuration file and exit.
-    pub(in crate::config) check: bool,
-    /// Previous configuration file to compare against for `--test_reload`.
-    pub(in crate::config) reload_from: Option<PathBuf>,
-}

@@ -5,10 +5,10 @@ use std::time::Duration;
 use gnatsd_core::conf::Value;
 use gnatsd_core::engine::Limits;
 
-use super::CONNECTIONS_MAX_DEFAULT;
 use crate::config::block::{Change, Effect, Opt};
 use crate::config::draft::Draft;
 use crate::config::error::Reason;
+use crate::config::settings::CONNECTIONS_MAX_DEFAULT;
 #[cfg(test)]
 use crate::config::test_support::{does_nothing, fails, reads, warns};
 use crate::config::values::{self, bool, duration_or, int, positive_or, seconds_or, text};

@@ -7,15 +7,16 @@ use std::collections::HashSet;
 use gnatsd_core::auth::Secret;
 use gnatsd_core::conf::{Entry, Located, Position, Value};
 
-use super::permissions::{self, Permissions};
-use super::{Authorization, UserEntry};
-use crate::auth::nkey;
-use crate::config::block::{self, Change, Effect, Opt, Positions, Unknown};
+use super::permissions;
+use crate::auth::{Authorization, nkey};
+use crate::config::block::{self, Change, Effect, Opt};
 use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
+use crate::config::draft::logins::{Logins, UserDraft};
+use crate::config::entries::{self, Unknown};
 use crate::config::error::{ConfigError, LoginError, Reason};
-use crate::config::findings::Findings;
-use crate::config::flags::{Flag, Section};
+use crate::config::findings::{Findings, Positions};
+use crate::config::flag::{Flag, Section};
 #[cfg(test)]
 use crate::config::test_support::{fails, reads, warns};
 use crate::config::values::{self, text};
@@ -75,22 +76,9 @@ pub(in crate::config) fn is_text(key: &str) -> bool {
         || key.eq_ignore_ascii_case("no_auth_user")
 }
 
-/// Content of the `authorization` block.
-#[derive(Default)]
-pub(in crate::config) struct Logins {
-    /// Authentication settings from the configuration file and flags, including each user's
-    /// permissions.
-    pub(in crate::config) authorization: Authorization,
-    users: Vec<UserDraft>,
-    /// Position and value of the default permissions. The value is `None` if it is invalid.
-    default: Option<(Position, Option<Permissions>)>,
-    /// Name and position of each user that has neither a password nor an nkey.
-    without_password: Vec<(String, Position)>,
-}
-
 /// Parses an `authorization` block into `draft`, replacing any earlier block.
 fn read_block(draft: &mut Draft, value: &Located, findings: &mut Findings) {
-    if let Some((mut logins, positions)) = Logins::read(value, findings) {
+    if let Some((mut logins, positions)) = read(value, findings) {
         logins.check(&positions, findings);
         logins.resolve(findings);
         draft.logins = logins;
@@ -212,7 +200,7 @@ pub(in crate::config) const BLOCK: &[Opt<Logins>] = &[
         inside: Some(|key| block::option_name(&[permissions::BLOCK], key)),
         change: Change::Live,
         effect: Effect::Read(|logins, entry, findings| {
-            let permissions = Permissions::read(&entry.value, "default", findings);
+            let permissions = permissions::read(&entry.value, "default", findings);
             logins.default = Some((entry.key_position.clone(), permissions));
         }),
         #[cfg(test)]
@@ -282,150 +270,27 @@ pub(in crate::config) const BLOCK: &[Opt<Logins>] = &[
     },
 ];
 
-impl Logins {
-    /// Reads an `authorization` block, and returns it with the positions of its values. Returns
-    /// `None` if the value is not a map.
-    pub(in crate::config) fn read(
-        value: &Located,
-        findings: &mut Findings,
-    ) -> Option<(Logins, Positions)> {
-        let map = findings.take(&value.position, values::map(&value.value))?;
-        let mut logins = Logins::default();
-        let positions = block::apply(&[BLOCK], Unknown::Warn, map, &mut logins, findings);
-        logins.drop_variables(&positions);
-        if logins.is_open() {
-            let unknown = map.iter().filter(|entry| {
-                !entry.is_variable && block::option_name(&[BLOCK], &entry.key).is_none()
-            });
-            for entry in unknown {
-                if let Some(reason) = block::lost_login(entry) {
-                    findings.refuse(&entry.key_position, reason);
-                }
+/// Reads an `authorization` block, and returns it with the positions of its values. Returns
+/// `None` if the value is not a map.
+pub(in crate::config) fn read(
+    value: &Located,
+    findings: &mut Findings,
+) -> Option<(Logins, Positions)> {
+    let map = findings.take(&value.position, values::map(&value.value))?;
+    let mut logins = Logins::default();
+    let positions = entries::apply(&[BLOCK], Unknown::Warn, map, &mut logins, findings);
+    logins.drop_variables(&positions);
+    if logins.is_open() {
+        let unknown = map.iter().filter(|entry| {
+            !entry.is_variable && block::option_name(&[BLOCK], &entry.key).is_none()
+        });
+        for entry in unknown {
+            if let Some(reason) = entries::lost_login(entry) {
+                findings.refuse(&entry.key_position, reason);
             }
         }
-        Some((logins, positions))
     }
-
-    /// Clears `user` and `token` if they were defined only as variables and a different
-    /// authentication method is configured.
-    fn drop_variables(&mut self, positions: &Positions) {
-        let authorization = &mut self.authorization;
-        let has_users = authorization.users.is_some();
-        let (has_user, has_token) = (
-            positions.contains_key("user"),
-            positions.contains_key("token"),
-        );
-        if !has_user && (has_users || has_token) {
-            authorization.user = String::new();
-        }
-        if !has_token && (has_users || has_user) {
-            authorization.token = Secret::default();
-        }
-    }
-
-    /// Returns whether clients can connect without logging in.
-    pub(in crate::config) fn is_open(&self) -> bool {
-        let Authorization {
-            user, token, users, ..
-        } = &self.authorization;
-        users.is_none() && user.is_empty() && token.is_empty()
-    }
-
-    /// Returns the default permissions, or `None` if there are none.
-    pub(in crate::config) fn default_permissions(&self) -> Option<&Permissions> {
-        let (_, permissions) = self.default.as_ref()?;
-        permissions.as_ref()
-    }
-
-    /// Checks that the block configures only one way to log in. Source: gnatsd 1.2.0.
-    fn check(&self, positions: &Positions, findings: &mut Findings) {
-        let Authorization {
-            user,
-            password,
-            token,
-            users,
-            ..
-        } = &self.authorization;
-        let has_token = !token.is_empty();
-        if let Some(at) = positions.get("token").filter(|_| has_token) {
-            if !user.is_empty() || !password.is_empty() {
-                findings.refuse(at, Reason::Login(LoginError::UserAndToken));
-            }
-            if users.is_some() {
-                findings.refuse(at, Reason::Login(LoginError::TokenAndUsers));
-            }
-        }
-        // A password without a user name may be a variable that the list uses.
-        if let Some(at) = positions
-            .get("users")
-            .filter(|_| users.is_some() && !user.is_empty())
-        {
-            findings.refuse(at, Reason::Login(LoginError::UserAndUsers));
-        }
-        if let Some((at, _)) = self.default.as_ref().filter(|_| users.is_none()) {
-            findings.warn(at, "permissions without a list of users have no effect");
-        }
-    }
-
-    /// Finalizes the user list, applying the default permissions to users that have none.
-    fn resolve(&mut self, findings: &mut Findings) {
-        let Some(list) = &mut self.authorization.users else {
-            return;
-        };
-        let default = self.default.as_ref();
-        let default = default.and_then(|(_, permissions)| permissions.as_ref());
-        let mut is_default_used = false;
-        for user in std::mem::take(&mut self.users) {
-            let kind = if user.nkey.is_some() { "nkey" } else { "user" };
-            let owner = format!("{kind} {:?}", user.name);
-            if !user.is_allowed {
-                let text = format!(
-                    "{owner} cannot log in, as its connection types do not include STANDARD"
-                );
-                findings.warn(&user.position, &text);
-                continue;
-            }
-            let permissions = match &user.permissions {
-                Some(permissions) => {
-                    permissions.warn(&owner, findings);
-                    Some(permissions)
-                }
-                None => {
-                    is_default_used = true;
-                    default
-                }
-            };
-            if let Some(text) = warnings::hash_warning(&owner, &user.password) {
-                findings.warn(&user.position, &text);
-            }
-            if user.nkey.is_none() && user.password.is_empty() {
-                let name = user.name.clone();
-                self.without_password.push((name, user.position));
-            }
-            list.push(UserEntry {
-                name: user.name,
-                password: user.password,
-                nkey: user.nkey,
-                permissions: permissions.map(|permissions| permissions.rules.clone()),
-            });
-        }
-        if let Some(default) = default.filter(|_| is_default_used) {
-            default.warn("users without their own", findings);
-        }
-    }
-}
-
-/// Partially parsed entry of the `users` list.
-pub(in crate::config) struct UserDraft {
-    position: Position,
-    /// User name or public nkey.
-    name: String,
-    password: Secret,
-    nkey_text: Option<Located>,
-    nkey: Option<[u8; 32]>,
-    permissions: Option<Permissions>,
-    /// Whether the user may log in over a connection type that this server supports.
-    is_allowed: bool,
+    Some((logins, positions))
 }
 
 /// Options of an entry in the `users` list.
@@ -483,7 +348,7 @@ pub(in crate::config) const USER: &[Opt<UserDraft>] = &[
         inside: Some(|key| block::option_name(&[permissions::BLOCK], key)),
         change: Change::Live,
         effect: Effect::Read(|user, entry, findings| {
-            user.permissions = Permissions::read(&entry.value, "user", findings);
+            user.permissions = permissions::read(&entry.value, "user", findings);
         }),
         #[cfg(test)]
         tests: &[fails(
@@ -616,7 +481,7 @@ fn read_user(value: &Located, findings: &mut Findings) -> Option<UserDraft> {
         is_allowed: true,
     };
     let before = findings.errors.len();
-    block::apply(&[USER], Unknown::WarnInUser, map, &mut user, findings);
+    entries::apply(&[USER], Unknown::WarnInUser, map, &mut user, findings);
     if findings.errors.len() > before {
         // Further errors in this entry may only follow from the first.
         return None;

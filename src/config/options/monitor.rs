@@ -3,7 +3,7 @@
 use crate::config::block::{Change, Effect, Opt};
 use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
-use crate::config::flags::{Flag, Section};
+use crate::config::flag::{Flag, Section};
 #[cfg(test)]
 use crate::config::test_support::{fails, reads, warns};
 use crate::config::values::{int, listen, port};

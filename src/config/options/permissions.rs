@@ -1,206 +1,43 @@
 //! Reads the permissions of a user: the subjects for publishing and subscribing.
-//!
-//! There are two forms. Plain lists follow gnatsd 1.2.0, where a missing or empty list denies
-//! everything. If one of the two sides is a map with `allow` and `deny`, the rules of nats-server
-//! 2.x apply, where a missing or empty list allows everything. The resulting [`Rules`] are
-//! explicit, so that no other module depends on the form.
 
 use std::time::Duration;
 
-use gnatsd_core::conf::{DurationError, Located, Position, Value, parse_go_duration};
-use gnatsd_core::permissions::{AccessLists, Entry, Responses, Rules};
+use gnatsd_core::conf::{DurationError, Located, Value, parse_go_duration};
+use gnatsd_core::permissions::{Entry, Responses};
 use gnatsd_core::subject::is_valid_subscription;
 
-use crate::config::block::{self, Change, Effect, Opt, Unknown};
+use crate::config::block::{Change, Effect, Opt};
+use crate::config::draft::permissions::{Form, Permissions, PermissionsDraft};
+use crate::config::entries::{self, Unknown};
 use crate::config::error::{PermissionError, Reason};
 use crate::config::findings::Findings;
 #[cfg(test)]
 use crate::config::test_support::{fails, reads};
 use crate::config::values;
 
-/// Parsed `permissions` block, with the details needed to warn about likely mistakes.
-#[derive(Clone, Debug)]
-pub(in crate::config) struct Permissions {
-    pub(in crate::config) rules: Rules,
-    position: Position,
-    /// Keys (`publish` or `subscribe`) that deny everything because no subject is listed.
-    deny_all: Vec<&'static str>,
-    /// Keys (`publish` or `subscribe`) that allow everything despite having an empty `allow` list.
-    allow_all: Vec<&'static str>,
-}
-
-impl Permissions {
-    /// Parses a `permissions` block, or returns `None` if the value is not a map. `owner` (`user`
-    /// or `default`) is used in error messages.
-    pub(in crate::config) fn read(
-        value: &Located,
-        owner: &'static str,
-        findings: &mut Findings,
-    ) -> Option<Self> {
-        let Value::Map(map) = &value.value else {
-            let got = value.value.go_type();
-            let error = PermissionError::Form { owner, got };
-            findings.refuse(&value.position, Reason::Permission(error));
-            return None;
-        };
-        let mut draft = PermissionsDraft::default();
-        let unknown = |key: &str| Reason::Permission(PermissionError::Field(key.to_owned()));
-        block::apply(
-            &[BLOCK],
-            Unknown::Refuse(unknown),
-            map,
-            &mut draft,
-            findings,
-        );
-        Some(draft.resolve(value.position.clone()))
-    }
-
-    /// Warns about missing or empty subject lists, which may not have the intended effect. `owner`
-    /// describes whose permissions they are, such as `user "joe"`.
-    pub(in crate::config) fn warn(&self, owner: &str, findings: &mut Findings) {
-        let verbs: Vec<&str> = self.deny_all.iter().map(|key| verb(key)).collect();
-        if !verbs.is_empty() {
-            let lines: Vec<String> = self
-                .deny_all
-                .iter()
-                .map(|key| format!("{key}: \">\""))
-                .collect();
-            let text = format!(
-                "permissions of {owner} name no subject to {}, which denies every one; to allow all add: {}",
-                verbs.join(" or "),
-                lines.join(", "),
-            );
-            findings.warn(&self.position, &text);
-        }
-        for key in &self.allow_all {
-            let text = format!(
-                "permissions of {owner} have an empty \"allow\" under {key}, which allows every subject; \
-                 to deny all write: {key}: {{ deny: \">\" }}"
-            );
-            findings.warn(&self.position, &text);
-        }
-    }
-}
-
-/// Permissions in a `cluster` block.
-impl Permissions {
-    /// Warns if the `import` or `export` list is missing, which blocks cluster traffic in that
-    /// direction. Source: gnatsd 1.2.0.
-    pub(in crate::config) fn warn_for_routes(&self, findings: &mut Findings) {
-        for key in &self.deny_all {
-            let (key, effect) = match *key {
-                PUBLISH => ("import", "get no messages from other servers"),
-                _ => ("export", "send no messages to other servers"),
-            };
-            let text = format!(
-                "permissions of the cluster name no subject to {key}, so clients {effect}; to allow all add: \
-                 {key}: \">\""
-            );
-            findings.warn(&self.position, &text);
-        }
-    }
-
-    /// Converts the permissions to rules, treating a missing list as allowing all subjects. This is
-    /// how gnatsd 1.4.1 treats `cluster.permissions`.
-    pub(in crate::config) fn into_open_rules(mut self) -> Rules {
-        for key in self.deny_all {
-            match key {
-                PUBLISH => self.rules.publish.allow = None,
-                _ => self.rules.subscribe.allow = None,
-            }
-        }
-        self.rules
-    }
-}
-
-const PUBLISH: &str = "publish";
-const SUBSCRIBE: &str = "subscribe";
-
-fn verb(key: &str) -> &str {
-    if key == SUBSCRIBE {
-        "subscribe to"
-    } else {
-        key
-    }
-}
-
-/// Permissions as written in the configuration file.
-#[derive(Default)]
-pub(in crate::config) struct PermissionsDraft {
-    publish: Option<Form>,
-    subscribe: Option<Form>,
-    responses: Option<Responses>,
-}
-
-/// Permissions for publishing or subscribing, as written in the configuration file.
-enum Form {
-    /// List of allowed subjects.
-    List(Vec<Entry>),
-    /// Map with lists of allowed and denied subjects. A list is `None` if its key is missing.
-    Map {
-        allow: Option<Vec<Entry>>,
-        deny: Option<Vec<Entry>>,
-    },
-}
-
-impl PermissionsDraft {
-    fn resolve(self, position: Position) -> Permissions {
-        let is_map = |form: &Option<Form>| matches!(form, Some(Form::Map { .. }));
-        let has_maps = is_map(&self.publish) || is_map(&self.subscribe);
-        let mut permissions = Permissions {
-            rules: Rules {
-                responses: self.responses,
-                ..Rules::default()
-            },
-            position,
-            deny_all: Vec::new(),
-            allow_all: Vec::new(),
-        };
-        let answers = self.responses.is_some();
-        // `allow_responses` alone does not limit subscriptions. Source: nats-server 2.x.
-        let only_answers = answers && self.publish.is_none() && self.subscribe.is_none();
-        let sides = [
-            (PUBLISH, self.publish, answers),
-            (SUBSCRIBE, self.subscribe, false),
-        ];
-        for (key, form, answers) in sides {
-            let mut side = AccessLists::default();
-            let mut is_empty_list = false;
-            match form {
-                None => {}
-                Some(Form::List(entries)) => {
-                    is_empty_list = entries.is_empty();
-                    side.allow = Some(entries);
-                }
-                Some(Form::Map { allow, deny }) => {
-                    is_empty_list = allow.as_ref().is_some_and(Vec::is_empty);
-                    side.allow = allow;
-                    side.deny = deny.unwrap_or_default();
-                }
-            }
-            let nothing_listed = side.allow.as_ref().is_none_or(Vec::is_empty);
-            if nothing_listed && answers {
-                // `allow_responses` without a list permits only responses. Source: nats-server 2.x.
-                side.allow = Some(Vec::new());
-            } else if only_answers {
-                side.allow = None;
-            } else if nothing_listed && has_maps {
-                side.allow = None;
-                if is_empty_list {
-                    permissions.allow_all.push(key);
-                }
-            } else if nothing_listed {
-                side.allow = Some(Vec::new());
-                permissions.deny_all.push(key);
-            }
-            let side_of_rules = match key {
-                PUBLISH => &mut permissions.rules.publish,
-                _ => &mut permissions.rules.subscribe,
-            };
-            *side_of_rules = side;
-        }
-        permissions
-    }
+/// Parses a `permissions` block, or returns `None` if the value is not a map. `owner` (`user`
+/// or `default`) is used in error messages.
+pub(in crate::config) fn read(
+    value: &Located,
+    owner: &'static str,
+    findings: &mut Findings,
+) -> Option<Permissions> {
+    let Value::Map(map) = &value.value else {
+        let got = value.value.go_type();
+        let error = PermissionError::Form { owner, got };
+        findings.refuse(&value.position, Reason::Permission(error));
+        return None;
+    };
+    let mut draft = PermissionsDraft::default();
+    let unknown = |key: &str| Reason::Permission(PermissionError::Field(key.to_owned()));
+    entries::apply(
+        &[BLOCK],
+        Unknown::Refuse(unknown),
+        map,
+        &mut draft,
+        findings,
+    );
+    Some(draft.resolve(value.position.clone()))
 }
 
 /// Options in a `permissions` block. `import` and `export` are the names used for cluster routes.
@@ -320,7 +157,7 @@ fn read_side(value: &Located, queues: Queues, findings: &mut Findings) -> Option
     };
     let unknown = |key: &str| Reason::Permission(PermissionError::SideField(key.to_owned()));
     let unknown = Unknown::Refuse(unknown);
-    block::apply(&[SIDE], unknown, map, &mut side, findings);
+    entries::apply(&[SIDE], unknown, map, &mut side, findings);
     Some(Form::Map {
         allow: side.allow,
         deny: side.deny,
@@ -431,7 +268,7 @@ fn read_responses(value: &Located, findings: &mut Findings) -> Option<Responses>
             let mut responses = Responses::default();
             let unknown = |key: &str| Reason::Permission(PermissionError::Field(key.to_owned()));
             let unknown = Unknown::Refuse(unknown);
-            block::apply(&[RESPONSES], unknown, map, &mut responses, findings);
+            entries::apply(&[RESPONSES], unknown, map, &mut responses, findings);
             Some(responses)
         }
         _ => {

@@ -9,7 +9,8 @@ use crate::config::block::{Change, Effect, Opt};
 use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
 use crate::config::error::Reason;
-use crate::config::flags::{Flag, Section};
+use crate::config::flag::{Flag, Section};
+use crate::config::settings::Pin;
 #[cfg(test)]
 use crate::config::test_support::{does_nothing, fails, reads, warns};
 use crate::config::values::{self, int, path, text};
@@ -189,16 +190,3 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
 
 /// Warning text for the unsupported Go profiling options.
 const PROFILING: &str = "there is no port for the profiles of Go programs";
-
-/// Whether each shard is pinned to a CPU of its own.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Pin {
-    /// Pin shards only if they use every available CPU and no CPU quota applies. This avoids
-    /// pinning several servers to one CPU while other CPUs are idle.
-    #[default]
-    Auto,
-    /// Shards are always pinned.
-    On,
-    /// Shards are never pinned.
-    Off,
-}

@@ -3,7 +3,7 @@
 use crate::config::block::{Effect, Opt};
 use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
-use crate::config::flags::Flag;
+use crate::config::flag::Flag;
 #[cfg(test)]
 use crate::config::test_support::{does_nothing, fails, warns};
 

@@ -4,22 +4,20 @@
 
 use gnatsd_core::conf::{Entry, Located, Value, parse_go_duration};
 
-use super::{HandshakeFirst, TlsOptions};
-use crate::config::block::{self, Change, Effect, Opt, Unknown};
+use crate::config::block::{self, Change, Effect, Opt};
 use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
+use crate::config::entries::{self, Unknown};
 use crate::config::error::{Reason, TlsError};
 use crate::config::findings::Findings;
-use crate::config::flags::{Flag, Section};
+use crate::config::flag::{Flag, Section};
 #[cfg(test)]
 use crate::config::test_support::{fails, reads, warns};
 use crate::config::values::{self, bool, text};
-use crate::tls::{HANDSHAKE_FIRST_AUTO, TlsVersion, check_names};
+use crate::tls::{HANDSHAKE_FIRST_AUTO, HandshakeFirst, TlsOptions, TlsVersion, check_names};
 
-mod flags;
 mod port;
 
-pub(in crate::config) use flags::TlsFlags;
 pub(in crate::config) use port::Port;
 
 /// Top-level TLS options, including the `--tls` flag.
@@ -92,7 +90,7 @@ pub(in crate::config) fn read_block(
         ..TlsOptions::default()
     };
     let unknown = Unknown::Refuse(|key| Reason::Tls(TlsError::Field(key.to_owned())));
-    let positions = block::apply(&[BLOCK], unknown, map, &mut tls, findings);
+    let positions = entries::apply(&[BLOCK], unknown, map, &mut tls, findings);
     port.check(&mut tls, &positions, position, findings);
     tls.verify |= tls.verify_and_map;
     Some(tls)

@@ -5,7 +5,7 @@ use clap_complete::Shell;
 
 use super::{Support, tables};
 use crate::config::cli::ValueKind;
-use crate::config::flags::Flag;
+use crate::config::flag::Flag;
 use crate::config::test_support::resolve_line;
 
 /// Shell completion candidates for flag values, keyed by the flag's primary name.

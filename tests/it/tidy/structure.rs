@@ -249,8 +249,9 @@ fn circle(mut arrows: BTreeMap<String, BTreeSet<String>>) -> BTreeMap<String, BT
 }
 
 /// Folders in which the ban on import cycles also applies to individual files.
-const FOLDERS_WITHOUT_CIRCLES: [&str; 7] = [
+const FOLDERS_WITHOUT_CIRCLES: [&str; 8] = [
     "shards/src/",
+    "src/config/",
     "src/core/src/client/",
     "src/core/src/engine/",
     "src/core/src/permissions/",
@@ -311,6 +312,37 @@ fn folders_do_not_import_each_other_in_a_circle() {
             for (folder, targets) in circle(arrows) {
                 let parent = parent.join("/");
                 findings.push(format!("{package}{parent}: {folder} imports {targets:?}"));
+            }
+        }
+    }
+    assert_no_findings(&findings);
+}
+
+/// A file imports its submodules, so a submodule that uses an item of that file closes a circle.
+/// Such an item can also be a re-export, which hides from the test above where it comes from.
+#[test]
+fn configuration_files_use_no_item_of_a_parent_module() {
+    let sources = sources();
+    let files = sources
+        .iter()
+        .filter(|source| source.path.starts_with("src/config/"));
+    let modules: BTreeSet<Vec<String>> = files
+        .clone()
+        .map(|source| module_path(&source.path, "src/"))
+        .collect();
+    let mut findings = Vec::new();
+    // The reference is only compiled for tests.
+    let files = files.filter(|source| !source.path.starts_with("src/config/reference"));
+    for source in files.filter(|source| source.is_product_code_in("src/")) {
+        let module = module_path(&source.path, "src/");
+        for import in imports(
+            &code_of(source).replace("pub(in crate::config)", ""),
+            &module,
+        ) {
+            let mut prefixes = (1..=import.len()).rev().map(|length| &import[..length]);
+            let owner = prefixes.find(|prefix| modules.contains(*prefix));
+            if owner.is_some_and(|owner| owner != module && module.starts_with(owner)) {
+                findings.push(format!("{}: uses {}", source.path, import.join("::")));
             }
         }
     }

@@ -235,7 +235,7 @@ fn config_check_loads_certificates() {
 #[test]
 fn a_cluster_flag_that_drops_the_login_of_routes_causes_a_warning() {
     let (draft, findings) = read_text("cluster { authorization { user: a, pass: b } }").unwrap();
-    let given = cli::parse(vec!["--cluster=nats://h:1".to_owned()])
+    let given = flags::parse(vec!["--cluster=nats://h:1".to_owned()])
         .unwrap()
         .given;
     let resolved = finish(&given, draft, findings).unwrap();

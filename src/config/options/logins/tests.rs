@@ -5,6 +5,7 @@ use std::time::Duration;
 use gnatsd_core::permissions::{AccessLists, Rules};
 
 use super::*;
+use crate::auth::UserEntry;
 use crate::config::test_support::{errors, read_options, warnings as file_warnings};
 
 /// Public user nkey from the NATS documentation.

@@ -5,20 +5,12 @@
 use gnatsd_core::auth::Secret;
 use gnatsd_core::conf::{Map, Position};
 
-use super::Authorization;
-use crate::auth::{is_hash, is_valid_hash};
+use crate::auth::{Authorization, is_hash};
 use crate::config::draft::Draft;
+use crate::config::draft::logins::hash_warning;
 
 /// Warning logged once if any password is stored in plaintext. Source: nats-server 2.x.
 const PLAINTEXT: &str = "Plaintext passwords detected, use nkeys or bcrypt";
-
-/// bcrypt costs high enough to trigger a warning, up to the maximum of 31.
-///
-/// At cost 15 and above, a login exceeds the default timeout of one second.
-const COSTS_HIGH: std::ops::RangeInclusive<u32> = 15..=31;
-
-/// Recommended bcrypt cost, at which a login takes about 0.1 s.
-const COST_RECOMMENDED: u32 = 11;
 
 /// Returns the source position of the last `authorization` block.
 pub(in crate::config) fn last_position(map: &Map) -> Option<Position> {
@@ -78,26 +70,6 @@ pub(in crate::config) fn warnings(draft: &Draft, flags: &[&str]) -> Vec<String> 
         warnings.push(format!("{}: {text}", sources.join(", ")));
     }
     warnings
-}
-
-/// Returns a warning if a bcrypt hash is malformed, or so expensive that it would also delay other
-/// logins.
-pub(super) fn hash_warning(owner: &str, secret: &Secret) -> Option<String> {
-    let text = secret.reveal();
-    if is_hash(text) && !is_valid_hash(text) {
-        return Some(format!(
-            "{owner}: the bcrypt hash is not valid, nobody can log in with it"
-        ));
-    }
-    let digits = text.get(4..6).filter(|_| is_hash(text))?;
-    let cost = digits
-        .parse()
-        .ok()
-        .filter(|cost| COSTS_HIGH.contains(cost))?;
-    let seconds = 2_u32.saturating_pow(cost.saturating_sub(COST_RECOMMENDED)) / 10;
-    Some(format!(
-        "{owner}: bcrypt cost {cost} is high, a login takes about {seconds} s; consider {COST_RECOMMENDED}"
-    ))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Tests for both forms of permissions.
 
-use gnatsd_core::permissions::Rules;
+use gnatsd_core::permissions::{AccessLists, Rules};
 
 use super::*;
 use crate::config::test_support::{errors, read_options, warnings};

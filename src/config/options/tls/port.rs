@@ -4,9 +4,8 @@
 
 use gnatsd_core::conf::Position;
 
-use crate::config::block::Positions;
 use crate::config::error::{Reason, TlsError};
-use crate::config::findings::Findings;
+use crate::config::findings::{Findings, Positions};
 use crate::tls::{HandshakeFirst, TlsOptions};
 
 /// Port that a `tls` block belongs to.

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 
 use gnatsd_core::conf::{Entry, Map, Value};
 
-use super::{NameOf, Opt, find_option};
+use crate::config::block::{NameOf, Opt, find_option};
 use crate::config::error::Reason;
 use crate::config::findings::Findings;
 

@@ -1,7 +1,7 @@
 //! Applies the TLS flags of the command line. They replace the `tls` block of the file or disable
 //! TLS.
 
-use crate::config::options::{HandshakeFirst, Options, TlsOptions};
+use crate::config::settings::{HandshakeFirst, Options, TlsOptions};
 
 /// TLS settings from the command line.
 #[derive(Debug, Default)]

@@ -8,7 +8,7 @@ use std::iter;
 
 use gnatsd_core::conf::{Entry, Problem, Value};
 
-use super::{Effect, Opt};
+use crate::config::block::{Effect, Opt};
 use crate::config::error::Reason;
 use crate::config::findings::Findings;
 

@@ -1,0 +1,173 @@
+//! Logins while they are read from an `authorization` block and the flags.
+
+use gnatsd_core::auth::Secret;
+use gnatsd_core::conf::{Located, Position};
+
+use super::permissions::Permissions;
+use crate::auth::{Authorization, UserEntry, is_hash, is_valid_hash};
+use crate::config::error::{LoginError, Reason};
+use crate::config::findings::{Findings, Positions};
+
+/// bcrypt costs high enough to trigger a warning, up to the maximum of 31.
+///
+/// At cost 15 and above, a login exceeds the default timeout of one second.
+const COSTS_HIGH: std::ops::RangeInclusive<u32> = 15..=31;
+
+/// Recommended bcrypt cost, at which a login takes about 0.1 s.
+const COST_RECOMMENDED: u32 = 11;
+
+/// Content of the `authorization` block.
+#[derive(Default)]
+pub(in crate::config) struct Logins {
+    /// Authentication settings from the configuration file and flags, including each user's
+    /// permissions.
+    pub(in crate::config) authorization: Authorization,
+    pub(in crate::config) users: Vec<UserDraft>,
+    /// Position and value of the default permissions. The value is `None` if it is invalid.
+    pub(in crate::config) default: Option<(Position, Option<Permissions>)>,
+    /// Name and position of each user that has neither a password nor an nkey.
+    pub(in crate::config) without_password: Vec<(String, Position)>,
+}
+
+impl Logins {
+    /// Clears `user` and `token` if they were defined only as variables and a different
+    /// authentication method is configured.
+    pub(in crate::config) fn drop_variables(&mut self, positions: &Positions) {
+        let authorization = &mut self.authorization;
+        let has_users = authorization.users.is_some();
+        let (has_user, has_token) = (
+            positions.contains_key("user"),
+            positions.contains_key("token"),
+        );
+        if !has_user && (has_users || has_token) {
+            authorization.user = String::new();
+        }
+        if !has_token && (has_users || has_user) {
+            authorization.token = Secret::default();
+        }
+    }
+
+    /// Returns whether clients can connect without logging in.
+    pub(in crate::config) fn is_open(&self) -> bool {
+        let Authorization {
+            user, token, users, ..
+        } = &self.authorization;
+        users.is_none() && user.is_empty() && token.is_empty()
+    }
+
+    /// Returns the default permissions, or `None` if there are none.
+    pub(in crate::config) fn default_permissions(&self) -> Option<&Permissions> {
+        let (_, permissions) = self.default.as_ref()?;
+        permissions.as_ref()
+    }
+
+    /// Checks that the block configures only one way to log in. Source: gnatsd 1.2.0.
+    pub(in crate::config) fn check(&self, positions: &Positions, findings: &mut Findings) {
+        let Authorization {
+            user,
+            password,
+            token,
+            users,
+            ..
+        } = &self.authorization;
+        let has_token = !token.is_empty();
+        if let Some(at) = positions.get("token").filter(|_| has_token) {
+            if !user.is_empty() || !password.is_empty() {
+                findings.refuse(at, Reason::Login(LoginError::UserAndToken));
+            }
+            if users.is_some() {
+                findings.refuse(at, Reason::Login(LoginError::TokenAndUsers));
+            }
+        }
+        // A password without a user name may be a variable that the list uses.
+        if let Some(at) = positions
+            .get("users")
+            .filter(|_| users.is_some() && !user.is_empty())
+        {
+            findings.refuse(at, Reason::Login(LoginError::UserAndUsers));
+        }
+        if let Some((at, _)) = self.default.as_ref().filter(|_| users.is_none()) {
+            findings.warn(at, "permissions without a list of users have no effect");
+        }
+    }
+
+    /// Finalizes the user list, applying the default permissions to users that have none.
+    pub(in crate::config) fn resolve(&mut self, findings: &mut Findings) {
+        let Some(list) = &mut self.authorization.users else {
+            return;
+        };
+        let default = self.default.as_ref();
+        let default = default.and_then(|(_, permissions)| permissions.as_ref());
+        let mut is_default_used = false;
+        for user in std::mem::take(&mut self.users) {
+            let kind = if user.nkey.is_some() { "nkey" } else { "user" };
+            let owner = format!("{kind} {:?}", user.name);
+            if !user.is_allowed {
+                let text = format!(
+                    "{owner} cannot log in, as its connection types do not include STANDARD"
+                );
+                findings.warn(&user.position, &text);
+                continue;
+            }
+            let permissions = match &user.permissions {
+                Some(permissions) => {
+                    permissions.warn(&owner, findings);
+                    Some(permissions)
+                }
+                None => {
+                    is_default_used = true;
+                    default
+                }
+            };
+            if let Some(text) = hash_warning(&owner, &user.password) {
+                findings.warn(&user.position, &text);
+            }
+            if user.nkey.is_none() && user.password.is_empty() {
+                let name = user.name.clone();
+                self.without_password.push((name, user.position));
+            }
+            list.push(UserEntry {
+                name: user.name,
+                password: user.password,
+                nkey: user.nkey,
+                permissions: permissions.map(|permissions| permissions.rules.clone()),
+            });
+        }
+        if let Some(default) = default.filter(|_| is_default_used) {
+            default.warn("users without their own", findings);
+        }
+    }
+}
+
+/// Partially parsed entry of the `users` list.
+pub(in crate::config) struct UserDraft {
+    pub(in crate::config) position: Position,
+    /// User name or public nkey.
+    pub(in crate::config) name: String,
+    pub(in crate::config) password: Secret,
+    pub(in crate::config) nkey_text: Option<Located>,
+    pub(in crate::config) nkey: Option<[u8; 32]>,
+    pub(in crate::config) permissions: Option<Permissions>,
+    /// Whether the user may log in over a connection type that this server supports.
+    pub(in crate::config) is_allowed: bool,
+}
+
+/// Returns a warning if a bcrypt hash is malformed, or so expensive that it would also delay other
+/// logins.
+pub(in crate::config) fn hash_warning(owner: &str, secret: &Secret) -> Option<String> {
+    let text = secret.reveal();
+    if is_hash(text) && !is_valid_hash(text) {
+        return Some(format!(
+            "{owner}: the bcrypt hash is not valid, nobody can log in with it"
+        ));
+    }
+    let digits = text.get(4..6).filter(|_| is_hash(text))?;
+    let cost = digits
+        .parse()
+        .ok()
+        .filter(|cost| COSTS_HIGH.contains(cost))?;
+    let seconds = 2_u32.saturating_pow(cost.saturating_sub(COST_RECOMMENDED)) / 10;
+    Some(format!(
+        "{owner}: bcrypt cost {cost} is high, a login takes about {seconds} s; consider {COST_RECOMMENDED}"
+    ))
+}

@@ -1,0 +1,152 @@
+//! Values of the options, with all defaults filled in. The server reads them from [`Options`].
+//!
+//! This module does not depend on the definitions of the options.
+
+mod advertise;
+mod cluster;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use gnatsd_core::engine::{ErrorReports, Limits};
+use gnatsd_shards::DriverChoice;
+
+pub use crate::auth::{Authorization, UserEntry};
+pub use crate::tls::{HandshakeFirst, TlsOptions};
+pub use advertise::Advertise;
+pub use cluster::ClusterOptions;
+
+/// Version of the server, as sent in INFO.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Default address for client connections: all IPv4 and IPv6 addresses of the machine. Source:
+/// gnatsd 1.2.0.
+pub const HOST_DEFAULT: &str = "0.0.0.0";
+
+/// Default port for client connections. Source: gnatsd 1.2.0.
+pub const PORT_DEFAULT: i32 = 4222;
+
+/// Port number that lets the system choose a free port.
+pub const PORT_RANDOM: i32 = -1;
+
+/// Default maximum number of client connections. Source: gnatsd 1.2.0.
+pub const CONNECTIONS_MAX_DEFAULT: i64 = 64 * 1024;
+
+/// Defines a struct whose fields can have a default value. Other fields use the default of their
+/// type.
+macro_rules! with_defaults {
+    (
+        $(#[$attribute:meta])*
+        pub struct $name:ident {
+            $($(#[$doc:meta])* pub $field:ident: $type:ty $(= $default:expr)?,)*
+        }
+    ) => {
+        $(#[$attribute])*
+        pub struct $name {
+            $($(#[$doc])* pub $field: $type,)*
+        }
+
+        impl Default for $name {
+            fn default() -> Self {
+                $name {
+                    $($field: with_defaults!(@value $($default)?),)*
+                }
+            }
+        }
+    };
+    (@value) => { Default::default() };
+    (@value $default:expr) => { $default };
+}
+
+with_defaults! {
+    /// Options of a server, with all defaults filled in.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct Options {
+        /// Address or host name for client connections, without brackets.
+        pub host: String = HOST_DEFAULT.to_owned(),
+        /// Port for client connections: 1 to 65535, or [`PORT_RANDOM`].
+        pub port: i32 = PORT_DEFAULT,
+        /// Address to advertise to clients in INFO instead of the listen address.
+        pub client_advertise: Option<Advertise>,
+        /// IP address or host name of the monitoring listener.
+        pub http_host: String = HOST_DEFAULT.to_owned(),
+        /// Port for monitoring over HTTP: 1 to 65535, [`PORT_RANDOM`], or 0 for none.
+        pub http_port: i32,
+        /// Port for monitoring over HTTPS: 1 to 65535, [`PORT_RANDOM`], or 0 for none. It cannot be
+        /// combined with `http_port`.
+        pub https_port: i32,
+        /// File to write the process id to.
+        pub pid_file: Option<PathBuf>,
+        /// File to append the log to. `None` means standard error.
+        pub log_file: Option<PathBuf>,
+        /// Whether to log to the local syslog daemon.
+        pub syslog: bool,
+        /// Address of a remote syslog server, such as `udp://host:514`, to use instead of the local
+        /// daemon.
+        pub remote_syslog: Option<String>,
+        /// Size in bytes at which the log file is rotated. 0 means no limit.
+        pub log_size_limit: u64,
+        /// Maximum number of log files that rotation keeps. 0 means no limit.
+        pub log_files_max: usize,
+        /// Maximum length in bytes of a payload or protocol line in the trace log. 0 means no
+        /// limit.
+        pub traced_bytes_max: usize,
+        /// Which failed attempts to reach another server are logged as errors.
+        pub error_reports: ErrorReports,
+        /// Directory in which to write a file listing the server's ports.
+        pub ports_file_dir: Option<PathBuf>,
+        /// Whether debug logging is enabled.
+        pub debug: bool,
+        /// Log every protocol line.
+        pub trace: bool,
+        /// Whether to prefix log lines with a timestamp.
+        pub logtime: bool = true,
+        /// Log the time in UTC instead of local time.
+        pub logtime_utc: bool,
+        /// Server name reported in INFO and monitoring. Defaults to the server ID.
+        pub server_name: Option<String>,
+        /// Number of shards, 1 to 64. `None` means one for each CPU that the process may use.
+        pub cores: Option<usize>,
+        /// I/O driver to use for network connections.
+        pub driver: DriverChoice,
+        /// Whether each shard is pinned to a CPU.
+        pub pin: Pin,
+        /// Path of the configuration file, if any.
+        pub config_file: Option<PathBuf>,
+        /// Names of the configuration file and the included files that set nothing.
+        pub empty_files: Vec<String>,
+        /// Maximum number of client connections. A negative number means no limit. The value is
+        /// never 0.
+        pub max_connections: i64 = CONNECTIONS_MAX_DEFAULT,
+        /// Total memory limit for all clients, in bytes. 0 derives the limit from the available
+        /// memory, and a negative value disables it.
+        pub max_client_memory: i64,
+        /// Time from entering lame duck mode until all clients have been disconnected.
+        pub lame_duck_duration: Duration = Duration::from_secs(120),
+        /// Delay between entering lame duck mode and disconnecting the first client.
+        pub lame_duck_grace_period: Duration = Duration::from_secs(10),
+        /// Limits for each connection.
+        pub limits: Limits,
+        /// Users, their credentials and permissions.
+        pub authorization: Authorization,
+        /// TLS settings for client connections. `None` disables TLS.
+        pub tls: Option<TlsOptions>,
+        /// Whether to accept plaintext clients even when TLS is enabled.
+        pub allow_non_tls: bool,
+        /// Cluster settings, or `None` for a standalone server.
+        pub cluster: Option<ClusterOptions>,
+    }
+}
+
+/// Whether each shard is pinned to a CPU of its own.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Pin {
+    /// Pin shards only if they use every available CPU and no CPU quota applies. This avoids
+    /// pinning several servers to one CPU while other CPUs are idle.
+    #[default]
+    Auto,
+    /// Shards are always pinned.
+    On,
+    /// Shards are never pinned.
+    Off,
+}
