@@ -1,12 +1,13 @@
 //! bcrypt hashes in the configuration.
 //!
 //! A password matches a hash here if it does in Go's `x/crypto/bcrypt`, so that existing
-//! configurations keep working. The crate `blowfish` has the cipher that bcrypt is made of. The
-//! crate
-//! `bcrypt` is not used, because a hash cannot be interrupted there. Its parser also refuses two
-//! things that Go accepts: unused bits at the end of the salt, which some generators set, and text
-//! after the hash.
+//! configurations keep working. The crate `blowfish` has the cipher that bcrypt is made of.
+//!
+//! The crate `bcrypt` does not check passwords here, because it cannot interrupt a hash. Its parser
+//! also refuses two things that Go accepts: unused bits at the end of the salt, which some
+//! generators set, and text after the hash. A property test compares both implementations.
 
+#[cfg(test)]
 use std::convert::Infallible;
 use std::fmt;
 
@@ -67,24 +68,6 @@ pub(super) struct Hash {
 }
 
 impl Hash {
-    /// Computes the hash of a password. The cost must be between 4 and 31.
-    ///
-    /// This takes about 1 ms at cost 4 and 100 ms at cost 11.
-    pub(super) fn new(key: &BcryptKey, cost: u32, salt: [u8; 16]) -> Self {
-        let Ok(checksum) = checksum(key, cost, salt, || Ok::<_, Infallible>(()));
-        Hash {
-            cost,
-            salt,
-            checksum,
-        }
-    }
-
-    /// Formats the hash for use in a configuration file, starting with `$2a$` and the cost.
-    pub(super) fn to_text(&self) -> String {
-        let (salt, checksum) = (encode(&self.salt), encode(&self.checksum));
-        format!("$2a${:02}${salt}{checksum}", self.cost)
-    }
-
     /// Parses a bcrypt hash that has passed [`is_hash`].
     ///
     /// Returns `None` if `text` is too short or has an invalid cost or character, since no password
@@ -209,19 +192,6 @@ fn decode<const N: usize>(text: &[u8]) -> Option<([u8; N], u32)> {
     places.next().is_none().then_some((bytes, held))
 }
 
-/// Encodes bytes in bcrypt's variant of base64. Unused bits at the end are 0.
-fn encode(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for group in bytes.chunks(3) {
-        let byte = |at: usize| usize::from(group.get(at).copied().unwrap_or(0));
-        let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for place in 0..=group.len() {
-            text.push(char::from(DIGITS[bits >> (18 - 6 * place) & 63]));
-        }
-    }
-    text
-}
-
 /// Returns the value of a character in bcrypt's variant of base64, from 0 to 63.
 fn digit(character: u8) -> Option<u32> {
     let value = DIGITS.iter().position(|&digit| digit == character)?;
@@ -272,14 +242,6 @@ mod tests {
         ] {
             assert!(!is_hash(text), "{text}");
         }
-    }
-
-    #[test]
-    fn text_round_trips() {
-        let text = format!("$2a{REST}");
-        let hash = Hash::parse(&text).unwrap();
-        assert_eq!(hash.to_text(), text);
-        assert!(Hash::new(&BcryptKey::new("s3cret"), 4, hash.salt) == hash);
     }
 
     #[test]
@@ -350,7 +312,10 @@ mod tests {
     fn a_nul_is_a_byte() {
         // bcrypt repeats the key. "ab\0ab" with its NUL is "ab\0" twice, so both passwords match
         // the same hash. Go does the same.
-        let hash = |password| Hash::new(&BcryptKey::new(password), 4, [7; 16]);
+        let hash = |password| {
+            let key = BcryptKey::new(password);
+            checksum(&key, 4, [7; 16], || Ok::<_, Infallible>(()))
+        };
         assert_eq!(hash("ab\0ab"), hash("ab"));
         assert_ne!(hash("ab\0c"), hash("ab"));
         assert_ne!(hash("\0ab"), hash("ab"));
@@ -424,6 +389,21 @@ mod tests {
             if let Some(hash) = Hash::parse(&text) {
                 prop_assert!(!hash.is_of(&text));
             }
+        }
+
+        /// The second password shares a prefix with the first, which can exceed the 72 bytes that
+        /// bcrypt uses.
+        #[test]
+        fn passwords_match_as_in_the_crate_bcrypt(
+            start in "[ -~\0\u{e4}\u{1f600}]{0,80}",
+            ends in ["[ab\0]{0,2}", "[ab\0]{0,2}"],
+            salt: [u8; 16],
+            cost in 4..=5_u32,
+        ) {
+            let [password, other] = ends.map(|end| format!("{start}{end}"));
+            let text = bcrypt::hash_with_salt(&password, cost, salt).unwrap().to_string();
+            prop_assert!(matches(&text, &password));
+            prop_assert_eq!(matches(&text, &other), bcrypt::verify(&other, &text).unwrap());
         }
     }
 }

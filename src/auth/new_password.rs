@@ -1,6 +1,8 @@
 //! Creates passwords and their bcrypt hashes for configuration files.
 
-use super::bcrypt_hash::{BcryptKey, COSTS, Hash};
+use bcrypt::Version;
+
+use super::bcrypt_hash::COSTS;
 use super::random::random_bytes;
 
 /// Number of characters in a random password. Source: mkpasswd of gnatsd 1.2.0.
@@ -39,7 +41,7 @@ pub fn random_password() -> String {
 ///
 /// # Errors
 ///
-/// Returns the same error message as Go if `cost` exceeds 31.
+/// Returns an error message if `cost` exceeds 31.
 ///
 /// # Panics
 ///
@@ -50,17 +52,18 @@ pub fn hash_password(password: &str, cost: i64) -> Result<String, String> {
         COST_DEFAULT
     } else {
         let valid = u32::try_from(cost).ok().filter(|cost| *cost <= greatest);
-        valid.ok_or_else(|| {
-            format!("crypto/bcrypt: cost {cost} is outside allowed range ({least},{greatest})")
-        })?
+        valid.ok_or_else(|| format!("cost {cost} is outside allowed range ({least},{greatest})"))?
     };
-    Ok(Hash::new(&BcryptKey::new(password), cost, random_bytes()).to_text())
+    let hash = bcrypt::hash_with_salt(password, cost, random_bytes());
+    // gnatsd 1.2.0 recognizes only this version.
+    let text = hash.map(|hash| hash.format_for_version(Version::TwoA));
+    text.map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::is_hash;
+    use crate::auth::bcrypt_hash::{Hash, is_hash};
 
     #[test]
     fn random_passwords_use_all_characters() {
@@ -99,7 +102,7 @@ mod tests {
             assert!(hash_password("a", cost).unwrap().starts_with(prefix));
         }
         for cost in [32, i64::MAX] {
-            let expected = format!("crypto/bcrypt: cost {cost} is outside allowed range (4,31)");
+            let expected = format!("cost {cost} is outside allowed range (4,31)");
             assert_eq!(hash_password("a", cost), Err(expected));
         }
     }

@@ -120,7 +120,7 @@ fn errors() {
             &["-c", "32"],
             "",
             "pass: ",
-            "Error producing bcrypt hash: crypto/bcrypt: cost 32 is outside allowed range (4,31)\n",
+            "Error producing bcrypt hash: cost 32 is outside allowed range (4,31)\n",
         ),
     ] {
         let output = run_with_input(args, input);

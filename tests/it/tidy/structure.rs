@@ -51,6 +51,7 @@ const HOMES: &[(&str, &[&str])] = &[
         "aws_lc_rs",
         &["src/auth/", "src/tls/", "perf/src/wire/tls/"],
     ),
+    ("bcrypt", &["src/auth/new_password.rs"]),
     ("blowfish", &["src/auth/"]),
     ("clap", &["perf/src/args", "src/config/reference/"]),
     ("corosensei", &["tests/sim/src/"]),
