@@ -81,10 +81,10 @@ impl Changes {
         } = new;
         self.value("host", &old.host, host);
         self.value("port", &old.port, port);
-        self.refuse("server_name", &old.server_name, server_name);
-        self.refuse("cores", &old.cores, cores);
-        self.refuse("driver", &old.driver, driver);
-        self.refuse("pin", &old.pin, pin);
+        self.refuse("server_name", &set(&old.server_name), &set(server_name));
+        self.refuse("cores", &set(&old.cores), &set(cores));
+        self.refuse("driver", &word(old.driver), &word(*driver));
+        self.refuse("pin", &word(old.pin), &word(*pin));
         self.compare_advertise(old.client_advertise.as_ref(), client_advertise.as_ref());
         self.value("trace", &old.trace, trace);
         self.value("debug", &old.debug, debug);
@@ -286,12 +286,24 @@ impl Changes {
     }
 
     /// Adds an error if the option has changed. Used for options that require a restart.
-    fn refuse<T: PartialEq + Debug>(&mut self, name: &str, old: &T, new: &T) {
+    fn refuse<T: PartialEq + Display>(&mut self, name: &str, old: &T, new: &T) {
         if old != new {
-            let text = format!("Config reload not supported for {name}: old={old:?}, new={new:?}");
-            self.errors.push(text.replace('"', ""));
+            let text = format!("Config reload not supported for {name}: old={old}, new={new}");
+            self.errors.push(text);
         }
     }
+}
+
+/// Returns the value of an option that may be missing, for a message.
+fn set(value: &Option<impl Display>) -> String {
+    value
+        .as_ref()
+        .map_or_else(|| "(not set)".to_owned(), ToString::to_string)
+}
+
+/// Returns the word that selects a variant in the file, which is its name in lower case.
+fn word(variant: impl Debug) -> String {
+    format!("{variant:?}").to_lowercase()
 }
 
 fn shown(advertise: &Advertise) -> String {

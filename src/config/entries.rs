@@ -40,7 +40,11 @@ pub(super) fn apply<T>(
         }
         match find_option(tables, &entry.key) {
             Some(option) if entry.is_variable && is_only_variable(option, entry, &positions) => {}
-            Some(option) => apply_option(option, entry, into, findings),
+            Some(option) => {
+                let first = findings.errors.len();
+                apply_option(option, entry, into, findings);
+                findings.name_key(first, &entry.key);
+            }
             None if entry.is_variable => {}
             None => unknown.report(entry, unknown.names(tables), findings),
         }
@@ -154,7 +158,8 @@ fn set_value<T>(
     match (&result, found.written.as_ref().filter(is_text)) {
         (
             Err(Reason::WrongType {
-                wanted: "string", ..
+                wanted: values::TEXT,
+                ..
             }),
             Some(text),
         ) => set(into, &Value::String(text.clone())),

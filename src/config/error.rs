@@ -1,12 +1,13 @@
 //! Errors in the configuration file and in flag values.
 //!
-//! The texts are those of gnatsd 1.2.0 or nats-server 2.x if one of them has such an error.
+//! A text that scripts may look for is that of gnatsd 1.2.0 or nats-server 2.x. No text contains
+//! the names of types or functions of a programming language.
 
 use std::fmt;
 
 use gnatsd_core::conf::{ConfError, DurationError, Position, Problem};
 use gnatsd_core::engine::SHARDS_MAX;
-pub use security::{LoginError, PermissionError, TimeoutError, TlsError};
+pub use security::{LoginError, PermissionError, TlsError};
 
 mod security;
 
@@ -24,12 +25,19 @@ pub struct ConfigError {
 pub enum Reason {
     /// The file has a syntax error.
     Syntax(Problem),
-    /// A value has the wrong type. Types are reported using their Go names.
+    /// A value has the wrong type.
     WrongType {
-        /// Actual type of the value.
-        found: &'static str,
-        /// Type expected by the option.
+        /// What the option takes, such as `a whole number`.
         wanted: &'static str,
+        /// What was found instead, such as `a list`.
+        found: String,
+    },
+    /// The value of a key is invalid, for a reason that does not name the key itself.
+    OfKey {
+        /// The key, as written in the configuration file.
+        key: String,
+        /// Why the value is invalid.
+        reason: Box<Reason>,
     },
     /// This version does not support the option.
     Unsupported(String),
@@ -67,11 +75,9 @@ pub enum Reason {
     PortRange(i64),
     /// The address to advertise is invalid.
     Advertise {
-        /// Option name to show in the error message, matching gnatsd 1.2.0.
-        option: &'static str,
         /// Invalid address.
         text: String,
-        /// Why the address is invalid, using Go's error message.
+        /// Why the address is invalid.
         why: &'static str,
     },
     /// A number is negative, but the option requires a positive one.
@@ -79,12 +85,7 @@ pub enum Reason {
     /// A number is too large for the option.
     TooLarge(i64),
     /// A duration is invalid.
-    Duration {
-        /// Name of the option.
-        option: &'static str,
-        /// Cause of the error.
-        error: DurationError,
-    },
+    Duration(DurationError),
     /// An environment variable for a password or token is empty.
     EmptySecret,
     /// `max_payload` is larger than `max_pending`, so the largest messages could not be delivered.
@@ -114,6 +115,27 @@ pub enum Reason {
     Cluster(ClusterError),
 }
 
+impl Reason {
+    /// Adds the key to a reason that describes only a value. Other reasons stay as they are.
+    pub(super) fn of_key(self, key: &str) -> Reason {
+        match self {
+            Reason::WrongType { .. }
+            | Reason::AddressForm(_)
+            | Reason::PortForm(_)
+            | Reason::PortRange(_)
+            | Reason::Advertise { .. }
+            | Reason::Negative(_)
+            | Reason::TooLarge(_)
+            | Reason::Duration(_)
+            | Reason::Cores(_) => Reason::OfKey {
+                key: key.to_owned(),
+                reason: Box::new(self),
+            },
+            other => other,
+        }
+    }
+}
+
 impl From<ConfError> for ConfigError {
     fn from(error: ConfError) -> Self {
         ConfigError {
@@ -138,12 +160,11 @@ impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Reason::Syntax(problem) => problem.fmt(f),
-            Reason::WrongType { found, wanted } => {
-                write!(
-                    f,
-                    "interface conversion: interface {{}} is {found}, not {wanted}"
-                )
-            }
+            Reason::WrongType { wanted, found } => write!(f, "must be {wanted}, not {found}"),
+            Reason::OfKey { key, reason } => match **reason {
+                Reason::WrongType { .. } => write!(f, "{key} {reason}"),
+                _ => write!(f, "{key}: {reason}"),
+            },
             Reason::Unsupported(key) => write!(f, "{key:?} is not supported yet"),
             Reason::Misspelled {
                 problem,
@@ -162,18 +183,17 @@ impl fmt::Display for Reason {
                 f,
                 "{key:?} has another value in the first block, at {first}; keep only one of them"
             ),
-            Reason::AddressForm(text) => write!(f, "Could not parse address string {text:?}"),
+            Reason::AddressForm(text) => write!(
+                f,
+                "Could not parse address string {text:?}; write it as host:port"
+            ),
             Reason::PortForm(text) => write!(f, "Could not parse port {text:?}"),
-            Reason::PortRange(port) => write!(f, "port {port} is not in -1..65535"),
-            Reason::Advertise { option, text, why } => {
-                write!(
-                    f,
-                    "invalid {option} value of {text}, err=address {text}: {why}"
-                )
-            }
+            Reason::PortRange(port) => write!(f, "{port} is not a port from -1 to 65535"),
+            Reason::Advertise { text, why } => write!(f, "invalid address {text:?}: {why}"),
             Reason::Negative(number) => write!(f, "{number} is negative"),
             Reason::TooLarge(number) => write!(f, "{number} is too large"),
-            Reason::Duration { option, error } => write!(f, "error parsing {option}: {error}"),
+            Reason::Duration(error @ DurationError::Negative(_)) => error.fmt(f),
+            Reason::Duration(error) => write!(f, "{error}; write it like \"10s\" or \"1m30s\""),
             Reason::EmptySecret => f.write_str("the variable for this secret is empty"),
             Reason::PayloadOverPending { payload, pending } => {
                 write!(
@@ -187,7 +207,7 @@ impl fmt::Display for Reason {
             Reason::ServerName => f.write_str("server name cannot contain spaces"),
             Reason::Driver(text) => write!(f, "driver {text:?} is none of auto, uring, epoll"),
             Reason::Pin(text) => write!(f, "pin {text:?} is none of on, off, auto"),
-            Reason::Cores(number) => write!(f, "cores {number} is not in 1..{SHARDS_MAX}"),
+            Reason::Cores(number) => write!(f, "{number} is not from 1 to {SHARDS_MAX}"),
             Reason::Login(error) => error.fmt(f),
             Reason::Permission(error) => error.fmt(f),
             Reason::Tls(error) => error.fmt(f),
@@ -216,8 +236,13 @@ pub enum ClusterError {
     Users,
     /// The cluster authorization has a token, which routes do not support.
     Token,
-    /// A route URL is invalid. Holds the URL with its password redacted.
-    Route(String),
+    /// A route URL is invalid.
+    Route {
+        /// The URL with its password redacted.
+        url: String,
+        /// What is wrong with the URL.
+        why: String,
+    },
 }
 
 impl fmt::Display for ClusterError {
@@ -229,7 +254,9 @@ impl fmt::Display for ClusterError {
                 f.write_str("Cluster authorization does not allow multiple users")
             }
             ClusterError::Token => f.write_str("Cluster authorization does not support tokens"),
-            ClusterError::Route(url) => write!(f, "error parsing route url [{url:?}]"),
+            ClusterError::Route { url, why } => {
+                write!(f, "error parsing route url [{url:?}]: {why}")
+            }
         }
     }
 }
@@ -242,41 +269,41 @@ mod tests {
     fn every_reason_has_its_text() {
         let text = || "x".to_owned();
         let duration = DurationError::Invalid(text());
+        let wrong_type = Reason::WrongType {
+            wanted: "a whole number",
+            found: "a list".to_owned(),
+        };
         let table = [
             (
                 Reason::Syntax(Problem::FloatStart),
                 "Floats must start with a digit",
             ),
             (
-                Reason::WrongType {
-                    found: "string",
-                    wanted: "int64",
-                },
-                "interface conversion: interface {} is string, not int64",
+                wrong_type.of_key("port"),
+                "port must be a whole number, not a list",
             ),
             (Reason::Unsupported(text()), r#""x" is not supported yet"#),
             (
                 Reason::AddressForm(text()),
-                r#"Could not parse address string "x""#,
+                r#"Could not parse address string "x"; write it as host:port"#,
             ),
             (Reason::PortForm(text()), r#"Could not parse port "x""#),
-            (Reason::PortRange(70000), "port 70000 is not in -1..65535"),
+            (
+                Reason::PortRange(70000),
+                "70000 is not a port from -1 to 65535",
+            ),
             (
                 Reason::Advertise {
-                    option: "ClientAdvertise",
                     text: text(),
                     why: "y",
                 },
-                "invalid ClientAdvertise value of x, err=address x: y",
+                r#"invalid address "x": y"#,
             ),
             (Reason::Negative(-1), "-1 is negative"),
             (Reason::TooLarge(9), "9 is too large"),
             (
-                Reason::Duration {
-                    option: "write_deadline",
-                    error: duration,
-                },
-                r#"error parsing write_deadline: time: invalid duration "x""#,
+                Reason::Duration(duration).of_key("ttl"),
+                r#"ttl: invalid duration "x"; write it like "10s" or "1m30s""#,
             ),
             (
                 Reason::PayloadOverPending {
@@ -290,7 +317,7 @@ mod tests {
                 Reason::Driver(text()),
                 r#"driver "x" is none of auto, uring, epoll"#,
             ),
-            (Reason::Cores(65), "cores 65 is not in 1..64"),
+            (Reason::Cores(65), "65 is not from 1 to 64"),
         ];
         for (reason, expected) in table {
             assert_eq!(reason.to_string(), expected);

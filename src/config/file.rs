@@ -167,17 +167,17 @@ mod tests {
         assert_eq!(
             errors(text),
             [
-                "t.conf:1:7: interface conversion: interface {} is string, not int64",
-                "t.conf:2:9: interface conversion: interface {} is int64, not bool",
-                "t.conf:3:14: interface conversion: interface {} is string, not int64",
+                "t.conf:1:7: port must be a whole number, not the string \"x\"",
+                "t.conf:2:9: debug must be true or false, not the number 1",
+                "t.conf:3:14: max_payload must be a whole number of bytes, such as 512, 64KB or 1MB, not the string \"many\"",
                 "t.conf:4:1: \"accounts\" is not supported yet",
-                "t.conf:5:9: Could not parse port \"b\"",
+                "t.conf:5:9: listen: Could not parse port \"b\"",
                 "t.conf:6:1: \"Proxies\" is not supported yet",
-                "t.conf:8:16: -1 is negative",
-                "t.conf:9:17: error parsing write_deadline: duration \"-2s\" is negative",
-                "t.conf:10:7: interface conversion: interface {} is []interface {}, not string",
-                "t.conf:11:8: cores 65 is not in 1..64",
-                "t.conf:12:6: interface conversion: interface {} is time.Time, not string",
+                "t.conf:8:16: ping_interval: -1 is negative",
+                "t.conf:9:17: write_deadline: duration \"-2s\" is negative",
+                "t.conf:10:7: host must be a string, not a list",
+                "t.conf:11:8: cores: 65 is not from 1 to 64",
+                "t.conf:12:6: net must be a string, not a date; put it in quotes",
             ]
         );
         assert_eq!(
@@ -186,7 +186,7 @@ mod tests {
                 "t.conf:2:24: Variable reference for 'X' on line 2 can not be found.",
                 "t.conf:3:7: Variable reference for 'Y' on line 3 can not be found.",
                 "t.conf:4:14: Variable reference for 'Z' on line 4 can not be found.",
-                "t.conf:1:7: interface conversion: interface {} is string, not int64",
+                "t.conf:1:7: port must be a whole number, not the string \"x\"",
             ]
         );
         assert_eq!(

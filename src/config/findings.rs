@@ -71,6 +71,13 @@ impl Findings {
         }
     }
 
+    /// Adds `key` to the errors from number `first` on that describe only a value.
+    pub(super) fn name_key(&mut self, first: usize, key: &str) {
+        for error in &mut self.errors[first..] {
+            error.reason = error.reason.clone().of_key(key);
+        }
+    }
+
     /// Converts `result` to an `Option`, recording any error at `position`.
     pub(super) fn take<T>(&mut self, position: &Position, result: Result<T, Reason>) -> Option<T> {
         result.map_err(|reason| self.refuse(position, reason)).ok()

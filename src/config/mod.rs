@@ -39,9 +39,7 @@ mod url;
 mod values;
 
 pub use changes::changes;
-pub use error::{
-    ClusterError, ConfigError, LoginError, PermissionError, Reason, TimeoutError, TlsError,
-};
+pub use error::{ClusterError, ConfigError, LoginError, PermissionError, Reason, TlsError};
 pub use flags::{secret_values, usage};
 pub use load::{ConfigSource, Outcome, load, program_name};
 pub use prepare::Prepared;

@@ -1,4 +1,4 @@
-//! Parser for the URLs of cluster routes, with the error texts of Go's `net/url`.
+//! Parser for the URLs of cluster routes.
 
 use std::fmt;
 
@@ -17,37 +17,40 @@ pub struct Url {
     pub port: u16,
 }
 
-/// Error returned for an invalid URL. The message quotes the URL with its password redacted.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct UrlError(String);
+/// Reason why a URL is invalid. It contains no part of the URL, which may have a password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum UrlError {
+    /// The URL does not start with a scheme and two slashes.
+    Scheme,
+    /// No port follows the host.
+    MissingPort,
+    /// The port is not a number from 0 to 65535.
+    Port,
+}
 
 impl fmt::Display for UrlError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        let why = match self {
+            UrlError::Scheme => "missing scheme",
+            UrlError::MissingPort => "missing port in address",
+            UrlError::Port => "invalid port",
+        };
+        write!(f, "{why}; write it like nats://host:6222")
     }
 }
 
 impl Url {
     /// Parses `scheme://user:password@host:port`. White space around the URL is ignored.
     pub(super) fn parse(text: &str) -> Result<Url, UrlError> {
-        let text = text.trim();
-        let authority = authority(text).map_err(|why| {
-            let shown = Url::without_password(text);
-            UrlError(format!("parse {shown:?}: {why}"))
-        })?;
+        let authority = authority(text.trim()).ok_or(UrlError::Scheme)?;
         let (user, address) = match authority.rsplit_once('@') {
             Some((user, address)) => (Some(user), address),
             None => (None, authority),
         };
-        let missing_port = || {
-            let address = if address.is_empty() {
-                String::new()
-            } else {
-                format!("address {address}: ")
-            };
-            UrlError(format!("{address}missing port in address"))
-        };
-        let (host, port) = split_address(address).ok_or_else(missing_port)?;
+        let (host, port) = split_address(address).ok_or(UrlError::MissingPort)?;
+        if !port.bytes().all(|byte| byte.is_ascii_digit()) {
+            return Err(UrlError::Port);
+        }
         let user = user.map(|user| match user.split_once(':') {
             Some((name, password)) => (unescaped(name), Some(Secret::new(unescaped(password)))),
             None => (unescaped(user), None),
@@ -55,7 +58,7 @@ impl Url {
         Ok(Url {
             user,
             host: host.to_owned(),
-            port: port.parse().map_err(|_| missing_port())?,
+            port: port.parse().map_err(|_| UrlError::Port)?,
         })
     }
 
@@ -72,9 +75,9 @@ impl Url {
     }
 }
 
-/// Returns a URL's authority (the part between `//` and the path), or an empty string if it has
-/// none.
-fn authority(text: &str) -> Result<&str, String> {
+/// Returns a URL's authority (the part between `//` and the path), or `None` if it has none. The
+/// scheme before the slashes may be left out.
+fn authority(text: &str) -> Option<&str> {
     let is_scheme = |scheme: &str| {
         scheme.starts_with(|c: char| c.is_ascii_alphabetic())
             && scheme
@@ -82,32 +85,10 @@ fn authority(text: &str) -> Result<&str, String> {
                 .all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c))
     };
     let rest = match text.split_once(':') {
-        Some(("", _)) => return Err("missing protocol scheme".to_owned()),
         Some((scheme, rest)) if is_scheme(scheme) => rest,
-        _ if text
-            .split('/')
-            .next()
-            .is_some_and(|first| first.contains(':')) =>
-        {
-            return Err("first path segment in URL cannot contain colon".to_owned());
-        }
         _ => text,
     };
-    let Some(rest) = rest.strip_prefix("//") else {
-        return Ok("");
-    };
-    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-    let address = authority.rsplit('@').next().unwrap_or_default();
-    let port = match address.rfind(']') {
-        Some(end) => &address[end + 1..],
-        None => address.find(':').map_or("", |colon| &address[colon..]),
-    };
-    let digits = port.strip_prefix(':').unwrap_or(port);
-    if digits.bytes().all(|b| b.is_ascii_digit()) {
-        Ok(authority)
-    } else {
-        Err(format!("invalid port {port:?} after host"))
-    }
+    rest.strip_prefix("//")?.split(['/', '?', '#']).next()
 }
 
 /// Decodes percent escapes, such as `%40` for `@`. Invalid escapes are left unchanged.
@@ -160,30 +141,20 @@ mod tests {
     }
 
     #[test]
-    fn errors_match_go() {
+    fn errors_name_the_wrong_part() {
         for (text, expected) in [
-            (
-                "nats://127.0.0.1",
-                "address 127.0.0.1: missing port in address",
-            ),
-            ("", "missing port in address"),
-            ("localhost:6222", "missing port in address"),
-            (
-                "127.0.0.1:6222",
-                "parse \"127.0.0.1:6222\": first path segment in URL cannot contain colon",
-            ),
-            (
-                "nats://h:-1",
-                "parse \"nats://h:-1\": invalid port \":-1\" after host",
-            ),
-            ("://x", "parse \"://x\": missing protocol scheme"),
-            (
-                "nats://u:geheim@h:x",
-                "parse \"nats://u:xxxxx@h:x\": invalid port \":x\" after host",
-            ),
+            ("nats://127.0.0.1", UrlError::MissingPort),
+            ("", UrlError::Scheme),
+            ("localhost:6222", UrlError::Scheme),
+            ("127.0.0.1:6222", UrlError::Scheme),
+            ("://x", UrlError::Scheme),
+            ("nats://h:", UrlError::Port),
+            ("nats://h:-1", UrlError::Port),
+            ("nats://h:+1", UrlError::Port),
+            ("nats://h:70000", UrlError::Port),
+            ("nats://u:secret@h:x", UrlError::Port),
         ] {
-            let error = Url::parse(text).unwrap_err();
-            assert_eq!(error.to_string(), expected, "{text}");
+            assert_eq!(Url::parse(text), Err(expected), "{text}");
         }
     }
 }

@@ -1,36 +1,65 @@
 //! Converts the values of keys and flags to the types of the options.
+//!
+//! A number or a boolean may stand in quotes, because templates write all values so.
 
+use std::borrow::Cow;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use gnatsd_core::conf::{DurationError, Located, Map, Position, Value, parse_go_duration};
 
-use super::error::{Reason, TimeoutError};
+use super::error::Reason;
 use super::findings::Findings;
+
+/// What an option for a text takes, in an error message.
+pub(super) const TEXT: &str = "a string";
+
+/// Maximum number of characters of a string that an error message shows.
+const SHOWN_CHARACTERS_MAX: usize = 40;
+
+/// Returns the number or the boolean that a string spells, and any other value as it is.
+pub(super) fn unquoted(value: &Value) -> Cow<'_, Value> {
+    let Value::String(text) = value else {
+        return Cow::Borrowed(value);
+    };
+    let is_one_of = |words: [&str; 3]| words.iter().any(|word| text.eq_ignore_ascii_case(word));
+    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
+    let digits = text.strip_prefix('-').unwrap_or(text);
+    let read = match digits.split_once('.') {
+        _ if is_one_of(["true", "yes", "on"]) => Some(Value::Bool(true)),
+        _ if is_one_of(["false", "no", "off"]) => Some(Value::Bool(false)),
+        None if is_digits(digits) => text.parse().ok().map(Value::Integer),
+        Some((whole, fraction)) if is_digits(whole) && is_digits(fraction) => {
+            text.parse().ok().map(Value::Float)
+        }
+        _ => None,
+    };
+    read.map_or(Cow::Borrowed(value), Cow::Owned)
+}
 
 /// Returns whether the value is `false`, 0 or an empty string.
 pub(super) fn is_zero_value(value: &Value) -> bool {
-    match value {
-        Value::Bool(value) => !value,
-        Value::Integer(number) => *number == 0,
-        Value::String(text) => text.is_empty(),
-        _ => false,
-    }
+    is_empty_or_0(value) || is_empty_or_false(value)
+}
+
+fn is_empty(value: &Value) -> bool {
+    matches!(value, Value::String(text) if text.is_empty())
 }
 
 /// Returns whether the value is an empty string or 0. For a boolean option, these mean "not set".
 pub(super) fn is_empty_or_0(value: &Value) -> bool {
-    is_zero_value(value) && !matches!(value, Value::Bool(_))
+    is_empty(value) || *unquoted(value) == Value::Integer(0)
 }
 
 /// Returns whether the value is an empty string or `false`. For a number, these mean "not set".
 pub(super) fn is_empty_or_false(value: &Value) -> bool {
-    is_zero_value(value) && !matches!(value, Value::Integer(_))
+    is_empty(value) || *unquoted(value) == Value::Bool(false)
 }
 
-/// Returns whether the value is `false` or 0. For a string option, these mean "not set".
+/// Returns whether the value is `false` or 0 without quotes. For a string option, these mean "not
+/// set".
 pub(super) fn is_false_or_0(value: &Value) -> bool {
-    is_zero_value(value) && !matches!(value, Value::String(_))
+    matches!(value, Value::Bool(false) | Value::Integer(0))
 }
 
 /// Returns whether the value disables a service, as in `jetstream: disabled`.
@@ -39,29 +68,66 @@ pub(super) fn is_disabled(value: &Value) -> bool {
     matches!(value, Value::String(text) if is_off(text))
 }
 
-/// Creates a type mismatch error. `wanted` is the Go name of the expected type.
+/// Creates the error for a value that is not what the option takes (`wanted`).
+///
+/// The error names only the type of the value, which could be a misplaced password.
 pub(super) fn wrong_type(value: &Value, wanted: &'static str) -> Reason {
-    Reason::WrongType {
-        found: value.go_type(),
-        wanted,
-    }
+    let found = value.kind().to_owned();
+    Reason::WrongType { wanted, found }
 }
 
+/// Creates the error for an item of a list that has the wrong type. `wanted` describes the list.
+pub(super) fn wrong_item(item: &Value, wanted: &'static str) -> Reason {
+    let found = format!("a list with {}", item.kind());
+    Reason::WrongType { wanted, found }
+}
+
+/// Creates the error for an option that takes a number, a boolean or a time. Unlike [`wrong_type`],
+/// it shows a simple value.
+pub(super) fn wrong_value(value: &Value, wanted: &'static str) -> Reason {
+    let found = match value {
+        Value::String(text) => match text.char_indices().nth(SHOWN_CHARACTERS_MAX) {
+            Some((end, _)) => format!("the string {:?}...", &text[..end]),
+            None => format!("the string {text:?}"),
+        },
+        Value::Integer(number) => format!("the number {number}"),
+        Value::Float(number) => format!("the number {number:?}"),
+        Value::Bool(value) => format!("the boolean {value}"),
+        other => other.kind().to_owned(),
+    };
+    Reason::WrongType { wanted, found }
+}
+
+/// Reads a string.
 pub(super) fn text(value: &Value) -> Result<&str, Reason> {
     match value {
         Value::String(text) => Ok(text),
-        other => Err(wrong_type(other, "string")),
+        Value::Array(_) | Value::Map(_) => Err(wrong_type(value, TEXT)),
+        word => Err(Reason::WrongType {
+            wanted: TEXT,
+            found: format!("{}; put it in quotes", word.kind()),
+        }),
     }
+}
+
+/// Reads a string in a list. `wanted` describes the list.
+pub(super) fn item_text<'a>(item: &'a Value, wanted: &'static str) -> Result<&'a str, Reason> {
+    text(item).map_err(|_| wrong_item(item, wanted))
 }
 
 /// Reads a whole number, or a size such as `64KiB` or `1T`.
 pub(super) fn int(value: &Value) -> Result<i64, Reason> {
-    let number = match value {
+    let number = match &*unquoted(value) {
         Value::Integer(number) => Some(*number),
         Value::String(text) => size(text),
         _ => None,
     };
-    number.ok_or_else(|| wrong_type(value, "int64"))
+    number.ok_or_else(|| wrong_value(value, "a whole number"))
+}
+
+/// Reads a number of bytes. Its error names the units.
+pub(super) fn bytes(value: &Value) -> Result<i64, Reason> {
+    int(value).map_err(|_| wrong_value(value, "a whole number of bytes, such as 512, 64KB or 1MB"))
 }
 
 /// Parses a size with a unit suffix. Suffixes containing `b` or `i` are powers of 1024, and the
@@ -82,50 +148,58 @@ fn size(text: &str) -> Option<i64> {
     number.parse::<i64>().ok()?.checked_mul(factor)
 }
 
+/// Reads a boolean.
 pub(super) fn bool(value: &Value) -> Result<bool, Reason> {
-    match value {
-        Value::Bool(value) => Ok(*value),
-        other => Err(wrong_type(other, "bool")),
+    match *unquoted(value) {
+        Value::Bool(value) => Ok(value),
+        _ => Err(wrong_value(value, "true or false")),
     }
 }
 
+/// Reads a block.
 pub(super) fn map(value: &Value) -> Result<&Map, Reason> {
     match value {
         Value::Map(map) => Ok(map),
-        other => Err(wrong_type(other, "map[string]interface {}")),
+        other => Err(wrong_type(other, "a block in { }")),
     }
 }
 
-pub(super) fn array(value: &Value) -> Result<&[Located], Reason> {
+/// Reads a list. `wanted` describes it.
+pub(super) fn array<'a>(value: &'a Value, wanted: &'static str) -> Result<&'a [Located], Reason> {
     match value {
         Value::Array(items) => Ok(items),
-        other => Err(wrong_type(other, "[]interface {}")),
+        other => Err(wrong_type(other, wanted)),
     }
 }
 
 /// Reads a port, or an address with a port. The host is `None` if the value does not contain one.
 pub(super) fn listen(value: &Value) -> Result<(Option<String>, i64), Reason> {
-    match value {
+    match &*unquoted(value) {
         Value::Integer(port) => Ok((None, *port)),
         Value::String(text) => parse_listen(text),
-        other => Err(wrong_type(other, "string")),
+        _ => Err(wrong_value(value, "a port number or a string host:port")),
     }
 }
 
 /// Parses a timeout given in seconds or as a Go duration string.
 ///
 /// 0 selects `default`. A negative value expires immediately, as in gnatsd 1.2.0.
-pub(super) fn timeout(value: &Value, default: Duration) -> Result<Duration, TimeoutError> {
-    let too_long = |text: String| TimeoutError::Duration(DurationError::Invalid(text));
-    let duration = match value {
+pub(super) fn timeout(value: &Value, default: Duration) -> Result<Duration, Reason> {
+    let too_long = |text: String| Reason::Duration(DurationError::Invalid(text));
+    let duration = match &*unquoted(value) {
         Value::Integer(..0) => return Ok(Duration::ZERO),
         Value::Float(seconds) if *seconds < 0.0 => return Ok(Duration::ZERO),
         Value::Integer(seconds) => Duration::from_secs(seconds.unsigned_abs()),
         Value::Float(seconds) => {
             Duration::try_from_secs_f64(*seconds).map_err(|_| too_long(format!("{seconds}s")))?
         }
-        Value::String(text) => parse_go_duration(text).map_err(TimeoutError::Duration)?,
-        _ => return Err(TimeoutError::Type),
+        Value::String(text) => parse_go_duration(text).map_err(Reason::Duration)?,
+        _ => {
+            return Err(wrong_value(
+                value,
+                "a duration such as \"2s\" or a number of seconds",
+            ));
+        }
     };
     // Go's durations are limited to 292 years. A longer one would not fit the timers here either.
     if i64::try_from(duration.as_nanos()).is_err() {
@@ -196,7 +270,7 @@ pub(super) fn positive_or<T: TryFrom<i64>>(number: i64, default: T) -> Result<T,
 }
 
 /// Converts a number of seconds to a duration. Returns `default` for 0.
-pub(super) fn seconds_or(number: i64, default: Duration) -> Result<Duration, Reason> {
+fn seconds_or(number: i64, default: Duration) -> Result<Duration, Reason> {
     let seconds = positive_or::<u64>(number, default.as_secs())?;
     // Go's durations are limited to 292 years. A longer one would not fit the timers here either.
     let fits = seconds
@@ -209,16 +283,18 @@ pub(super) fn seconds_or(number: i64, default: Duration) -> Result<Duration, Rea
     }
 }
 
-/// Parses a duration in Go's syntax. Returns `default` if it is zero.
-pub(super) fn duration_or(
-    option: &'static str,
-    text: &str,
-    default: Duration,
-) -> Result<Duration, Reason> {
-    match parse_go_duration(text) {
-        Ok(Duration::ZERO) => Ok(default),
-        Ok(duration) => Ok(duration),
-        Err(error) => Err(Reason::Duration { option, error }),
+/// Reads a whole number of seconds, or a duration in Go's syntax. 0 means `default`.
+pub(super) fn seconds_or_duration(value: &Value, default: Duration) -> Result<Duration, Reason> {
+    match &*unquoted(value) {
+        Value::Integer(seconds) => seconds_or(*seconds, default),
+        Value::String(text) => match parse_go_duration(text).map_err(Reason::Duration)? {
+            Duration::ZERO => Ok(default),
+            duration => Ok(duration),
+        },
+        _ => Err(wrong_value(
+            value,
+            "a duration such as \"10s\" or a whole number of seconds",
+        )),
     }
 }
 
@@ -243,22 +319,47 @@ mod tests {
             assert_eq!(timeout(&value, default), Ok(expected), "{value:?}");
         }
         for value in [Value::Bool(true), Value::Array(Vec::new())] {
-            assert_eq!(
-                timeout(&value, default),
-                Err(TimeoutError::Type),
-                "{value:?}"
-            );
+            let refused = matches!(timeout(&value, default), Err(Reason::WrongType { .. }));
+            assert!(refused, "{value:?}");
         }
         for value in [
             Value::Integer(i64::MAX),
             Value::Float(1e10),
             Value::Float(1e300),
-            Value::String("5".to_owned()),
+            Value::String("5x".to_owned()),
             Value::String("-1s".to_owned()),
         ] {
-            let refused = matches!(timeout(&value, default), Err(TimeoutError::Duration(_)));
+            let refused = matches!(timeout(&value, default), Err(Reason::Duration(_)));
             assert!(refused, "{value:?}");
         }
+    }
+
+    #[test]
+    fn only_numbers_and_booleans_lose_their_quotes() {
+        let string = |text: &str| Value::String(text.to_owned());
+        for (text, expected) in [
+            ("4222", Value::Integer(4222)),
+            ("-1", Value::Integer(-1)),
+            ("0.5", Value::Float(0.5)),
+            ("True", Value::Bool(true)),
+            ("off", Value::Bool(false)),
+        ] {
+            assert_eq!(*unquoted(&string(text)), expected, "{text}");
+        }
+        let too_large = "9".repeat(20);
+        for text in [
+            "", "-", "1.", ".5", "1.2.3", "1e3", "inf", "2m", " 1", "t", &too_large,
+        ] {
+            assert_eq!(*unquoted(&string(text)), string(text), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_long_string_is_cut_in_the_message() {
+        let error = int(&Value::String("\u{e4}".repeat(99))).unwrap_err();
+        let shown = "\u{e4}".repeat(SHOWN_CHARACTERS_MAX);
+        let expected = format!("must be a whole number, not the string {shown:?}...");
+        assert_eq!(error.to_string(), expected);
     }
 
     #[test]
@@ -279,10 +380,14 @@ mod tests {
             assert_eq!(int(&value), Ok(expected), "{text}");
         }
         for text in [
-            "", "5", "k", "1x", "1Mii", "1MiBs", "1Ti1", "1 k", "1.5k", "8EiB", "1ü", "1kü",
+            "", "k", "1x", "1Mii", "1MiBs", "1Ti1", "1 k", "1.5k", "8EiB", "1ü", "1kü",
         ] {
             let value = Value::String(text.to_owned());
-            assert_eq!(int(&value), Err(wrong_type(&value, "int64")), "{text}");
+            assert_eq!(
+                int(&value),
+                Err(wrong_value(&value, "a whole number")),
+                "{text}"
+            );
         }
     }
 
@@ -322,6 +427,7 @@ mod tests {
             seconds_or(i64::MAX, default),
             Err(Reason::TooLarge(i64::MAX))
         );
-        assert_eq!(duration_or("x", "0s", default), Ok(default));
+        let zero = Value::String("0s".to_owned());
+        assert_eq!(seconds_or_duration(&zero, default), Ok(default));
     }
 }

@@ -2,6 +2,7 @@
 
 use gnatsd_core::conf::Position;
 
+use crate::config::cli::invalid_value;
 use crate::config::error::ClusterError;
 use crate::config::findings::Findings;
 use crate::config::settings::{ClusterOptions, PORT_RANDOM};
@@ -89,7 +90,7 @@ fn listen_on(cluster: &mut ClusterOptions, url: &str) -> Result<(), String> {
     let is_free = free.is_some();
     let url = free
         .map_or_else(|| Url::parse(url), Ok)
-        .map_err(|error| error.to_string())?;
+        .map_err(|why| invalid_value(&Url::without_password(url), "cluster", why))?;
     (cluster.user, cluster.password) = match url.user {
         Some((user, Some(password))) => (user, password),
         Some((_, None)) => return Err("expected cluster password to be set".to_owned()),
@@ -108,5 +109,8 @@ fn listen_on(cluster: &mut ClusterOptions, url: &str) -> Result<(), String> {
 
 /// Parses the URL of another server.
 pub(in crate::config) fn route_url(text: &str) -> Result<Url, ClusterError> {
-    Url::parse(text).map_err(|_| ClusterError::Route(Url::without_password(text)))
+    Url::parse(text).map_err(|why| ClusterError::Route {
+        url: Url::without_password(text),
+        why: why.to_string(),
+    })
 }

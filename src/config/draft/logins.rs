@@ -1,7 +1,7 @@
 //! Logins while they are read from an `authorization` block and the flags.
 
 use gnatsd_core::auth::Secret;
-use gnatsd_core::conf::{Located, Position};
+use gnatsd_core::conf::Position;
 
 use super::permissions::Permissions;
 use crate::auth::{Authorization, UserEntry, is_hash, is_valid_hash};
@@ -145,7 +145,8 @@ pub(in crate::config) struct UserDraft {
     /// User name or public nkey.
     pub(in crate::config) name: String,
     pub(in crate::config) password: Secret,
-    pub(in crate::config) nkey_text: Option<Located>,
+    /// Encoded nkey, with its position.
+    pub(in crate::config) nkey_text: Option<(String, Position)>,
     pub(in crate::config) nkey: Option<[u8; 32]>,
     pub(in crate::config) permissions: Option<Permissions>,
     /// Whether the user may log in over a connection type that this server supports.

@@ -46,9 +46,9 @@ fn the_effect_of_a_reload_is_shown() {
     let Outcome::Fail { stderr } = test("max_payload: 11; port: 1; cores: 2") else {
         panic!("another number of shards needs a restart");
     };
-    assert!(
-        stderr.starts_with("Config reload not supported for cores: "),
-        "{stderr}"
+    assert_eq!(
+        stderr,
+        "Config reload not supported for cores: old=(not set), new=2\n"
     );
 }
 
@@ -128,13 +128,13 @@ fn invalid_command_line_shows_usage() {
         ),
         (
             &["--port", "70000"],
-            "invalid value \"70000\" for flag -port: port 70000 is not in -1..65535",
+            "invalid value \"70000\" for flag -port: 70000 is not a port from -1 to 65535",
         ),
         (&["-D", "false"], "unrecognized command: \"false\""),
         (&["start"], "unrecognized command: \"start\""),
         (
             &["--cores", "0"],
-            "invalid value \"0\" for flag -cores: cores 0 is not in 1..64",
+            "invalid value \"0\" for flag -cores: 0 is not from 1 to 64",
         ),
         (
             &["--driver", "x"],
@@ -159,7 +159,7 @@ fn cluster_flags_are_checked_and_refused() {
         ),
         (
             &["-cluster", "127.0.0.1:6222"],
-            "parse \"127.0.0.1:6222\": first path segment in URL cannot contain colon",
+            "invalid value \"127.0.0.1:6222\" for flag -cluster: missing scheme; write it like nats://host:6222",
         ),
     ] {
         assert_eq!(failure(line), format!("{message}\n{}", usage()), "{line:?}");
@@ -332,8 +332,8 @@ fn flags_override_the_file() {
 fn mistakes_in_the_file_are_all_listed_without_usage() {
     let (_folder, path) = conf("port: x\nbogus: 1\ntls: 1\n");
     let expected = format!(
-        "{path}:1:7: interface conversion: interface {{}} is string, not int64\n\
-         {path}:3:6: interface conversion: interface {{}} is int64, not map[string]interface {{}}\n"
+        "{path}:1:7: port must be a whole number, not the string \"x\"\n\
+         {path}:3:6: tls must be a block in {{ }}, not a number\n"
     );
     assert_eq!(failure(&["-c", &path]), expected);
     let (_folder, path) = conf("include 'gone.conf'");

@@ -5,7 +5,7 @@ use std::time::Duration;
 use gnatsd_core::conf::Position;
 use gnatsd_core::permissions::Rules;
 
-use super::{limits, logins, permissions, tls};
+use super::{logins, permissions, tls};
 use crate::config::block::{self, Change, Effect, Opt};
 use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
@@ -81,7 +81,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             ),
             fails(
                 "-cluster nats://127.0.0.1",
-                "address 127.0.0.1: missing port in address",
+                "invalid value \"nats://127.0.0.1\" for flag -cluster: missing port in address; write it like nats://host:6222",
             ),
             reads("-cluster nats://u:p@h:-1/", |o| {
                 o.cluster
@@ -90,7 +90,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             }),
             fails(
                 "-cluster nats://h:-2",
-                "parse \"nats://h:-2\": invalid port \":-2\" after host",
+                "invalid value \"nats://h:-2\" for flag -cluster: invalid port; write it like nats://host:6222",
             ),
         ],
         ..Opt::NEW
@@ -118,7 +118,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             ),
             fails(
                 "--cluster nats://h:1 --routes nats://a:1,nats://u:secret@b",
-                "error parsing route url [\"nats://u:xxxxx@b\"]",
+                "error parsing route url [\"nats://u:xxxxx@b\"]: missing port in address; write it like nats://host:6222",
             ),
             fails(
                 "--cluster nats://h:0 --routes nats://a:1",
@@ -185,7 +185,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         #[cfg(test)]
         tests: &[fails(
             "cluster { listen: a:b }",
-            "1:19: Could not parse port \"b\"",
+            "1:19: listen: Could not parse port \"b\"",
         )],
         ..Opt::NEW
     },
@@ -199,7 +199,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         #[cfg(test)]
         tests: &[fails(
             "cluster { net: 5 }",
-            "1:16: interface conversion: interface {} is int64, not string",
+            "1:16: net must be a string, not a number; put it in quotes",
         )],
         ..Opt::NEW
     },
@@ -213,7 +213,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         #[cfg(test)]
         tests: &[fails(
             "cluster { port: 70000 }",
-            "1:17: port 70000 is not in -1..65535",
+            "1:17: port: 70000 is not a port from -1 to 65535",
         )],
         ..Opt::NEW
     },
@@ -283,13 +283,15 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         change: Change::Live,
         effect: Effect::Read(|cluster, entry, findings| {
             let value = &entry.value;
-            let Some(items) = findings.take(&value.position, values::array(&value.value)) else {
+            let wanted = "a list of URLs";
+            let Some(items) = findings.take(&value.position, values::array(&value.value, wanted))
+            else {
                 return;
             };
             cluster.routes.clear();
             for item in items {
-                let url =
-                    text(&item.value).and_then(|text| route_url(text).map_err(Reason::Cluster));
+                let url = values::item_text(&item.value, wanted)
+                    .and_then(|text| route_url(text).map_err(Reason::Cluster));
                 cluster.routes.extend(findings.take(&item.position, url));
             }
         }),
@@ -297,11 +299,11 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         tests: &[
             fails(
                 "cluster { routes: ['://x'] }",
-                "1:20: error parsing route url [\"://x\"]",
+                "1:20: error parsing route url [\"://x\"]: missing scheme; write it like nats://host:6222",
             ),
             fails(
                 "cluster { routes: 'nats://h:1' }",
-                "1:19: interface conversion: interface {} is string, not []interface {}",
+                "1:19: routes must be a list of URLs, not a string",
             ),
         ],
         ..Opt::NEW
@@ -318,7 +320,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         tests: &[
             fails(
                 "cluster { tls { verify: 1 } }",
-                "1:25: error parsing tls config, expected 'verify' to be a boolean",
+                "1:25: verify must be true or false, not the number 1",
             ),
             fails(
                 "cluster { port: 1, tls { verify_and_map: true } }",
@@ -348,7 +350,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         about: "Address that other servers connect to instead of the one that the server listens on.",
         change: Change::NewConnections,
         effect: Effect::Set(|cluster, value| {
-            cluster.advertise = Advertise::parse("Cluster.Advertise", text(value)?)?;
+            cluster.advertise = Advertise::parse(text(value)?)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -359,7 +361,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
             ),
             fails(
                 "cluster { advertise: 'a:b:c' }",
-                "1:22: invalid Cluster.Advertise value of a:b:c, err=address a:b:c: too many colons in address",
+                "1:22: advertise: invalid address \"a:b:c\": too many colons",
             ),
         ],
         ..Opt::NEW
@@ -402,14 +404,19 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
                 member is tried for an hour, and any other server for three minutes.",
         change: Change::Live,
         effect: Effect::Set(|cluster, value| {
-            cluster.connect_retries = positive_or(int(value)?, 0)?;
+            // A negative number has the effect of 0, as in nats-server.
+            cluster.connect_retries = positive_or(int(value)?.max(0), 0)?;
             Ok(())
         }),
         #[cfg(test)]
-        tests: &[fails(
-            "cluster { connect_retries: -1 }",
-            "1:28: -1 is negative",
-        )],
+        tests: &[
+            reads("cluster { port: 1, connect_retries: 5 }", |o| {
+                o.cluster.as_ref().is_some_and(|c| c.connect_retries == 5)
+            }),
+            reads("cluster { port: 1, connect_retries: -1 }", |o| {
+                o.cluster.as_ref().is_some_and(|c| c.connect_retries == 0)
+            }),
+        ],
         ..Opt::NEW
     },
     Opt {
@@ -420,7 +427,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         change: Change::Live,
         inside: Some(|key| block::option_name(&[permissions::BLOCK], key)),
         effect: Effect::Read(|cluster, entry, findings| {
-            if let Some(permissions) = permissions::read(&entry.value, "cluster", findings) {
+            if let Some(permissions) = permissions::read(&entry.value, findings) {
                 let position = &entry.value.position;
                 set_permissions(cluster, permissions.into_open_rules(), position, findings);
             }
@@ -429,7 +436,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         tests: &[
             fails(
                 "cluster { permissions: 5 }",
-                "1:24: Expected cluster permissions to be a map/struct, got int64",
+                "1:24: permissions must be a block in { }, not a number",
             ),
             warns(
                 "cluster { authorization { permissions { import: a } }, permissions { import: b } }",
@@ -471,7 +478,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         change: Change::Live,
         effect: Effect::Set(|cluster, value| {
             let none = Duration::ZERO;
-            let interval = limits::seconds_or_duration("ping_interval", value, none)?;
+            let interval = values::seconds_or_duration(value, none)?;
             cluster.ping_interval = Some(interval).filter(|interval| !interval.is_zero());
             Ok(())
         }),
@@ -507,7 +514,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         change: Change::Live,
         effect: Effect::Set(|cluster, value| {
             let none = Duration::ZERO;
-            let deadline = limits::seconds_or_duration("write_deadline", value, none)?;
+            let deadline = values::seconds_or_duration(value, none)?;
             cluster.write_deadline = Some(deadline).filter(|deadline| !deadline.is_zero());
             Ok(())
         }),

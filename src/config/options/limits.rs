@@ -11,7 +11,7 @@ use crate::config::error::Reason;
 use crate::config::settings::CONNECTIONS_MAX_DEFAULT;
 #[cfg(test)]
 use crate::config::test_support::{does_nothing, fails, reads, warns};
-use crate::config::values::{self, bool, duration_or, int, positive_or, seconds_or, text};
+use crate::config::values::{self, bool, bytes, int, positive_or, seconds_or_duration, text};
 
 /// Upper bound for `max_payload`. Source: nats-server 2.x, which stores it as a signed 32-bit
 /// integer.
@@ -26,7 +26,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
             let default = Limits::default().control_line_bytes_max;
-            draft.options.limits.control_line_bytes_max = positive_or(int(value)?, default)?;
+            draft.options.limits.control_line_bytes_max = positive_or(bytes(value)?, default)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -35,7 +35,10 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
                 o.limits.control_line_bytes_max == 512
             }),
             reads("max_control_line: 0", |o| o.limits == Limits::default()),
-            fails("max_control_line: -1", "1:19: -1 is negative"),
+            fails(
+                "max_control_line: -1",
+                "1:19: max_control_line: -1 is negative",
+            ),
         ],
         ..Opt::NEW
     },
@@ -46,7 +49,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         default: "1mb",
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
-            draft.options.limits.payload_bytes_max = match int(value)? {
+            draft.options.limits.payload_bytes_max = match bytes(value)? {
                 0 => Limits::default().payload_bytes_max,
                 number if number > PAYLOAD_BYTES_MAX => return Err(Reason::TooLarge(number)),
                 number => number,
@@ -63,7 +66,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             }),
             fails(
                 "max_payload: 2GiB\nmax_pending: 4GiB",
-                "1:14: 2147483648 is too large",
+                "1:14: max_payload: 2147483648 is too large",
             ),
             reads("LIMIT: 9\nmax_payload: $LIMIT", |o| {
                 o.limits.payload_bytes_max == 9
@@ -73,7 +76,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             }),
             fails(
                 "max_payload: \"many\"",
-                "1:14: interface conversion: interface {} is string, not int64",
+                "1:14: max_payload must be a whole number of bytes, such as 512, 64KB or 1MB, not the string \"many\"",
             ),
             fails(
                 "max_payload: 2\nmax_pending: 1",
@@ -90,7 +93,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
             let default = Limits::default().pending_bytes_max;
-            draft.options.limits.pending_bytes_max = positive_or(int(value)?, default)?;
+            draft.options.limits.pending_bytes_max = positive_or(bytes(value)?, default)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -119,7 +122,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
                 let note = "WARNING: write_deadline should be converted to a duration";
                 findings.stdout_notes.push(note.to_owned());
             }
-            let result = seconds_or_duration("write_deadline", value, default);
+            let result = seconds_or_duration(value, default);
             if let Some(deadline) = findings.take(&entry.value.position, result) {
                 draft.options.limits.write_deadline = deadline;
             }
@@ -138,15 +141,15 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             reads("write_deadline: 0s", |o| o.limits == Limits::default()),
             fails(
                 "write_deadline: soon",
-                "1:17: error parsing write_deadline: time: invalid duration \"soon\"",
+                "1:17: write_deadline: invalid duration \"soon\"; write it like \"10s\" or \"1m30s\"",
             ),
             fails(
                 "write_deadline: \"-2s\"",
-                "1:17: error parsing write_deadline: duration \"-2s\" is negative",
+                "1:17: write_deadline: duration \"-2s\" is negative",
             ),
             fails(
                 "write_deadline: 5.0",
-                "1:17: interface conversion: interface {} is float64, not string",
+                "1:17: write_deadline must be a duration such as \"10s\" or a whole number of seconds, not the number 5.0",
             ),
         ],
         ..Opt::NEW
@@ -247,7 +250,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         change: Change::Live,
         is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
-            draft.options.limits.subscription_bytes_max = positive_or(int(value)?.max(0), 0)?;
+            draft.options.limits.subscription_bytes_max = positive_or(bytes(value)?.max(0), 0)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -274,7 +277,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         change: Change::Live,
         is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
-            draft.options.max_client_memory = int(value)?;
+            draft.options.max_client_memory = bytes(value)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -303,7 +306,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         change: Change::Live,
         effect: Effect::Read(|draft, entry, findings| {
             let default = Limits::default().ping_interval;
-            let result = seconds_or_duration("ping_interval", &entry.value.value, default);
+            let result = seconds_or_duration(&entry.value.value, default);
             if let Some(interval) = findings.take(&entry.value.position, result) {
                 draft.options.limits.ping_interval = interval;
             }
@@ -317,7 +320,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
                 o.limits.ping_interval.as_secs() == 90
             }),
             reads("ping_interval: 0", |o| o.limits == Limits::default()),
-            fails("ping_interval: -1", "1:16: -1 is negative"),
+            fails("ping_interval: -1", "1:16: ping_interval: -1 is negative"),
             warns(
                 "ping_interval: 3m",
                 "1:16: ping_interval: 3m is read as minutes, not as millions; write \"3m\"",
@@ -342,7 +345,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         #[cfg(test)]
         tests: &[
             reads("ping_max: 3", |o| o.limits.ping_max == 3),
-            fails("ping_max: 5g", "1:11: 5000000000 is too large"),
+            fails("ping_max: 5g", "1:11: ping_max: 5000000000 is too large"),
         ],
         ..Opt::NEW
     },
@@ -366,8 +369,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
             let default = Duration::from_secs(120);
-            draft.options.lame_duck_duration =
-                seconds_or_duration("lame_duck_duration", value, default)?;
+            draft.options.lame_duck_duration = seconds_or_duration(value, default)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -390,8 +392,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
             let default = Duration::from_secs(10);
-            draft.options.lame_duck_grace_period =
-                seconds_or_duration("lame_duck_grace_period", value, default)?;
+            draft.options.lame_duck_grace_period = seconds_or_duration(value, default)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -401,15 +402,3 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
 ];
-
-/// Reads a number of seconds or a duration. 0 means `default`.
-pub(super) fn seconds_or_duration(
-    option: &'static str,
-    value: &Value,
-    default: Duration,
-) -> Result<Duration, Reason> {
-    match value {
-        Value::Integer(seconds) => seconds_or(*seconds, default),
-        other => duration_or(option, text(other)?, default),
-    }
-}

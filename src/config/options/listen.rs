@@ -35,10 +35,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             reads("net: h", |o| o.host == "h"),
             reads("host: ''", |o| o.host == HOST_DEFAULT),
             reads("--net h -a i", |o| o.host == "i" && o.http_host == "i"),
-            fails(
-                "host: [1]",
-                "1:7: interface conversion: interface {} is []interface {}, not string",
-            ),
+            fails("host: [1]", "1:7: host must be a string, not a list"),
         ],
         ..Opt::NEW
     },
@@ -63,10 +60,13 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             reads("port: 0", |o| o.port == PORT_DEFAULT),
             reads("Port: 6; port: 5", |o| o.port == 5),
             reads("-p 1 --port -1", |o| o.port == PORT_RANDOM),
-            fails("port: 70000", "1:7: port 70000 is not in -1..65535"),
+            fails(
+                "port: 70000",
+                "1:7: port: 70000 is not a port from -1 to 65535",
+            ),
             fails(
                 "port: x",
-                "1:7: interface conversion: interface {} is string, not int64",
+                "1:7: port must be a whole number, not the string \"x\"",
             ),
         ],
         ..Opt::NEW
@@ -97,8 +97,11 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             }),
             reads("listen: 5; port: 6", |o| o.port == 6),
             reads("port: 6; listen: 5", |o| o.port == 5),
-            fails("listen: abc", "1:9: Could not parse address string \"abc\""),
-            fails("listen: a:b", "1:9: Could not parse port \"b\""),
+            fails(
+                "listen: abc",
+                "1:9: listen: Could not parse address string \"abc\"; write it as host:port",
+            ),
+            fails("listen: a:b", "1:9: listen: Could not parse port \"b\""),
         ],
         ..Opt::NEW
     },
@@ -115,7 +118,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         example: "\"nats.example.com:4222\"",
         change: Change::NewConnections,
         effect: Effect::Set(|draft, value| {
-            draft.options.client_advertise = Advertise::parse("ClientAdvertise", text(value)?)?;
+            draft.options.client_advertise = Advertise::parse(text(value)?)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -127,7 +130,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             reads("--client_advertise=", |o| o.client_advertise.is_none()),
             fails(
                 "client_advertise: 'a:b:c'",
-                "1:19: invalid ClientAdvertise value of a:b:c, err=address a:b:c: too many colons in address",
+                "1:19: client_advertise: invalid address \"a:b:c\": too many colons",
             ),
         ],
         ..Opt::NEW

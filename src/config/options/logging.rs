@@ -53,14 +53,14 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         change: Change::Live,
         is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
-            draft.options.log_size_limit = positive_or(int(value)?, 0)?;
+            draft.options.log_size_limit = positive_or(values::bytes(value)?, 0)?;
             Ok(())
         }),
         #[cfg(test)]
         tests: &[
             reads("log_size_limit: 1mb", |o| o.log_size_limit == 1 << 20),
             reads("--log_size_limit 9", |o| o.log_size_limit == 9),
-            fails("log_size_limit: -1", "1:17: -1 is negative"),
+            fails("log_size_limit: -1", "1:17: log_size_limit: -1 is negative"),
         ],
         ..Opt::NEW
     },
@@ -200,7 +200,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             reads("-D", |o| o.debug && !o.trace),
             fails(
                 "debug: 1",
-                "1:8: interface conversion: interface {} is int64, not bool",
+                "1:8: debug must be true or false, not the number 1",
             ),
         ],
         ..Opt::NEW

@@ -38,7 +38,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             reads("authorization { user: a }", |o| o.authorization.user == "a"),
             fails(
                 "authorization: 5",
-                "1:16: interface conversion: interface {} is int64, not map[string]interface {}",
+                "1:16: authorization must be a block in { }, not a number",
             ),
         ],
         ..Opt::NEW
@@ -98,7 +98,6 @@ pub(in crate::config) const BLOCK: &[Opt<Logins>] = &[
                 value, position, ..
             } = &entry.value;
             let result = values::timeout(value, Authorization::default().timeout);
-            let result = result.map_err(|error| Reason::Login(LoginError::Timeout(error)));
             if let Some(timeout) = findings.take(position, result) {
                 values::warn_of_long_timeout(timeout, position, findings);
                 logins.authorization.timeout = timeout;
@@ -111,7 +110,7 @@ pub(in crate::config) const BLOCK: &[Opt<Logins>] = &[
             }),
             fails(
                 "authorization { timeout: {} }",
-                "1:26: error parsing authorization config, 'timeout' wrong type",
+                "1:26: timeout must be a duration such as \"2s\" or a number of seconds, not a block",
             ),
         ],
         ..Opt::NEW
@@ -200,13 +199,13 @@ pub(in crate::config) const BLOCK: &[Opt<Logins>] = &[
         inside: Some(|key| block::option_name(&[permissions::BLOCK], key)),
         change: Change::Live,
         effect: Effect::Read(|logins, entry, findings| {
-            let permissions = permissions::read(&entry.value, "default", findings);
+            let permissions = permissions::read(&entry.value, findings);
             logins.default = Some((entry.key_position.clone(), permissions));
         }),
         #[cfg(test)]
         tests: &[fails(
             "authorization { permissions: 5 }",
-            "1:30: Expected default permissions to be a map/struct, got int64",
+            "1:30: permissions must be a block in { }, not a number",
         )],
         ..Opt::NEW
     },
@@ -232,7 +231,7 @@ pub(in crate::config) const BLOCK: &[Opt<Logins>] = &[
             }),
             fails(
                 "authorization { users: abc }",
-                "1:24: Expected users field to be an array, got string",
+                "1:24: users must be a list of blocks such as {user: a, password: b}, not a string",
             ),
             fails(
                 "authorization { users: [{user: a, password: b}, {user: a, password: c}] }",
@@ -307,7 +306,7 @@ pub(in crate::config) const USER: &[Opt<UserDraft>] = &[
         #[cfg(test)]
         tests: &[fails(
             "authorization { users: [{password: c}] }",
-            "1:25: User entry requires a user and a password",
+            "1:25: User entry requires a user and a password: this one has no \"user\"",
         )],
         ..Opt::NEW
     },
@@ -324,7 +323,7 @@ pub(in crate::config) const USER: &[Opt<UserDraft>] = &[
         #[cfg(test)]
         tests: &[fails(
             "authorization { users: [{user: c, password: 5}] }",
-            "1:45: interface conversion: interface {} is int64, not string",
+            "1:45: password must be a string, not a number; put it in quotes",
         )],
         ..Opt::NEW
     },
@@ -333,7 +332,11 @@ pub(in crate::config) const USER: &[Opt<UserDraft>] = &[
         about: "Public key of a user who logs in with a signature instead.",
         example: "\"UDXU4RCSJNZOIQHZNWXHXORDPRTGNJAHAHFRGZNEEJCPQTT2M7NLCNF4\"",
         change: Change::Live,
-        effect: Effect::Read(|user, entry, _| user.nkey_text = Some(entry.value.clone())),
+        effect: Effect::Read(|user, entry, findings| {
+            let position = &entry.value.position;
+            let key = findings.take(position, text(&entry.value.value));
+            user.nkey_text = key.map(|key| (key.to_owned(), position.clone()));
+        }),
         #[cfg(test)]
         tests: &[fails(
             "authorization { users: [{nkey: x}] }",
@@ -348,12 +351,12 @@ pub(in crate::config) const USER: &[Opt<UserDraft>] = &[
         inside: Some(|key| block::option_name(&[permissions::BLOCK], key)),
         change: Change::Live,
         effect: Effect::Read(|user, entry, findings| {
-            user.permissions = permissions::read(&entry.value, "user", findings);
+            user.permissions = permissions::read(&entry.value, findings);
         }),
         #[cfg(test)]
         tests: &[fails(
             "authorization { users: [{user: a, password: b, permissions: 5}] }",
-            "1:61: Expected user permissions to be a map/struct, got int64",
+            "1:61: permissions must be a block in { }, not a number",
         )],
         ..Opt::NEW
     },
@@ -426,9 +429,14 @@ const CONNECTION_TYPES: [&str; 7] = [
 
 /// Parses a connection type or an array of them, converting the names to uppercase.
 fn connection_types(value: &Value) -> Result<Vec<String>, Reason> {
+    let wanted = "a string or a list of connection types";
     let names = match value {
-        Value::Array(items) => items.iter().map(|item| text(&item.value)).collect(),
-        other => text(other).map(|name| vec![name]),
+        Value::Array(items) => items
+            .iter()
+            .map(|item| values::item_text(&item.value, wanted))
+            .collect(),
+        Value::String(name) => Ok(vec![name.as_str()]),
+        other => Err(values::wrong_type(other, wanted)),
     };
     let names: Vec<String> = names?.iter().map(|name| name.to_uppercase()).collect();
     let is_unknown = |name: &&String| !CONNECTION_TYPES.contains(&name.as_str());
@@ -440,14 +448,17 @@ fn connection_types(value: &Value) -> Result<Vec<String>, Reason> {
     }
 }
 
+/// What `users` takes, in an error message.
+const USERS: &str = "a list of blocks such as {user: a, password: b}";
+
 fn read_users(logins: &mut Logins, entry: &Entry, findings: &mut Findings) {
     let Value::Array(items) = &entry.value.value else {
         // A role for `permissions: $USERS` can have this name.
         if entry.is_variable && matches!(entry.value.value, Value::Map(_)) {
             return;
         }
-        let error = LoginError::UsersForm(entry.value.value.go_type());
-        findings.refuse(&entry.value.position, Reason::Login(error));
+        let error = values::wrong_type(&entry.value.value, USERS);
+        findings.refuse(&entry.value.position, error);
         return;
     };
     logins.authorization.users = Some(Vec::new());
@@ -467,8 +478,7 @@ fn read_users(logins: &mut Logins, entry: &Entry, findings: &mut Findings) {
 fn read_user(value: &Located, findings: &mut Findings) -> Option<UserDraft> {
     let position = &value.position;
     let Value::Map(map) = &value.value else {
-        let error = LoginError::UserForm(value.value.go_type());
-        findings.refuse(position, Reason::Login(error));
+        findings.refuse(position, values::wrong_item(&value.value, USERS));
         return None;
     };
     let mut user = UserDraft {
@@ -487,19 +497,18 @@ fn read_user(value: &Located, findings: &mut Findings) -> Option<UserDraft> {
         return None;
     }
     let nkey = user.nkey_text.take();
-    let Some(nkey) = nkey else {
+    let Some((key_text, key_position)) = nkey else {
         if user.name.is_empty() {
-            findings.refuse(position, Reason::Login(LoginError::UserWithoutPassword));
+            findings.refuse(position, Reason::Login(LoginError::UserWithoutName));
         }
         return Some(user);
     };
-    let key_text = findings.take(&nkey.position, text(&nkey.value))?;
     if !user.name.is_empty() || !user.password.is_empty() {
         findings.refuse(position, Reason::Login(LoginError::NkeyAndPassword));
     }
-    let public = nkey::decode_public(key_text).map_err(|_| Reason::Login(LoginError::Nkey));
-    user.nkey = Some(findings.take(&nkey.position, public)?);
-    user.name = key_text.to_owned();
+    let public = nkey::decode_public(&key_text).map_err(|_| Reason::Login(LoginError::Nkey));
+    user.nkey = Some(findings.take(&key_position, public)?);
+    user.name = key_text;
     Some(user)
 }
 
@@ -514,9 +523,9 @@ pub(in crate::config) fn check_passwords(draft: &Draft) -> Vec<ConfigError> {
     let anonymous = draft.no_auth_user.as_deref();
     let missing = draft.logins.without_password.iter();
     let missing = missing.filter(|(name, _)| !name.is_empty() && anonymous != Some(name));
-    let error = |(_, position): &(String, Position)| ConfigError {
+    let error = |(name, position): &(String, Position)| ConfigError {
         position: Some(position.clone()),
-        reason: Reason::Login(LoginError::UserWithoutPassword),
+        reason: Reason::Login(LoginError::UserWithoutPassword(name.clone())),
     };
     missing.map(error).collect()
 }

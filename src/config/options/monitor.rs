@@ -33,7 +33,10 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
                 o.http_host == "h" && o.http_port == 8222
             }),
             reads("--http_port -1", |o| o.http_port == -1),
-            fails("http_port: -2", "1:12: port -2 is not in -1..65535"),
+            fails(
+                "http_port: -2",
+                "1:12: http_port: -2 is not a port from -1 to 65535",
+            ),
         ],
         ..Opt::NEW
     },

@@ -15,19 +15,9 @@ use crate::config::findings::Findings;
 use crate::config::test_support::{fails, reads};
 use crate::config::values;
 
-/// Parses a `permissions` block, or returns `None` if the value is not a map. `owner` (`user`
-/// or `default`) is used in error messages.
-pub(in crate::config) fn read(
-    value: &Located,
-    owner: &'static str,
-    findings: &mut Findings,
-) -> Option<Permissions> {
-    let Value::Map(map) = &value.value else {
-        let got = value.value.go_type();
-        let error = PermissionError::Form { owner, got };
-        findings.refuse(&value.position, Reason::Permission(error));
-        return None;
-    };
+/// Parses a `permissions` block, or returns `None` if the value is not a map.
+pub(in crate::config) fn read(value: &Located, findings: &mut Findings) -> Option<Permissions> {
+    let map = findings.take(&value.position, values::map(&value.value))?;
     let mut draft = PermissionsDraft::default();
     let unknown = |key: &str| Reason::Permission(PermissionError::Field(key.to_owned()));
     entries::apply(
@@ -70,7 +60,7 @@ pub(in crate::config) const BLOCK: &[Opt<PermissionsDraft>] = &[
         #[cfg(test)]
         tests: &[fails(
             "authorization { permissions: {sub: [5]} }",
-            "1:37: Subject in permissions array cannot be cast to string",
+            "1:37: sub must be a string, a list of subjects, or a block with allow and deny, not a list with a number",
         )],
         ..Opt::NEW
     },
@@ -86,7 +76,7 @@ pub(in crate::config) const BLOCK: &[Opt<PermissionsDraft>] = &[
         #[cfg(test)]
         tests: &[fails(
             "authorization { permissions: {allow_responses: 5} }",
-            "1:48: error parsing response permissions, expected a boolean or a map",
+            "1:48: allow_responses must be true or false, or a block with max and expires, not the number 5",
         )],
         ..Opt::NEW
     },
@@ -106,6 +96,9 @@ pub(in crate::config) struct SideDraft {
     deny: Option<Vec<Entry>>,
 }
 
+/// What `allow` and `deny` take, in an error message.
+const SUBJECTS: &str = "a string or a list of subjects";
+
 /// Options in a `publish` or `subscribe` permission map.
 pub(in crate::config) const SIDE: &[Opt<SideDraft>] = &[
     Opt {
@@ -114,12 +107,12 @@ pub(in crate::config) const SIDE: &[Opt<SideDraft>] = &[
         example: "\"req.>\"",
         change: Change::Live,
         effect: Effect::Read(|side, entry, findings| {
-            side.allow = read_subjects(&entry.value, side.queues, findings);
+            side.allow = read_subjects(&entry.value, SUBJECTS, side.queues, findings);
         }),
         #[cfg(test)]
         tests: &[fails(
             "authorization { permissions: {pub: {allow: 5}} }",
-            "1:44: Expected subject permissions to be a subject, or array of subjects, got int64",
+            "1:44: allow must be a string or a list of subjects, not a number",
         )],
         ..Opt::NEW
     },
@@ -129,7 +122,7 @@ pub(in crate::config) const SIDE: &[Opt<SideDraft>] = &[
         example: "\"req.secret\"",
         change: Change::Live,
         effect: Effect::Read(|side, entry, findings| {
-            side.deny = read_subjects(&entry.value, side.queues, findings);
+            side.deny = read_subjects(&entry.value, SUBJECTS, side.queues, findings);
         }),
         #[cfg(test)]
         tests: &[reads(
@@ -148,7 +141,8 @@ pub(in crate::config) const SIDE: &[Opt<SideDraft>] = &[
 
 fn read_side(value: &Located, queues: Queues, findings: &mut Findings) -> Option<Form> {
     let Value::Map(map) = &value.value else {
-        return read_subjects(value, queues, findings).map(Form::List);
+        let wanted = "a string, a list of subjects, or a block with allow and deny";
+        return read_subjects(value, wanted, queues, findings).map(Form::List);
     };
     let mut side = SideDraft {
         queues,
@@ -164,24 +158,27 @@ fn read_side(value: &Located, queues: Queues, findings: &mut Findings) -> Option
     })
 }
 
-/// Reads a subject or an array of subjects. Returns `None` for any other value.
-fn read_subjects(value: &Located, queues: Queues, findings: &mut Findings) -> Option<Vec<Entry>> {
+/// Reads a subject or an array of subjects. Returns `None` for any other value. `wanted` describes
+/// what the option takes.
+fn read_subjects(
+    value: &Located,
+    wanted: &'static str,
+    queues: Queues,
+    findings: &mut Findings,
+) -> Option<Vec<Entry>> {
     let items = match &value.value {
         Value::Array(items) => items.as_slice(),
         Value::String(_) => std::slice::from_ref(value),
         other => {
-            let error = PermissionError::Subjects(other.go_type());
-            findings.refuse(&value.position, Reason::Permission(error));
+            findings.refuse(&value.position, values::wrong_type(other, wanted));
             return None;
         }
     };
     let mut entries = Vec::new();
     for item in items {
-        let result = match &item.value {
-            Value::String(text) => parse_entry(text, queues),
-            _ => Err(PermissionError::SubjectType),
-        };
-        entries.extend(findings.take(&item.position, result.map_err(Reason::Permission)));
+        let text = values::item_text(&item.value, wanted);
+        let entry = text.and_then(|text| parse_entry(text, queues).map_err(Reason::Permission));
+        entries.extend(findings.take(&item.position, entry));
     }
     Some(entries)
 }
@@ -226,7 +223,7 @@ pub(in crate::config) const RESPONSES: &[Opt<Responses>] = &[
         #[cfg(test)]
         tests: &[fails(
             "authorization { permissions: {allow_responses: {max: x}} }",
-            "1:54: interface conversion: interface {} is string, not int64",
+            "1:54: max must be a whole number, not the string \"x\"",
         )],
         ..Opt::NEW
     },
@@ -238,20 +235,20 @@ pub(in crate::config) const RESPONSES: &[Opt<Responses>] = &[
         change: Change::Live,
         effect: Effect::Set(|responses, value| {
             let Value::String(text) = value else {
-                return Err(Reason::Permission(PermissionError::ExpiresType));
+                return Err(values::wrong_value(value, "a duration such as \"2m\""));
             };
             match parse_go_duration(text) {
                 Ok(Duration::ZERO) => {}
                 Ok(duration) => responses.expires = Some(duration),
                 Err(DurationError::Negative(_)) => responses.expires = None,
-                Err(error) => return Err(Reason::Permission(PermissionError::Expires(error))),
+                Err(error) => return Err(Reason::Duration(error)),
             }
             Ok(())
         }),
         #[cfg(test)]
         tests: &[fails(
             "authorization { permissions: {allow_responses: {ttl: 5}} }",
-            "1:54: error parsing expires, not a duration string",
+            "1:54: ttl must be a duration such as \"2m\", not the number 5",
         )],
         ..Opt::NEW
     },
@@ -261,7 +258,7 @@ pub(in crate::config) const RESPONSES: &[Opt<Responses>] = &[
 ///
 /// In a map, 0 means the default and a negative number means no limit.
 fn read_responses(value: &Located, findings: &mut Findings) -> Option<Responses> {
-    match &value.value {
+    match &*values::unquoted(&value.value) {
         Value::Bool(false) => None,
         Value::Bool(true) => Some(Responses::default()),
         Value::Map(map) => {
@@ -272,7 +269,10 @@ fn read_responses(value: &Located, findings: &mut Findings) -> Option<Responses>
             Some(responses)
         }
         _ => {
-            let error = Reason::Permission(PermissionError::Responses);
+            let error = values::wrong_value(
+                &value.value,
+                "true or false, or a block with max and expires",
+            );
             findings.refuse(&value.position, error);
             None
         }

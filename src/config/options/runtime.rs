@@ -94,8 +94,8 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         tests: &[
             reads("cores: 3", |o| o.cores == Some(3)),
             reads("--cores 64", |o| o.cores == Some(64)),
-            fails("cores: 65", "1:8: cores 65 is not in 1..64"),
-            fails("cores: -1", "1:8: cores -1 is not in 1..64"),
+            fails("cores: 65", "1:8: cores: 65 is not from 1 to 64"),
+            fails("cores: -1", "1:8: cores: -1 is not from 1 to 64"),
         ],
         ..Opt::NEW
     },
@@ -114,15 +114,14 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         default: "auto",
         is_unset: values::is_empty_or_0,
         effect: Effect::Set(|draft, value| {
-            draft.options.pin = match value {
-                // `on` and `off` without quotes are booleans.
+            draft.options.pin = match &*values::unquoted(value) {
+                // `on` and `off` are booleans.
                 Value::Bool(true) => Pin::On,
                 Value::Bool(false) => Pin::Off,
-                other => match text(other)? {
-                    "on" => Pin::On,
-                    "off" => Pin::Off,
-                    "auto" => Pin::Auto,
-                    other => return Err(Reason::Pin(other.to_owned())),
+                Value::String(text) if text == "auto" => Pin::Auto,
+                _ => match value {
+                    Value::String(text) => return Err(Reason::Pin(text.clone())),
+                    other => return Err(values::wrong_value(other, "on, off or auto")),
                 },
             };
             Ok(())

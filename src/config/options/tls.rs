@@ -33,7 +33,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         #[cfg(test)]
         tests: &[fails(
             "tls: 5",
-            "1:6: interface conversion: interface {} is int64, not map[string]interface {}",
+            "1:6: tls must be a block in { }, not a number",
         )],
         ..Opt::NEW
     },
@@ -69,7 +69,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             reads("allow_non_tls: true", |o| o.allow_non_tls),
             fails(
                 "allow_non_tls: 5",
-                "1:16: interface conversion: interface {} is int64, not bool",
+                "1:16: allow_non_tls must be true or false, not the number 5",
             ),
         ],
         ..Opt::NEW
@@ -112,7 +112,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
         example: "\"certs/server-cert.pem\"",
         change: Change::NewConnections,
         effect: Effect::Set(|tls, value| {
-            tls.cert_file = file("cert_file", value)?;
+            tls.cert_file = text(value)?.to_owned();
             Ok(())
         }),
         #[cfg(test)]
@@ -122,7 +122,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
             }),
             fails(
                 "tls { cert_file: 5 }",
-                "1:18: error parsing tls config, expected 'cert_file' to be filename",
+                "1:18: cert_file must be a string, not a number; put it in quotes",
             ),
         ],
         ..Opt::NEW
@@ -140,7 +140,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
         example: "\"certs/server-key.pem\"",
         change: Change::NewConnections,
         effect: Effect::Set(|tls, value| {
-            tls.key_file = file("key_file", value)?;
+            tls.key_file = text(value)?.to_owned();
             Ok(())
         }),
         #[cfg(test)]
@@ -165,7 +165,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
         example: "\"certs/ca.pem\"",
         change: Change::NewConnections,
         effect: Effect::Set(|tls, value| {
-            let file = file("ca_file", value)?;
+            let file = text(value)?.to_owned();
             tls.ca_file = (!file.is_empty()).then_some(file);
             Ok(())
         }),
@@ -189,7 +189,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
         default: "false",
         change: Change::NewConnections,
         effect: Effect::Set(|tls, value| {
-            tls.verify = boolean("verify", value)?;
+            tls.verify = bool(value)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -199,7 +199,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
             }),
             fails(
                 "tls { verify: 1 }",
-                "1:15: error parsing tls config, expected 'verify' to be a boolean",
+                "1:15: verify must be true or false, not the number 1",
             ),
         ],
         ..Opt::NEW
@@ -212,7 +212,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
         default: "false",
         change: Change::NewConnections,
         effect: Effect::Set(|tls, value| {
-            tls.verify_and_map = boolean("verify_and_map", value)?;
+            tls.verify_and_map = bool(value)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -232,7 +232,6 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
                 value, position, ..
             } = &entry.value;
             let result = values::timeout(value, TlsOptions::default().timeout);
-            let result = result.map_err(|error| Reason::Tls(TlsError::Timeout(error)));
             if let Some(timeout) = findings.take(position, result) {
                 values::warn_of_long_timeout(timeout, position, findings);
                 tls.timeout = timeout;
@@ -245,7 +244,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
             }),
             fails(
                 "tls { timeout: true }",
-                "1:16: error parsing tls config, 'timeout' wrong type",
+                "1:16: timeout must be a duration such as \"2s\" or a number of seconds, not the boolean true",
             ),
         ],
         ..Opt::NEW
@@ -257,7 +256,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
         default: "false",
         change: Change::NewConnections,
         effect: Effect::Set(|tls, value| {
-            tls.handshake_first = handshake_first(value).map_err(Reason::Tls)?;
+            tls.handshake_first = handshake_first(value)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -269,7 +268,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
             }),
             fails(
                 "tls { handshake_first: soon }",
-                "1:24: field \"handshake_first\"'s value \"soon\" is invalid",
+                "1:24: handshake_first must be true or false, auto, or a duration such as \"50ms\", not the string \"soon\"",
             ),
         ],
         ..Opt::NEW
@@ -281,21 +280,22 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
         change: Change::NewConnections,
         effect: Effect::Read(|tls, entry, findings| {
             let value = &entry.value;
-            let Value::Array(items) = &value.value else {
-                findings.refuse(&value.position, Reason::Tls(TlsError::Pin));
+            let wanted = "a list of SHA-256 digests";
+            let items = values::array(&value.value, wanted);
+            let Some(items) = findings.take(&value.position, items) else {
                 return;
             };
             tls.pinned_certs.clear();
             for item in items {
-                let pin = text(&item.value).and_then(|pin| parse_pin(pin).map_err(Reason::Tls));
+                let pin = values::item_text(&item.value, wanted)
+                    .and_then(|pin| parse_pin(pin).map_err(Reason::Tls));
                 tls.pinned_certs.extend(findings.take(&item.position, pin));
             }
         }),
         #[cfg(test)]
         tests: &[fails(
             "tls { pinned_certs: x }",
-            "1:21: error parsing tls config, expected 'pinned_certs' to be a list of hex-encoded sha256 of DER \
-             encoded SubjectPublicKeyInfo",
+            "1:21: pinned_certs must be a list of SHA-256 digests, not a string",
         )],
         ..Opt::NEW
     },
@@ -365,7 +365,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
             }),
             fails(
                 "tls { min_version: '1.1' }",
-                "1:20: error parsing tls config, 'min_version' must be \"1.2\" or \"1.3\"",
+                "1:20: min_version must be \"1.2\" or \"1.3\", not the string \"1.1\"",
             ),
         ],
         ..Opt::NEW
@@ -377,7 +377,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
         default: "false",
         change: Change::Live,
         effect: Effect::Set(|tls, value| {
-            tls.watch = boolean("watch", value)?;
+            tls.watch = bool(value)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -393,7 +393,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
         default: "false",
         change: Change::Live,
         effect: Effect::Set(|tls, value| {
-            tls.recheck = boolean("recheck", value)?;
+            tls.recheck = bool(value)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -473,7 +473,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
         change: Change::Live,
         is_unset: values::is_empty_or_0,
         effect: Effect::Set(|tls, value| {
-            tls.checks_known_urls = boolean("verify_cert_and_check_known_urls", value)?;
+            tls.checks_known_urls = bool(value)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -496,12 +496,12 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
         default: "false",
         change: Change::NewConnections,
         is_unset: values::is_empty_or_0,
-        effect: Effect::Read(|tls, entry, findings| match entry.value.value {
-            Value::Bool(insecure) => tls.insecure = insecure,
-            _ => findings.warn(
-                &entry.value.position,
-                "\"insecure\" is ignored, because its value is not a boolean",
-            ),
+        effect: Effect::Read(|tls, entry, findings| match bool(&entry.value.value) {
+            Ok(insecure) => tls.insecure = insecure,
+            Err(reason) => {
+                let text = format!("{}, so it is ignored", reason.of_key(&entry.key));
+                findings.warn(&entry.value.position, &text);
+            }
         }),
         #[cfg(test)]
         tests: &[
@@ -509,7 +509,10 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
                 "tls { insecure: true }",
                 "\"insecure\" is not supported here: ",
             ),
-            warns("cluster { tls { insecure: 1 } }", "\"insecure\" is ignored"),
+            warns(
+                "cluster { tls { insecure: 1 } }",
+                "insecure must be true or false, not the number 1, so it is ignored",
+            ),
         ],
         ..Opt::NEW
     },
@@ -535,28 +538,18 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
     },
 ];
 
-fn file(field: &'static str, value: &Value) -> Result<String, Reason> {
-    let wanted = "filename";
-    let result = text(value).map(str::to_owned);
-    result.map_err(|_| Reason::Tls(TlsError::Expected { field, wanted }))
-}
-
-fn boolean(field: &'static str, value: &Value) -> Result<bool, Reason> {
-    let wanted = "a boolean";
-    values::bool(value).map_err(|_| Reason::Tls(TlsError::Expected { field, wanted }))
-}
-
 /// Reads a list of names, which must not be empty.
 fn names(field: &'static str, entry: &Entry, findings: &mut Findings) -> Option<Vec<String>> {
     let value = &entry.value;
-    let items = findings.take(&value.position, values::array(&value.value))?;
+    let wanted = "a list of names";
+    let items = findings.take(&value.position, values::array(&value.value, wanted))?;
     if items.is_empty() {
         findings.refuse(&value.position, Reason::Tls(TlsError::Empty(field)));
         return None;
     }
     let mut names = Vec::new();
     for item in items {
-        let name = text(&item.value).map(str::to_owned);
+        let name = values::item_text(&item.value, wanted).map(str::to_owned);
         names.push(findings.take(&item.position, name)?);
     }
     Some(names)
@@ -576,38 +569,32 @@ fn check_name_lists(suites: &[String], curves: &[String], entry: &Entry, finding
 }
 
 /// Reads `handshake_first`, which is a boolean, `auto` or a duration. Source: nats-server 2.10.
-fn handshake_first(value: &Value) -> Result<HandshakeFirst, TlsError> {
-    let text = match value {
-        Value::Bool(true) => return Ok(HandshakeFirst::Yes),
-        Value::Bool(false) => return Ok(HandshakeFirst::No),
-        Value::String(text) => text,
-        other => return Err(TlsError::HandshakeFirstType(other.go_type())),
-    };
+fn handshake_first(value: &Value) -> Result<HandshakeFirst, Reason> {
+    let refusal =
+        || values::wrong_value(value, "true or false, auto, or a duration such as \"50ms\"");
+    if let Ok(is_first) = bool(value) {
+        return Ok(if is_first {
+            HandshakeFirst::Yes
+        } else {
+            HandshakeFirst::No
+        });
+    }
+    let text = text(value).map_err(|_| refusal())?;
     match text.to_lowercase().as_str() {
-        "true" | "on" => Ok(HandshakeFirst::Yes),
-        "false" | "off" => Ok(HandshakeFirst::No),
         "auto" | "auto_fallback" => Ok(HandshakeFirst::After(HANDSHAKE_FIRST_AUTO)),
-        _ => match parse_go_duration(text) {
-            Ok(wait) if wait.is_zero() => Ok(HandshakeFirst::Yes),
-            Ok(wait) => Ok(HandshakeFirst::After(wait)),
-            Err(_) => Err(TlsError::HandshakeFirst(text.clone())),
+        _ => match parse_go_duration(text).map_err(|_| refusal())? {
+            wait if wait.is_zero() => Ok(HandshakeFirst::Yes),
+            wait => Ok(HandshakeFirst::After(wait)),
         },
     }
 }
 
 /// Reads `min_version`. Source: nats-server 2.11, which requires quotes around the number.
 fn min_version(value: &Value) -> Result<TlsVersion, Reason> {
-    let text = match value {
-        Value::Float(number) => number.to_string(),
-        value => text(value)?.to_owned(),
-    };
-    match text.as_str() {
-        "1.2" => Ok(TlsVersion::V1_2),
-        "1.3" => Ok(TlsVersion::V1_3),
-        _ => {
-            let text = "error parsing tls config, 'min_version' must be \"1.2\" or \"1.3\"";
-            Err(Reason::Tls(TlsError::Other(text.to_owned())))
-        }
+    match *values::unquoted(value) {
+        Value::Float(1.2) => Ok(TlsVersion::V1_2),
+        Value::Float(1.3) => Ok(TlsVersion::V1_3),
+        _ => Err(values::wrong_value(value, "\"1.2\" or \"1.3\"")),
     }
 }
 

@@ -16,13 +16,9 @@ impl Advertise {
     /// Parses an advertised address of the form `host`, `host:port` or `[v6]:port`.
     ///
     /// If the port is missing, 0 or -1, the listen port is used. Returns `None` for an empty
-    /// string. `option` is the name to use in error messages.
-    pub(in crate::config) fn parse(
-        option: &'static str,
-        text: &str,
-    ) -> Result<Option<Self>, Reason> {
+    /// string.
+    pub(in crate::config) fn parse(text: &str) -> Result<Option<Self>, Reason> {
         let refuse = |why| Reason::Advertise {
-            option,
             text: text.to_owned(),
             why,
         };
@@ -32,7 +28,7 @@ impl Advertise {
         let (host, port) = match values::split_address(text) {
             Some(parts) => parts,
             None if text.contains(':') && !text.starts_with('[') => {
-                return Err(refuse("too many colons in address"));
+                return Err(refuse("too many colons"));
             }
             None => (text.trim_start_matches('[').trim_end_matches(']'), "0"),
         };
@@ -42,7 +38,7 @@ impl Advertise {
             Err(_) => return Err(refuse("invalid port")),
         };
         if host.is_empty() {
-            return Err(refuse("missing host in address"));
+            return Err(refuse("missing host"));
         }
         Ok(Some(Advertise {
             host: host.to_owned(),
@@ -69,21 +65,20 @@ mod tests {
                 host: host.to_owned(),
                 port,
             };
-            assert_eq!(Advertise::parse("A", text), Ok(Some(expected)), "{text}");
+            assert_eq!(Advertise::parse(text), Ok(Some(expected)), "{text}");
         }
-        assert_eq!(Advertise::parse("A", ""), Ok(None));
+        assert_eq!(Advertise::parse(""), Ok(None));
         for (text, why) in [
-            ("a:b:c", "too many colons in address"),
+            ("a:b:c", "too many colons"),
             ("h:x", "invalid port"),
             ("h:70000", "invalid port"),
-            (":1", "missing host in address"),
+            (":1", "missing host"),
         ] {
             let expected = Reason::Advertise {
-                option: "A",
                 text: text.to_owned(),
                 why,
             };
-            assert_eq!(Advertise::parse("A", text), Err(expected), "{text}");
+            assert_eq!(Advertise::parse(text), Err(expected), "{text}");
         }
     }
 }

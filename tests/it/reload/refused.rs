@@ -16,7 +16,7 @@ fn a_refused_file_changes_nothing() {
         ("port: ]", ":2:7: "),
         (
             "port: x",
-            ":2:7: interface conversion: interface {} is string, not int64",
+            ":2:7: port must be a whole number, not the string \"x\"",
         ),
         (
             "pid_file: \"@DIR@/none/pid\"",

@@ -30,14 +30,16 @@ const INVALID_ARGUMENTS: [(&[&str], &str); 10] = [
 const INVALID_FILES: [(&str, &[&str]); 6] = [
     (
         "port: 4222\nmax_payload: \"abc\"\n",
-        &[":2:14: interface conversion: interface {} is string, not int64"],
+        &[
+            ":2:14: max_payload must be a whole number of bytes, such as 512, 64KB or 1MB, not the string \"abc\"",
+        ],
     ),
     (
         "max_payload: \"abc\"\n\ndebug: 7\nwrite_deadline: \"2 parsecs\"\n",
         &[
-            ":1:14: interface conversion: interface {} is string, not int64",
-            ":3:8: interface conversion: interface {} is int64, not bool",
-            ":4:17: error parsing write_deadline: ",
+            ":1:14: max_payload must be a whole number of bytes, such as 512, 64KB or 1MB, not the string \"abc\"",
+            ":3:8: debug must be true or false, not the number 7",
+            ":4:17: write_deadline: unknown unit ",
         ],
     ),
     (

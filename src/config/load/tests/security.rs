@@ -183,7 +183,9 @@ fn flags_cannot_remove_certificate_logins() {
         "authorization { users: [{user: a}] }\ntls { cert_file: a, key_file: b, verify_and_map: true }",
     );
     assert!(tls(&["-c", &path]).verify_and_map);
-    let expected = format!("{path}:1:25: User entry requires a user and a password\n");
+    let expected = format!(
+        "{path}:1:25: User entry requires a user and a password: without a password, anyone who knows the name \"a\" could log in\n"
+    );
     assert_eq!(failure(&["-c", &path, "--tls=false"]), expected);
     let line = [
         "-c",

@@ -116,31 +116,31 @@ fn mistakes() {
         ),
         (
             "users: abc",
-            "1:24: Expected users field to be an array, got string",
+            "1:24: users must be a list of blocks such as {user: a, password: b}, not a string",
         ),
         (
             "users: {a: b}",
-            "1:24: Expected users field to be an array, got map[string]interface {}",
+            "1:24: users must be a list of blocks such as {user: a, password: b}, not a block",
         ),
         (
             "users: [abc]",
-            "1:25: Expected user entry to be a map/struct, got string",
+            "1:25: users must be a list of blocks such as {user: a, password: b}, not a list with a string",
         ),
         (
             "users: [{user: c}]",
-            "1:25: User entry requires a user and a password",
+            "1:25: User entry requires a user and a password: without a password, anyone who knows the name \"c\" could log in",
         ),
         (
             "users: [{password: c}]",
-            "1:25: User entry requires a user and a password",
+            "1:25: User entry requires a user and a password: this one has no \"user\"",
         ),
         (
             "users: [{}]",
-            "1:25: User entry requires a user and a password",
+            "1:25: User entry requires a user and a password: this one has no \"user\"",
         ),
         (
             "users: [{user: c, password: 5}]",
-            "1:45: interface conversion: interface {} is int64, not string",
+            "1:45: password must be a string, not a number; put it in quotes",
         ),
         (
             "users: [{nkey: x}]",
@@ -148,7 +148,7 @@ fn mistakes() {
         ),
         (
             "users: [{nkey: 5}]",
-            "1:32: interface conversion: interface {} is int64, not string",
+            "1:32: nkey must be a string, not a number; put it in quotes",
         ),
         (
             &nkey_and_user,
@@ -160,19 +160,19 @@ fn mistakes() {
         ),
         (
             "users: [{user: a, password: b, permissions: 5}]",
-            "1:61: Expected user permissions to be a map/struct, got int64",
+            "1:61: permissions must be a block in { }, not a number",
         ),
         (
             "default_permissions: 5",
-            "1:38: Expected default permissions to be a map/struct, got int64",
+            "1:38: default_permissions must be a block in { }, not a number",
         ),
         (
             "timeout: {}",
-            "1:26: error parsing authorization config, 'timeout' wrong type",
+            "1:26: timeout must be a duration such as \"2s\" or a number of seconds, not a block",
         ),
         (
             "timeout: soon",
-            "1:26: error parsing authorization config, 'timeout' time: invalid duration \"soon\"",
+            "1:26: timeout: invalid duration \"soon\"; write it like \"10s\" or \"1m30s\"",
         ),
         (
             "auth_callout { a: 1 }",
@@ -180,7 +180,7 @@ fn mistakes() {
         ),
         (
             "token: 5",
-            "1:24: interface conversion: interface {} is int64, not string",
+            "1:24: token must be a string, not a number; put it in quotes",
         ),
     ] {
         let errors = errors(&format!("authorization {{ {text} }}"));
@@ -188,7 +188,7 @@ fn mistakes() {
     }
     assert_eq!(
         errors("authorization: 5"),
-        ["t.conf:1:16: interface conversion: interface {} is int64, not map[string]interface {}"]
+        ["t.conf:1:16: authorization must be a block in { }, not a number"]
     );
     // All errors are reported at once.
     assert_eq!(
@@ -213,7 +213,7 @@ fn users_without_password() {
         errors(&format!("{user}no_auth_user: b")),
         [
             "t.conf:2:15: no_auth_user: \"b\" not present as user or nkey in authorization block",
-            "t.conf:1:25: User entry requires a user and a password",
+            "t.conf:1:25: User entry requires a user and a password: without a password, anyone who knows the name \"a\" could log in",
         ]
     );
 }

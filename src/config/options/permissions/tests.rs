@@ -185,18 +185,15 @@ fn empty_lists_are_reported_once_per_user() {
 #[test]
 fn mistakes() {
     for (text, expected) in [
-        (
-            "5",
-            "Expected user permissions to be a map/struct, got int64",
-        ),
+        ("5", "permissions must be a block in { }, not a number"),
         ("{read: x}", "Unknown field read parsing permissions"),
         (
             "{publish: 5}",
-            "Expected subject permissions to be a subject, or array of subjects, got int64",
+            "publish must be a string, a list of subjects, or a block with allow and deny, not a number",
         ),
         (
             "{publish: [a, 5]}",
-            "Subject in permissions array cannot be cast to string",
+            "publish must be a string, a list of subjects, or a block with allow and deny, not a list with a number",
         ),
         (
             "{publish: foo..bar}",
@@ -233,7 +230,7 @@ fn mistakes() {
         ),
         (
             "{allow_responses: 5}",
-            "error parsing response permissions, expected a boolean or a map",
+            "allow_responses must be true or false, or a block with max and expires, not the number 5",
         ),
         (
             "{allow_responses: {mox: 5}}",
@@ -241,15 +238,15 @@ fn mistakes() {
         ),
         (
             "{allow_responses: {max: x}}",
-            "interface conversion: interface {} is string, not int64",
+            "max must be a whole number, not the string \"x\"",
         ),
         (
             "{allow_responses: {expires: 5}}",
-            "error parsing expires, not a duration string",
+            "expires must be a duration such as \"2m\", not the number 5",
         ),
         (
             "{allow_responses: {expires: \"5\"}}",
-            "error parsing expires: time: missing unit in duration \"5\"",
+            "expires: missing unit in duration \"5\"; write it like \"10s\" or \"1m30s\"",
         ),
     ] {
         let errors = errors(&file(text));

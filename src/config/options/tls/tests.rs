@@ -91,23 +91,23 @@ fn mistakes() {
     for (text, expected) in [
         (
             "cert_file: 5",
-            "1:18: error parsing tls config, expected 'cert_file' to be filename",
+            "1:18: cert_file must be a string, not a number; put it in quotes",
         ),
         (
             "key_file: [a]",
-            "1:17: error parsing tls config, expected 'key_file' to be filename",
+            "1:17: key_file must be a string, not a list",
         ),
         (
             "ca_file: true",
-            "1:16: error parsing tls config, expected 'ca_file' to be filename",
+            "1:16: ca_file must be a string, not a boolean; put it in quotes",
         ),
         (
             "verify: 1",
-            "1:15: error parsing tls config, expected 'verify' to be a boolean",
+            "1:15: verify must be true or false, not the number 1",
         ),
         (
             "verify_and_map: 'x'",
-            "1:23: error parsing tls config, expected 'verify_and_map' to be a boolean",
+            "1:23: verify_and_map must be true or false, not the string \"x\"",
         ),
         (
             "cipher_suites: []",
@@ -123,19 +123,19 @@ fn mistakes() {
         ),
         (
             "cipher_suites: ABC",
-            "1:22: interface conversion: interface {} is string, not []interface {}",
+            "1:22: cipher_suites must be a list of names, not a string",
         ),
         (
             "cipher_suites: [5]",
-            "1:23: interface conversion: interface {} is int64, not string",
+            "1:23: cipher_suites must be a list of names, not a list with a number",
         ),
         (
             "timeout: true",
-            "1:16: error parsing tls config, 'timeout' wrong type",
+            "1:16: timeout must be a duration such as \"2s\" or a number of seconds, not the boolean true",
         ),
         (
-            "timeout: \"5\"",
-            "1:16: error parsing tls config, 'timeout' time: missing unit in duration \"5\"",
+            "timeout: \"5x\"",
+            "1:16: timeout: unknown unit \"x\" in duration \"5x\"; write it like \"10s\" or \"1m30s\"",
         ),
         (
             "Bogus: 1",
@@ -143,19 +143,19 @@ fn mistakes() {
         ),
         (
             "handshake_first: soon",
-            "1:24: field \"handshake_first\"'s value \"soon\" is invalid",
+            "1:24: handshake_first must be true or false, auto, or a duration such as \"50ms\", not the string \"soon\"",
         ),
         (
             "handshake_first: 5",
-            "1:24: field \"handshake_first\" should be a boolean or a string, got int64",
+            "1:24: handshake_first must be true or false, auto, or a duration such as \"50ms\", not the number 5",
         ),
         (
             "pinned_certs: x",
-            "1:21: error parsing tls config, expected 'pinned_certs' to be a list of hex-encoded sha256 of DER encoded SubjectPublicKeyInfo",
+            "1:21: pinned_certs must be a list of SHA-256 digests, not a string",
         ),
         (
             "min_version: x",
-            "1:20: error parsing tls config, 'min_version' must be \"1.2\" or \"1.3\"",
+            "1:20: min_version must be \"1.2\" or \"1.3\", not the string \"x\"",
         ),
     ] {
         assert_eq!(
@@ -178,8 +178,8 @@ fn mistakes() {
     assert_eq!(
         errors("tls: 5\nallow_non_tls: 5"),
         [
-            "t.conf:1:6: interface conversion: interface {} is int64, not map[string]interface {}",
-            "t.conf:2:16: interface conversion: interface {} is int64, not bool",
+            "t.conf:1:6: tls must be a block in { }, not a number",
+            "t.conf:2:16: allow_non_tls must be true or false, not the number 5",
         ]
     );
     assert_eq!(

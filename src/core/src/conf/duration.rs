@@ -16,8 +16,7 @@ const UNITS: [(&str, u64); 8] = [
     ("h", 3_600_000_000_000),
 ];
 
-/// Error returned when parsing a duration fails. The messages match Go's, except for
-/// [`DurationError::Negative`].
+/// Error returned when parsing a duration fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DurationError {
     /// The duration is malformed or exceeds 292 years.
@@ -38,12 +37,12 @@ pub enum DurationError {
 impl fmt::Display for DurationError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            DurationError::Invalid(text) => write!(f, "time: invalid duration {text:?}"),
+            DurationError::Invalid(text) => write!(f, "invalid duration {text:?}"),
             DurationError::MissingUnit(text) => {
-                write!(f, "time: missing unit in duration {text:?}")
+                write!(f, "missing unit in duration {text:?}")
             }
             DurationError::UnknownUnit { unit, text } => {
-                write!(f, "time: unknown unit {unit:?} in duration {text:?}")
+                write!(f, "unknown unit {unit:?} in duration {text:?}")
             }
             DurationError::Negative(text) => write!(f, "duration {text:?} is negative"),
         }
@@ -204,19 +203,19 @@ mod tests {
     }
 
     #[test]
-    fn refuses_with_the_texts_of_go() {
+    fn errors_name_their_cause() {
         let table = [
-            ("abc", r#"time: invalid duration "abc""#),
-            ("", r#"time: invalid duration """#),
-            ("-", r#"time: invalid duration "-""#),
-            (".s", r#"time: invalid duration ".s""#),
-            ("5", r#"time: missing unit in duration "5""#),
-            ("5x", r#"time: unknown unit "x" in duration "5x""#),
-            ("5 s", r#"time: unknown unit " s" in duration "5 s""#),
-            ("9999999999h", r#"time: invalid duration "9999999999h""#),
+            ("abc", r#"invalid duration "abc""#),
+            ("", r#"invalid duration """#),
+            ("-", r#"invalid duration "-""#),
+            (".s", r#"invalid duration ".s""#),
+            ("5", r#"missing unit in duration "5""#),
+            ("5x", r#"unknown unit "x" in duration "5x""#),
+            ("5 s", r#"unknown unit " s" in duration "5 s""#),
+            ("9999999999h", r#"invalid duration "9999999999h""#),
             (
                 "99999999999999999999999s",
-                r#"time: invalid duration "99999999999999999999999s""#,
+                r#"invalid duration "99999999999999999999999s""#,
             ),
             ("-2s", r#"duration "-2s" is negative"#),
         ];

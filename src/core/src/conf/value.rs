@@ -82,16 +82,16 @@ pub enum Value {
 }
 
 impl Value {
-    /// Returns the name of the equivalent Go type, as used in NATS server error messages.
-    pub fn go_type(&self) -> &'static str {
+    /// Returns the type of the value for an error message, such as `a list`.
+    pub fn kind(&self) -> &'static str {
         match self {
-            Value::String(_) => "string",
-            Value::Integer(_) => "int64",
-            Value::Float(_) => "float64",
-            Value::Bool(_) => "bool",
-            Value::Date(_) => "time.Time",
-            Value::Array(_) => "[]interface {}",
-            Value::Map(_) => "map[string]interface {}",
+            Value::String(_) => "a string",
+            Value::Integer(_) => "a number",
+            Value::Float(_) => "a number with a fraction",
+            Value::Bool(_) => "a boolean",
+            Value::Date(_) => "a date",
+            Value::Array(_) => "a list",
+            Value::Map(_) => "a block",
         }
     }
 }
