@@ -28,7 +28,7 @@ fn main() -> ExitCode {
             match signal_command::send(&request, &program) {
                 Ok(()) => ExitCode::SUCCESS,
                 Err(text) => {
-                    eprint!("{text}\n{}", config::usage());
+                    eprint!("{}", config::flag_error(&program, &text));
                     ExitCode::FAILURE
                 }
             }

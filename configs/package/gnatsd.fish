@@ -30,7 +30,7 @@ complete -c gnatsd -l cluster_advertise -d 'Address that other servers connect t
 complete -c gnatsd -l connect_retries -d 'Number of further attempts to connect to a server that another one has named. By default, a former member is tried for an hour, and any other server for three minutes.' -r -f
 complete -c gnatsd -s c -l config -d 'Reads a configuration file. Flags take precedence over it.' -r -F
 complete -c gnatsd -l test_reload -d 'With -t, prints what a reload changes in a server that was started with this configuration file and the same flags. The exit code is 1 if the server needs a restart.' -r -F
-complete -c gnatsd -l sl -l signal -d 'Sends a signal to a running server and exits: stop, quit, term, reopen, reload or ldm. A process id or the path of a pid file can follow after `=`.' -r -f -a "stop\t''
+complete -c gnatsd -l sl -l signal -d 'Sends a signal to a running server and exits: stop, quit, term, reopen, reload or ldm. stop kills the server, quit and term shut it down, and ldm starts lame duck mode. A process id or the path of a pid file can follow after `=`.' -r -f -a "stop\t''
 quit\t''
 term\t''
 reopen\t''

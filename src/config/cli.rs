@@ -30,6 +30,8 @@ pub(crate) struct GivenFlag<F> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ValueKind {
     Bool,
+    /// Boolean whose value may also be the next argument, as in `--no_advertise true`.
+    BoolOrWord,
     Int,
     Text,
 }
@@ -74,18 +76,20 @@ impl fmt::Display for FlagValue {
 
 /// Parses command-line arguments, excluding the program name, against a set of flags.
 ///
-/// `find` looks up a flag and its value type by name.
+/// `find` looks up a flag and its value type by name. `hint` returns a line for the user about a
+/// name that `find` does not know.
 ///
 /// # Errors
 ///
-/// Returns the same error message as Go's `flag` package.
+/// Returns a message that starts like that of Go's `flag` package.
 pub(crate) fn parse_flags<F>(
     arguments: Vec<String>,
     find: impl Fn(&str) -> Option<(F, ValueKind)>,
+    hint: impl Fn(&str) -> Option<String>,
 ) -> Result<CommandLine<F>, String> {
-    let mut arguments = arguments.into_iter().enumerate();
+    let mut arguments = arguments.into_iter().enumerate().peekable();
     let mut given = Vec::new();
-    while let Some((mut at, argument)) = arguments.next() {
+    while let Some((at, argument)) = arguments.next() {
         if argument == "--" {
             let command = arguments.next().map(|(_, command)| command);
             return Ok(CommandLine { given, command });
@@ -101,40 +105,24 @@ pub(crate) fn parse_flags<F>(
             return Err(format!("bad flag syntax: {argument}"));
         }
         let (name, attached) = match body.split_once('=') {
-            Some((name, value)) => (name, Some(value.to_owned())),
+            Some((name, value)) => (name, Some((at, value.to_owned()))),
             None => (body, None),
         };
-        let (flag, kind) =
-            find(name).ok_or_else(|| format!("flag provided but not defined: -{name}"))?;
-        let value = match (kind, attached) {
-            (ValueKind::Bool, None) => FlagValue::Bool(true),
-            (ValueKind::Bool, Some(text)) => {
-                FlagValue::Bool(parse_bool(&text).ok_or_else(|| {
-                    format!("invalid boolean value {text:?} for -{name}: parse error")
-                })?)
-            }
-            (kind, attached) => {
-                let text = match attached.map(|text| (at, text)).or_else(|| arguments.next()) {
-                    Some((value_at, text)) => {
-                        at = value_at;
-                        text
-                    }
-                    None => return Err(format!("flag needs an argument: -{name}")),
-                };
-                match kind {
-                    ValueKind::Int => FlagValue::Int(
-                        parse_int(&text).map_err(|why| invalid_value(&text, name, why))?,
-                    ),
-                    _ => FlagValue::Text(text),
-                }
-            }
-        };
+        let (flag, kind) = find(name).ok_or_else(|| {
+            let hint = hint(name).map_or_else(String::new, |line| format!("\n{line}"));
+            format!("flag provided but not defined: -{name}{hint}")
+        })?;
+        let text = attached.or_else(|| match kind {
+            ValueKind::Bool => None,
+            ValueKind::BoolOrWord => arguments.next_if(|(_, word)| parse_bool(word).is_some()),
+            ValueKind::Int | ValueKind::Text => arguments.next(),
+        });
+        let at = text.as_ref().map_or(at, |(at, _)| *at);
         let dashes = argument.len() - argument.trim_start_matches('-').len();
-        let typed = format!("{}{name}", &argument[..dashes]);
         given.push(GivenFlag {
             flag,
-            typed,
-            value,
+            typed: format!("{}{name}", &argument[..dashes]),
+            value: parse_value(name, kind, text.map(|(_, text)| text))?,
             argument: at,
         });
     }
@@ -144,12 +132,31 @@ pub(crate) fn parse_flags<F>(
     })
 }
 
+/// Converts the text that was given for the flag `name`, if any, to its value.
+fn parse_value(name: &str, kind: ValueKind, text: Option<String>) -> Result<FlagValue, String> {
+    match (kind, text) {
+        (ValueKind::Bool | ValueKind::BoolOrWord, None) => Ok(FlagValue::Bool(true)),
+        (ValueKind::Bool | ValueKind::BoolOrWord, Some(text)) => {
+            parse_bool(&text).map(FlagValue::Bool).ok_or_else(|| {
+                format!("invalid boolean value {text:?} for -{name}: must be true or false")
+            })
+        }
+        (_, None) => Err(format!("flag needs an argument: -{name}")),
+        (ValueKind::Int, Some(text)) => {
+            let number = parse_int(&text).map_err(|why| invalid_value(&text, name, why));
+            number.map(FlagValue::Int)
+        }
+        (ValueKind::Text, Some(text)) => Ok(FlagValue::Text(text)),
+    }
+}
+
 /// Returns Go's error text for an invalid flag value.
 pub(super) fn invalid_value(text: &str, name: &str, why: impl std::fmt::Display) -> String {
     format!("invalid value {text:?} for flag -{name}: {why}")
 }
 
-fn parse_bool(text: &str) -> Option<bool> {
+/// Parses the value of a boolean flag.
+pub(super) fn parse_bool(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
@@ -174,7 +181,7 @@ fn parse_int(text: &str) -> Result<i64, &'static str> {
     };
     // `from_str_radix` would accept a second sign.
     if digits.is_empty() || !digits.chars().all(|digit| digit.is_digit(radix)) {
-        return Err("parse error");
+        return Err("must be a whole number");
     }
     let number = i128::from_str_radix(digits, radix).map_err(|_| "value out of range")?;
     i64::try_from(sign * number).map_err(|_| "value out of range")
@@ -226,6 +233,9 @@ mod tests {
                 "DV=true DV=true D=false T=false V=true V=true",
             ),
             ("-D false -p 1", "D=true [false]"),
+            ("--no_advertise false -D", "no_advertise=false D=true"),
+            ("--no_advertise -D", "no_advertise=true D=true"),
+            ("--no_advertise help", "no_advertise=true [help]"),
             ("-D -- -p 1", "D=true [-p]"),
             ("-D --", "D=true"),
             ("version -p x", "[version]"),
@@ -242,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_match_go() {
+    fn errors_start_as_in_go() {
         for (line, expected) in [
             ("--bogus", "flag provided but not defined: -bogus"),
             ("-p4222", "flag provided but not defined: -p4222"),
@@ -250,11 +260,26 @@ mod tests {
             ("-d", "flag provided but not defined: -d"),
             ("-p", "flag needs an argument: -p"),
             ("--config", "flag needs an argument: -config"),
-            ("-p abc", r#"invalid value "abc" for flag -p: parse error"#),
-            ("-p=", r#"invalid value "" for flag -p: parse error"#),
-            ("-p 09", r#"invalid value "09" for flag -p: parse error"#),
-            ("-p 0x", r#"invalid value "0x" for flag -p: parse error"#),
-            ("-p --5", r#"invalid value "--5" for flag -p: parse error"#),
+            (
+                "-p abc",
+                r#"invalid value "abc" for flag -p: must be a whole number"#,
+            ),
+            (
+                "-p=",
+                r#"invalid value "" for flag -p: must be a whole number"#,
+            ),
+            (
+                "-p 09",
+                r#"invalid value "09" for flag -p: must be a whole number"#,
+            ),
+            (
+                "-p 0x",
+                r#"invalid value "0x" for flag -p: must be a whole number"#,
+            ),
+            (
+                "-p --5",
+                r#"invalid value "--5" for flag -p: must be a whole number"#,
+            ),
             (
                 "-p 9223372036854775808",
                 r#"invalid value "9223372036854775808" for flag -p: value out of range"#,
@@ -265,14 +290,18 @@ mod tests {
             ),
             (
                 "-D=maybe",
-                r#"invalid boolean value "maybe" for -D: parse error"#,
+                r#"invalid boolean value "maybe" for -D: must be true or false"#,
             ),
-            ("-D=", r#"invalid boolean value "" for -D: parse error"#),
+            (
+                "-D=",
+                r#"invalid boolean value "" for -D: must be true or false"#,
+            ),
             ("---p 1", "bad flag syntax: ---p"),
             ("-=v", "bad flag syntax: -=v"),
             ("--=v", "bad flag syntax: --=v"),
         ] {
-            assert_eq!(parsed(line).err().as_deref(), Some(expected), "{line}");
+            let error = parsed(line).err().unwrap();
+            assert_eq!(error.lines().next(), Some(expected), "{line}");
         }
     }
 }

@@ -46,7 +46,7 @@ pub(super) fn apply<T>(
                 findings.name_key(first, &entry.key);
             }
             None if entry.is_variable => {}
-            None => unknown.report(entry, unknown.names(tables), findings),
+            None => unknown.report(entry, tables, findings),
         }
     }
     positions

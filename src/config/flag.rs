@@ -24,6 +24,7 @@ pub(super) struct Help {
     pub(super) section: Section,
     /// Flag syntax as shown to the user, such as `-c, --config <file>`.
     pub(super) form: &'static str,
+    /// Description of the flag. It may have several lines.
     pub(super) text: &'static str,
 }
 
@@ -36,6 +37,12 @@ pub(super) enum Section {
     Tls,
     Cluster,
     Common,
+}
+
+/// Returns the name of a flag with its usual dashes: one for a short name, and two for a long one.
+pub(super) fn with_dashes(name: &str) -> String {
+    let is_short = name.len() <= 2 || name.chars().all(char::is_uppercase);
+    format!("{}{name}", if is_short { "-" } else { "--" })
 }
 
 impl Flag {

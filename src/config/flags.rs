@@ -1,10 +1,14 @@
 //! All flags of the server: finds them by name, applies them, and lists them in the usage text.
 
+use std::iter;
+
+use super::block::find_option;
 use super::cli::{self, CommandLine};
 use super::draft::Draft;
 use super::findings::Findings;
-use super::flag::{Flag, GivenFlag, Section};
-use super::table::PARTS;
+use super::flag::{Flag, GivenFlag, Section, with_dashes};
+use super::spelling::nearest;
+use super::table::{PARTS, TOP_LEVEL};
 
 /// Headings of the usage text. Two empty lines precede the last section, as in gnatsd 1.2.0.
 const SECTIONS: [(Section, &str); 6] = [
@@ -52,7 +56,28 @@ const ORDER: [&str; 25] = [
 ///
 /// Returns the message for the first invalid argument.
 pub(super) fn parse(arguments: Vec<String>) -> Result<CommandLine<&'static Flag>, String> {
-    cli::parse_flags(arguments, |name| find(name).map(|flag| (flag, flag.kind)))
+    let find = |name: &str| find(name).map(|flag| (flag, flag.kind));
+    cli::parse_flags(arguments, find, hint)
+}
+
+/// Returns a line that says what an unknown flag may stand for, or `None` if nothing is similar.
+fn hint(name: &str) -> Option<String> {
+    let names = all().flat_map(|(flag, _)| flag.names.iter().copied());
+    // A value may follow the name without a space, as in `-p4222`.
+    let name = name.trim_end_matches(|c: char| c.is_ascii_digit());
+    let near = find(name).map(|_| name).or_else(|| nearest(name, names));
+    let key = find_option(TOP_LEVEL, name).filter(|option| option.flag.is_none());
+    match (key, near) {
+        (Some(_), _) => Some(format!(
+            "{name} is a key of the configuration file (-c), not a flag."
+        )),
+        (None, near) => Some(format!("Did you mean {}?", with_dashes(near?))),
+    }
+}
+
+/// Returns the output for a mistake on the command line: `message`, and a pointer to the help.
+pub fn flag_error(program: &str, message: &str) -> String {
+    format!("{message}\nRun \"{program} -h\" to list all flags.\n")
 }
 
 /// Returns the flag with this name. Names are case-sensitive.
@@ -104,8 +129,8 @@ pub(super) fn apply(
     result
 }
 
-/// Returns the usage text, a superset of the one printed by gnatsd 1.2.0.
-pub fn usage() -> String {
+/// Returns the usage text, which has all flags of gnatsd 1.2.0 in their order.
+pub(super) fn usage() -> String {
     let mut flags: Vec<&Flag> = all().map(|(flag, _)| flag).collect();
     let order = |flag: &&Flag| ORDER.iter().position(|name| *name == flag.names[0]);
     flags.sort_by_key(|flag| order(flag).unwrap_or(ORDER.len()));
@@ -114,7 +139,10 @@ pub fn usage() -> String {
         text += heading;
         let helps = flags.iter().filter_map(|flag| flag.help.as_ref());
         for help in helps.filter(|help| help.section == section) {
-            text += &format!("    {:<32} {}\n", help.form, help.text);
+            let forms = iter::once(help.form).chain(iter::repeat(""));
+            for (form, line) in forms.zip(help.text.lines()) {
+                text += &format!("    {form:<32} {line}\n");
+            }
         }
     }
     text.push('\n');

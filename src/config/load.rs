@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::changes::changes;
-use super::cli::CommandLine;
+use super::cli::{CommandLine, ValueKind, parse_bool};
 use super::draft::Draft;
 use super::error::ConfigError;
 use super::findings::Findings;
@@ -64,7 +64,7 @@ fn outcome(
     args: impl Iterator<Item = OsString>,
     env: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Outcome, Outcome> {
-    let command_line = parse(args).map_err(|message| usage_error(&message))?;
+    let command_line = parse(args).map_err(|message| usage_error(program, &message))?;
     // An invalid value does not matter if the program only prints a text.
     let mut by_flags = Draft::default();
     let result = flags::apply(&command_line.given, &mut by_flags, &mut Findings::default());
@@ -83,10 +83,15 @@ fn outcome(
     match &command_line.command {
         Some(command) if command.eq_ignore_ascii_case("version") => return Ok(version()),
         Some(command) if command.eq_ignore_ascii_case("help") => return Ok(print(usage())),
-        Some(command) => return Err(usage_error(&format!("unrecognized command: {command:?}"))),
+        Some(command) => {
+            return Err(usage_error(
+                program,
+                &unknown_command(command, &command_line.given),
+            ));
+        }
         None => {}
     }
-    result.map_err(|error| usage_error(&error))?;
+    result.map_err(|error| usage_error(program, &error))?;
     if !request.signal.is_empty() {
         return Ok(Outcome::Signal(request.signal));
     }
@@ -96,7 +101,7 @@ fn outcome(
         return Err(fail(program, text));
     }
     let resolved = resolve(&command_line.given, path, env).map_err(|error| match error {
-        FinishError::Flag(error) => usage_error(&error),
+        FinishError::Flag(error) => usage_error(program, &error),
         FinishError::File(errors) => file_error(&errors),
     })?;
     let stdout_notes = resolved.stdout_notes;
@@ -263,7 +268,7 @@ fn tested_reload(
 ) -> Outcome {
     let mut old = match resolve(given, Some(old), env) {
         Ok(resolved) => resolved.options,
-        Err(FinishError::Flag(error)) => return usage_error(&error),
+        Err(FinishError::Flag(error)) => return usage_error(program, &error),
         Err(FinishError::File(errors)) => return file_error(&errors),
     };
     old.authorization.forget_secrets();
@@ -294,14 +299,25 @@ fn print(stdout: String) -> Outcome {
     }
 }
 
-/// Returns the outcome for an invalid command line: an error message, followed by the usage text.
-fn usage_error(message: &str) -> Outcome {
+/// Returns the outcome for an invalid command line.
+fn usage_error(program: &str, message: &str) -> Outcome {
     Outcome::Fail {
-        stderr: format!("{message}\n{}", usage()),
+        stderr: flags::flag_error(program, message),
     }
 }
 
-/// Returns a failure outcome that prints `message` without the usage text.
+/// Returns the message for an argument that is neither a flag nor a command.
+fn unknown_command(command: &str, given: &[GivenFlag]) -> String {
+    let message = format!("unrecognized command: {command:?}");
+    match given.last() {
+        Some(last) if last.flag.kind == ValueKind::Bool && parse_bool(command).is_some() => {
+            format!("{message}\nDid you mean {}={command}?", last.typed)
+        }
+        _ => message,
+    }
+}
+
+/// Returns a failure outcome that prints `message` after the name of the program.
 fn fail(program: &str, message: &str) -> Outcome {
     Outcome::Fail {
         stderr: format!("{program}: {message}\n"),

@@ -12,6 +12,7 @@
 //! draft, settings         values while they are read, and the final Options
 //! flag, cli               definition of one flag, and Go's rules for flags
 //! url, values             conversion of single values
+//! spelling                nearest name for a mistyped one
 //! findings, error         errors and warnings
 //! ```
 //!
@@ -34,13 +35,14 @@ mod load;
 mod options;
 mod prepare;
 mod settings;
+mod spelling;
 mod table;
 mod url;
 mod values;
 
 pub use changes::changes;
 pub use error::{ClusterError, ConfigError, LoginError, PermissionError, Reason, TlsError};
-pub use flags::{secret_values, usage};
+pub use flags::{flag_error, secret_values};
 pub use load::{ConfigSource, Outcome, load, program_name};
 pub use prepare::Prepared;
 pub use settings::{

@@ -11,7 +11,7 @@ use std::path::Path;
 
 use super::block::{Change, Effect, Opt};
 use super::changes::changes;
-use super::flag::Flag;
+use super::flag::{Flag, with_dashes};
 use super::flags;
 use super::options::{
     cluster, commands, limits, listen, logging, logins, monitor, permissions, runtime, services,
@@ -301,8 +301,7 @@ fn keys(row: &Row, path: &str) -> Vec<String> {
 /// ones.
 fn flags(row: &Row) -> Vec<String> {
     let names = row.flag.map_or(&[][..], |flag| flag.names);
-    let is_short = |name: &str| name.len() <= 2 || name.chars().all(|c| c.is_uppercase());
-    let shown = |name: &&str| format!("`{}{name}`", if is_short(name) { "-" } else { "--" });
+    let shown = |name: &&str| format!("`{}`", with_dashes(name));
     names.iter().map(shown).collect()
 }
 

@@ -58,7 +58,7 @@ fn parse(arguments: impl Iterator<Item = OsString>) -> Result<(bool, i64), Strin
         "h" | "help" => Some((Flag::Help, ValueKind::Bool)),
         _ => None,
     };
-    let parsed = cli::parse_flags(arguments.collect(), find);
+    let parsed = cli::parse_flags(arguments.collect(), find, |_| None);
     let parsed = parsed.map_err(|text| format!("{text}\n{USAGE}"))?;
     let (mut reads_password, mut cost) = (false, COST_DEFAULT);
     for given in parsed.given {
@@ -170,7 +170,10 @@ mod tests {
         }
         for (line, expected) in [
             ("-x", "flag provided but not defined: -x\n"),
-            ("-c abc", "invalid value \"abc\" for flag -c: parse error\n"),
+            (
+                "-c abc",
+                "invalid value \"abc\" for flag -c: must be a whole number\n",
+            ),
             ("-c", "flag needs an argument: -c\n"),
             ("-h", ""),
             ("-p --help", ""),

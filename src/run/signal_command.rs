@@ -11,6 +11,9 @@ use crate::text::error_text;
 /// Maximum size of a PID file, in bytes.
 const PID_FILE_BYTES_MAX: usize = 4096;
 
+/// Maximum number of process ids that an error lists on lines of their own. More share one line.
+const PID_LINES_MAX: usize = 3;
+
 /// Sends a signal to a running server.
 ///
 /// `request` is the value of the flag: a command such as `reload`, and optionally `=` with one of
@@ -32,7 +35,9 @@ pub fn send(request: &str, program: &str) -> Result<(), String> {
     let errors = pids
         .into_iter()
         .filter_map(|pid| kill_process(pid, signal).err());
-    let errors: Vec<String> = errors.map(|error| error_text(&error.into())).collect();
+    let mut errors: Vec<String> = errors.map(|error| error_text(&error.into())).collect();
+    errors.sort();
+    errors.dedup();
     if errors.is_empty() {
         Ok(())
     } else {
@@ -55,7 +60,7 @@ fn resolve(request: &str, program: &str, proc: &Path) -> Result<(Signal, Vec<Pid
             servers(program, proc, digits)?
         }
         _ if target.is_empty() => vec![only_server(program, proc)?],
-        _ => vec![pid(target).ok_or_else(|| format!("invalid pid: {target}"))?],
+        _ => vec![pid(target).map_err(|why| format!("invalid pid: {target}\n{why}"))?],
     };
     let signal = signal(command).ok_or_else(|| format!("unknown signal {command:?}"))?;
     Ok((signal, pids))
@@ -74,8 +79,9 @@ fn signal(command: &str) -> Option<Signal> {
     })
 }
 
-/// Parses `target` as a process ID, or else reads the ID from the file at that path.
-fn pid(target: &str) -> Option<Pid> {
+/// Parses `target` as a process ID, or else reads the ID from the file at that path. The error
+/// is a sentence that says why both fail.
+fn pid(target: &str) -> Result<Pid, String> {
     // 0 and negative numbers are process groups for the system.
     let parse = |text: &str| {
         text.parse()
@@ -83,10 +89,15 @@ fn pid(target: &str) -> Option<Pid> {
             .filter(|id| *id > 0)
             .and_then(Pid::from_raw)
     };
-    parse(target).or_else(|| {
-        let text = files::read(Path::new(target), PID_FILE_BYTES_MAX).ok()?;
-        parse(str::from_utf8(&text).ok()?.trim())
-    })
+    if let Some(pid) = parse(target) {
+        return Ok(pid);
+    }
+    let text = files::read(Path::new(target), PID_FILE_BYTES_MAX)
+        .map_err(|why| format!("It is neither a process id nor a pid file: {why}"))?;
+    let pid = str::from_utf8(&text)
+        .ok()
+        .and_then(|text| parse(text.trim()));
+    pid.ok_or_else(|| "The file contains no process id.".to_owned())
 }
 
 /// Returns the PID of the running server. Fails unless exactly one server is running.
@@ -97,9 +108,14 @@ fn only_server(program: &str, proc: &Path) -> Result<Pid, String> {
     }
     let pids: Vec<String> = pids.iter().map(Pid::to_string).collect();
     let name = server_name(program);
+    let separator = if pids.len() <= PID_LINES_MAX {
+        "\n"
+    } else {
+        " "
+    };
     Err(format!(
         "multiple {name} processes running:\n{}",
-        pids.join("\n")
+        pids.join(separator)
     ))
 }
 
@@ -184,18 +200,30 @@ mod tests {
             ("bogus", "multiple gnatsd processes running:\n30\n200"),
             ("quit=4*", "no gnatsd processes running"),
             ("stop=1=2=3", "invalid signal parameters: [2 3]"),
-            ("quit=abc", "invalid pid: abc"),
-            ("quit=abc*", "invalid pid: abc*"),
-            ("quit= 5", "invalid pid:  5"),
-            ("quit=0", "invalid pid: 0"),
-            ("quit=-1", "invalid pid: -1"),
-            ("bogus=abc", "invalid pid: abc"),
             ("Quit=5", "unknown signal \"Quit\""),
-            (&format!("quit={empty}"), &format!("invalid pid: {empty}")),
+            (
+                &format!("quit={empty}"),
+                &format!("invalid pid: {empty}\nThe file contains no process id."),
+            ),
         ] {
             let result = resolved(request, "gnatsd", &["30", "200"]);
             assert_eq!(result, Err(expected.to_owned()), "{request}");
         }
+        for target in ["abc", "abc*", " 5", "0", "-1"] {
+            let expected = format!(
+                "invalid pid: {target}\nIt is neither a process id nor a pid file: \
+                 open {target}: no such file or directory"
+            );
+            assert_eq!(
+                resolved(&format!("quit={target}"), "gnatsd", &[]),
+                Err(expected)
+            );
+        }
+        let many = resolved("stop", "gnatsd", &["1", "2", "3", "4"]);
+        assert_eq!(
+            many.unwrap_err(),
+            "multiple gnatsd processes running:\n1 2 3 4"
+        );
         let none = |program| resolved("quit", program, &[]);
         assert_eq!(
             none("gnatsd"),

@@ -2,7 +2,8 @@
 //! gnatsd 1.2.0 ignores them.
 //!
 //! A key that seems to be a misspelled or misplaced login, permission or TLS option is an error.
-//! Without the option, the server could accept clients that it should refuse.
+//! Without the option, the server could accept clients that it should refuse. A misspelled option
+//! for the address is an error, too, because the server would listen on all addresses.
 
 use std::iter;
 
@@ -11,6 +12,7 @@ use gnatsd_core::conf::{Entry, Problem, Value};
 use crate::config::block::{Effect, Opt};
 use crate::config::error::Reason;
 use crate::config::findings::Findings;
+use crate::config::spelling::{edits, letters, nearest};
 
 /// How to handle a configuration key that is neither a known option nor used as a variable.
 #[derive(Clone, Copy)]
@@ -69,8 +71,12 @@ const SUBJECTS: [(&str, &str); 7] = [
     ("allow_responses", "permissions"),
 ];
 
+/// Top-level options that set the address for clients.
+const ADDRESS: [&str; 4] = ["listen", "host", "port", "net"];
+
 /// Common alternative names of options, without separators such as `_`.
-const ALIASES: [(&str, &str); 16] = [
+const ALIASES: [(&str, &str); 17] = [
+    ("listener", "listen"),
     ("auth", "authorization"),
     ("authentication", "authorization"),
     ("authenticate", "authorization"),
@@ -90,11 +96,8 @@ const ALIASES: [(&str, &str); 16] = [
 ];
 
 impl Unknown {
-    /// Returns the option names to compare an unknown key against when looking for typos.
-    pub(super) fn names<T>(
-        self,
-        tables: &[&'static [Opt<T>]],
-    ) -> impl Iterator<Item = &'static str> + Clone {
+    /// Returns the names of the options whose misspelling is an error.
+    fn names<T>(self, tables: &[&'static [Opt<T>]]) -> impl Iterator<Item = &'static str> + Clone {
         let is_top = matches!(self, Unknown::WarnAtTop);
         let is_secure =
             |name: &str| name == "cluster" || SECURITY.iter().any(|(known, _)| *known == name);
@@ -107,15 +110,28 @@ impl Unknown {
         options.flat_map(|option| option.keys.iter().copied())
     }
 
-    /// Reports an unknown key as a warning or an error. `names` lists the options that may have
-    /// been intended.
-    pub(super) fn report(
+    /// Returns the option of `tables` whose misspelling is an error, if `key` seems to stand for
+    /// it. `key` is in lowercase.
+    fn meant<T>(self, key: &str, tables: &[&'static [Opt<T>]]) -> Option<&'static str> {
+        let mut own = self.names(tables).chain(iter::once("include"));
+        let address = ADDRESS
+            .into_iter()
+            .filter(|_| matches!(self, Unknown::WarnAtTop));
+        let similar = own
+            .clone()
+            .chain(address)
+            .filter(|name| resembles(key, name));
+        let nearest = similar.min_by_key(|name| edits(key, name));
+        nearest.or_else(|| own.find(|name| is_behind_comma(key, name)))
+    }
+
+    /// Reports an unknown key of a block with the options in `tables`, as a warning or an error.
+    pub(super) fn report<T>(
         self,
         entry: &Entry,
-        names: impl Iterator<Item = &'static str> + Clone,
+        tables: &[&'static [Opt<T>]],
         findings: &mut Findings,
     ) {
-        let own = names.chain(iter::once("include"));
         let key = entry.key.to_lowercase();
         let problem = match self {
             Unknown::Refuse(reason) => reason(&entry.key).to_string(),
@@ -126,18 +142,16 @@ impl Unknown {
             known,
             home,
         };
-        let same = own.clone().find(|name| is_same(&key, name));
-        let own = same
-            .or_else(|| own.clone().find(|name| resembles(&key, name)))
-            .or_else(|| own.clone().find(|name| is_behind_comma(&key, name)));
-        let reason = match (self, own) {
-            // The error names the option already.
-            (Unknown::Refuse(reason), Some(name)) if problem.contains(name) => {
-                Some(reason(&entry.key))
-            }
+        let options = tables.iter().copied().flatten();
+        let near = nearest(&key, options.flat_map(|option| option.keys.iter().copied()));
+        let reason = match (self, self.meant(&key, tables)) {
+            (Unknown::Refuse(reason), meant) => Some(match meant.or(near) {
+                // Some errors list the options already.
+                Some(name) if !problem.contains(&format!("'{name}'")) => misspelled(name, None),
+                _ => reason(&entry.key),
+            }),
             (_, Some(name)) => Some(misspelled(name, None)),
-            (Unknown::Refuse(reason), None) => Some(reason(&entry.key)),
-            _ => {
+            (_, None) => {
                 let mut others = SECURITY.iter().chain(&SUBJECTS);
                 let other = others.find(|(name, _)| {
                     is_close(&key, name) || is_alias(&key, name) || is_behind_comma(&key, name)
@@ -160,7 +174,10 @@ impl Unknown {
                 findings.refuse_if_open(&entry.key_position, reason, &problem);
             }
             Some(reason) => findings.refuse(&entry.key_position, reason),
-            None => findings.warn(&entry.key_position, &problem),
+            None => {
+                let hint = near.map(|name| misspelled(name, None).to_string());
+                findings.warn(&entry.key_position, hint.as_ref().unwrap_or(&problem));
+            }
         }
     }
 
@@ -256,10 +273,6 @@ fn is_same(key: &str, name: &str) -> bool {
     letters(key).eq(letters(name))
 }
 
-fn letters(text: &str) -> impl Iterator<Item = char> + Clone {
-    text.chars().filter(|c| c.is_alphanumeric())
-}
-
 /// Returns whether `key` is a likely misspelling or a common synonym of the option `name`.
 fn resembles(key: &str, name: &str) -> bool {
     edits(key, name) <= edits_max(name) || is_alias(key, name)
@@ -279,31 +292,6 @@ fn is_alias(key: &str, name: &str) -> bool {
 /// Returns the maximum edit distance at which a key counts as a misspelling of `name`.
 fn edits_max(name: &str) -> usize {
     if name.len() < 8 { 1 } else { 2 }
-}
-
-/// Returns the edit distance between two words. An edit inserts, removes or replaces a letter, or
-/// swaps two adjacent letters.
-fn edits(a: &str, b: &str) -> usize {
-    let (a, b): (Vec<char>, Vec<char>) = (letters(a).collect(), letters(b).collect());
-    // Keys can be long, and names are short.
-    if a.len().abs_diff(b.len()) > 2 {
-        return usize::MAX;
-    }
-    let mut before: Vec<usize> = Vec::new();
-    let mut last: Vec<usize> = (0..=b.len()).collect();
-    for i in 1..=a.len() {
-        let mut row = vec![i];
-        for j in 1..=b.len() {
-            let replaced = last[j - 1] + usize::from(a[i - 1] != b[j - 1]);
-            let mut least = replaced.min(last[j] + 1).min(row[j - 1] + 1);
-            if i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1] {
-                least = least.min(before[j - 2] + 1);
-            }
-            row.push(least);
-        }
-        before = std::mem::replace(&mut last, row);
-    }
-    last[b.len()]
 }
 
 #[cfg(test)]
@@ -333,7 +321,7 @@ mod tests {
             ("authorization { user: a\nb,password: c }", "\"password\""),
             (
                 "authorization { users: [{user: a, password: b, permision: {}}] }",
-                "\"permissions\"",
+                "\"permission\"",
             ),
             (
                 "authorization { users: [{user: a, password: b, perms: {}}] }",
@@ -374,6 +362,30 @@ mod tests {
                 "{text}: {errors:?}"
             );
         }
+    }
+
+    #[test]
+    fn misspelled_addresses_are_refused() {
+        for (key, known) in [
+            ("lisen", "listen"),
+            ("Listener", "listen"),
+            ("hots", "host"),
+            ("prot", "port"),
+            ("nett", "net"),
+        ] {
+            let expected = format!("t.conf:1:1: unknown field {key:?}, did you mean {known:?}?");
+            assert_eq!(errors(&format!("{key}: 1")), [expected]);
+        }
+        // Variables can have such names.
+        assert_eq!(errors("HOSTS: h\nhost: $HOSTS\nCLIENT_PORT: 1"), [""; 0]);
+    }
+
+    #[test]
+    fn a_warning_names_the_nearest_option() {
+        assert_eq!(
+            warnings("max_paylod: 17"),
+            ["t.conf:1:1: unknown field \"max_paylod\", did you mean \"max_payload\"?"]
+        );
     }
 
     #[test]
@@ -437,7 +449,6 @@ mod tests {
         for (text, key) in [
             ("no_such_option: 17", "no_such_option"),
             ("foo { bar: [1, 2] }", "foo"),
-            ("max_paylod: 17", "max_paylod"),
             ("READER { publish: a, subscribe: b }", "READER"),
             (
                 "authorization { token: t, READER { publish: a, subscribe: b } }",

@@ -58,7 +58,10 @@ fn usage_is_that_of_gnatsd_with_further_flags() {
     let mut own = Vec::new();
     let mut expected = USAGE_1_2_0.lines().chain([""]).peekable();
     for line in text.lines() {
-        if expected.next_if_eq(&line).is_none() {
+        // The descriptions may differ.
+        let form = |line: &str| line.chars().take(36).collect::<String>();
+        let is_continued = line.starts_with(&" ".repeat(36));
+        if expected.next_if(|old| form(old) == form(line)).is_none() && !is_continued {
             own.push(line);
         }
     }
@@ -95,6 +98,31 @@ fn usage_lists_every_flag_that_works() {
             .flat_map(|name| [format!("-{name}"), format!("--{name}")]);
         let is_shown = shown.any(|shown| words.contains(shown.as_str()));
         assert_eq!(is_shown, flag.help.is_some(), "{:?}", flag.names);
+    }
+}
+
+#[test]
+fn usage_explains_the_signals() {
+    let usage = usage();
+    for words in ["term", "ldm", "pid file", "stop kills"] {
+        assert!(usage.contains(words), "{words}");
+    }
+}
+
+#[test]
+fn unknown_flags_get_a_hint() {
+    for (name, expected) in [
+        ("prot", Some("Did you mean --port?")),
+        ("d", Some("Did you mean -D?")),
+        ("p4222", Some("Did you mean -p?")),
+        ("cluster-name", Some("Did you mean --cluster_name?")),
+        (
+            "max_payload",
+            Some("max_payload is a key of the configuration file (-c), not a flag."),
+        ),
+        ("nonsense", None),
+    ] {
+        assert_eq!(hint(name).as_deref(), expected, "{name}");
     }
 }
 

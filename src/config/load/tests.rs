@@ -13,6 +13,9 @@ mod empty_values;
 mod readme;
 mod security;
 
+/// Last line of the output for a mistake on the command line.
+const POINTER: &str = "Run \"gnatsd -h\" to list all flags.\n";
+
 fn run(line: &[&str]) -> Outcome {
     let program = ["/usr/bin/gnatsd"];
     load(program.iter().chain(line).map(OsString::from), |_| None)
@@ -115,7 +118,7 @@ fn version_and_help_come_first() {
 }
 
 #[test]
-fn invalid_command_line_shows_usage() {
+fn invalid_command_line_points_to_the_help() {
     for (line, message) in [
         (
             &["-v", "-bogus"][..],
@@ -124,13 +127,16 @@ fn invalid_command_line_shows_usage() {
         (&["-p"], "flag needs an argument: -p"),
         (
             &["-p", "abc"],
-            "invalid value \"abc\" for flag -p: parse error",
+            "invalid value \"abc\" for flag -p: must be a whole number",
         ),
         (
             &["--port", "70000"],
             "invalid value \"70000\" for flag -port: 70000 is not a port from -1 to 65535",
         ),
-        (&["-D", "false"], "unrecognized command: \"false\""),
+        (
+            &["-D", "false"],
+            "unrecognized command: \"false\"\nDid you mean -D=false?",
+        ),
         (&["start"], "unrecognized command: \"start\""),
         (
             &["--cores", "0"],
@@ -145,7 +151,7 @@ fn invalid_command_line_shows_usage() {
             "invalid value \"a b\" for flag -n: server name cannot contain spaces",
         ),
     ] {
-        assert_eq!(failure(line), format!("{message}\n{}", usage()), "{line:?}");
+        assert_eq!(failure(line), format!("{message}\n{POINTER}"), "{line:?}");
     }
 }
 
@@ -162,7 +168,7 @@ fn cluster_flags_are_checked_and_refused() {
             "invalid value \"127.0.0.1:6222\" for flag -cluster: missing scheme; write it like nats://host:6222",
         ),
     ] {
-        assert_eq!(failure(line), format!("{message}\n{}", usage()), "{line:?}");
+        assert_eq!(failure(line), format!("{message}\n{POINTER}"), "{line:?}");
     }
     for (line, routes) in [
         (&["--cluster", "nats://h:1"][..], 0),

@@ -370,10 +370,10 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         keys: &["no_advertise"],
         flag: Some(Flag::new(
             &["no_advertise"],
-            ValueKind::Bool,
+            ValueKind::BoolOrWord,
             Section::Cluster,
             "    --no_advertise <bool>",
-            "Advertise known cluster IPs to clients",
+            "Do not advertise known cluster IPs to clients",
         )),
         about: "Whether clients are not told the addresses of other servers.",
         change: Change::Live,
@@ -384,6 +384,10 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         #[cfg(test)]
         tests: &[
             does_nothing("--no_advertise=false"),
+            does_nothing("--no_advertise false"),
+            reads("--no_advertise true --cluster nats://h:1", |o| {
+                o.cluster.as_ref().is_some_and(|c| c.no_advertise)
+            }),
             warns(
                 "--no_advertise",
                 "--no_advertise has no effect without a cluster",

@@ -64,10 +64,13 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             ValueKind::Text,
             Section::Server,
             "-sl,--signal <signal>[=<pid>]",
-            "Send signal to gnatsd process (stop, quit, reopen, reload)",
+            "Send signal to gnatsd process (stop, quit, term, ldm, reopen, reload)\n\
+             quit and term shut it down, ldm starts lame duck mode, stop kills it\n\
+             <pid> is a process id or the path of a pid file",
         )),
-        about: "Sends a signal to a running server and exits: stop, quit, term, reopen, reload or ldm. A \
-                process id or the path of a pid file can follow after `=`.",
+        about: "Sends a signal to a running server and exits: stop, quit, term, reopen, reload or ldm. stop \
+                kills the server, quit and term shut it down, and ldm starts lame duck mode. A process id or \
+                the path of a pid file can follow after `=`.",
         effect: Effect::Set(|draft, value| {
             draft.request.signal = text(value)?.to_owned();
             Ok(())

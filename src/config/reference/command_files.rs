@@ -73,7 +73,7 @@ fn argument(flag: &'static Flag, about: &'static str) -> Arg {
             _ => argument.visible_alias(*name),
         };
     }
-    if flag.kind == ValueKind::Bool {
+    if matches!(flag.kind, ValueKind::Bool | ValueKind::BoolOrWord) {
         return argument.action(ArgAction::SetTrue);
     }
     let value = flag.value_name().unwrap_or("value");

@@ -14,11 +14,11 @@ const INVALID_ARGUMENTS: [(&[&str], &str); 10] = [
     (&["-p"], "flag needs an argument: -p"),
     (
         &["-p", "abc"],
-        "invalid value \"abc\" for flag -p: parse error",
+        "invalid value \"abc\" for flag -p: must be a whole number",
     ),
     (
         &["-D=maybe"],
-        "invalid boolean value \"maybe\" for -D: parse error",
+        "invalid boolean value \"maybe\" for -D: must be true or false",
     ),
     (&["---p"], "bad flag syntax: ---p"),
     (&["foo"], "unrecognized command: \"foo\""),
@@ -52,18 +52,15 @@ const INVALID_FILES: [(&str, &[&str]); 6] = [
 ];
 
 #[test]
-fn invalid_arguments_print_usage_and_exit_1() {
+fn invalid_arguments_point_to_the_help_and_exit_1() {
     for (args, message) in INVALID_ARGUMENTS {
         let output = run_gnatsd(args);
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(1), "{args:?}: {stderr}");
-        let rest = stderr
-            .strip_prefix(message)
-            .and_then(|rest| rest.strip_prefix('\n'));
-        assert!(
-            rest.is_some_and(|rest| rest.contains("Usage: gnatsd [options]")),
-            "{args:?}: {stderr}"
-        );
+        let lines: Vec<&str> = stderr.lines().collect();
+        assert_eq!(lines[0], message, "{args:?}");
+        assert_eq!(lines.last(), Some(&"Run \"gnatsd -h\" to list all flags."));
+        assert!(lines.len() <= 5, "{args:?}: {stderr}");
         assert!(output.stdout.is_empty(), "{args:?}");
     }
 }

@@ -18,12 +18,13 @@ fn send(request: &str) -> Option<String> {
     let output = run_gnatsd(&["-sl", request]);
     let stderr = String::from_utf8(output.stderr).expect("output in UTF-8");
     assert_eq!(output.stdout, b"", "{request}");
-    let Some((first, usage)) = stderr.split_once('\n') else {
+    let Some((first, rest)) = stderr.split_once('\n') else {
         assert_eq!((stderr.as_str(), output.status.code()), ("", Some(0)));
         return None;
     };
     assert_eq!(output.status.code(), Some(1), "{stderr}");
-    assert_eq!(usage.as_bytes(), run_gnatsd(&["-h"]).stdout, "{stderr}");
+    assert!(rest.ends_with("-h\" to list all flags.\n"), "{stderr}");
+    assert!(stderr.lines().count() <= 5, "{stderr}");
     Some(first.to_owned())
 }
 
@@ -102,9 +103,9 @@ fn run_in_pid_namespace(script: &str) -> Option<String> {
 }
 
 /// Script for [`run_in_pid_namespace`] that runs `-sl` without a process ID. Its `send` helper
-/// prints errors without the usage text.
+/// prints errors without the pointer to the help.
 const SEND_WITHOUT_PROCESS_ID: &str = r#"
-    send() { "$0" -sl "$1" 2>&1 | sed '/^$/,$d'; }
+    send() { "$0" -sl "$1" 2>&1 | sed '/^Run /d'; }
     wait_for() {
         tries=0
         until grep -q "$1" "$2"; do

@@ -116,7 +116,7 @@ fn tls_by_flags() {
         (&["--tls", "--tlscert", "c.pem"], "private key"),
         (&["--tlscert", "c.pem", "--tlskey", ""], "private key"),
     ] {
-        let message = format!("TLS Server {what} must be present and valid\n{}", usage());
+        let message = format!("TLS Server {what} must be present and valid\n{POINTER}");
         assert_eq!(failure(line), message, "{line:?}");
     }
 }
