@@ -1,6 +1,6 @@
 //! Starts the cluster: the port for other servers, and the routes to them.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, never, unbounded};
@@ -25,38 +25,40 @@ use crate::text::{error_text, host_port};
 /// Route protocol version that this server announces to other servers. See [`RouteInfo::proto`].
 const ROUTE_PROTO: i64 = 2;
 
-/// Socket for incoming route connections from cluster peers. It accepts none until the server is
-/// ready.
+/// Listening socket for incoming route connections from cluster peers. They wait in its backlog
+/// until the server is ready.
 #[derive(Debug)]
 pub(super) struct RoutePort {
     /// Configured listen host, used in log messages.
     host: String,
-    configured_port: i32,
-    /// The bound socket, or an error message if binding failed.
-    bound: Result<BoundSocket, String>,
+    address: SocketAddr,
+    listener: TcpListener,
 }
 
 impl RoutePort {
-    /// Binds the configured cluster port.
+    /// Listens on the configured cluster port.
     ///
-    /// Bind errors are deferred until [`RoutePort::start`], as in gnatsd 1.2.0.
-    pub(super) fn bind(cluster: &ClusterOptions) -> Self {
-        let host = listen_host(cluster);
-        RoutePort {
+    /// # Errors
+    /// Returns a fatal error message for the caller to log.
+    pub(super) fn open(cluster: &ClusterOptions) -> Result<Self, String> {
+        let (host, port) = (listen_host(cluster), cluster.port);
+        let refuse = |text: String| format!("Error listening on router port: {port} - {text}");
+        let bound = BoundSocket::bind(host, port.into()).map_err(refuse)?;
+        Ok(RoutePort {
             host: host.to_owned(),
-            configured_port: cluster.port,
-            bound: BoundSocket::bind(host, cluster.port.into()),
-        }
+            address: bound.address(),
+            listener: bound.listen().map_err(|e| refuse(error_text(&e)))?,
+        })
     }
 
-    /// Returns the port number for incoming route connections, or 0 if binding failed.
+    /// Returns the port number for incoming route connections.
     pub(super) fn port(&self) -> u16 {
-        self.bound.as_ref().map_or(0, BoundSocket::port)
+        self.address.port()
     }
 
-    /// Returns the local address for incoming route connections, or `None` if binding failed.
-    pub(super) fn address(&self) -> Option<SocketAddr> {
-        self.bound.as_ref().ok().map(BoundSocket::address)
+    /// Returns the local address for incoming route connections.
+    pub(super) fn address(&self) -> SocketAddr {
+        self.address
     }
 
     /// Starts accepting route connections and connecting to the configured peers. All routes are
@@ -70,14 +72,7 @@ impl RoutePort {
         ids: &Arc<ConnectionIds>,
         cluster_name: &str,
     ) -> Result<OtherServers, String> {
-        let (port, own_address) = (self.port(), self.address());
-        let refuse = |text: &str| {
-            let port = self.configured_port;
-            format!("Error listening on router port: {port} - {text}")
-        };
-        let bound = self.bound.map_err(|text| refuse(&text))?;
-        let listener = bound.listen().map_err(|e| refuse(&error_text(&e)))?;
-        let address = host_port(&self.host, port);
+        let address = host_port(&self.host, self.port());
         info!("Listening for route connections on {address}");
         let to = shard.clone();
         let acceptor = Acceptor {
@@ -89,7 +84,7 @@ impl RoutePort {
             ids: Arc::clone(ids),
         };
         acceptor
-            .spawn(Arc::new(listener))
+            .spawn(Arc::new(self.listener))
             .map_err(|e| format!("cannot start the acceptor: {e}"))?;
         let (sender, changes) = unbounded();
         let services = RouteServices {
@@ -99,7 +94,7 @@ impl RoutePort {
         };
         let _ = shard.send(Control::StartRoutes(services));
         Ok(OtherServers {
-            own_address,
+            own_address: Some(self.address),
             changes,
             cluster_name: cluster_name.to_owned(),
             client_urls: None,

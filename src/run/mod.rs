@@ -159,7 +159,7 @@ impl Server {
             .map_err(|e| format!("Error listening on port: {address}, {e:?}"))?;
         let port = bound.port();
         let config = ShardConfig::new(prepared, &random_id(), port);
-        let (config, route_port) = prepare_routes(prepared, config, port);
+        let (config, route_port) = prepare_routes(prepared, config, port)?;
         let config = Arc::new(config);
         let info = &config.engine.info;
 
@@ -181,11 +181,11 @@ impl Server {
             .listen()
             .map_err(|e| format!("Error listening on port: {address}, \"{}\"", error_text(&e)))?;
         let listener = Arc::new(listener);
-        write_process_id(options, route_port.as_ref())?;
+        write_process_id(options)?;
         log_client_port(&host_port(&options.host, port), &config);
         let ids = Arc::new(ConnectionIds::default());
         accept_clients(&listener, &counts, runtime.handles(), &ids)?;
-        let routes = route_port.as_ref().and_then(RoutePort::address);
+        let routes = route_port.as_ref().map(RoutePort::address);
         let open_ports = OpenPorts::new(&listener, monitor.address(), routes);
         let ports_file = PortsFile::write(options, info, &open_ports);
         info!("Server is ready");
@@ -301,15 +301,10 @@ fn watch_certificates(prepared: &Prepared, shards: &[Handle<Control>]) -> Option
         .ok()
 }
 
-/// Writes the PID file. Call this only after binding all ports, so that a failed startup cannot
+/// Writes the PID file. Call this only after opening all ports, so that a failed startup cannot
 /// overwrite a running server's PID file.
-fn write_process_id(options: &Options, route_port: Option<&RoutePort>) -> Result<(), String> {
-    // The server ends soon if the port for routes is in use.
-    let has_all_ports = route_port.is_none_or(|port| port.port() != 0);
-    match &options.pid_file {
-        Some(path) if has_all_ports => write_pid_file(path),
-        _ => Ok(()),
-    }
+fn write_process_id(options: &Options) -> Result<(), String> {
+    options.pid_file.as_deref().map_or(Ok(()), write_pid_file)
 }
 
 fn log_start(warnings: &[String]) {
@@ -351,16 +346,16 @@ fn log_client_port(address: &str, config: &ShardConfig) {
     }
 }
 
-/// Binds the cluster port and adds the route settings to `config`. `port` is the client port.
+/// Opens the cluster port and adds the route settings to `config`. `port` is the client port.
 fn prepare_routes(
     prepared: &Prepared,
     config: ShardConfig,
     port: u16,
-) -> (ShardConfig, Option<RoutePort>) {
+) -> Result<(ShardConfig, Option<RoutePort>), String> {
     let Some(cluster) = &prepared.options.cluster else {
-        return (config, None);
+        return Ok((config, None));
     };
-    let route_port = RoutePort::bind(cluster);
+    let route_port = RoutePort::open(cluster)?;
     let urls = own_client_urls(prepared, port);
     let ports = (route_port.port(), port);
     let routes = cluster::cluster_config(
@@ -370,7 +365,7 @@ fn prepare_routes(
         &config.engine.info,
         &urls,
     );
-    (config.with_routes(routes, prepared), Some(route_port))
+    Ok((config.with_routes(routes, prepared), Some(route_port)))
 }
 
 /// Returns the client URLs that this server advertises to the other servers in its cluster.

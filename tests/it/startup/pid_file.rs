@@ -33,6 +33,7 @@ fn start_that_fails_leaves_the_file_of_the_running_server() {
             "{}",
             failed.log
         );
+        assert!(!failed.log.contains("Server is ready"), "{}", failed.log);
         assert_eq!(fs::read_to_string(&path).unwrap(), first.pid().to_string());
     }
     first.signal(Signal::TERM);
