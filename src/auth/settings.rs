@@ -7,8 +7,8 @@ use gnatsd_core::permissions::Rules;
 
 use super::verifier::fingerprint;
 
-/// Default timeout for a client to send CONNECT. Source: gnatsd 1.2.0.
-const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
+/// Default timeout for a client to send CONNECT. Source: nats-server 2.x.
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 
 /// Number of stack bytes to zero when wiping secrets. Well above the stack depth used to process
 /// them.

@@ -32,6 +32,9 @@ pub const PORT_RANDOM: i32 = -1;
 /// Default maximum number of client connections. Source: gnatsd 1.2.0.
 pub const CONNECTIONS_MAX_DEFAULT: i64 = 64 * 1024;
 
+/// Default time in which a client must accept pending data. Source: nats-server 2.x.
+pub(super) const WRITE_DEADLINE_DEFAULT: Duration = Duration::from_secs(10);
+
 /// Defines a struct whose fields can have a default value. Other fields use the default of their
 /// type.
 macro_rules! with_defaults {
@@ -126,7 +129,10 @@ with_defaults! {
         /// Delay between entering lame duck mode and disconnecting the first client.
         pub lame_duck_grace_period: Duration = Duration::from_secs(10),
         /// Limits for each connection.
-        pub limits: Limits,
+        pub limits: Limits = Limits {
+            write_deadline: WRITE_DEADLINE_DEFAULT,
+            ..Limits::default()
+        },
         /// Users, their credentials and permissions.
         pub authorization: Authorization,
         /// TLS settings for client connections. `None` disables TLS.

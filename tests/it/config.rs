@@ -66,6 +66,15 @@ both_drivers! {
         client.expect("MSG a 1 2\r\nhi\r\n");
     }
 
+    fn default_timeouts_are_those_of_nats_server(driver) {
+        let conf = "cluster { listen: \"127.0.0.1:-1\" }";
+        let server = Server::with(driver).cores(1).conf(conf).monitor().start();
+        let varz = server.varz();
+        assert_eq!(varz["write_deadline"], 10_000_000_000_u64);
+        assert_eq!(varz["auth_timeout"], 2);
+        assert_eq!(varz["cluster"]["auth_timeout"], 2);
+    }
+
     fn missing_services_cause_one_warning_each(driver) {
         let server = Server::with(driver).cores(1).conf(SERVICES).start();
         server.wait_log("Server is ready", TIMEOUT);

@@ -10,7 +10,7 @@ use crate::config::findings::{Findings, Positions};
 
 /// bcrypt costs high enough to trigger a warning, up to the maximum of 31.
 ///
-/// At cost 15 and above, a login exceeds the default timeout of one second.
+/// At cost 15 and above, a login takes most of the default timeout of 2 s, or more.
 const COSTS_HIGH: std::ops::RangeInclusive<u32> = 15..=31;
 
 /// Recommended bcrypt cost, at which a login takes about 0.1 s.

@@ -8,7 +8,9 @@ use gnatsd_core::engine::Limits;
 use crate::config::block::{Change, Effect, Opt};
 use crate::config::draft::Draft;
 use crate::config::error::Reason;
-use crate::config::settings::CONNECTIONS_MAX_DEFAULT;
+#[cfg(test)]
+use crate::config::settings::Options;
+use crate::config::settings::{CONNECTIONS_MAX_DEFAULT, WRITE_DEADLINE_DEFAULT};
 #[cfg(test)]
 use crate::config::test_support::{does_nothing, fails, reads, warns};
 use crate::config::values::{self, bool, bytes, int, positive_or, seconds_or_duration, text};
@@ -34,7 +36,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             reads("max_control_line: 512", |o| {
                 o.limits.control_line_bytes_max == 512
             }),
-            reads("max_control_line: 0", |o| o.limits == Limits::default()),
+            reads("max_control_line: 0", |o| *o == Options::default()),
             fails(
                 "max_control_line: -1",
                 "1:19: max_control_line: -1 is negative",
@@ -60,7 +62,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         tests: &[
             reads("max_payload: 2k", |o| o.limits.payload_bytes_max == 2000),
             reads("max_payload: -1", |o| o.limits.payload_bytes_max == -1),
-            reads("max_payload: 0", |o| o.limits == Limits::default()),
+            reads("max_payload: 0", |o| *o == Options::default()),
             reads("max_payload: 2147483647\nmax_pending: 2GiB", |o| {
                 o.limits.payload_bytes_max == 2_147_483_647
             }),
@@ -113,16 +115,15 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         is_duration: true,
         about: "A client is disconnected as a slow consumer if its socket takes less than 32 KiB in the \
                 second half of this time, and not everything that is pending.",
-        default: "\"2s\"",
+        default: "\"10s\"",
         change: Change::Live,
         effect: Effect::Read(|draft, entry, findings| {
-            let default = Limits::default().write_deadline;
             let value = &entry.value.value;
             if matches!(value, Value::Integer(_)) {
                 let note = "WARNING: write_deadline should be converted to a duration";
                 findings.stdout_notes.push(note.to_owned());
             }
-            let result = seconds_or_duration(value, default);
+            let result = seconds_or_duration(value, WRITE_DEADLINE_DEFAULT);
             if let Some(deadline) = findings.take(&entry.value.position, result) {
                 draft.options.limits.write_deadline = deadline;
             }
@@ -138,7 +139,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             reads("write_deadline: 3", |o| {
                 o.limits.write_deadline.as_secs() == 3
             }),
-            reads("write_deadline: 0s", |o| o.limits == Limits::default()),
+            reads("write_deadline: 0s", |o| *o == Options::default()),
             fails(
                 "write_deadline: soon",
                 "1:17: write_deadline: invalid duration \"soon\"; write it like \"10s\" or \"1m30s\"",
@@ -319,7 +320,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             reads("ping_interval: 1.5m", |o| {
                 o.limits.ping_interval.as_secs() == 90
             }),
-            reads("ping_interval: 0", |o| o.limits == Limits::default()),
+            reads("ping_interval: 0", |o| *o == Options::default()),
             fails("ping_interval: -1", "1:16: ping_interval: -1 is negative"),
             warns(
                 "ping_interval: 3m",

@@ -90,7 +90,7 @@ pub(in crate::config) const BLOCK: &[Opt<Logins>] = &[
     Opt {
         keys: &["timeout"],
         about: "Login timeout, as a duration or in seconds. It starts after the TLS handshake, if any.",
-        default: "1",
+        default: "2",
         is_duration: true,
         change: Change::NewConnections,
         effect: Effect::Read(|logins, entry, findings| {

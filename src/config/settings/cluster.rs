@@ -7,6 +7,7 @@ use gnatsd_core::permissions::{AccessLists, Entry, Rules};
 use gnatsd_core::proto::route::SubjectLists;
 
 use super::advertise::Advertise;
+use crate::auth::Authorization;
 use crate::config::url::Url;
 use crate::tls::TlsOptions;
 
@@ -70,7 +71,7 @@ impl Default for ClusterOptions {
             write_deadline: None,
             user: String::new(),
             password: Secret::default(),
-            timeout: Duration::from_secs(1),
+            timeout: Authorization::default().timeout,
             permissions: None,
             routes: Vec::new(),
             tls: None,

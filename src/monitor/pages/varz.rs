@@ -476,10 +476,10 @@ mod tests {
         shown.retain(|key| want.contains(key));
         assert_eq!(shown, want);
         for line in [
-            "  \"auth_timeout\": 1,",
+            "  \"auth_timeout\": 2,",
             "  \"cluster\": {},",
             "  \"ping_interval\": 120000000000,",
-            "  \"write_deadline\": 2000000000,",
+            "  \"write_deadline\": 10000000000,",
             "  \"http_port\": -1,",
             "  \"host\": \"example.org\",",
             "  \"port\": 4333,",

@@ -208,9 +208,9 @@ both_drivers! {
         valid.ping();
     }
 
-    fn default_login_timeout_is_one_second(driver) {
+    fn default_login_timeout_is_two_seconds(driver) {
         let server = Server::with(driver).args(&["--auth", "x"]).start();
-        expect_login_timeout(&server, Duration::from_secs(1));
+        expect_login_timeout(&server, Duration::from_secs(2));
     }
 
     fn negative_login_timeout_closes_connections_immediately(driver) {

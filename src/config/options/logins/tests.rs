@@ -31,7 +31,7 @@ fn one_user_or_a_token() {
     );
     let token = authorization("TOKEN: $2a$11$abc");
     assert_eq!(token.token.reveal(), "$2a$11$abc");
-    assert_eq!(token.timeout, Duration::from_secs(1));
+    assert_eq!(token.timeout, Duration::from_secs(2));
     assert_eq!(authorization(""), Authorization::default());
     assert_eq!(authorization("timeout: -1").timeout, Duration::ZERO);
     assert_eq!(
