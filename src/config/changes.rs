@@ -53,10 +53,12 @@ impl Changes {
             trace,
             logtime,
             logtime_utc,
-            server_name,
-            cores,
-            driver,
-            pin,
+            // These are compared by `compare_fixed`.
+            server_name: _,
+            cores: _,
+            driver: _,
+            pin: _,
+            no_header_support: _,
             // These are compared by `compare_limits`, `compare_lame_duck` and `compare_logs`.
             limits: _,
             max_client_memory: _,
@@ -81,10 +83,7 @@ impl Changes {
         } = new;
         self.value("host", &old.host, host);
         self.value("port", &old.port, port);
-        self.refuse("server_name", &set(&old.server_name), &set(server_name));
-        self.refuse("cores", &set(&old.cores), &set(cores));
-        self.refuse("driver", &word(old.driver), &word(*driver));
-        self.refuse("pin", &word(old.pin), &word(*pin));
+        self.compare_fixed(old, new);
         self.compare_advertise(old.client_advertise.as_ref(), client_advertise.as_ref());
         self.value("trace", &old.trace, trace);
         self.value("debug", &old.debug, debug);
@@ -106,6 +105,20 @@ impl Changes {
         self.compare_logs(old, new);
         self.compare_tls(old.tls.as_ref(), tls.as_ref());
         self.value("allow_non_tls", &old.allow_non_tls, allow_non_tls);
+    }
+
+    /// Refuses the changes of top-level options that need a restart.
+    fn compare_fixed(&mut self, old: &Options, new: &Options) {
+        self.refuse(
+            "server_name",
+            &set(&old.server_name),
+            &set(&new.server_name),
+        );
+        self.refuse("cores", &set(&old.cores), &set(&new.cores));
+        self.refuse("driver", &word(old.driver), &word(new.driver));
+        self.refuse("pin", &word(old.pin), &word(new.pin));
+        let name = "no_header_support";
+        self.refuse(name, &old.no_header_support, &new.no_header_support);
     }
 
     fn compare_advertise(&mut self, old: Option<&Advertise>, new: Option<&Advertise>) {
@@ -174,6 +187,7 @@ impl Changes {
             pending_bytes_max,
             subscriptions_max,
             subscription_bytes_max,
+            subscription_tokens_max,
             write_deadline,
             ping_interval,
             ping_max,
@@ -205,6 +219,8 @@ impl Changes {
             &old.subscription_bytes_max,
             subscription_bytes_max,
         );
+        let name = "max_sub_tokens";
+        self.value(name, &old.subscription_tokens_max, subscription_tokens_max);
         self.value(
             "write_deadline",
             &duration(old.write_deadline),

@@ -133,6 +133,8 @@ with_defaults! {
             write_deadline: WRITE_DEADLINE_DEFAULT,
             ..Limits::default()
         },
+        /// Whether the server tells clients and other servers that it does not support headers.
+        pub no_header_support: bool,
         /// Users, their credentials and permissions.
         pub authorization: Authorization,
         /// TLS settings for client connections. `None` disables TLS.

@@ -211,7 +211,7 @@ pub(super) fn cluster_config(
             go: client.go.clone(),
             host,
             port,
-            headers: true,
+            headers: client.headers,
             auth_required: has_login,
             tls_required: cluster.tls.is_some(),
             tls_verify: cluster.tls.is_some(),

@@ -209,7 +209,7 @@ fn server_info(options: &Options, server_id: &str, port: u16) -> ServerInfo {
         go: concat!("rust", env!("CARGO_PKG_RUST_VERSION")).to_owned(),
         host,
         port,
-        headers: true,
+        headers: !options.no_header_support,
         tls_verify: options
             .tls
             .as_ref()

@@ -290,12 +290,36 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         keys: &["max_sub_tokens", "max_subscription_tokens"],
-        effect: Effect::Missing("the number of tokens in a subject is not limited"),
+        about: "Maximum number of tokens in the subject of a new subscription. A client gets an error for \
+                a longer one. 0 means no limit.",
+        default: "0",
+        change: Change::Live,
+        is_unset: values::is_empty_or_false,
+        effect: Effect::Set(|draft, value| {
+            draft.options.limits.subscription_tokens_max = positive_or(int(value)?.max(0), 0)?;
+            Ok(())
+        }),
         #[cfg(test)]
-        tests: &[warns(
-            "max_sub_tokens: 8",
-            "\"max_sub_tokens\" is not supported: ",
-        )],
+        tests: &[
+            reads("max_sub_tokens: 8", |o| {
+                o.limits.subscription_tokens_max == 8
+            }),
+            does_nothing("max_subscription_tokens: -1"),
+        ],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["no_header_support"],
+        about: "Whether message headers are disabled. Clients then cannot publish them, and get no status \
+                for a request without responders.",
+        default: "false",
+        is_unset: values::is_empty_or_0,
+        effect: Effect::Set(|draft, value| {
+            draft.options.no_header_support = bool(value)?;
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[reads("no_header_support: true", |o| o.no_header_support)],
         ..Opt::NEW
     },
     Opt {

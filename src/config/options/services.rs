@@ -277,16 +277,6 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
     Opt {
-        keys: &["no_header_support"],
-        effect: Effect::Missing("clients can always send headers"),
-        #[cfg(test)]
-        tests: &[warns(
-            "no_header_support: true",
-            "\"no_header_support\" is not supported: ",
-        )],
-        ..Opt::NEW
-    },
-    Opt {
         keys: &["ocsp"],
         effect: Effect::Missing(OCSP),
         #[cfg(test)]

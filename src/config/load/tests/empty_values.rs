@@ -12,7 +12,8 @@ const BLOCKS: [(&str, &str); 4] = [
          log_size_limit logfile_size_limit log_max_num logfile_max_num lame_duck_duration \
          lame_duck_grace_period write_timeout max_client_memory \
          accounts system_account no_system_account operator resolver mappings ocsp proxies \
-         websocket http_base_path prof_port max_sub_tokens jetstream leafnodes server_tags",
+         websocket http_base_path prof_port max_sub_tokens no_header_support \
+         jetstream leafnodes server_tags",
     ),
     (
         "tls { @ }",

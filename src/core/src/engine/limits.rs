@@ -23,6 +23,8 @@ pub struct Limits {
     /// A client that has reached it cannot add further subscriptions. See
     /// [`Sub::memory_bytes`](crate::interest::Sub::memory_bytes).
     pub subscription_bytes_max: usize,
+    /// Maximum number of tokens in the subject of a client's subscription. 0 means no limit.
+    pub subscription_tokens_max: usize,
     /// Server-wide limit on connection memory, in bytes. When it is exceeded, the connections using
     /// the most memory are closed. `usize::MAX` means no limit.
     pub client_memory_max: usize,
@@ -51,6 +53,7 @@ impl Default for Limits {
             pending_bytes_max: 256 * 1024 * 1024,
             subscriptions_max: 0,
             subscription_bytes_max: 1024 * 1024 * 1024,
+            subscription_tokens_max: 0,
             client_memory_max: usize::MAX,
             write_deadline: Duration::from_secs(2),
             ping_interval: Duration::from_secs(120),

@@ -71,7 +71,7 @@ fn kind(path: &str, name: &str, default: &str) -> Option<Kind> {
         ("", "max_pending") => Word(&["5mb", "2g"]),
         ("", "write_timeout") => Word(&["default", "close"]),
         ("", "max_connections") => Word(&["4", "100", "-1", "0"]),
-        ("", "max_subscriptions") => Word(&["3", "45", "-1"]),
+        ("", "max_subscriptions" | "max_sub_tokens") => Word(&["3", "45", "-1"]),
         ("", "max_client_memory" | "max_subscription_bytes") => Word(&["1mb", "-1", "0"]),
         (_, "ping_interval") => Word(&["60", "\"1.5m\"", "\"45s\"", "0"]),
         (_, "ping_max") => Word(&["1", "3", "0"]),
