@@ -22,6 +22,7 @@ use super::test_support::{Expected, Test, errors, read_options, resolve, resolve
 
 mod command_files;
 mod go_names;
+mod mistakes;
 
 /// Type-erased option definition, used to generate the reference documentation.
 #[derive(Clone, Copy)]
@@ -32,6 +33,8 @@ struct Row {
     default: &'static str,
     example: &'static str,
     support: Support,
+    /// Whether the option is accepted with any value, because it changes nothing.
+    ignores_value: bool,
     change: Change,
     tests: &'static [Test],
 }
@@ -69,6 +72,7 @@ fn table<T>(title: &'static str, path: &'static str, options: &'static [Opt<T>])
             Effect::Missing(consequence) => Support::Warns(consequence),
             Effect::Unsupported => Support::Refused,
         },
+        ignores_value: matches!(option.effect, Effect::Granted),
         change: option.change,
         tests: option.tests,
     };
