@@ -229,7 +229,10 @@ This page lists every flag and key of gnatsd 1.2.0, of nats-server 2.15 as far a
 of this server. Each of them works, causes a warning, or is refused. [full.conf](full.conf) shows the keys as a file.
 
 A flag takes precedence over the key in the same row. Flags can be written with one dash or two. Those with an argument
-take it as `--port 4222` or `--port=4222`. Keys may use upper case, too.
+take it as `--port 4222` or `--port=4222`. Keys may use upper case, too. Numbers and booleans may stand in quotes.
+An unknown key causes a warning. It is refused in `tls` and `permissions`, in `authorization` and `cluster` if it resembles
+one of their keys, and anywhere if it resembles a key for logins or TLS. So is a top-level key that
+resembles `listen`, `host`, `port` or `net`.
 
 The column \"reload\" says whether a new value applies after `gnatsd -sl reload`: at once, only to new connections, or
 not at all. In the last case, the reload fails, and the log names the option.

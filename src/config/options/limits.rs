@@ -376,7 +376,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         keys: &["max_closed_clients"],
-        effect: Effect::Missing("the monitoring pages remember 10000 closed connections"),
+        effect: Effect::Missing("the monitoring pages remember at most 10000 closed connections"),
         #[cfg(test)]
         tests: &[warns(
             "max_closed_clients: 8",

@@ -85,7 +85,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             ValueKind::Bool,
             Section::Logging,
             "-s, --syslog",
-            "Log to syslog or windows event log",
+            "Log to syslog",
         )),
         about: "Whether to log to the syslog daemon of the machine. A log file takes precedence.",
         default: "false",
@@ -284,7 +284,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         keys: &["trace_headers"],
-        effect: Effect::Missing("the trace always shows the whole message"),
+        effect: Effect::Missing("the trace shows payloads, too"),
         #[cfg(test)]
         tests: &[warns(
             "trace_headers: true",

@@ -518,7 +518,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
     },
     Opt {
         keys: &["allow_insecure_cipher_suites"],
-        effect: Effect::Missing("there are no insecure cipher suites"),
+        effect: Effect::Missing("weak cipher suites are never used"),
         #[cfg(test)]
         tests: &[warns(
             "tls { allow_insecure_cipher_suites: 1 }",
@@ -528,7 +528,9 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
     },
     Opt {
         keys: &["connection_rate_limit"],
-        effect: Effect::Missing("the number of concurrent handshakes is always limited"),
+        effect: Effect::Missing(
+            "the rate of TLS connections is not limited, only the number of concurrent handshakes",
+        ),
         #[cfg(test)]
         tests: &[warns(
             "tls { connection_rate_limit: 1 }",
