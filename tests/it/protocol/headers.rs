@@ -1,7 +1,12 @@
 //! Headers: HPUB, HMSG, and subscribers that do not support headers.
 
+use std::io::{BufRead, BufReader};
+use std::net::TcpStream;
+
+use serde_json::Value;
+
 use super::wait_error_line;
-use crate::support::{RawClient, Server, both_drivers};
+use crate::support::{RawClient, Server, TIMEOUT, both_drivers};
 
 /// Invalid HPUB lines, each paired with the expected log message prefix.
 const INVALID_LINES: [(&str, &str); 12] = [
@@ -194,6 +199,33 @@ both_drivers! {
             client.expect_closed();
             wait_error_line(&server, &client, "message headers not supported");
         }
+    }
+
+    fn no_header_support_disables_headers(driver) {
+        let server = Server::with(driver).conf("no_header_support: true\n").start();
+        let mut client = client_with_headers(&server);
+        assert_eq!(client.info()["headers"], false);
+        client.send("SUB a 1\r\nPUB a 2\r\nhi\r\n");
+        client.expect("MSG a 1 2\r\nhi\r\n");
+        client.send("HPUB a 12 14\r\nNATS/1.0\r\n\r\nhi\r\nPING\r\n");
+        client.expect_closed();
+        wait_error_line(&server, &client, "message headers not supported");
+
+        let mut client = server.bare_client();
+        client.send("CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":true}\r\n");
+        client.expect_last("-ERR 'no responders requires headers support'\r\n");
+    }
+
+    fn no_header_support_is_told_to_other_servers(driver) {
+        let conf = "no_header_support: true\ncluster { listen: \"127.0.0.1:-1\" }\n";
+        let server = Server::with(driver).conf(conf).start();
+        let port = server.wait_address("Listening for route connections on ", TIMEOUT);
+        let route = TcpStream::connect(("127.0.0.1", port.expect("a port for routes"))).unwrap();
+        route.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let mut line = String::new();
+        BufReader::new(route).read_line(&mut line).unwrap();
+        let info: Value = serde_json::from_str(line.strip_prefix("INFO ").expect(&line)).unwrap();
+        assert_ne!(info["headers"], true, "{line}");
     }
 
     fn later_connect_can_change_headers(driver) {

@@ -55,6 +55,25 @@ fn client_with_headers(server: &Server) -> RawClient {
 }
 
 both_drivers! {
+    fn max_sub_tokens_refuses_longer_subscriptions(driver) {
+        let server = Server::with(driver).conf("max_sub_tokens: 3\n").start();
+        let mut client = server.raw_client();
+        client.send("SUB a.b.c 1\r\nSUB > 2\r\n");
+        client.ping();
+        for (subject, queue, sid) in [("a.b.c.d", "", 3), ("a.b.c.>", " q", 4)] {
+            client.send(format!("SUB {subject}{queue} {sid}\r\n"));
+            client.expect(format!(
+                "-ERR 'Permissions Violation for Subscription to \"{subject}\", too many tokens'\r\n"
+            ));
+            wait_error_line(&server, &client, "Subscription Violation Too Many Tokens - ");
+            server.wait_log(&format!("Subject \"{subject}\", SID {sid}"), TIMEOUT);
+        }
+        // The limit does not apply to messages, and only `>` receives this one.
+        client.send("PUB a.b.c.d 2\r\nhi\r\n");
+        client.expect("MSG a.b.c.d 2 2\r\nhi\r\n");
+        client.ping();
+    }
+
     fn control_lines_of_maximum_length_are_accepted(driver) {
         for (conf, limit) in [("", 4096), ("max_control_line: 100\n", 100)] {
             let server = Server::with(driver).conf(conf).start();
