@@ -1,8 +1,13 @@
 //! Errors and warnings that are collected while a configuration file is read.
 
+use std::collections::HashMap;
+
 use gnatsd_core::conf::Position;
 
 use super::error::{ConfigError, Reason};
+
+/// Source positions of a block's values, keyed by canonical option name. Variables are omitted.
+pub(super) type Positions = HashMap<&'static str, Position>;
 
 /// Errors and warnings about a configuration file.
 #[derive(Debug, Default)]
@@ -63,6 +68,13 @@ impl Findings {
             self.consequences.push(consequence);
             self.warnings
                 .push(format!("{option} is not supported: {consequence}"));
+        }
+    }
+
+    /// Adds `key` to the errors from number `first` on that describe only a value.
+    pub(super) fn name_key(&mut self, first: usize, key: &str) {
+        for error in &mut self.errors[first..] {
+            error.reason = error.reason.clone().of_key(key);
         }
     }
 

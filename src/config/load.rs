@@ -6,14 +6,45 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::changes::changes;
-use super::cli::{self, CommandLine, GivenFlag};
+use super::cli::{CommandLine, ValueKind, parse_bool};
 use super::draft::Draft;
 use super::error::ConfigError;
 use super::findings::Findings;
-use super::flags::{self, Section, usage};
-use super::options::{Options, logins};
+use super::flag::{Flag, GivenFlag, Section};
+use super::flags::{self, usage};
+use super::options::logins;
 use super::prepare::Prepared;
-use super::{Outcome, VERSION, file, help_tls};
+use super::settings::{Options, VERSION};
+use super::{file, help_tls};
+
+/// Action to take after processing the command line. Any non-empty output ends with a newline.
+#[derive(Clone, Debug)]
+pub enum Outcome {
+    /// Run the server.
+    Run {
+        /// Validated server options, ready for use.
+        prepared: Box<Prepared>,
+        /// Lines to print to standard output before the log is started.
+        stdout_notes: Vec<String>,
+        /// Configuration file path and flags, retained for reloads.
+        source: Arc<ConfigSource>,
+    },
+    /// Send a signal to a running server and exit. Holds the `-sl` argument, such as `reload` or
+    /// `quit=1234`.
+    Signal(String),
+    /// Print a message and exit with code 0.
+    Print {
+        /// Text for standard output.
+        stdout: String,
+        /// Text for standard error.
+        stderr: String,
+    },
+    /// Print an error and exit with code 1.
+    Fail {
+        /// Text for standard error.
+        stderr: String,
+    },
+}
 
 /// Loads the configuration from the command line and the configuration file, if any.
 ///
@@ -33,7 +64,7 @@ fn outcome(
     args: impl Iterator<Item = OsString>,
     env: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Outcome, Outcome> {
-    let command_line = parse(args).map_err(|message| usage_error(&message))?;
+    let command_line = parse(args).map_err(|message| usage_error(program, &message))?;
     // An invalid value does not matter if the program only prints a text.
     let mut by_flags = Draft::default();
     let result = flags::apply(&command_line.given, &mut by_flags, &mut Findings::default());
@@ -52,10 +83,15 @@ fn outcome(
     match &command_line.command {
         Some(command) if command.eq_ignore_ascii_case("version") => return Ok(version()),
         Some(command) if command.eq_ignore_ascii_case("help") => return Ok(print(usage())),
-        Some(command) => return Err(usage_error(&format!("unrecognized command: {command:?}"))),
+        Some(command) => {
+            return Err(usage_error(
+                program,
+                &unknown_command(command, &command_line.given),
+            ));
+        }
         None => {}
     }
-    result.map_err(|error| usage_error(&error))?;
+    result.map_err(|error| usage_error(program, &error))?;
     if !request.signal.is_empty() {
         return Ok(Outcome::Signal(request.signal));
     }
@@ -65,7 +101,7 @@ fn outcome(
         return Err(fail(program, text));
     }
     let resolved = resolve(&command_line.given, path, env).map_err(|error| match error {
-        FinishError::Flag(error) => usage_error(&error),
+        FinishError::Flag(error) => usage_error(program, &error),
         FinishError::File(errors) => file_error(&errors),
     })?;
     let stdout_notes = resolved.stdout_notes;
@@ -94,13 +130,13 @@ fn outcome(
 }
 
 /// Parses the command-line arguments, excluding the program name.
-fn parse(args: impl Iterator<Item = OsString>) -> Result<CommandLine, String> {
+fn parse(args: impl Iterator<Item = OsString>) -> Result<CommandLine<&'static Flag>, String> {
     let text = |argument: OsString| {
         argument
             .into_string()
             .map_err(|argument| format!("argument {argument:?} is not UTF-8"))
     };
-    cli::parse(args.map(text).collect::<Result<_, _>>()?)
+    flags::parse(args.map(text).collect::<Result<_, _>>()?)
 }
 
 /// Options from the file and the flags, with all defaults filled in.
@@ -232,7 +268,7 @@ fn tested_reload(
 ) -> Outcome {
     let mut old = match resolve(given, Some(old), env) {
         Ok(resolved) => resolved.options,
-        Err(FinishError::Flag(error)) => return usage_error(&error),
+        Err(FinishError::Flag(error)) => return usage_error(program, &error),
         Err(FinishError::File(errors)) => return file_error(&errors),
     };
     old.authorization.forget_secrets();
@@ -263,14 +299,25 @@ fn print(stdout: String) -> Outcome {
     }
 }
 
-/// Returns the outcome for an invalid command line: an error message, followed by the usage text.
-fn usage_error(message: &str) -> Outcome {
+/// Returns the outcome for an invalid command line.
+fn usage_error(program: &str, message: &str) -> Outcome {
     Outcome::Fail {
-        stderr: format!("{message}\n{}", usage()),
+        stderr: flags::flag_error(program, message),
     }
 }
 
-/// Returns a failure outcome that prints `message` without the usage text.
+/// Returns the message for an argument that is neither a flag nor a command.
+fn unknown_command(command: &str, given: &[GivenFlag]) -> String {
+    let message = format!("unrecognized command: {command:?}");
+    match given.last() {
+        Some(last) if last.flag.kind == ValueKind::Bool && parse_bool(command).is_some() => {
+            format!("{message}\nDid you mean {}={command}?", last.typed)
+        }
+        _ => message,
+    }
+}
+
+/// Returns a failure outcome that prints `message` after the name of the program.
 fn fail(program: &str, message: &str) -> Outcome {
     Outcome::Fail {
         stderr: format!("{program}: {message}\n"),

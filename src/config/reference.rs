@@ -11,15 +11,18 @@ use std::path::Path;
 
 use super::block::{Change, Effect, Opt};
 use super::changes::changes;
-use super::flags::{self, Flag};
+use super::flag::{Flag, with_dashes};
+use super::flags;
 use super::options::{
-    Options, cluster, commands, limits, listen, logging, logins, monitor, permissions, runtime,
-    services, tls,
+    cluster, commands, limits, listen, logging, logins, monitor, permissions, runtime, services,
+    tls,
 };
+use super::settings::Options;
 use super::test_support::{Expected, Test, errors, read_options, resolve, resolve_line, warnings};
 
 mod command_files;
 mod go_names;
+mod mistakes;
 
 /// Type-erased option definition, used to generate the reference documentation.
 #[derive(Clone, Copy)]
@@ -30,6 +33,8 @@ struct Row {
     default: &'static str,
     example: &'static str,
     support: Support,
+    /// Whether the option is accepted with any value, because it changes nothing.
+    ignores_value: bool,
     change: Change,
     tests: &'static [Test],
 }
@@ -67,6 +72,7 @@ fn table<T>(title: &'static str, path: &'static str, options: &'static [Opt<T>])
             Effect::Missing(consequence) => Support::Warns(consequence),
             Effect::Unsupported => Support::Refused,
         },
+        ignores_value: matches!(option.effect, Effect::Granted),
         change: option.change,
         tests: option.tests,
     };
@@ -223,7 +229,10 @@ This page lists every flag and key of gnatsd 1.2.0, of nats-server 2.15 as far a
 of this server. Each of them works, causes a warning, or is refused. [full.conf](full.conf) shows the keys as a file.
 
 A flag takes precedence over the key in the same row. Flags can be written with one dash or two. Those with an argument
-take it as `--port 4222` or `--port=4222`. Keys may use upper case, too.
+take it as `--port 4222` or `--port=4222`. Keys may use upper case, too. Numbers and booleans may stand in quotes.
+An unknown key causes a warning. It is refused in `tls` and `permissions`, in `authorization` and `cluster` if it resembles
+one of their keys, and anywhere if it resembles a key for logins or TLS. So is a top-level key that
+resembles `listen`, `host`, `port` or `net`.
 
 The column \"reload\" says whether a new value applies after `gnatsd -sl reload`: at once, only to new connections, or
 not at all. In the last case, the reload fails, and the log names the option.
@@ -299,8 +308,7 @@ fn keys(row: &Row, path: &str) -> Vec<String> {
 /// ones.
 fn flags(row: &Row) -> Vec<String> {
     let names = row.flag.map_or(&[][..], |flag| flag.names);
-    let is_short = |name: &str| name.len() <= 2 || name.chars().all(|c| c.is_uppercase());
-    let shown = |name: &&str| format!("`{}{name}`", if is_short(name) { "-" } else { "--" });
+    let shown = |name: &&str| format!("`{}`", with_dashes(name));
     names.iter().map(shown).collect()
 }
 

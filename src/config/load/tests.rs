@@ -13,6 +13,9 @@ mod empty_values;
 mod readme;
 mod security;
 
+/// Last line of the output for a mistake on the command line.
+const POINTER: &str = "Run \"gnatsd -h\" to list all flags.\n";
+
 fn run(line: &[&str]) -> Outcome {
     let program = ["/usr/bin/gnatsd"];
     load(program.iter().chain(line).map(OsString::from), |_| None)
@@ -46,9 +49,9 @@ fn the_effect_of_a_reload_is_shown() {
     let Outcome::Fail { stderr } = test("max_payload: 11; port: 1; cores: 2") else {
         panic!("another number of shards needs a restart");
     };
-    assert!(
-        stderr.starts_with("Config reload not supported for cores: "),
-        "{stderr}"
+    assert_eq!(
+        stderr,
+        "Config reload not supported for cores: old=(not set), new=2\n"
     );
 }
 
@@ -115,7 +118,7 @@ fn version_and_help_come_first() {
 }
 
 #[test]
-fn invalid_command_line_shows_usage() {
+fn invalid_command_line_points_to_the_help() {
     for (line, message) in [
         (
             &["-v", "-bogus"][..],
@@ -124,17 +127,20 @@ fn invalid_command_line_shows_usage() {
         (&["-p"], "flag needs an argument: -p"),
         (
             &["-p", "abc"],
-            "invalid value \"abc\" for flag -p: parse error",
+            "invalid value \"abc\" for flag -p: must be a whole number",
         ),
         (
             &["--port", "70000"],
-            "invalid value \"70000\" for flag -port: port 70000 is not in -1..65535",
+            "invalid value \"70000\" for flag -port: 70000 is not a port from -1 to 65535",
         ),
-        (&["-D", "false"], "unrecognized command: \"false\""),
+        (
+            &["-D", "false"],
+            "unrecognized command: \"false\"\nDid you mean -D=false?",
+        ),
         (&["start"], "unrecognized command: \"start\""),
         (
             &["--cores", "0"],
-            "invalid value \"0\" for flag -cores: cores 0 is not in 1..64",
+            "invalid value \"0\" for flag -cores: 0 is not from 1 to 64",
         ),
         (
             &["--driver", "x"],
@@ -145,7 +151,7 @@ fn invalid_command_line_shows_usage() {
             "invalid value \"a b\" for flag -n: server name cannot contain spaces",
         ),
     ] {
-        assert_eq!(failure(line), format!("{message}\n{}", usage()), "{line:?}");
+        assert_eq!(failure(line), format!("{message}\n{POINTER}"), "{line:?}");
     }
 }
 
@@ -159,10 +165,10 @@ fn cluster_flags_are_checked_and_refused() {
         ),
         (
             &["-cluster", "127.0.0.1:6222"],
-            "parse \"127.0.0.1:6222\": first path segment in URL cannot contain colon",
+            "invalid value \"127.0.0.1:6222\" for flag -cluster: missing scheme; write it like nats://host:6222",
         ),
     ] {
-        assert_eq!(failure(line), format!("{message}\n{}", usage()), "{line:?}");
+        assert_eq!(failure(line), format!("{message}\n{POINTER}"), "{line:?}");
     }
     for (line, routes) in [
         (&["--cluster", "nats://h:1"][..], 0),
@@ -332,8 +338,8 @@ fn flags_override_the_file() {
 fn mistakes_in_the_file_are_all_listed_without_usage() {
     let (_folder, path) = conf("port: x\nbogus: 1\ntls: 1\n");
     let expected = format!(
-        "{path}:1:7: interface conversion: interface {{}} is string, not int64\n\
-         {path}:3:6: interface conversion: interface {{}} is int64, not map[string]interface {{}}\n"
+        "{path}:1:7: port must be a whole number, not the string \"x\"\n\
+         {path}:3:6: tls must be a block in {{ }}, not a number\n"
     );
     assert_eq!(failure(&["-c", &path]), expected);
     let (_folder, path) = conf("include 'gone.conf'");

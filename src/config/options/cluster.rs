@@ -2,24 +2,23 @@
 
 use std::time::Duration;
 
-use gnatsd_core::auth::Secret;
 use gnatsd_core::conf::Position;
-use gnatsd_core::permissions::{AccessLists, Entry, Rules};
-use gnatsd_core::proto::route::SubjectLists;
+use gnatsd_core::permissions::Rules;
 
-use super::listen::Advertise;
-use super::logins::{self, Logins};
-use super::permissions::{self, Permissions};
-use super::{PORT_RANDOM, TlsOptions, limits, tls};
-use crate::config::block::{self, Change, Effect, Opt, Unknown};
+use super::{logins, permissions, tls};
+use crate::config::block::{self, Change, Effect, Opt};
 use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
+#[cfg(test)]
+use crate::config::draft::cluster::ALONE;
+use crate::config::draft::cluster::{ClusterDraft, route_url};
+use crate::config::entries::{self, Unknown};
 use crate::config::error::{ClusterError, Reason};
 use crate::config::findings::Findings;
-use crate::config::flags::{Flag, Section};
+use crate::config::flag::{Flag, Section};
+use crate::config::settings::{Advertise, ClusterOptions};
 #[cfg(test)]
 use crate::config::test_support::{does_nothing, fails, reads, warns};
-use crate::config::url::Url;
 use crate::config::values::{self, bool, int, listen, port, positive_or, text};
 
 /// Top-level cluster options and the flags that override them.
@@ -39,7 +38,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
                 position: Some(entry.key_position.clone()),
                 ..ClusterDraft::default()
             };
-            block::apply(
+            entries::apply(
                 &[BLOCK],
                 Unknown::WarnInCluster,
                 map,
@@ -82,7 +81,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             ),
             fails(
                 "-cluster nats://127.0.0.1",
-                "address 127.0.0.1: missing port in address",
+                "invalid value \"nats://127.0.0.1\" for flag -cluster: missing port in address; write it like nats://host:6222",
             ),
             reads("-cluster nats://u:p@h:-1/", |o| {
                 o.cluster
@@ -91,7 +90,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             }),
             fails(
                 "-cluster nats://h:-2",
-                "parse \"nats://h:-2\": invalid port \":-2\" after host",
+                "invalid value \"nats://h:-2\" for flag -cluster: invalid port; write it like nats://host:6222",
             ),
         ],
         ..Opt::NEW
@@ -119,7 +118,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             ),
             fails(
                 "--cluster nats://h:1 --routes nats://a:1,nats://u:secret@b",
-                "error parsing route url [\"nats://u:xxxxx@b\"]",
+                "error parsing route url [\"nats://u:xxxxx@b\"]: missing port in address; write it like nats://host:6222",
             ),
             fails(
                 "--cluster nats://h:0 --routes nats://a:1",
@@ -133,228 +132,6 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
 ];
-
-/// Size of the route pool. Source: nats-server 2.10, which refuses members with another size.
-const POOL_SIZE_DEFAULT: u32 = 3;
-
-/// Warning about a `cluster` block without a port.
-const ALONE: &str = "the cluster has no port, so the server runs alone";
-
-/// Partially parsed cluster options.
-#[derive(Debug, Default)]
-pub(in crate::config) struct ClusterDraft {
-    /// Settings from the `cluster` block and from flags that override individual options.
-    pub(in crate::config) options: ClusterOptions,
-    /// Position of the `cluster` block in the file.
-    pub(in crate::config) position: Option<Position>,
-    /// Value of `--cluster`.
-    url: Option<String>,
-    /// Value of `--routes`.
-    routes: Option<String>,
-}
-
-impl ClusterDraft {
-    /// Applies `--cluster` and `--routes` on top of the `cluster` block, as gnatsd 1.2.0 does.
-    ///
-    /// Returns `None` for a standalone server.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error message if the flags are invalid.
-    pub(in crate::config) fn finish(
-        self,
-        findings: &mut Findings,
-    ) -> Result<Option<ClusterOptions>, String> {
-        let mut cluster = self.options;
-        let url = self.url.as_deref();
-        match url {
-            None => {}
-            Some("") => cluster.port = 0,
-            Some(text) => {
-                let had_login = !cluster.user.is_empty();
-                cluster.listen_on(text)?;
-                if had_login
-                    && cluster.user.is_empty()
-                    && let Some(position) = &self.position
-                {
-                    let text =
-                        "--cluster has no user, and drops the user and password of this block";
-                    findings.warn(position, text);
-                }
-            }
-        }
-        let routes = self.routes.as_deref();
-        if let Some(routes) = routes {
-            let texts = routes.split(',').filter(|text| !text.trim().is_empty());
-            let urls: Result<_, _> = texts.map(route_url).collect();
-            cluster.routes = urls.map_err(|error| error.to_string())?;
-        }
-        // A block without a port gets a warning below.
-        let has_address = cluster.port != 0 || !cluster.host.is_empty() && url.is_none();
-        if routes.is_some_and(|routes| !routes.is_empty()) && !has_address {
-            let text = "solicited routes require cluster capabilities, e.g. --cluster";
-            return Err(text.to_owned());
-        }
-        let has_url = url.is_some_and(|url| !url.is_empty());
-        if cluster.port != 0 {
-            cluster.origin = match self.position {
-                _ if has_url => "--cluster".to_owned(),
-                Some(position) if routes.is_none() => position.to_string(),
-                _ => "--routes".to_owned(),
-            };
-            return Ok(Some(cluster));
-        }
-        if let Some(position) = self.position.filter(|_| url.is_none()) {
-            findings.warn(&position, ALONE);
-        }
-        Ok(None)
-    }
-}
-
-/// Settings for running the server as part of a cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClusterOptions {
-    /// Cluster name. If `None`, the server adopts that of another one.
-    pub name: Option<String>,
-    /// Address or host name that the server listens on for routes.
-    pub host: String,
-    /// Port for routes: 1 to 65535, or `PORT_RANDOM`.
-    pub port: i32,
-    /// Address to advertise to cluster peers instead of the listen address.
-    pub advertise: Option<Advertise>,
-    /// Whether to hide the addresses of cluster peers from clients.
-    pub no_advertise: bool,
-    /// Number of times to retry connecting to a peer that was discovered rather than configured.
-    pub connect_retries: u32,
-    /// Whether route reconnect attempts back off to a maximum delay of 30 s instead of 1 s.
-    pub connect_backoff: bool,
-    /// Size of the route pool that the server announces to nats-server. 0 means no pool.
-    pub pool_size: u32,
-    /// Time between two PINGs on a route. Defaults to the client setting. At most 30 s apply.
-    pub ping_interval: Option<Duration>,
-    /// Number of unanswered PINGs before a route is closed. Defaults to the client setting.
-    pub ping_max: Option<u32>,
-    /// Write timeout for routes. Defaults to the client setting.
-    pub write_deadline: Option<Duration>,
-    /// User name that cluster peers must authenticate with, or empty if none is required.
-    pub user: String,
-    /// Password that cluster peers must authenticate with.
-    pub password: Secret,
-    /// Authentication timeout for cluster peers.
-    pub timeout: Duration,
-    /// Restricts which subjects are exchanged with cluster peers. `None` allows all subjects.
-    pub permissions: Option<Rules>,
-    /// URLs of the cluster peers to connect to.
-    pub routes: Vec<Url>,
-    /// TLS settings for routes. `None` disables TLS.
-    pub tls: Option<TlsOptions>,
-    /// Where clustering was enabled: a position in the configuration file, or a flag name.
-    pub origin: String,
-}
-
-impl Default for ClusterOptions {
-    fn default() -> Self {
-        ClusterOptions {
-            name: None,
-            host: String::new(),
-            port: 0,
-            advertise: None,
-            no_advertise: false,
-            connect_retries: 0,
-            connect_backoff: false,
-            pool_size: POOL_SIZE_DEFAULT,
-            ping_interval: None,
-            ping_max: None,
-            write_deadline: None,
-            user: String::new(),
-            password: Secret::default(),
-            timeout: Duration::from_secs(1),
-            permissions: None,
-            routes: Vec::new(),
-            tls: None,
-            origin: String::new(),
-        }
-    }
-}
-
-impl ClusterOptions {
-    /// Returns the import permissions as reported in INFO and monitoring, or `None` if
-    /// unrestricted. They limit which local subscriptions are announced to peers.
-    pub fn import(&self) -> Option<SubjectLists> {
-        subject_lists(&self.permissions.as_ref()?.publish)
-    }
-
-    /// Returns the export permissions as reported in INFO and monitoring, or `None` if
-    /// unrestricted. They limit which subscriptions are accepted from peers.
-    pub fn export(&self) -> Option<SubjectLists> {
-        subject_lists(&self.permissions.as_ref()?.subscribe)
-    }
-
-    /// Sets the permissions of routes, and warns about the parts that have no effect.
-    fn set_permissions(&mut self, rules: Rules, position: &Position, findings: &mut Findings) {
-        if rules.responses.is_some() {
-            let text = "\"allow_responses\" is not supported here: routes carry only the subjects in \
-                        import and export";
-            findings.warn(position, text);
-        }
-        if self.permissions.replace(rules).is_some() {
-            let text = "these permissions replace the earlier ones of the cluster";
-            findings.warn(position, text);
-        }
-    }
-
-    /// Sets the cluster listen address and credentials from a URL.
-    fn listen_on(&mut self, url: &str) -> Result<(), String> {
-        // A negative port is not valid in a URL.
-        let free = url.trim().trim_end_matches('/').strip_suffix(":-1");
-        let free = free.and_then(|start| Url::parse(&format!("{start}:0")).ok());
-        let is_free = free.is_some();
-        let url = free
-            .map_or_else(|| Url::parse(url), Ok)
-            .map_err(|error| error.to_string())?;
-        (self.user, self.password) = match url.user {
-            Some((user, Some(password))) => (user, password),
-            Some((_, None)) => return Err("expected cluster password to be set".to_owned()),
-            None => Default::default(),
-        };
-        (self.host, self.port) = (
-            url.host,
-            if is_free {
-                PORT_RANDOM
-            } else {
-                url.port.into()
-            },
-        );
-        Ok(())
-    }
-}
-
-/// Parses the URL of another server.
-fn route_url(text: &str) -> Result<Url, ClusterError> {
-    Url::parse(text).map_err(|_| ClusterError::Route(Url::without_password(text)))
-}
-
-/// Converts permissions to the format used in INFO and monitoring. Returns `None` if all subjects
-/// are allowed.
-fn subject_lists(lists: &AccessLists) -> Option<SubjectLists> {
-    let text = |entry: &Entry| match &entry.queue {
-        None => entry.subject.to_string(),
-        Some(queue) => format!("{} {queue}", entry.subject),
-    };
-    let texts = |entries: &[Entry]| entries.iter().map(text).collect();
-    match (lists.allow.as_deref(), &*lists.deny) {
-        (None, []) => None,
-        // In the other form, an empty list allows everything.
-        (Some([]), _) => Some(SubjectLists {
-            allow: Vec::new(),
-            deny: vec![">".to_owned()],
-        }),
-        (allow, deny) => Some(SubjectLists {
-            allow: texts(allow.unwrap_or_default()),
-            deny: texts(deny),
-        }),
-    }
-}
 
 /// Options in the `cluster` block.
 pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
@@ -408,7 +185,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         #[cfg(test)]
         tests: &[fails(
             "cluster { listen: a:b }",
-            "1:19: Could not parse port \"b\"",
+            "1:19: listen: Could not parse port \"b\"",
         )],
         ..Opt::NEW
     },
@@ -422,7 +199,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         #[cfg(test)]
         tests: &[fails(
             "cluster { net: 5 }",
-            "1:16: interface conversion: interface {} is int64, not string",
+            "1:16: net must be a string, not a number; put it in quotes",
         )],
         ..Opt::NEW
     },
@@ -436,7 +213,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         #[cfg(test)]
         tests: &[fails(
             "cluster { port: 70000 }",
-            "1:17: port 70000 is not in -1..65535",
+            "1:17: port: 70000 is not a port from -1 to 65535",
         )],
         ..Opt::NEW
     },
@@ -448,7 +225,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         inside: Some(|key| block::option_name(&[logins::BLOCK], key)),
         effect: Effect::Read(|cluster, entry, findings| {
             let value = &entry.value;
-            let Some((logins, _)) = Logins::read(value, findings) else {
+            let Some((logins, _)) = logins::read(value, findings) else {
                 return;
             };
             if logins.authorization.users.is_some() {
@@ -462,7 +239,12 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
             }
             if let Some(permissions) = logins.default_permissions() {
                 permissions.warn_for_routes(findings);
-                cluster.set_permissions(permissions.rules.clone(), &value.position, findings);
+                set_permissions(
+                    cluster,
+                    permissions.rules.clone(),
+                    &value.position,
+                    findings,
+                );
             }
             let authorization = logins.authorization;
             cluster.user = authorization.user;
@@ -501,13 +283,15 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         change: Change::Live,
         effect: Effect::Read(|cluster, entry, findings| {
             let value = &entry.value;
-            let Some(items) = findings.take(&value.position, values::array(&value.value)) else {
+            let wanted = "a list of URLs";
+            let Some(items) = findings.take(&value.position, values::array(&value.value, wanted))
+            else {
                 return;
             };
             cluster.routes.clear();
             for item in items {
-                let url =
-                    text(&item.value).and_then(|text| route_url(text).map_err(Reason::Cluster));
+                let url = values::item_text(&item.value, wanted)
+                    .and_then(|text| route_url(text).map_err(Reason::Cluster));
                 cluster.routes.extend(findings.take(&item.position, url));
             }
         }),
@@ -515,11 +299,11 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         tests: &[
             fails(
                 "cluster { routes: ['://x'] }",
-                "1:20: error parsing route url [\"://x\"]",
+                "1:20: error parsing route url [\"://x\"]: missing scheme; write it like nats://host:6222",
             ),
             fails(
                 "cluster { routes: 'nats://h:1' }",
-                "1:19: interface conversion: interface {} is string, not []interface {}",
+                "1:19: routes must be a list of URLs, not a string",
             ),
         ],
         ..Opt::NEW
@@ -536,7 +320,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         tests: &[
             fails(
                 "cluster { tls { verify: 1 } }",
-                "1:25: error parsing tls config, expected 'verify' to be a boolean",
+                "1:25: verify must be true or false, not the number 1",
             ),
             fails(
                 "cluster { port: 1, tls { verify_and_map: true } }",
@@ -566,7 +350,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         about: "Address that other servers connect to instead of the one that the server listens on.",
         change: Change::NewConnections,
         effect: Effect::Set(|cluster, value| {
-            cluster.advertise = Advertise::parse("Cluster.Advertise", text(value)?)?;
+            cluster.advertise = Advertise::parse(text(value)?)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -577,7 +361,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
             ),
             fails(
                 "cluster { advertise: 'a:b:c' }",
-                "1:22: invalid Cluster.Advertise value of a:b:c, err=address a:b:c: too many colons in address",
+                "1:22: advertise: invalid address \"a:b:c\": too many colons",
             ),
         ],
         ..Opt::NEW
@@ -586,10 +370,10 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         keys: &["no_advertise"],
         flag: Some(Flag::new(
             &["no_advertise"],
-            ValueKind::Bool,
+            ValueKind::BoolOrWord,
             Section::Cluster,
             "    --no_advertise <bool>",
-            "Advertise known cluster IPs to clients",
+            "Do not advertise known cluster IPs to clients",
         )),
         about: "Whether clients are not told the addresses of other servers.",
         change: Change::Live,
@@ -600,6 +384,10 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         #[cfg(test)]
         tests: &[
             does_nothing("--no_advertise=false"),
+            does_nothing("--no_advertise false"),
+            reads("--no_advertise true --cluster nats://h:1", |o| {
+                o.cluster.as_ref().is_some_and(|c| c.no_advertise)
+            }),
             warns(
                 "--no_advertise",
                 "--no_advertise has no effect without a cluster",
@@ -620,14 +408,19 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
                 member is tried for an hour, and any other server for three minutes.",
         change: Change::Live,
         effect: Effect::Set(|cluster, value| {
-            cluster.connect_retries = positive_or(int(value)?, 0)?;
+            // A negative number has the effect of 0, as in nats-server.
+            cluster.connect_retries = positive_or(int(value)?.max(0), 0)?;
             Ok(())
         }),
         #[cfg(test)]
-        tests: &[fails(
-            "cluster { connect_retries: -1 }",
-            "1:28: -1 is negative",
-        )],
+        tests: &[
+            reads("cluster { port: 1, connect_retries: 5 }", |o| {
+                o.cluster.as_ref().is_some_and(|c| c.connect_retries == 5)
+            }),
+            reads("cluster { port: 1, connect_retries: -1 }", |o| {
+                o.cluster.as_ref().is_some_and(|c| c.connect_retries == 0)
+            }),
+        ],
         ..Opt::NEW
     },
     Opt {
@@ -638,16 +431,16 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         change: Change::Live,
         inside: Some(|key| block::option_name(&[permissions::BLOCK], key)),
         effect: Effect::Read(|cluster, entry, findings| {
-            if let Some(permissions) = Permissions::read(&entry.value, "cluster", findings) {
+            if let Some(permissions) = permissions::read(&entry.value, findings) {
                 let position = &entry.value.position;
-                cluster.set_permissions(permissions.into_open_rules(), position, findings);
+                set_permissions(cluster, permissions.into_open_rules(), position, findings);
             }
         }),
         #[cfg(test)]
         tests: &[
             fails(
                 "cluster { permissions: 5 }",
-                "1:24: Expected cluster permissions to be a map/struct, got int64",
+                "1:24: permissions must be a block in { }, not a number",
             ),
             warns(
                 "cluster { authorization { permissions { import: a } }, permissions { import: b } }",
@@ -689,7 +482,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         change: Change::Live,
         effect: Effect::Set(|cluster, value| {
             let none = Duration::ZERO;
-            let interval = limits::seconds_or_duration("ping_interval", value, none)?;
+            let interval = values::seconds_or_duration(value, none)?;
             cluster.ping_interval = Some(interval).filter(|interval| !interval.is_zero());
             Ok(())
         }),
@@ -725,7 +518,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         change: Change::Live,
         effect: Effect::Set(|cluster, value| {
             let none = Duration::ZERO;
-            let deadline = limits::seconds_or_duration("write_deadline", value, none)?;
+            let deadline = values::seconds_or_duration(value, none)?;
             cluster.write_deadline = Some(deadline).filter(|deadline| !deadline.is_zero());
             Ok(())
         }),
@@ -745,7 +538,7 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         effect: Effect::Set(|cluster, value| {
             cluster.pool_size = match int(value)? {
                 ..0 => 0,
-                size => positive_or(size, POOL_SIZE_DEFAULT)?,
+                size => positive_or(size, ClusterOptions::default().pool_size)?,
             };
             Ok(())
         }),
@@ -792,3 +585,21 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
 /// Warning for the unsupported option that pins accounts.
 const PINNED_ACCOUNTS: &str =
     "the server opens a connection of its own only for the system account";
+
+/// Sets the permissions of routes, and warns about the parts that have no effect.
+fn set_permissions(
+    cluster: &mut ClusterOptions,
+    rules: Rules,
+    position: &Position,
+    findings: &mut Findings,
+) {
+    if rules.responses.is_some() {
+        let text = "\"allow_responses\" is not supported here: routes carry only the subjects in \
+                    import and export";
+        findings.warn(position, text);
+    }
+    if cluster.permissions.replace(rules).is_some() {
+        let text = "these permissions replace the earlier ones of the cluster";
+        findings.warn(position, text);
+    }
+}

@@ -1,11 +1,9 @@
 //! Flags that select what the program does.
 
-use std::path::PathBuf;
-
 use crate::config::block::{Effect, Opt};
 use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
-use crate::config::flags::{Flag, Section};
+use crate::config::flag::{Flag, Section};
 #[cfg(test)]
 use crate::config::test_support::reads;
 use crate::config::values::{bool, path, text};
@@ -66,10 +64,13 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             ValueKind::Text,
             Section::Server,
             "-sl,--signal <signal>[=<pid>]",
-            "Send signal to gnatsd process (stop, quit, reopen, reload)",
+            "Send signal to gnatsd process (stop, quit, term, ldm, reopen, reload)\n\
+             quit and term shut it down, ldm starts lame duck mode, stop kills it\n\
+             <pid> is a process id or the path of a pid file",
         )),
-        about: "Sends a signal to a running server and exits: stop, quit, term, reopen, reload or ldm. A \
-                process id or the path of a pid file can follow after `=`.",
+        about: "Sends a signal to a running server and exits: stop, quit, term, reopen, reload or ldm. stop \
+                kills the server, quit and term shut it down, and ldm starts lame duck mode. A process id or \
+                the path of a pid file can follow after `=`.",
         effect: Effect::Set(|draft, value| {
             draft.request.signal = text(value)?.to_owned();
             Ok(())
@@ -122,17 +123,3 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
 ];
-
-/// Actions requested on the command line instead of running the server.
-#[derive(Debug, Default)]
-pub(in crate::config) struct Request {
-    pub(in crate::config) version: bool,
-    pub(in crate::config) help: bool,
-    pub(in crate::config) help_tls: bool,
-    /// Signal command to send, such as `reload` or `quit=1234`. Empty if none was requested.
-    pub(in crate::config) signal: String,
-    /// Whether to validate the configuration file and exit.
-    pub(in crate::config) check: bool,
-    /// Previous configuration file to compare against for `--test_reload`.
-    pub(in crate::config) reload_from: Option<PathBuf>,
-}

@@ -5,13 +5,15 @@ use std::time::Duration;
 use gnatsd_core::conf::Value;
 use gnatsd_core::engine::Limits;
 
-use super::CONNECTIONS_MAX_DEFAULT;
 use crate::config::block::{Change, Effect, Opt};
 use crate::config::draft::Draft;
 use crate::config::error::Reason;
 #[cfg(test)]
+use crate::config::settings::Options;
+use crate::config::settings::{CONNECTIONS_MAX_DEFAULT, WRITE_DEADLINE_DEFAULT};
+#[cfg(test)]
 use crate::config::test_support::{does_nothing, fails, reads, warns};
-use crate::config::values::{self, bool, duration_or, int, positive_or, seconds_or, text};
+use crate::config::values::{self, bool, bytes, int, positive_or, seconds_or_duration, text};
 
 /// Upper bound for `max_payload`. Source: nats-server 2.x, which stores it as a signed 32-bit
 /// integer.
@@ -26,7 +28,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
             let default = Limits::default().control_line_bytes_max;
-            draft.options.limits.control_line_bytes_max = positive_or(int(value)?, default)?;
+            draft.options.limits.control_line_bytes_max = positive_or(bytes(value)?, default)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -34,8 +36,11 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             reads("max_control_line: 512", |o| {
                 o.limits.control_line_bytes_max == 512
             }),
-            reads("max_control_line: 0", |o| o.limits == Limits::default()),
-            fails("max_control_line: -1", "1:19: -1 is negative"),
+            reads("max_control_line: 0", |o| *o == Options::default()),
+            fails(
+                "max_control_line: -1",
+                "1:19: max_control_line: -1 is negative",
+            ),
         ],
         ..Opt::NEW
     },
@@ -46,7 +51,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         default: "1mb",
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
-            draft.options.limits.payload_bytes_max = match int(value)? {
+            draft.options.limits.payload_bytes_max = match bytes(value)? {
                 0 => Limits::default().payload_bytes_max,
                 number if number > PAYLOAD_BYTES_MAX => return Err(Reason::TooLarge(number)),
                 number => number,
@@ -57,13 +62,13 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         tests: &[
             reads("max_payload: 2k", |o| o.limits.payload_bytes_max == 2000),
             reads("max_payload: -1", |o| o.limits.payload_bytes_max == -1),
-            reads("max_payload: 0", |o| o.limits == Limits::default()),
+            reads("max_payload: 0", |o| *o == Options::default()),
             reads("max_payload: 2147483647\nmax_pending: 2GiB", |o| {
                 o.limits.payload_bytes_max == 2_147_483_647
             }),
             fails(
                 "max_payload: 2GiB\nmax_pending: 4GiB",
-                "1:14: 2147483648 is too large",
+                "1:14: max_payload: 2147483648 is too large",
             ),
             reads("LIMIT: 9\nmax_payload: $LIMIT", |o| {
                 o.limits.payload_bytes_max == 9
@@ -73,7 +78,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             }),
             fails(
                 "max_payload: \"many\"",
-                "1:14: interface conversion: interface {} is string, not int64",
+                "1:14: max_payload must be a whole number of bytes, such as 512, 64KB or 1MB, not the string \"many\"",
             ),
             fails(
                 "max_payload: 2\nmax_pending: 1",
@@ -90,7 +95,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
             let default = Limits::default().pending_bytes_max;
-            draft.options.limits.pending_bytes_max = positive_or(int(value)?, default)?;
+            draft.options.limits.pending_bytes_max = positive_or(bytes(value)?, default)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -110,16 +115,15 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         is_duration: true,
         about: "A client is disconnected as a slow consumer if its socket takes less than 32 KiB in the \
                 second half of this time, and not everything that is pending.",
-        default: "\"2s\"",
+        default: "\"10s\"",
         change: Change::Live,
         effect: Effect::Read(|draft, entry, findings| {
-            let default = Limits::default().write_deadline;
             let value = &entry.value.value;
             if matches!(value, Value::Integer(_)) {
                 let note = "WARNING: write_deadline should be converted to a duration";
                 findings.stdout_notes.push(note.to_owned());
             }
-            let result = seconds_or_duration("write_deadline", value, default);
+            let result = seconds_or_duration(value, WRITE_DEADLINE_DEFAULT);
             if let Some(deadline) = findings.take(&entry.value.position, result) {
                 draft.options.limits.write_deadline = deadline;
             }
@@ -135,18 +139,18 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             reads("write_deadline: 3", |o| {
                 o.limits.write_deadline.as_secs() == 3
             }),
-            reads("write_deadline: 0s", |o| o.limits == Limits::default()),
+            reads("write_deadline: 0s", |o| *o == Options::default()),
             fails(
                 "write_deadline: soon",
-                "1:17: error parsing write_deadline: time: invalid duration \"soon\"",
+                "1:17: write_deadline: invalid duration \"soon\"; write it like \"10s\" or \"1m30s\"",
             ),
             fails(
                 "write_deadline: \"-2s\"",
-                "1:17: error parsing write_deadline: duration \"-2s\" is negative",
+                "1:17: write_deadline: duration \"-2s\" is negative",
             ),
             fails(
                 "write_deadline: 5.0",
-                "1:17: interface conversion: interface {} is float64, not string",
+                "1:17: write_deadline must be a duration such as \"10s\" or a whole number of seconds, not the number 5.0",
             ),
         ],
         ..Opt::NEW
@@ -247,7 +251,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         change: Change::Live,
         is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
-            draft.options.limits.subscription_bytes_max = positive_or(int(value)?.max(0), 0)?;
+            draft.options.limits.subscription_bytes_max = positive_or(bytes(value)?.max(0), 0)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -274,7 +278,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         change: Change::Live,
         is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
-            draft.options.max_client_memory = int(value)?;
+            draft.options.max_client_memory = bytes(value)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -286,12 +290,36 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         keys: &["max_sub_tokens", "max_subscription_tokens"],
-        effect: Effect::Missing("the number of tokens in a subject is not limited"),
+        about: "Maximum number of tokens in the subject of a new subscription. A client gets an error for \
+                a longer one. 0 means no limit.",
+        default: "0",
+        change: Change::Live,
+        is_unset: values::is_empty_or_false,
+        effect: Effect::Set(|draft, value| {
+            draft.options.limits.subscription_tokens_max = positive_or(int(value)?.max(0), 0)?;
+            Ok(())
+        }),
         #[cfg(test)]
-        tests: &[warns(
-            "max_sub_tokens: 8",
-            "\"max_sub_tokens\" is not supported: ",
-        )],
+        tests: &[
+            reads("max_sub_tokens: 8", |o| {
+                o.limits.subscription_tokens_max == 8
+            }),
+            does_nothing("max_subscription_tokens: -1"),
+        ],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["no_header_support"],
+        about: "Whether message headers are disabled. Clients then cannot publish them, and get no status \
+                for a request without responders.",
+        default: "false",
+        is_unset: values::is_empty_or_0,
+        effect: Effect::Set(|draft, value| {
+            draft.options.no_header_support = bool(value)?;
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[reads("no_header_support: true", |o| o.no_header_support)],
         ..Opt::NEW
     },
     Opt {
@@ -303,7 +331,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         change: Change::Live,
         effect: Effect::Read(|draft, entry, findings| {
             let default = Limits::default().ping_interval;
-            let result = seconds_or_duration("ping_interval", &entry.value.value, default);
+            let result = seconds_or_duration(&entry.value.value, default);
             if let Some(interval) = findings.take(&entry.value.position, result) {
                 draft.options.limits.ping_interval = interval;
             }
@@ -316,8 +344,8 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             reads("ping_interval: 1.5m", |o| {
                 o.limits.ping_interval.as_secs() == 90
             }),
-            reads("ping_interval: 0", |o| o.limits == Limits::default()),
-            fails("ping_interval: -1", "1:16: -1 is negative"),
+            reads("ping_interval: 0", |o| *o == Options::default()),
+            fails("ping_interval: -1", "1:16: ping_interval: -1 is negative"),
             warns(
                 "ping_interval: 3m",
                 "1:16: ping_interval: 3m is read as minutes, not as millions; write \"3m\"",
@@ -342,13 +370,13 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         #[cfg(test)]
         tests: &[
             reads("ping_max: 3", |o| o.limits.ping_max == 3),
-            fails("ping_max: 5g", "1:11: 5000000000 is too large"),
+            fails("ping_max: 5g", "1:11: ping_max: 5000000000 is too large"),
         ],
         ..Opt::NEW
     },
     Opt {
         keys: &["max_closed_clients"],
-        effect: Effect::Missing("the monitoring pages remember 10000 closed connections"),
+        effect: Effect::Missing("the monitoring pages remember at most 10000 closed connections"),
         #[cfg(test)]
         tests: &[warns(
             "max_closed_clients: 8",
@@ -366,8 +394,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
             let default = Duration::from_secs(120);
-            draft.options.lame_duck_duration =
-                seconds_or_duration("lame_duck_duration", value, default)?;
+            draft.options.lame_duck_duration = seconds_or_duration(value, default)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -390,8 +417,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
             let default = Duration::from_secs(10);
-            draft.options.lame_duck_grace_period =
-                seconds_or_duration("lame_duck_grace_period", value, default)?;
+            draft.options.lame_duck_grace_period = seconds_or_duration(value, default)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -401,15 +427,3 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
 ];
-
-/// Reads a number of seconds or a duration. 0 means `default`.
-pub(super) fn seconds_or_duration(
-    option: &'static str,
-    value: &Value,
-    default: Duration,
-) -> Result<Duration, Reason> {
-    match value {
-        Value::Integer(seconds) => seconds_or(*seconds, default),
-        other => duration_or(option, text(other)?, default),
-    }
-}

@@ -7,7 +7,7 @@ use gnatsd_core::engine::ErrorReports;
 use crate::config::block::{Change, Effect, Opt};
 use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
-use crate::config::flags::{Flag, Section};
+use crate::config::flag::{Flag, Section};
 #[cfg(test)]
 use crate::config::test_support::{fails, reads, warns};
 use crate::config::values::{self, bool, int, path, positive_or, text};
@@ -53,14 +53,14 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         change: Change::Live,
         is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
-            draft.options.log_size_limit = positive_or(int(value)?, 0)?;
+            draft.options.log_size_limit = positive_or(values::bytes(value)?, 0)?;
             Ok(())
         }),
         #[cfg(test)]
         tests: &[
             reads("log_size_limit: 1mb", |o| o.log_size_limit == 1 << 20),
             reads("--log_size_limit 9", |o| o.log_size_limit == 9),
-            fails("log_size_limit: -1", "1:17: -1 is negative"),
+            fails("log_size_limit: -1", "1:17: log_size_limit: -1 is negative"),
         ],
         ..Opt::NEW
     },
@@ -85,7 +85,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             ValueKind::Bool,
             Section::Logging,
             "-s, --syslog",
-            "Log to syslog or windows event log",
+            "Log to syslog",
         )),
         about: "Whether to log to the syslog daemon of the machine. A log file takes precedence.",
         default: "false",
@@ -200,7 +200,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             reads("-D", |o| o.debug && !o.trace),
             fails(
                 "debug: 1",
-                "1:8: interface conversion: interface {} is int64, not bool",
+                "1:8: debug must be true or false, not the number 1",
             ),
         ],
         ..Opt::NEW
@@ -284,7 +284,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         keys: &["trace_headers"],
-        effect: Effect::Missing("the trace always shows the whole message"),
+        effect: Effect::Missing("the trace shows payloads, too"),
         #[cfg(test)]
         tests: &[warns(
             "trace_headers: true",

@@ -7,15 +7,16 @@ use std::collections::HashSet;
 use gnatsd_core::auth::Secret;
 use gnatsd_core::conf::{Entry, Located, Position, Value};
 
-use super::permissions::{self, Permissions};
-use super::{Authorization, UserEntry};
-use crate::auth::nkey;
-use crate::config::block::{self, Change, Effect, Opt, Positions, Unknown};
+use super::permissions;
+use crate::auth::{Authorization, nkey};
+use crate::config::block::{self, Change, Effect, Opt};
 use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
+use crate::config::draft::logins::{Logins, UserDraft};
+use crate::config::entries::{self, Unknown};
 use crate::config::error::{ConfigError, LoginError, Reason};
-use crate::config::findings::Findings;
-use crate::config::flags::{Flag, Section};
+use crate::config::findings::{Findings, Positions};
+use crate::config::flag::{Flag, Section};
 #[cfg(test)]
 use crate::config::test_support::{fails, reads, warns};
 use crate::config::values::{self, text};
@@ -37,7 +38,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             reads("authorization { user: a }", |o| o.authorization.user == "a"),
             fails(
                 "authorization: 5",
-                "1:16: interface conversion: interface {} is int64, not map[string]interface {}",
+                "1:16: authorization must be a block in { }, not a number",
             ),
         ],
         ..Opt::NEW
@@ -75,22 +76,9 @@ pub(in crate::config) fn is_text(key: &str) -> bool {
         || key.eq_ignore_ascii_case("no_auth_user")
 }
 
-/// Content of the `authorization` block.
-#[derive(Default)]
-pub(in crate::config) struct Logins {
-    /// Authentication settings from the configuration file and flags, including each user's
-    /// permissions.
-    pub(in crate::config) authorization: Authorization,
-    users: Vec<UserDraft>,
-    /// Position and value of the default permissions. The value is `None` if it is invalid.
-    default: Option<(Position, Option<Permissions>)>,
-    /// Name and position of each user that has neither a password nor an nkey.
-    without_password: Vec<(String, Position)>,
-}
-
 /// Parses an `authorization` block into `draft`, replacing any earlier block.
 fn read_block(draft: &mut Draft, value: &Located, findings: &mut Findings) {
-    if let Some((mut logins, positions)) = Logins::read(value, findings) {
+    if let Some((mut logins, positions)) = read(value, findings) {
         logins.check(&positions, findings);
         logins.resolve(findings);
         draft.logins = logins;
@@ -102,7 +90,7 @@ pub(in crate::config) const BLOCK: &[Opt<Logins>] = &[
     Opt {
         keys: &["timeout"],
         about: "Login timeout, as a duration or in seconds. It starts after the TLS handshake, if any.",
-        default: "1",
+        default: "2",
         is_duration: true,
         change: Change::NewConnections,
         effect: Effect::Read(|logins, entry, findings| {
@@ -110,7 +98,6 @@ pub(in crate::config) const BLOCK: &[Opt<Logins>] = &[
                 value, position, ..
             } = &entry.value;
             let result = values::timeout(value, Authorization::default().timeout);
-            let result = result.map_err(|error| Reason::Login(LoginError::Timeout(error)));
             if let Some(timeout) = findings.take(position, result) {
                 values::warn_of_long_timeout(timeout, position, findings);
                 logins.authorization.timeout = timeout;
@@ -123,7 +110,7 @@ pub(in crate::config) const BLOCK: &[Opt<Logins>] = &[
             }),
             fails(
                 "authorization { timeout: {} }",
-                "1:26: error parsing authorization config, 'timeout' wrong type",
+                "1:26: timeout must be a duration such as \"2s\" or a number of seconds, not a block",
             ),
         ],
         ..Opt::NEW
@@ -212,13 +199,13 @@ pub(in crate::config) const BLOCK: &[Opt<Logins>] = &[
         inside: Some(|key| block::option_name(&[permissions::BLOCK], key)),
         change: Change::Live,
         effect: Effect::Read(|logins, entry, findings| {
-            let permissions = Permissions::read(&entry.value, "default", findings);
+            let permissions = permissions::read(&entry.value, findings);
             logins.default = Some((entry.key_position.clone(), permissions));
         }),
         #[cfg(test)]
         tests: &[fails(
             "authorization { permissions: 5 }",
-            "1:30: Expected default permissions to be a map/struct, got int64",
+            "1:30: permissions must be a block in { }, not a number",
         )],
         ..Opt::NEW
     },
@@ -244,7 +231,7 @@ pub(in crate::config) const BLOCK: &[Opt<Logins>] = &[
             }),
             fails(
                 "authorization { users: abc }",
-                "1:24: Expected users field to be an array, got string",
+                "1:24: users must be a list of blocks such as {user: a, password: b}, not a string",
             ),
             fails(
                 "authorization { users: [{user: a, password: b}, {user: a, password: c}] }",
@@ -282,150 +269,27 @@ pub(in crate::config) const BLOCK: &[Opt<Logins>] = &[
     },
 ];
 
-impl Logins {
-    /// Reads an `authorization` block, and returns it with the positions of its values. Returns
-    /// `None` if the value is not a map.
-    pub(in crate::config) fn read(
-        value: &Located,
-        findings: &mut Findings,
-    ) -> Option<(Logins, Positions)> {
-        let map = findings.take(&value.position, values::map(&value.value))?;
-        let mut logins = Logins::default();
-        let positions = block::apply(&[BLOCK], Unknown::Warn, map, &mut logins, findings);
-        logins.drop_variables(&positions);
-        if logins.is_open() {
-            let unknown = map.iter().filter(|entry| {
-                !entry.is_variable && block::option_name(&[BLOCK], &entry.key).is_none()
-            });
-            for entry in unknown {
-                if let Some(reason) = block::lost_login(entry) {
-                    findings.refuse(&entry.key_position, reason);
-                }
+/// Reads an `authorization` block, and returns it with the positions of its values. Returns
+/// `None` if the value is not a map.
+pub(in crate::config) fn read(
+    value: &Located,
+    findings: &mut Findings,
+) -> Option<(Logins, Positions)> {
+    let map = findings.take(&value.position, values::map(&value.value))?;
+    let mut logins = Logins::default();
+    let positions = entries::apply(&[BLOCK], Unknown::Warn, map, &mut logins, findings);
+    logins.drop_variables(&positions);
+    if logins.is_open() {
+        let unknown = map.iter().filter(|entry| {
+            !entry.is_variable && block::option_name(&[BLOCK], &entry.key).is_none()
+        });
+        for entry in unknown {
+            if let Some(reason) = entries::lost_login(entry) {
+                findings.refuse(&entry.key_position, reason);
             }
         }
-        Some((logins, positions))
     }
-
-    /// Clears `user` and `token` if they were defined only as variables and a different
-    /// authentication method is configured.
-    fn drop_variables(&mut self, positions: &Positions) {
-        let authorization = &mut self.authorization;
-        let has_users = authorization.users.is_some();
-        let (has_user, has_token) = (
-            positions.contains_key("user"),
-            positions.contains_key("token"),
-        );
-        if !has_user && (has_users || has_token) {
-            authorization.user = String::new();
-        }
-        if !has_token && (has_users || has_user) {
-            authorization.token = Secret::default();
-        }
-    }
-
-    /// Returns whether clients can connect without logging in.
-    pub(in crate::config) fn is_open(&self) -> bool {
-        let Authorization {
-            user, token, users, ..
-        } = &self.authorization;
-        users.is_none() && user.is_empty() && token.is_empty()
-    }
-
-    /// Returns the default permissions, or `None` if there are none.
-    pub(in crate::config) fn default_permissions(&self) -> Option<&Permissions> {
-        let (_, permissions) = self.default.as_ref()?;
-        permissions.as_ref()
-    }
-
-    /// Checks that the block configures only one way to log in. Source: gnatsd 1.2.0.
-    fn check(&self, positions: &Positions, findings: &mut Findings) {
-        let Authorization {
-            user,
-            password,
-            token,
-            users,
-            ..
-        } = &self.authorization;
-        let has_token = !token.is_empty();
-        if let Some(at) = positions.get("token").filter(|_| has_token) {
-            if !user.is_empty() || !password.is_empty() {
-                findings.refuse(at, Reason::Login(LoginError::UserAndToken));
-            }
-            if users.is_some() {
-                findings.refuse(at, Reason::Login(LoginError::TokenAndUsers));
-            }
-        }
-        // A password without a user name may be a variable that the list uses.
-        if let Some(at) = positions
-            .get("users")
-            .filter(|_| users.is_some() && !user.is_empty())
-        {
-            findings.refuse(at, Reason::Login(LoginError::UserAndUsers));
-        }
-        if let Some((at, _)) = self.default.as_ref().filter(|_| users.is_none()) {
-            findings.warn(at, "permissions without a list of users have no effect");
-        }
-    }
-
-    /// Finalizes the user list, applying the default permissions to users that have none.
-    fn resolve(&mut self, findings: &mut Findings) {
-        let Some(list) = &mut self.authorization.users else {
-            return;
-        };
-        let default = self.default.as_ref();
-        let default = default.and_then(|(_, permissions)| permissions.as_ref());
-        let mut is_default_used = false;
-        for user in std::mem::take(&mut self.users) {
-            let kind = if user.nkey.is_some() { "nkey" } else { "user" };
-            let owner = format!("{kind} {:?}", user.name);
-            if !user.is_allowed {
-                let text = format!(
-                    "{owner} cannot log in, as its connection types do not include STANDARD"
-                );
-                findings.warn(&user.position, &text);
-                continue;
-            }
-            let permissions = match &user.permissions {
-                Some(permissions) => {
-                    permissions.warn(&owner, findings);
-                    Some(permissions)
-                }
-                None => {
-                    is_default_used = true;
-                    default
-                }
-            };
-            if let Some(text) = warnings::hash_warning(&owner, &user.password) {
-                findings.warn(&user.position, &text);
-            }
-            if user.nkey.is_none() && user.password.is_empty() {
-                let name = user.name.clone();
-                self.without_password.push((name, user.position));
-            }
-            list.push(UserEntry {
-                name: user.name,
-                password: user.password,
-                nkey: user.nkey,
-                permissions: permissions.map(|permissions| permissions.rules.clone()),
-            });
-        }
-        if let Some(default) = default.filter(|_| is_default_used) {
-            default.warn("users without their own", findings);
-        }
-    }
-}
-
-/// Partially parsed entry of the `users` list.
-pub(in crate::config) struct UserDraft {
-    position: Position,
-    /// User name or public nkey.
-    name: String,
-    password: Secret,
-    nkey_text: Option<Located>,
-    nkey: Option<[u8; 32]>,
-    permissions: Option<Permissions>,
-    /// Whether the user may log in over a connection type that this server supports.
-    is_allowed: bool,
+    Some((logins, positions))
 }
 
 /// Options of an entry in the `users` list.
@@ -442,7 +306,7 @@ pub(in crate::config) const USER: &[Opt<UserDraft>] = &[
         #[cfg(test)]
         tests: &[fails(
             "authorization { users: [{password: c}] }",
-            "1:25: User entry requires a user and a password",
+            "1:25: User entry requires a user and a password: this one has no \"user\"",
         )],
         ..Opt::NEW
     },
@@ -459,7 +323,7 @@ pub(in crate::config) const USER: &[Opt<UserDraft>] = &[
         #[cfg(test)]
         tests: &[fails(
             "authorization { users: [{user: c, password: 5}] }",
-            "1:45: interface conversion: interface {} is int64, not string",
+            "1:45: password must be a string, not a number; put it in quotes",
         )],
         ..Opt::NEW
     },
@@ -468,7 +332,11 @@ pub(in crate::config) const USER: &[Opt<UserDraft>] = &[
         about: "Public key of a user who logs in with a signature instead.",
         example: "\"UDXU4RCSJNZOIQHZNWXHXORDPRTGNJAHAHFRGZNEEJCPQTT2M7NLCNF4\"",
         change: Change::Live,
-        effect: Effect::Read(|user, entry, _| user.nkey_text = Some(entry.value.clone())),
+        effect: Effect::Read(|user, entry, findings| {
+            let position = &entry.value.position;
+            let key = findings.take(position, text(&entry.value.value));
+            user.nkey_text = key.map(|key| (key.to_owned(), position.clone()));
+        }),
         #[cfg(test)]
         tests: &[fails(
             "authorization { users: [{nkey: x}] }",
@@ -483,12 +351,12 @@ pub(in crate::config) const USER: &[Opt<UserDraft>] = &[
         inside: Some(|key| block::option_name(&[permissions::BLOCK], key)),
         change: Change::Live,
         effect: Effect::Read(|user, entry, findings| {
-            user.permissions = Permissions::read(&entry.value, "user", findings);
+            user.permissions = permissions::read(&entry.value, findings);
         }),
         #[cfg(test)]
         tests: &[fails(
             "authorization { users: [{user: a, password: b, permissions: 5}] }",
-            "1:61: Expected user permissions to be a map/struct, got int64",
+            "1:61: permissions must be a block in { }, not a number",
         )],
         ..Opt::NEW
     },
@@ -561,9 +429,14 @@ const CONNECTION_TYPES: [&str; 7] = [
 
 /// Parses a connection type or an array of them, converting the names to uppercase.
 fn connection_types(value: &Value) -> Result<Vec<String>, Reason> {
+    let wanted = "a string or a list of connection types";
     let names = match value {
-        Value::Array(items) => items.iter().map(|item| text(&item.value)).collect(),
-        other => text(other).map(|name| vec![name]),
+        Value::Array(items) => items
+            .iter()
+            .map(|item| values::item_text(&item.value, wanted))
+            .collect(),
+        Value::String(name) => Ok(vec![name.as_str()]),
+        other => Err(values::wrong_type(other, wanted)),
     };
     let names: Vec<String> = names?.iter().map(|name| name.to_uppercase()).collect();
     let is_unknown = |name: &&String| !CONNECTION_TYPES.contains(&name.as_str());
@@ -575,14 +448,17 @@ fn connection_types(value: &Value) -> Result<Vec<String>, Reason> {
     }
 }
 
+/// What `users` takes, in an error message.
+const USERS: &str = "a list of blocks such as {user: a, password: b}";
+
 fn read_users(logins: &mut Logins, entry: &Entry, findings: &mut Findings) {
     let Value::Array(items) = &entry.value.value else {
         // A role for `permissions: $USERS` can have this name.
         if entry.is_variable && matches!(entry.value.value, Value::Map(_)) {
             return;
         }
-        let error = LoginError::UsersForm(entry.value.value.go_type());
-        findings.refuse(&entry.value.position, Reason::Login(error));
+        let error = values::wrong_type(&entry.value.value, USERS);
+        findings.refuse(&entry.value.position, error);
         return;
     };
     logins.authorization.users = Some(Vec::new());
@@ -602,8 +478,7 @@ fn read_users(logins: &mut Logins, entry: &Entry, findings: &mut Findings) {
 fn read_user(value: &Located, findings: &mut Findings) -> Option<UserDraft> {
     let position = &value.position;
     let Value::Map(map) = &value.value else {
-        let error = LoginError::UserForm(value.value.go_type());
-        findings.refuse(position, Reason::Login(error));
+        findings.refuse(position, values::wrong_item(&value.value, USERS));
         return None;
     };
     let mut user = UserDraft {
@@ -616,25 +491,24 @@ fn read_user(value: &Located, findings: &mut Findings) -> Option<UserDraft> {
         is_allowed: true,
     };
     let before = findings.errors.len();
-    block::apply(&[USER], Unknown::WarnInUser, map, &mut user, findings);
+    entries::apply(&[USER], Unknown::WarnInUser, map, &mut user, findings);
     if findings.errors.len() > before {
         // Further errors in this entry may only follow from the first.
         return None;
     }
     let nkey = user.nkey_text.take();
-    let Some(nkey) = nkey else {
+    let Some((key_text, key_position)) = nkey else {
         if user.name.is_empty() {
-            findings.refuse(position, Reason::Login(LoginError::UserWithoutPassword));
+            findings.refuse(position, Reason::Login(LoginError::UserWithoutName));
         }
         return Some(user);
     };
-    let key_text = findings.take(&nkey.position, text(&nkey.value))?;
     if !user.name.is_empty() || !user.password.is_empty() {
         findings.refuse(position, Reason::Login(LoginError::NkeyAndPassword));
     }
-    let public = nkey::decode_public(key_text).map_err(|_| Reason::Login(LoginError::Nkey));
-    user.nkey = Some(findings.take(&nkey.position, public)?);
-    user.name = key_text.to_owned();
+    let public = nkey::decode_public(&key_text).map_err(|_| Reason::Login(LoginError::Nkey));
+    user.nkey = Some(findings.take(&key_position, public)?);
+    user.name = key_text;
     Some(user)
 }
 
@@ -649,9 +523,9 @@ pub(in crate::config) fn check_passwords(draft: &Draft) -> Vec<ConfigError> {
     let anonymous = draft.no_auth_user.as_deref();
     let missing = draft.logins.without_password.iter();
     let missing = missing.filter(|(name, _)| !name.is_empty() && anonymous != Some(name));
-    let error = |(_, position): &(String, Position)| ConfigError {
+    let error = |(name, position): &(String, Position)| ConfigError {
         position: Some(position.clone()),
-        reason: Reason::Login(LoginError::UserWithoutPassword),
+        reason: Reason::Login(LoginError::UserWithoutPassword(name.clone())),
     };
     missing.map(error).collect()
 }

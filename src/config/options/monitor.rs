@@ -3,7 +3,7 @@
 use crate::config::block::{Change, Effect, Opt};
 use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
-use crate::config::flags::{Flag, Section};
+use crate::config::flag::{Flag, Section};
 #[cfg(test)]
 use crate::config::test_support::{fails, reads, warns};
 use crate::config::values::{int, listen, port};
@@ -33,7 +33,10 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
                 o.http_host == "h" && o.http_port == 8222
             }),
             reads("--http_port -1", |o| o.http_port == -1),
-            fails("http_port: -2", "1:12: port -2 is not in -1..65535"),
+            fails(
+                "http_port: -2",
+                "1:12: http_port: -2 is not a port from -1 to 65535",
+            ),
         ],
         ..Opt::NEW
     },

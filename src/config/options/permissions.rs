@@ -1,206 +1,33 @@
 //! Reads the permissions of a user: the subjects for publishing and subscribing.
-//!
-//! There are two forms. Plain lists follow gnatsd 1.2.0, where a missing or empty list denies
-//! everything. If one of the two sides is a map with `allow` and `deny`, the rules of nats-server
-//! 2.x apply, where a missing or empty list allows everything. The resulting [`Rules`] are
-//! explicit, so that no other module depends on the form.
 
 use std::time::Duration;
 
-use gnatsd_core::conf::{DurationError, Located, Position, Value, parse_go_duration};
-use gnatsd_core::permissions::{AccessLists, Entry, Responses, Rules};
+use gnatsd_core::conf::{DurationError, Located, Value, parse_go_duration};
+use gnatsd_core::permissions::{Entry, Responses};
 use gnatsd_core::subject::is_valid_subscription;
 
-use crate::config::block::{self, Change, Effect, Opt, Unknown};
+use crate::config::block::{Change, Effect, Opt};
+use crate::config::draft::permissions::{Form, Permissions, PermissionsDraft};
+use crate::config::entries::{self, Unknown};
 use crate::config::error::{PermissionError, Reason};
 use crate::config::findings::Findings;
 #[cfg(test)]
 use crate::config::test_support::{fails, reads};
 use crate::config::values;
 
-/// Parsed `permissions` block, with the details needed to warn about likely mistakes.
-#[derive(Clone, Debug)]
-pub(in crate::config) struct Permissions {
-    pub(in crate::config) rules: Rules,
-    position: Position,
-    /// Keys (`publish` or `subscribe`) that deny everything because no subject is listed.
-    deny_all: Vec<&'static str>,
-    /// Keys (`publish` or `subscribe`) that allow everything despite having an empty `allow` list.
-    allow_all: Vec<&'static str>,
-}
-
-impl Permissions {
-    /// Parses a `permissions` block, or returns `None` if the value is not a map. `owner` (`user`
-    /// or `default`) is used in error messages.
-    pub(in crate::config) fn read(
-        value: &Located,
-        owner: &'static str,
-        findings: &mut Findings,
-    ) -> Option<Self> {
-        let Value::Map(map) = &value.value else {
-            let got = value.value.go_type();
-            let error = PermissionError::Form { owner, got };
-            findings.refuse(&value.position, Reason::Permission(error));
-            return None;
-        };
-        let mut draft = PermissionsDraft::default();
-        let unknown = |key: &str| Reason::Permission(PermissionError::Field(key.to_owned()));
-        block::apply(
-            &[BLOCK],
-            Unknown::Refuse(unknown),
-            map,
-            &mut draft,
-            findings,
-        );
-        Some(draft.resolve(value.position.clone()))
-    }
-
-    /// Warns about missing or empty subject lists, which may not have the intended effect. `owner`
-    /// describes whose permissions they are, such as `user "joe"`.
-    pub(in crate::config) fn warn(&self, owner: &str, findings: &mut Findings) {
-        let verbs: Vec<&str> = self.deny_all.iter().map(|key| verb(key)).collect();
-        if !verbs.is_empty() {
-            let lines: Vec<String> = self
-                .deny_all
-                .iter()
-                .map(|key| format!("{key}: \">\""))
-                .collect();
-            let text = format!(
-                "permissions of {owner} name no subject to {}, which denies every one; to allow all add: {}",
-                verbs.join(" or "),
-                lines.join(", "),
-            );
-            findings.warn(&self.position, &text);
-        }
-        for key in &self.allow_all {
-            let text = format!(
-                "permissions of {owner} have an empty \"allow\" under {key}, which allows every subject; \
-                 to deny all write: {key}: {{ deny: \">\" }}"
-            );
-            findings.warn(&self.position, &text);
-        }
-    }
-}
-
-/// Permissions in a `cluster` block.
-impl Permissions {
-    /// Warns if the `import` or `export` list is missing, which blocks cluster traffic in that
-    /// direction. Source: gnatsd 1.2.0.
-    pub(in crate::config) fn warn_for_routes(&self, findings: &mut Findings) {
-        for key in &self.deny_all {
-            let (key, effect) = match *key {
-                PUBLISH => ("import", "get no messages from other servers"),
-                _ => ("export", "send no messages to other servers"),
-            };
-            let text = format!(
-                "permissions of the cluster name no subject to {key}, so clients {effect}; to allow all add: \
-                 {key}: \">\""
-            );
-            findings.warn(&self.position, &text);
-        }
-    }
-
-    /// Converts the permissions to rules, treating a missing list as allowing all subjects. This is
-    /// how gnatsd 1.4.1 treats `cluster.permissions`.
-    pub(in crate::config) fn into_open_rules(mut self) -> Rules {
-        for key in self.deny_all {
-            match key {
-                PUBLISH => self.rules.publish.allow = None,
-                _ => self.rules.subscribe.allow = None,
-            }
-        }
-        self.rules
-    }
-}
-
-const PUBLISH: &str = "publish";
-const SUBSCRIBE: &str = "subscribe";
-
-fn verb(key: &str) -> &str {
-    if key == SUBSCRIBE {
-        "subscribe to"
-    } else {
-        key
-    }
-}
-
-/// Permissions as written in the configuration file.
-#[derive(Default)]
-pub(in crate::config) struct PermissionsDraft {
-    publish: Option<Form>,
-    subscribe: Option<Form>,
-    responses: Option<Responses>,
-}
-
-/// Permissions for publishing or subscribing, as written in the configuration file.
-enum Form {
-    /// List of allowed subjects.
-    List(Vec<Entry>),
-    /// Map with lists of allowed and denied subjects. A list is `None` if its key is missing.
-    Map {
-        allow: Option<Vec<Entry>>,
-        deny: Option<Vec<Entry>>,
-    },
-}
-
-impl PermissionsDraft {
-    fn resolve(self, position: Position) -> Permissions {
-        let is_map = |form: &Option<Form>| matches!(form, Some(Form::Map { .. }));
-        let has_maps = is_map(&self.publish) || is_map(&self.subscribe);
-        let mut permissions = Permissions {
-            rules: Rules {
-                responses: self.responses,
-                ..Rules::default()
-            },
-            position,
-            deny_all: Vec::new(),
-            allow_all: Vec::new(),
-        };
-        let answers = self.responses.is_some();
-        // `allow_responses` alone does not limit subscriptions. Source: nats-server 2.x.
-        let only_answers = answers && self.publish.is_none() && self.subscribe.is_none();
-        let sides = [
-            (PUBLISH, self.publish, answers),
-            (SUBSCRIBE, self.subscribe, false),
-        ];
-        for (key, form, answers) in sides {
-            let mut side = AccessLists::default();
-            let mut is_empty_list = false;
-            match form {
-                None => {}
-                Some(Form::List(entries)) => {
-                    is_empty_list = entries.is_empty();
-                    side.allow = Some(entries);
-                }
-                Some(Form::Map { allow, deny }) => {
-                    is_empty_list = allow.as_ref().is_some_and(Vec::is_empty);
-                    side.allow = allow;
-                    side.deny = deny.unwrap_or_default();
-                }
-            }
-            let nothing_listed = side.allow.as_ref().is_none_or(Vec::is_empty);
-            if nothing_listed && answers {
-                // `allow_responses` without a list permits only responses. Source: nats-server 2.x.
-                side.allow = Some(Vec::new());
-            } else if only_answers {
-                side.allow = None;
-            } else if nothing_listed && has_maps {
-                side.allow = None;
-                if is_empty_list {
-                    permissions.allow_all.push(key);
-                }
-            } else if nothing_listed {
-                side.allow = Some(Vec::new());
-                permissions.deny_all.push(key);
-            }
-            let side_of_rules = match key {
-                PUBLISH => &mut permissions.rules.publish,
-                _ => &mut permissions.rules.subscribe,
-            };
-            *side_of_rules = side;
-        }
-        permissions
-    }
+/// Parses a `permissions` block, or returns `None` if the value is not a map.
+pub(in crate::config) fn read(value: &Located, findings: &mut Findings) -> Option<Permissions> {
+    let map = findings.take(&value.position, values::map(&value.value))?;
+    let mut draft = PermissionsDraft::default();
+    let unknown = |key: &str| Reason::Permission(PermissionError::Field(key.to_owned()));
+    entries::apply(
+        &[BLOCK],
+        Unknown::Refuse(unknown),
+        map,
+        &mut draft,
+        findings,
+    );
+    Some(draft.resolve(value.position.clone()))
 }
 
 /// Options in a `permissions` block. `import` and `export` are the names used for cluster routes.
@@ -233,7 +60,7 @@ pub(in crate::config) const BLOCK: &[Opt<PermissionsDraft>] = &[
         #[cfg(test)]
         tests: &[fails(
             "authorization { permissions: {sub: [5]} }",
-            "1:37: Subject in permissions array cannot be cast to string",
+            "1:37: sub must be a string, a list of subjects, or a block with allow and deny, not a list with a number",
         )],
         ..Opt::NEW
     },
@@ -249,7 +76,7 @@ pub(in crate::config) const BLOCK: &[Opt<PermissionsDraft>] = &[
         #[cfg(test)]
         tests: &[fails(
             "authorization { permissions: {allow_responses: 5} }",
-            "1:48: error parsing response permissions, expected a boolean or a map",
+            "1:48: allow_responses must be true or false, or a block with max and expires, not the number 5",
         )],
         ..Opt::NEW
     },
@@ -269,6 +96,9 @@ pub(in crate::config) struct SideDraft {
     deny: Option<Vec<Entry>>,
 }
 
+/// What `allow` and `deny` take, in an error message.
+const SUBJECTS: &str = "a string or a list of subjects";
+
 /// Options in a `publish` or `subscribe` permission map.
 pub(in crate::config) const SIDE: &[Opt<SideDraft>] = &[
     Opt {
@@ -277,12 +107,12 @@ pub(in crate::config) const SIDE: &[Opt<SideDraft>] = &[
         example: "\"req.>\"",
         change: Change::Live,
         effect: Effect::Read(|side, entry, findings| {
-            side.allow = read_subjects(&entry.value, side.queues, findings);
+            side.allow = read_subjects(&entry.value, SUBJECTS, side.queues, findings);
         }),
         #[cfg(test)]
         tests: &[fails(
             "authorization { permissions: {pub: {allow: 5}} }",
-            "1:44: Expected subject permissions to be a subject, or array of subjects, got int64",
+            "1:44: allow must be a string or a list of subjects, not a number",
         )],
         ..Opt::NEW
     },
@@ -292,7 +122,7 @@ pub(in crate::config) const SIDE: &[Opt<SideDraft>] = &[
         example: "\"req.secret\"",
         change: Change::Live,
         effect: Effect::Read(|side, entry, findings| {
-            side.deny = read_subjects(&entry.value, side.queues, findings);
+            side.deny = read_subjects(&entry.value, SUBJECTS, side.queues, findings);
         }),
         #[cfg(test)]
         tests: &[reads(
@@ -311,7 +141,8 @@ pub(in crate::config) const SIDE: &[Opt<SideDraft>] = &[
 
 fn read_side(value: &Located, queues: Queues, findings: &mut Findings) -> Option<Form> {
     let Value::Map(map) = &value.value else {
-        return read_subjects(value, queues, findings).map(Form::List);
+        let wanted = "a string, a list of subjects, or a block with allow and deny";
+        return read_subjects(value, wanted, queues, findings).map(Form::List);
     };
     let mut side = SideDraft {
         queues,
@@ -320,31 +151,34 @@ fn read_side(value: &Located, queues: Queues, findings: &mut Findings) -> Option
     };
     let unknown = |key: &str| Reason::Permission(PermissionError::SideField(key.to_owned()));
     let unknown = Unknown::Refuse(unknown);
-    block::apply(&[SIDE], unknown, map, &mut side, findings);
+    entries::apply(&[SIDE], unknown, map, &mut side, findings);
     Some(Form::Map {
         allow: side.allow,
         deny: side.deny,
     })
 }
 
-/// Reads a subject or an array of subjects. Returns `None` for any other value.
-fn read_subjects(value: &Located, queues: Queues, findings: &mut Findings) -> Option<Vec<Entry>> {
+/// Reads a subject or an array of subjects. Returns `None` for any other value. `wanted` describes
+/// what the option takes.
+fn read_subjects(
+    value: &Located,
+    wanted: &'static str,
+    queues: Queues,
+    findings: &mut Findings,
+) -> Option<Vec<Entry>> {
     let items = match &value.value {
         Value::Array(items) => items.as_slice(),
         Value::String(_) => std::slice::from_ref(value),
         other => {
-            let error = PermissionError::Subjects(other.go_type());
-            findings.refuse(&value.position, Reason::Permission(error));
+            findings.refuse(&value.position, values::wrong_type(other, wanted));
             return None;
         }
     };
     let mut entries = Vec::new();
     for item in items {
-        let result = match &item.value {
-            Value::String(text) => parse_entry(text, queues),
-            _ => Err(PermissionError::SubjectType),
-        };
-        entries.extend(findings.take(&item.position, result.map_err(Reason::Permission)));
+        let text = values::item_text(&item.value, wanted);
+        let entry = text.and_then(|text| parse_entry(text, queues).map_err(Reason::Permission));
+        entries.extend(findings.take(&item.position, entry));
     }
     Some(entries)
 }
@@ -389,7 +223,7 @@ pub(in crate::config) const RESPONSES: &[Opt<Responses>] = &[
         #[cfg(test)]
         tests: &[fails(
             "authorization { permissions: {allow_responses: {max: x}} }",
-            "1:54: interface conversion: interface {} is string, not int64",
+            "1:54: max must be a whole number, not the string \"x\"",
         )],
         ..Opt::NEW
     },
@@ -401,20 +235,20 @@ pub(in crate::config) const RESPONSES: &[Opt<Responses>] = &[
         change: Change::Live,
         effect: Effect::Set(|responses, value| {
             let Value::String(text) = value else {
-                return Err(Reason::Permission(PermissionError::ExpiresType));
+                return Err(values::wrong_value(value, "a duration such as \"2m\""));
             };
             match parse_go_duration(text) {
                 Ok(Duration::ZERO) => {}
                 Ok(duration) => responses.expires = Some(duration),
                 Err(DurationError::Negative(_)) => responses.expires = None,
-                Err(error) => return Err(Reason::Permission(PermissionError::Expires(error))),
+                Err(error) => return Err(Reason::Duration(error)),
             }
             Ok(())
         }),
         #[cfg(test)]
         tests: &[fails(
             "authorization { permissions: {allow_responses: {ttl: 5}} }",
-            "1:54: error parsing expires, not a duration string",
+            "1:54: ttl must be a duration such as \"2m\", not the number 5",
         )],
         ..Opt::NEW
     },
@@ -424,18 +258,21 @@ pub(in crate::config) const RESPONSES: &[Opt<Responses>] = &[
 ///
 /// In a map, 0 means the default and a negative number means no limit.
 fn read_responses(value: &Located, findings: &mut Findings) -> Option<Responses> {
-    match &value.value {
+    match &*values::unquoted(&value.value) {
         Value::Bool(false) => None,
         Value::Bool(true) => Some(Responses::default()),
         Value::Map(map) => {
             let mut responses = Responses::default();
             let unknown = |key: &str| Reason::Permission(PermissionError::Field(key.to_owned()));
             let unknown = Unknown::Refuse(unknown);
-            block::apply(&[RESPONSES], unknown, map, &mut responses, findings);
+            entries::apply(&[RESPONSES], unknown, map, &mut responses, findings);
             Some(responses)
         }
         _ => {
-            let error = Reason::Permission(PermissionError::Responses);
+            let error = values::wrong_value(
+                &value.value,
+                "true or false, or a block with max and expires",
+            );
             findings.refuse(&value.position, error);
             None
         }

@@ -9,7 +9,8 @@ use crate::config::block::{Change, Effect, Opt};
 use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
 use crate::config::error::Reason;
-use crate::config::flags::{Flag, Section};
+use crate::config::flag::{Flag, Section};
+use crate::config::settings::Pin;
 #[cfg(test)]
 use crate::config::test_support::{does_nothing, fails, reads, warns};
 use crate::config::values::{self, int, path, text};
@@ -93,8 +94,8 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         tests: &[
             reads("cores: 3", |o| o.cores == Some(3)),
             reads("--cores 64", |o| o.cores == Some(64)),
-            fails("cores: 65", "1:8: cores 65 is not in 1..64"),
-            fails("cores: -1", "1:8: cores -1 is not in 1..64"),
+            fails("cores: 65", "1:8: cores: 65 is not from 1 to 64"),
+            fails("cores: -1", "1:8: cores: -1 is not from 1 to 64"),
         ],
         ..Opt::NEW
     },
@@ -113,15 +114,14 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         default: "auto",
         is_unset: values::is_empty_or_0,
         effect: Effect::Set(|draft, value| {
-            draft.options.pin = match value {
-                // `on` and `off` without quotes are booleans.
+            draft.options.pin = match &*values::unquoted(value) {
+                // `on` and `off` are booleans.
                 Value::Bool(true) => Pin::On,
                 Value::Bool(false) => Pin::Off,
-                other => match text(other)? {
-                    "on" => Pin::On,
-                    "off" => Pin::Off,
-                    "auto" => Pin::Auto,
-                    other => return Err(Reason::Pin(other.to_owned())),
+                Value::String(text) if text == "auto" => Pin::Auto,
+                _ => match value {
+                    Value::String(text) => return Err(Reason::Pin(text.clone())),
+                    other => return Err(values::wrong_value(other, "on, off or auto")),
                 },
             };
             Ok(())
@@ -189,16 +189,3 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
 
 /// Warning text for the unsupported Go profiling options.
 const PROFILING: &str = "there is no port for the profiles of Go programs";
-
-/// Whether each shard is pinned to a CPU of its own.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Pin {
-    /// Pin shards only if they use every available CPU and no CPU quota applies. This avoids
-    /// pinning several servers to one CPU while other CPUs are idle.
-    #[default]
-    Auto,
-    /// Shards are always pinned.
-    On,
-    /// Shards are never pinned.
-    Off,
-}

@@ -3,7 +3,7 @@
 use crate::config::block::{Effect, Opt};
 use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
-use crate::config::flags::Flag;
+use crate::config::flag::Flag;
 #[cfg(test)]
 use crate::config::test_support::{does_nothing, fails, warns};
 
@@ -273,16 +273,6 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         tests: &[warns(
             "proxy_protocol: true",
             "\"proxy_protocol\" is not supported: ",
-        )],
-        ..Opt::NEW
-    },
-    Opt {
-        keys: &["no_header_support"],
-        effect: Effect::Missing("clients can always send headers"),
-        #[cfg(test)]
-        tests: &[warns(
-            "no_header_support: true",
-            "\"no_header_support\" is not supported: ",
         )],
         ..Opt::NEW
     },

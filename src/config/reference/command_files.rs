@@ -5,7 +5,7 @@ use clap_complete::Shell;
 
 use super::{Support, tables};
 use crate::config::cli::ValueKind;
-use crate::config::flags::Flag;
+use crate::config::flag::Flag;
 use crate::config::test_support::resolve_line;
 
 /// Shell completion candidates for flag values, keyed by the flag's primary name.
@@ -73,7 +73,7 @@ fn argument(flag: &'static Flag, about: &'static str) -> Arg {
             _ => argument.visible_alias(*name),
         };
     }
-    if flag.kind == ValueKind::Bool {
+    if matches!(flag.kind, ValueKind::Bool | ValueKind::BoolOrWord) {
         return argument.action(ArgAction::SetTrue);
     }
     let value = flag.value_name().unwrap_or("value");

@@ -116,7 +116,7 @@ fn tls_by_flags() {
         (&["--tls", "--tlscert", "c.pem"], "private key"),
         (&["--tlscert", "c.pem", "--tlskey", ""], "private key"),
     ] {
-        let message = format!("TLS Server {what} must be present and valid\n{}", usage());
+        let message = format!("TLS Server {what} must be present and valid\n{POINTER}");
         assert_eq!(failure(line), message, "{line:?}");
     }
 }
@@ -183,7 +183,9 @@ fn flags_cannot_remove_certificate_logins() {
         "authorization { users: [{user: a}] }\ntls { cert_file: a, key_file: b, verify_and_map: true }",
     );
     assert!(tls(&["-c", &path]).verify_and_map);
-    let expected = format!("{path}:1:25: User entry requires a user and a password\n");
+    let expected = format!(
+        "{path}:1:25: User entry requires a user and a password: without a password, anyone who knows the name \"a\" could log in\n"
+    );
     assert_eq!(failure(&["-c", &path, "--tls=false"]), expected);
     let line = [
         "-c",
@@ -235,7 +237,7 @@ fn config_check_loads_certificates() {
 #[test]
 fn a_cluster_flag_that_drops_the_login_of_routes_causes_a_warning() {
     let (draft, findings) = read_text("cluster { authorization { user: a, pass: b } }").unwrap();
-    let given = cli::parse(vec!["--cluster=nats://h:1".to_owned()])
+    let given = flags::parse(vec!["--cluster=nats://h:1".to_owned()])
         .unwrap()
         .given;
     let resolved = finish(&given, draft, findings).unwrap();
