@@ -18,6 +18,7 @@ use io_uring::squeue::{self, Flags};
 use io_uring::types::{Fd, SubmitArgs, Timespec};
 use io_uring::{EnterFlags, IoUring, opcode};
 
+use super::completion_signal::CompletionSignal;
 use super::request_id::RequestId;
 use super::{Direction, name_call};
 use crate::SocketWrite;
@@ -64,6 +65,8 @@ impl Completion {
 pub(super) struct KernelRing {
     ring: IoUring,
     wait_flags: EnterFlags,
+    /// Signal to sleep on, if the kernel counts a sleep in the ring as iowait.
+    signal: Option<CompletionSignal>,
     /// Message headers for vectored writes, reused across [`write_each`](Self::write_each) calls to
     /// avoid allocations.
     headers: Vec<libc::msghdr>,
@@ -84,20 +87,28 @@ impl KernelRing {
     /// not allow io_uring or locked memory.
     pub(super) fn new() -> io::Result<Self> {
         let ring = create_ring(REQUESTS, COMPLETIONS)?;
-        // Without this flag, a shard that waits for clients counts as waiting for a disk.
-        let wait_flags = if ring.params().is_feature_no_iowait() {
-            EnterFlags::NO_IOWAIT
+        let has_no_iowait = ring.params().is_feature_no_iowait();
+        Ok(Self::with_ring(ring, has_no_iowait))
+    }
+
+    /// Chooses how to sleep, so that a shard that waits for clients does not count as waiting for a
+    /// disk. `has_no_iowait` says whether the kernel has a flag for this.
+    fn with_ring(ring: IoUring, has_no_iowait: bool) -> Self {
+        let (wait_flags, signal) = if has_no_iowait {
+            (EnterFlags::NO_IOWAIT, None)
         } else {
-            EnterFlags::empty()
+            // If the system refuses the signal, the shard sleeps in the ring, which also works.
+            (EnterFlags::empty(), register_signal(&ring).ok())
         };
-        Ok(Self {
+        Self {
             ring,
             wait_flags,
+            signal,
             headers: Vec::new(),
             write_error: None,
             refused_since: None,
             dropped: 0,
-        })
+        }
     }
 
     /// Queues a one-shot poll that completes when the descriptor becomes readable or writable.
@@ -173,12 +184,26 @@ impl KernelRing {
     /// Submits all queued requests and waits for a completion, at most for `timeout` if there is
     /// one.
     ///
-    /// May return earlier, for example because of a signal.
+    /// May return earlier, for example because of a signal. The completion can still be with the
+    /// kernel, see [`has_news`](Self::has_news).
     ///
     /// # Errors
     /// Like [`submit`](Self::submit).
     pub(super) fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         self.check()?;
+        if self.signal.is_some() && !self.is_submitted() {
+            self.submit()?;
+            // The kernel has refused requests. Without them, the sleep might never end.
+            if !self.is_submitted() {
+                return Ok(());
+            }
+        }
+        if let Some(signal) = &self.signal {
+            // SAFETY: the ring owns the descriptor, and outlives this borrow.
+            let ring = unsafe { BorrowedFd::borrow_raw(self.ring.as_raw_fd()) };
+            let result = signal.wait(ring, timeout);
+            return result.map_err(|error| name_call("ppoll", &error));
+        }
         let timeout = timeout.map(Timespec::from);
         let arguments = match &timeout {
             Some(timeout) => SubmitArgs::new().timespec(timeout),
@@ -283,6 +308,13 @@ impl KernelRing {
     }
 }
 
+/// Creates a signal, and asks the kernel to raise it for the completions of `ring`.
+fn register_signal(ring: &IoUring) -> io::Result<CompletionSignal> {
+    let signal = CompletionSignal::new()?;
+    ring.submitter().register_eventfd(signal.fd().as_raw_fd())?;
+    Ok(signal)
+}
+
 /// Result of an `io_uring_enter` system call.
 #[derive(Debug)]
 enum Outcome {
@@ -334,7 +366,80 @@ fn write_request(write: &SocketWrite<'_>, headers: &mut Vec<libc::msghdr>) -> sq
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
+    use crate::wake::Wake;
+
+    /// Longest sleep of a test that expects a wake-up.
+    const TIMEOUT: Duration = Duration::from_secs(60);
+
+    /// Returns a ring that sleeps as on Linux 6.1, or `None` if there is no io_uring.
+    fn ring_of_old_kernel() -> Option<KernelRing> {
+        let ring = create_ring(REQUESTS, COMPLETIONS);
+        let ring = ring.inspect_err(|_| println!("skipped: no io_uring here"));
+        Some(KernelRing::with_ring(ring.ok()?, false))
+    }
+
+    /// Sleeps until the ring has a completion, and takes it.
+    fn wait_for_completion(ring: &mut KernelRing) {
+        let start = Instant::now();
+        while ring.completions().count() == 0 {
+            ring.wait(Some(TIMEOUT)).unwrap();
+            assert!(start.elapsed() < TIMEOUT, "a wake-up was lost");
+            ring.submit().unwrap();
+        }
+    }
+
+    #[test]
+    fn without_the_flag_a_thread_sleeps_outside_of_the_ring() {
+        let Some(mut ring) = ring_of_old_kernel() else {
+            return;
+        };
+        let wake = Wake::new().unwrap();
+        let calls = fs::canonicalize("/proc/thread-self/syscall").unwrap();
+        let is_in_ppoll = || {
+            let call = fs::read_to_string(&calls).unwrap();
+            call.starts_with(&format!("{} ", libc::SYS_ppoll))
+        };
+        let fd = wake.signal().fd();
+        ring.poll(fd, Direction::Read, RequestId::WakeUp).unwrap();
+        wake.announce_sleep();
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                let start = Instant::now();
+                while !is_in_ppoll() {
+                    assert!(start.elapsed() < TIMEOUT, "no sleep in ppoll");
+                    thread::yield_now();
+                }
+                wake.wake();
+            });
+            wait_for_completion(&mut ring);
+        });
+    }
+
+    #[test]
+    fn only_new_completions_end_a_sleep_outside_of_the_ring() {
+        let Some(mut ring) = ring_of_old_kernel() else {
+            return;
+        };
+        let wake = Wake::new().unwrap();
+        let fd = wake.signal().fd();
+        ring.poll(fd, Direction::Read, RequestId::WakeUp).unwrap();
+        ring.submit().unwrap();
+        // This completion raises the signal before the sleep resets it.
+        wake.announce_sleep();
+        wake.wake();
+        wait_for_completion(&mut ring);
+
+        let pause = Duration::from_millis(10);
+        let lasts = |_| {
+            let start = Instant::now();
+            ring.wait(Some(pause)).unwrap();
+            start.elapsed() >= pause
+        };
+        assert!((0..3).any(lasts), "an idle shard would spin");
+    }
 
     /// Tests that only transient errors are retried, using the errors listed in
     /// `io_uring_enter(2)`.
