@@ -1,16 +1,32 @@
 //! Finds out whether the process may change the CPUs and priorities of its threads.
 
 use std::fs;
+use std::sync::OnceLock;
 
 /// Path of the current process's status file in procfs.
 const STATUS: &str = "/proc/self/status";
 
+/// Result of [`try_filter`]. It is valid for the whole process, like the filter.
+static FILTER_ALLOWS_CHANGES: OnceLock<bool> = OnceLock::new();
+
+/// Finds out with a child process whether the seccomp filter, if there is one, allows changes of
+/// affinity and priority. Call this at the start, while the process has little memory.
+pub fn try_filter() {
+    if !is_unfiltered() {
+        FILTER_ALLOWS_CHANGES.get_or_init(gnatsd_shards::try_scheduling_calls);
+    }
+}
+
 /// Returns whether it is safe to change thread affinity and priority.
 ///
-/// Returns `false` under any seccomp filter. A filter may fail these system calls (as in
-/// containers) or kill the process (as with systemd's `SystemCallFilter=~@resources`), and there is
-/// no way to tell which.
+/// A seccomp filter may kill the process for these system calls, as with systemd's
+/// `SystemCallFilter=~@resources`. Under a filter, the result is therefore `false` unless
+/// [`try_filter`] has found that it allows them.
 pub fn may_change() -> bool {
+    FILTER_ALLOWS_CHANGES.get() == Some(&true) || is_unfiltered()
+}
+
+fn is_unfiltered() -> bool {
     fs::read_to_string(STATUS).is_ok_and(|status| !has_filter(&status))
 }
 

@@ -27,7 +27,8 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   runtime > shard > run_loop > config, driver, handle, lanes > ring, time_slice, wake >
+//!   runtime > shard > run_loop > config, driver, handle, lanes, scheduling_trial >
+//!   ring, time_slice, wake >
 //!   error, memory, placement, probe, send_queue, service, spin, sync, yielding
 //! ```
 //!
@@ -45,6 +46,7 @@
 //! - `probe.rs`: checks whether this process may use io_uring, and what prevents it.
 //! - `placement.rs`: selects a CPU for each shard.
 //! - `time_slice.rs`: lets a pinned shard interrupt other programs when it wakes up.
+//! - `scheduling_trial.rs`: checks whether a seccomp filter allows pinning and priorities.
 //! - `memory.rs`: allocator settings for large blocks and freed memory.
 //! - `send_queue.rs`: the amount of data that a socket still has to deliver.
 //! - `sync.rs` and `models.rs`: atomics that can be replaced by those of loom, and the loom models.
@@ -59,8 +61,8 @@
 //! This crate never blocks a shard and never writes a log. Texts for the operator are returned by
 //! [`Runtime::warnings`] or in a [`ShardFailure`]. `unsafe` code exists only in `ring.rs` (slots
 //! that move between threads), `memory.rs` (two calls to the allocator), `send_queue.rs` (one
-//! system call), `time_slice.rs` (two system calls) and `driver/kernel_ring.rs` (requests to
-//! io_uring).
+//! system call), `time_slice.rs` (two system calls), `scheduling_trial.rs` (a child process) and
+//! `driver/kernel_ring.rs` (requests to io_uring).
 
 #![deny(unsafe_op_in_unsafe_fn, clippy::undocumented_unsafe_blocks)]
 // `--cfg loom` builds only what the models in `models.rs` need.
@@ -90,6 +92,8 @@ mod run_loop;
 #[cfg(not(loom))]
 mod runtime;
 #[cfg(not(loom))]
+mod scheduling_trial;
+#[cfg(not(loom))]
 mod shard;
 #[cfg(not(loom))]
 mod spin;
@@ -107,6 +111,8 @@ pub use lanes::Lanes;
 pub use memory::{avoid_allocator_pauses, release_free_memory, set_mmap_threshold};
 #[cfg(not(loom))]
 pub use runtime::{Runtime, start};
+#[cfg(not(loom))]
+pub use scheduling_trial::try_scheduling_calls;
 pub use send_queue::unacknowledged_bytes;
 pub use service::{
     Io, LONG_TURN, LoopStats, Next, Ready, Service, ShardId, SocketWrite, TURN_LIMITS, Token,

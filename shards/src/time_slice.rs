@@ -50,6 +50,11 @@ pub fn shorten_time_slice() -> io::Result<()> {
     })
 }
 
+/// Makes the system calls of [`shorten_time_slice`] without changing anything or allocating.
+pub(crate) fn write_unchanged() -> io::Result<()> {
+    write(&read()?)
+}
+
 fn read() -> io::Result<Attributes> {
     let mut attributes = Attributes::default();
     let into = &raw mut attributes;

@@ -13,8 +13,13 @@ use support::{RunStep, Script, Step, config, stop};
 
 /// Makes the system call `call` fail with `errno` on this thread and on threads that it starts.
 fn refuse(call: libc::c_long, errno: i32) {
-    let call = u32::try_from(call).unwrap();
     let errno = u32::try_from(errno).unwrap();
+    answer_with(call, libc::SECCOMP_RET_ERRNO | errno);
+}
+
+/// Sets the seccomp action for the system call `call`, on this thread and on those that it starts.
+fn answer_with(call: libc::c_long, action: u32) {
+    let call = u32::try_from(call).unwrap();
     let statement = |code: u32, jt, jf, k| libc::sock_filter {
         code: u16::try_from(code).unwrap(),
         jt,
@@ -25,12 +30,7 @@ fn refuse(call: libc::c_long, errno: i32) {
         // The first word of `struct seccomp_data` is the number of the system call.
         statement(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, 0),
         statement(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 0, 1, call),
-        statement(
-            libc::BPF_RET | libc::BPF_K,
-            0,
-            0,
-            libc::SECCOMP_RET_ERRNO | errno,
-        ),
+        statement(libc::BPF_RET | libc::BPF_K, 0, 0, action),
         statement(libc::BPF_RET | libc::BPF_K, 0, 0, libc::SECCOMP_RET_ALLOW),
     ];
     let program = libc::sock_fprog {
@@ -142,6 +142,26 @@ fn refused_calls_and_limits() {
     limit.maximum = Some(64 * 1024);
     setrlimit(Resource::Memlock, limit).unwrap();
     falls_back("RLIMIT_MEMLOCK is 64 KiB");
+}
+
+#[test]
+fn trial_finds_out_what_a_filter_allows_and_survives_it() {
+    let (kill, error) = (libc::SECCOMP_RET_KILL_PROCESS, libc::SECCOMP_RET_ERRNO | 1);
+    for (call, action, expected) in [
+        (libc::SYS_reboot, kill, true),
+        (libc::SYS_sched_setaffinity, kill, false),
+        (libc::SYS_sched_setaffinity, error, false),
+        (libc::SYS_sched_setattr, kill, false),
+        (libc::SYS_sched_setattr, error, true),
+        (libc::SYS_setpriority, kill, false),
+        (libc::SYS_clone, error, false),
+    ] {
+        let trial = thread::spawn(move || {
+            answer_with(call, action);
+            gnatsd_shards::try_scheduling_calls()
+        });
+        assert_eq!(trial.join().unwrap(), expected, "{call}: {action:x}");
+    }
 }
 
 #[test]

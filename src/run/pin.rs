@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use gnatsd_core::engine::SHARDS_MAX;
+
 use crate::config::Pin;
 use crate::scheduling;
 
@@ -14,21 +16,38 @@ const CONTROL_GROUP_SETTINGS: &str = "/sys/fs/cgroup";
 
 /// Returns whether to pin each shard to its own CPU.
 ///
-/// [`Pin::Auto`] pins only if there is one shard per available CPU, since multiple servers would
-/// otherwise crowd onto the first CPUs. It also requires permission to change CPU affinity, and no
-/// CPU quota, since a quota suggests that the CPUs are shared.
+/// [`Pin::Auto`] pins only if the shards use as many of the available CPUs as they can, since
+/// multiple servers would otherwise crowd onto the first CPUs. It also requires permission to
+/// change CPU affinity, and no CPU quota, since a quota suggests that the CPUs are shared.
+///
+/// Except with [`Pin::Off`], this calls [`scheduling::try_filter`].
 pub fn pins_shards(pin: Pin, shards: usize) -> bool {
+    if pin != Pin::Off {
+        scheduling::try_filter();
+    }
     match pin {
         Pin::On => true,
         Pin::Off => false,
         Pin::Auto => {
             let cpus = rustix::thread::sched_getaffinity(None).map_or(0, |cpus| cpus.count());
             let groups = fs::read_to_string(CONTROL_GROUPS).unwrap_or_default();
-            usize::try_from(cpus) == Ok(shards)
+            uses_all_it_can(shards, cpus as usize)
                 && scheduling::may_change()
                 && !has_cpu_quota(&groups, Path::new(CONTROL_GROUP_SETTINGS))
         }
     }
+}
+
+/// Returns whether there is one shard for each CPU, as far as [`SHARDS_MAX`] allows.
+fn uses_all_it_can(shards: usize, cpus: usize) -> bool {
+    shards == cpus.min(usize::from(SHARDS_MAX))
+}
+
+/// Returns the log line that explains unused CPUs, if [`SHARDS_MAX`] is the reason for them.
+pub(super) fn unused_cpus_note(shards: usize, cpus: usize) -> Option<String> {
+    (cpus > shards && uses_all_it_can(shards, cpus)).then(|| {
+        format!("Using {shards} of {cpus} CPUs, because a server has at most {SHARDS_MAX} shards")
+    })
 }
 
 /// Returns whether a process is subject to a cgroup CPU quota.
@@ -100,8 +119,24 @@ mod tests {
     }
 
     #[test]
+    fn most_shards_are_pinned_on_a_larger_machine_and_the_log_says_why() {
+        let note = "Using 64 of 96 CPUs, because a server has at most 64 shards";
+        for (shards, cpus, is_pinned, expected) in [
+            (64, 96, true, Some(note)),
+            (64, 64, true, None),
+            (8, 8, true, None),
+            (63, 96, false, None),
+            (64, 32, false, None),
+        ] {
+            assert_eq!(uses_all_it_can(shards, cpus), is_pinned, "{shards} {cpus}");
+            assert_eq!(unused_cpus_note(shards, cpus).as_deref(), expected);
+        }
+    }
+
+    #[test]
     fn shards_that_leave_cpus_to_others_are_not_pinned() {
         let cpus = rustix::thread::sched_getaffinity(None).unwrap().count() as usize;
+        let cpus = cpus.min(usize::from(SHARDS_MAX));
         for shards in [cpus - 1, cpus + 1] {
             assert!(pins_shards(Pin::On, shards));
             assert!(!pins_shards(Pin::Auto, shards));

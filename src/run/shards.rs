@@ -65,6 +65,9 @@ pub(super) fn start_shards(
     logins: &Arc<LoginService>,
 ) -> Result<Runtime<Control>, String> {
     let (shards, cluster_shard) = (counts_of_shards.total(), counts_of_shards.cluster_shard());
+    if let Some(note) = super::pin::unused_cpus_note(shards, available_cpus()) {
+        log::info!("{note}");
+    }
     let runtime_config = gnatsd_shards::Config {
         shards,
         driver: options.driver,
@@ -112,12 +115,14 @@ pub(super) fn start_shards(
     start.map_err(|e| format!("Can't start shards: {e}"))
 }
 
-/// Returns the default number of shards: one per available CPU, taking CPU affinity and cgroup
-/// quotas into account.
+/// Returns the default number of shards: one per available CPU, up to [`SHARDS_MAX`].
 fn default_shards() -> usize {
-    thread::available_parallelism()
-        .map_or(1, usize::from)
-        .min(usize::from(SHARDS_MAX))
+    available_cpus().min(usize::from(SHARDS_MAX))
+}
+
+/// Returns the number of CPUs that the process may use, by its CPU affinity and cgroup quotas.
+fn available_cpus() -> usize {
+    thread::available_parallelism().map_or(1, usize::from)
 }
 
 /// Returns how many closed connections a shard keeps for monitoring. [`CLOSED_MAX`] is split evenly
