@@ -80,7 +80,7 @@ impl Server {
         }
         info!("Entering lame duck mode, stop accepting new clients");
         self.service_manager
-            .notify("STATUS=Lame duck mode, closing all clients");
+            .notify("STOPPING=1\nSTATUS=Lame duck mode, closing all clients");
         // This fails only if the socket is already shut down.
         let _ = SockRef::from(&self.listener).shutdown(Shutdown::Both);
         // A configuration that is being read must not replace the options below.

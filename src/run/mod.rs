@@ -277,9 +277,9 @@ impl Server {
         }
     }
 
-    /// Tells the service manager that the server is ready again, unless a reload is in progress.
+    /// Tells the service manager that the server is ready again, unless it reloads or stops.
     fn notify_reload_end(&self) {
-        if !self.reloads.is_running {
+        if !self.reloads.is_running && !self.lame_duck.is_active() {
             self.service_manager.notify("READY=1");
         }
     }

@@ -47,4 +47,17 @@ both_drivers! {
         expect(&socket, "STOPPING=1");
         assert_eq!(server.wait_exit(LIMIT), Some(0), "{}", server.log());
     }
+
+    fn lame_duck_mode_is_reported_as_a_stop(driver) {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("notify");
+        let socket = UnixDatagram::bind(&path).expect("a socket");
+        socket.set_read_timeout(Some(LIMIT)).expect("set a timeout");
+        let mut server = Server::with(driver).env("NOTIFY_SOCKET", &path).start();
+        expect(&socket, "READY=1");
+        server.signal(Signal::USR2);
+        let stopping = expect(&socket, "STOPPING=1");
+        assert!(stopping.contains("STATUS=Lame duck mode"), "{stopping}");
+        assert_eq!(server.wait_exit(LIMIT), Some(0), "{}", server.log());
+    }
 }
