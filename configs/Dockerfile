@@ -11,6 +11,8 @@ RUN cargo build --release --locked --package gnatsd && strip target/release/gnat
 
 FROM debian:bookworm-slim
 COPY --from=build /gnatsd/target/release/gnatsd /usr/local/bin/gnatsd
+# The official Helm chart stops a server with `nats-server -sl=ldm=/var/run/nats/nats.pid`.
+RUN ln -s gnatsd /usr/local/bin/nats-server && install -d -o 65534 /var/run/nats
 USER 65534
 EXPOSE 4222 8222
 # A working server greets each client with INFO.

@@ -75,8 +75,12 @@ fn check_installed(root: &Path) {
 
 #[test]
 fn packages_contain_a_server_that_starts() {
-    if Command::new("dpkg-deb").arg("--version").output().is_err() {
-        eprintln!("dpkg-deb is missing: no package is built");
+    if Command::new("dpkg-shlibdeps")
+        .arg("--version")
+        .output()
+        .is_err()
+    {
+        eprintln!("dpkg-dev is missing: no package is built");
         return;
     }
     let directory = tempfile::tempdir().unwrap();
@@ -95,6 +99,11 @@ fn packages_contain_a_server_that_starts() {
         let line = lines.find(|line| line.ends_with(end));
         line.unwrap_or_else(|| panic!("no {end}: {printed}"))
     };
+
+    // Without compression, lintian reports an error.
+    if gnatsd_tiers::is_second_tier() && Command::new("lintian").arg("-V").output().is_ok() {
+        run(Command::new("lintian").args(["--fail-on", "error", created(".deb")]));
+    }
 
     let installed = folder.join("installed");
     run(Command::new("dpkg-deb")
@@ -133,7 +142,9 @@ fn container_image_uses_existing_files_and_notices_a_stopped_server() {
     let image = repository_file("configs/Dockerfile");
     let rust = concat!("FROM rust:", env!("CARGO_PKG_RUST_VERSION"));
     let package = concat!("--package ", env!("CARGO_PKG_NAME"), " ");
-    for part in [rust, package, "/target/release/gnatsd ", "\nUSER 65534\n"] {
+    let link = "ln -s gnatsd /usr/local/bin/nats-server ";
+    let (program, user) = ("/target/release/gnatsd ", "\nUSER 65534\n");
+    for part in [rust, package, program, link, user] {
         assert!(image.contains(part), "no {part}: {image}");
     }
 
@@ -172,10 +183,39 @@ fn flags_of_the_containers_are_valid() {
         .arg(conf.path()));
 }
 
-/// The bundled seccomp profile must allow `setpriority`, `sched_setaffinity` and io_uring. Default
-/// container profiles allow only the first two.
+/// The commands of the unit must fail a reload before they send the signal.
 #[test]
-fn profile_for_containers_allows_priorities_and_io_uring() {
+fn unit_reloads_only_a_valid_file() {
+    let server = Server::with(Driver::Epoll)
+        .conf("max_payload: 1000")
+        .start();
+    let conf = server.directory().join("server.conf");
+    let unit = repository_file("configs/gnatsd.service")
+        .replace("/usr/local/bin/gnatsd", env!("CARGO_BIN_EXE_gnatsd"))
+        .replace("/etc/gnatsd.conf", &conf.display().to_string())
+        .replace("${MAINPID}", &server.pid().to_string());
+    let reload = || {
+        let lines = unit.lines();
+        let mut commands = lines.filter_map(|line| line.strip_prefix("ExecReload="));
+        commands.all(|command| {
+            let words: Vec<_> = command.split(' ').collect();
+            let output = Command::new(words[0]).args(&words[1..]).output();
+            output.expect("run the command").status.success()
+        })
+    };
+    server.rewrite_conf("max_payload: {");
+    assert!(!reload());
+    server.rewrite_conf("max_payload: 2000");
+    assert!(reload());
+    wait_until(LOG_TIMEOUT, "the reload", || {
+        server.log().contains("Reloaded server configuration")
+    });
+    assert!(!server.log().contains("Failed"), "{}", server.log());
+}
+
+/// The server starts without these calls, so a missing one would only show later.
+#[test]
+fn profile_for_containers_allows_the_calls_that_a_start_does_not_need() {
     let profile: serde_json::Value =
         serde_json::from_str(&repository_file("configs/seccomp.json")).unwrap();
     let groups = profile["syscalls"].as_array().unwrap().iter();
@@ -187,6 +227,14 @@ fn profile_for_containers_allows_priorities_and_io_uring() {
         "sched_setaffinity",
         "io_uring_setup",
         "io_uring_enter",
+        "sched_setattr",
+        "timerfd_settime",
+        // glibc sends DNS queries with this call.
+        "sendmmsg",
+        // arm64 has no `rename`, `unlink` and `getpgrp`.
+        "renameat",
+        "unlinkat",
+        "getpgid",
     ] {
         assert!(names.iter().any(|allowed| *allowed == name), "{name}");
     }
