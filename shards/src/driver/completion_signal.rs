@@ -29,19 +29,28 @@ impl CompletionSignal {
         self.0.as_fd()
     }
 
-    /// Sleeps until `ring` has a completion, at most for `timeout` if there is one. May return
-    /// earlier, for example because of a signal.
+    /// Sleeps until `ring` has a completion or the eventfd `wake` is raised, at most for `timeout`
+    /// if there is one. May return earlier, for example because of a signal.
     ///
-    /// Both descriptors are needed. That of the ring is readable if a completion is already
-    /// waiting, but a new one does not wake the thread on all kernels. The eventfd wakes the thread
-    /// for each completion that arrives after its reset.
+    /// All three descriptors are needed:
+    /// - The ring is readable if a completion is already waiting, but a new one does not wake the
+    ///   thread.
+    /// - This eventfd wakes the thread for each completion that arrives after its reset.
+    /// - If another eventfd has caused the completion, the kernel raises this one late (16 ms were
+    ///   measured). `wake` is therefore watched directly, although the ring polls it, too.
     ///
     /// # Errors
     /// Returns the error of `ppoll`.
-    pub(super) fn wait(&self, ring: BorrowedFd<'_>, timeout: Option<Duration>) -> io::Result<()> {
+    pub(super) fn wait(
+        &self,
+        ring: BorrowedFd<'_>,
+        wake: BorrowedFd<'_>,
+        timeout: Option<Duration>,
+    ) -> io::Result<()> {
         // The read fails if the eventfd was not raised.
         let _ = rustix::io::read(&self.0, &mut [0; 8]);
-        let mut watched = [ring, self.fd()].map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN));
+        let mut watched =
+            [ring, self.fd(), wake].map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN));
         let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
         match poll(&mut watched, timeout.as_ref()) {
             Ok(_) | Err(Errno::INTR | Errno::NOMEM) => Ok(()),

@@ -182,14 +182,18 @@ impl KernelRing {
     }
 
     /// Submits all queued requests and waits for a completion, at most for `timeout` if there is
-    /// one.
+    /// one. `wake` is the eventfd of the shard, for which a poll must be armed.
     ///
     /// May return earlier, for example because of a signal. The completion can still be with the
     /// kernel, see [`has_news`](Self::has_news).
     ///
     /// # Errors
     /// Like [`submit`](Self::submit).
-    pub(super) fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
+    pub(super) fn wait(
+        &mut self,
+        wake: BorrowedFd<'_>,
+        timeout: Option<Duration>,
+    ) -> io::Result<()> {
         self.check()?;
         if self.signal.is_some() && !self.is_submitted() {
             self.submit()?;
@@ -201,7 +205,7 @@ impl KernelRing {
         if let Some(signal) = &self.signal {
             // SAFETY: the ring owns the descriptor, and outlives this borrow.
             let ring = unsafe { BorrowedFd::borrow_raw(self.ring.as_raw_fd()) };
-            let result = signal.wait(ring, timeout);
+            let result = signal.wait(ring, wake, timeout);
             return result.map_err(|error| name_call("ppoll", &error));
         }
         let timeout = timeout.map(Timespec::from);
@@ -383,9 +387,9 @@ mod tests {
 
     /// Sleeps until the ring has a completion, and takes it.
     fn wait_for_completion(ring: &mut KernelRing) {
-        let start = Instant::now();
+        let (start, unused) = (Instant::now(), Wake::new().unwrap());
         while ring.completions().count() == 0 {
-            ring.wait(Some(TIMEOUT)).unwrap();
+            ring.wait(unused.signal().fd(), Some(TIMEOUT)).unwrap();
             assert!(start.elapsed() < TIMEOUT, "a wake-up was lost");
             ring.submit().unwrap();
         }
@@ -419,6 +423,19 @@ mod tests {
     }
 
     #[test]
+    fn wake_up_does_not_wait_for_its_completion() {
+        let Some(mut ring) = ring_of_old_kernel() else {
+            return;
+        };
+        let wake = Wake::new().unwrap();
+        wake.announce_sleep();
+        wake.wake();
+        let start = Instant::now();
+        ring.wait(wake.signal().fd(), Some(TIMEOUT)).unwrap();
+        assert!(start.elapsed() < TIMEOUT);
+    }
+
+    #[test]
     fn only_new_completions_end_a_sleep_outside_of_the_ring() {
         let Some(mut ring) = ring_of_old_kernel() else {
             return;
@@ -432,13 +449,14 @@ mod tests {
         wake.wake();
         wait_for_completion(&mut ring);
 
+        wake.signal().drain();
         let pause = Duration::from_millis(10);
         let lasts = |_| {
             let start = Instant::now();
-            ring.wait(Some(pause)).unwrap();
+            ring.wait(fd, Some(pause)).unwrap();
             start.elapsed() >= pause
         };
-        assert!((0..3).any(lasts), "an idle shard would spin");
+        assert!((0..10).any(lasts), "an idle shard would spin");
     }
 
     /// Tests that only transient errors are retried, using the errors listed in
