@@ -8,7 +8,7 @@ use std::fs;
 use std::io;
 use std::thread;
 
-use io_uring::IoUring;
+use io_uring::{Builder, IoUring};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 /// Minimum locked-memory limit (`RLIMIT_MEMLOCK`) required for io_uring, in bytes. Source:
@@ -168,14 +168,27 @@ pub(crate) fn executor_refusal(message: String) -> Refusal {
 /// # Errors
 /// Returns `EINVAL` if the kernel does not know one of the flags.
 pub(crate) fn create_ring(requests: u32, completions: u32) -> io::Result<IoUring> {
-    IoUring::builder()
+    builder(completions).setup_defer_taskrun().build(requests)
+}
+
+/// Like [`create_ring`], but the kernel prepares completions at the end of any system call of the
+/// thread. Only such a ring wakes a thread that polls its descriptor.
+///
+/// # Errors
+/// Like [`create_ring`].
+pub(crate) fn create_pollable_ring(requests: u32, completions: u32) -> io::Result<IoUring> {
+    builder(completions).build(requests)
+}
+
+fn builder(completions: u32) -> Builder {
+    let mut builder = IoUring::builder();
+    builder
         .setup_cqsize(completions)
         .setup_submit_all()
         .setup_single_issuer()
         .setup_coop_taskrun()
-        .setup_defer_taskrun()
-        .setup_taskrun_flag()
-        .build(requests)
+        .setup_taskrun_flag();
+    builder
 }
 
 fn errno(error: &io::Error) -> i32 {

@@ -8,6 +8,11 @@
 //! - The kernel prepares completions only while this thread is in one of these calls. A completion
 //!   therefore never interrupts the service. [`KernelRing::has_news`] tells without a system call
 //!   whether there is something to prepare.
+//!
+//! Linux 6.1.39 to 6.14 counts a sleep in `io_uring_enter` as waiting for a disk, so the CPU of an
+//! idle shard would show 100 % iowait. Before 6.15, a shard therefore sleeps in `ppoll`. Its ring
+//! then also prepares completions at the end of other system calls. An eventfd of the usual ring is
+//! no alternative, because some kernels raise it late (16 ms were measured).
 
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -17,12 +22,13 @@ use std::time::{Duration, Instant};
 use io_uring::squeue::{self, Flags};
 use io_uring::types::{Fd, SubmitArgs, Timespec};
 use io_uring::{EnterFlags, IoUring, opcode};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::Errno;
 
-use super::completion_signal::CompletionSignal;
 use super::request_id::RequestId;
 use super::{Direction, name_call};
 use crate::SocketWrite;
-use crate::probe::create_ring;
+use crate::probe::{create_pollable_ring, create_ring};
 
 /// Capacity of the io_uring submission queue. Larger batches take multiple system calls.
 const REQUESTS: u32 = 256;
@@ -61,12 +67,19 @@ impl Completion {
     }
 }
 
+/// System call in which a shard sleeps.
+#[derive(Clone, Copy, Debug)]
+enum Sleep {
+    /// `io_uring_enter`, with these flags.
+    InRing(EnterFlags),
+    /// `ppoll`, on the descriptor of a ring from [`create_pollable_ring`].
+    InPoll,
+}
+
 /// A shard's io_uring instance.
 pub(super) struct KernelRing {
     ring: IoUring,
-    wait_flags: EnterFlags,
-    /// Signal to sleep on, if the kernel counts a sleep in the ring as iowait.
-    signal: Option<CompletionSignal>,
+    sleep: Sleep,
     /// Message headers for vectored writes, reused across [`write_each`](Self::write_each) calls to
     /// avoid allocations.
     headers: Vec<libc::msghdr>,
@@ -87,23 +100,24 @@ impl KernelRing {
     /// not allow io_uring or locked memory.
     pub(super) fn new() -> io::Result<Self> {
         let ring = create_ring(REQUESTS, COMPLETIONS)?;
-        let has_no_iowait = ring.params().is_feature_no_iowait();
-        Ok(Self::with_ring(ring, has_no_iowait))
+        if ring.params().is_feature_no_iowait() {
+            return Ok(Self::with(ring, Sleep::InRing(EnterFlags::NO_IOWAIT)));
+        }
+        // Without memory for another ring, the first one works, too.
+        Ok(Self::pollable()
+            .unwrap_or_else(|_| Self::with(ring, Sleep::InRing(EnterFlags::empty()))))
     }
 
-    /// Chooses how to sleep, so that a shard that waits for clients does not count as waiting for a
-    /// disk. `has_no_iowait` says whether the kernel has a flag for this.
-    fn with_ring(ring: IoUring, has_no_iowait: bool) -> Self {
-        let (wait_flags, signal) = if has_no_iowait {
-            (EnterFlags::NO_IOWAIT, None)
-        } else {
-            // If the system refuses the signal, the shard sleeps in the ring, which also works.
-            (EnterFlags::empty(), register_signal(&ring).ok())
-        };
+    /// Creates an instance that sleeps in `ppoll`.
+    fn pollable() -> io::Result<Self> {
+        let ring = create_pollable_ring(REQUESTS, COMPLETIONS)?;
+        Ok(Self::with(ring, Sleep::InPoll))
+    }
+
+    fn with(ring: IoUring, sleep: Sleep) -> Self {
         Self {
             ring,
-            wait_flags,
-            signal,
+            sleep,
             headers: Vec::new(),
             write_error: None,
             refused_since: None,
@@ -182,40 +196,42 @@ impl KernelRing {
     }
 
     /// Submits all queued requests and waits for a completion, at most for `timeout` if there is
-    /// one. `wake` is the eventfd of the shard, for which a poll must be armed.
+    /// one.
     ///
-    /// May return earlier, for example because of a signal. The completion can still be with the
-    /// kernel, see [`has_news`](Self::has_news).
+    /// May return earlier, for example because of a signal.
     ///
     /// # Errors
     /// Like [`submit`](Self::submit).
-    pub(super) fn wait(
-        &mut self,
-        wake: BorrowedFd<'_>,
-        timeout: Option<Duration>,
-    ) -> io::Result<()> {
+    pub(super) fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         self.check()?;
-        if self.signal.is_some() && !self.is_submitted() {
-            self.submit()?;
-            // The kernel has refused requests. Without them, the sleep might never end.
-            if !self.is_submitted() {
-                return Ok(());
-            }
-        }
-        if let Some(signal) = &self.signal {
-            // SAFETY: the ring owns the descriptor, and outlives this borrow.
-            let ring = unsafe { BorrowedFd::borrow_raw(self.ring.as_raw_fd()) };
-            let result = signal.wait(ring, wake, timeout);
-            return result.map_err(|error| name_call("ppoll", &error));
-        }
+        let Sleep::InRing(flags) = self.sleep else {
+            return self.wait_in_poll(timeout);
+        };
         let timeout = timeout.map(Timespec::from);
         let arguments = match &timeout {
             Some(timeout) => SubmitArgs::new().timespec(timeout),
             None => SubmitArgs::new(),
         };
         let submitter = self.ring.submitter();
-        let result = submitter.submit_with_args_and_flags(1, &arguments, self.wait_flags);
+        let result = submitter.submit_with_args_and_flags(1, &arguments, flags);
         self.ignore_temporary(result)
+    }
+
+    fn wait_in_poll(&mut self, timeout: Option<Duration>) -> io::Result<()> {
+        if !self.is_submitted() {
+            self.submit()?;
+        }
+        // If the kernel has refused requests, the sleep might never end.
+        if !self.is_submitted() || !self.ring.completion().is_empty() {
+            return Ok(());
+        }
+        // SAFETY: the ring owns the descriptor, and outlives this borrow.
+        let fd = unsafe { BorrowedFd::borrow_raw(self.ring.as_raw_fd()) };
+        let timeout = timeout.and_then(|timeout| timeout.try_into().ok());
+        match poll(&mut [PollFd::new(&fd, PollFlags::IN)], timeout.as_ref()) {
+            Ok(_) | Err(Errno::INTR | Errno::NOMEM) => Ok(()),
+            Err(error) => Err(name_call("ppoll", &error.into())),
+        }
     }
 
     /// Drains the completion queue.
@@ -312,13 +328,6 @@ impl KernelRing {
     }
 }
 
-/// Creates a signal, and asks the kernel to raise it for the completions of `ring`.
-fn register_signal(ring: &IoUring) -> io::Result<CompletionSignal> {
-    let signal = CompletionSignal::new()?;
-    ring.submitter().register_eventfd(signal.fd().as_raw_fd())?;
-    Ok(signal)
-}
-
 /// Result of an `io_uring_enter` system call.
 #[derive(Debug)]
 enum Outcome {
@@ -375,29 +384,11 @@ mod tests {
     use super::*;
     use crate::wake::Wake;
 
-    /// Longest sleep of a test that expects a wake-up.
-    const TIMEOUT: Duration = Duration::from_secs(60);
-
-    /// Returns a ring that sleeps as on Linux 6.1, or `None` if there is no io_uring.
-    fn ring_of_old_kernel() -> Option<KernelRing> {
-        let ring = create_ring(REQUESTS, COMPLETIONS);
-        let ring = ring.inspect_err(|_| println!("skipped: no io_uring here"));
-        Some(KernelRing::with_ring(ring.ok()?, false))
-    }
-
-    /// Sleeps until the ring has a completion, and takes it.
-    fn wait_for_completion(ring: &mut KernelRing) {
-        let (start, unused) = (Instant::now(), Wake::new().unwrap());
-        while ring.completions().count() == 0 {
-            ring.wait(unused.signal().fd(), Some(TIMEOUT)).unwrap();
-            assert!(start.elapsed() < TIMEOUT, "a wake-up was lost");
-            ring.submit().unwrap();
-        }
-    }
-
     #[test]
-    fn without_the_flag_a_thread_sleeps_outside_of_the_ring() {
-        let Some(mut ring) = ring_of_old_kernel() else {
+    fn completion_ends_a_sleep_in_ppoll() {
+        const TIMEOUT: Duration = Duration::from_secs(60);
+        let Ok(mut ring) = KernelRing::pollable() else {
+            println!("skipped: no io_uring here");
             return;
         };
         let wake = Wake::new().unwrap();
@@ -409,54 +400,20 @@ mod tests {
         let fd = wake.signal().fd();
         ring.poll(fd, Direction::Read, RequestId::WakeUp).unwrap();
         wake.announce_sleep();
+        let start = Instant::now();
         thread::scope(|scope| {
             scope.spawn(|| {
-                let start = Instant::now();
                 while !is_in_ppoll() {
                     assert!(start.elapsed() < TIMEOUT, "no sleep in ppoll");
                     thread::yield_now();
                 }
                 wake.wake();
             });
-            wait_for_completion(&mut ring);
+            while ring.completions().count() == 0 {
+                ring.wait(Some(TIMEOUT)).unwrap();
+                assert!(start.elapsed() < TIMEOUT, "the wake-up was lost");
+            }
         });
-    }
-
-    #[test]
-    fn wake_up_does_not_wait_for_its_completion() {
-        let Some(mut ring) = ring_of_old_kernel() else {
-            return;
-        };
-        let wake = Wake::new().unwrap();
-        wake.announce_sleep();
-        wake.wake();
-        let start = Instant::now();
-        ring.wait(wake.signal().fd(), Some(TIMEOUT)).unwrap();
-        assert!(start.elapsed() < TIMEOUT);
-    }
-
-    #[test]
-    fn only_new_completions_end_a_sleep_outside_of_the_ring() {
-        let Some(mut ring) = ring_of_old_kernel() else {
-            return;
-        };
-        let wake = Wake::new().unwrap();
-        let fd = wake.signal().fd();
-        ring.poll(fd, Direction::Read, RequestId::WakeUp).unwrap();
-        ring.submit().unwrap();
-        // This completion raises the signal before the sleep resets it.
-        wake.announce_sleep();
-        wake.wake();
-        wait_for_completion(&mut ring);
-
-        wake.signal().drain();
-        let pause = Duration::from_millis(10);
-        let lasts = |_| {
-            let start = Instant::now();
-            ring.wait(fd, Some(pause)).unwrap();
-            start.elapsed() >= pause
-        };
-        assert!((0..10).any(lasts), "an idle shard would spin");
     }
 
     /// Tests that only transient errors are retried, using the errors listed in

@@ -4,7 +4,6 @@
 //! [`Wake`](crate::wake::Wake), so that other threads can end a wait.
 
 mod alarm;
-mod completion_signal;
 pub(crate) mod epoll;
 pub(crate) mod executor;
 mod kernel_ring;

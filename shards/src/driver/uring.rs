@@ -381,7 +381,7 @@ impl Driver for UringDriver {
                 return Ok(WakeReason::Ready);
             }
             if self.half_closed.is_empty() && self.arm_alarm(until) {
-                self.ring.wait(self.wake.signal().fd(), None)?;
+                self.ring.wait(None)?;
                 self.take_all_completions()?;
                 continue;
             }
@@ -394,7 +394,7 @@ impl Driver for UringDriver {
                 None if self.ready.is_empty() => until,
                 None => continue,
             };
-            self.ring.wait(self.wake.signal().fd(), Some(end - now))?;
+            self.ring.wait(Some(end - now))?;
             self.take_all_completions()?;
         }
     }
