@@ -5,6 +5,8 @@ use std::{fs, thread};
 
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
+use super::call_filter::{Answer, reason_without_filter, refuse};
+use crate::support::builder::Builder;
 use crate::support::{Driver, Server, both_drivers};
 
 /// Returns two CPUs that this test may use, or one if there is only one.
@@ -20,6 +22,11 @@ fn two_cpus() -> CpuSet {
 /// for its shard threads. With io_uring, each shard has two threads.
 fn files_of_shards(driver: Driver, shards: usize, pin: &str, name: &str) -> Vec<String> {
     let builder = Server::with(driver).cores(shards).args(&["--pin", pin]);
+    files_of_server(builder, name)
+}
+
+/// Like [`files_of_shards`], for a server with any options.
+fn files_of_server(builder: Builder, name: &str) -> Vec<String> {
     let start = || {
         // The server inherits the CPUs of this thread.
         sched_setaffinity(None, &two_cpus()).expect("set the CPUs of this thread");
@@ -38,7 +45,12 @@ fn files_of_shards(driver: Driver, shards: usize, pin: &str, name: &str) -> Vec<
 
 /// Returns the distinct sizes of the CPU affinity masks of a new server's shard threads.
 fn cpus_of_shards(driver: Driver, shards: usize, pin: &str) -> BTreeSet<u32> {
-    files_of_shards(driver, shards, pin, "status")
+    cpu_counts(&files_of_shards(driver, shards, pin, "status"))
+}
+
+/// Returns the distinct sizes of the CPU affinity masks in procfs `status` files.
+fn cpu_counts(statuses: &[String]) -> BTreeSet<u32> {
+    statuses
         .iter()
         .map(|status| {
             let mut lines = status.lines();
@@ -80,6 +92,19 @@ both_drivers! {
             let files = files_of_shards(driver, 1, pin, "sched");
             assert_eq!(files.iter().any(|sched| has_short_slice(sched)), expected, "--pin {pin}");
         }
+    }
+
+    /// systemd sets a filter for several settings of `configs/gnatsd.service`.
+    fn filter_that_allows_pinning_changes_nothing(driver) {
+        if let Some(reason) = reason_without_filter() {
+            println!("skipped: {reason}");
+            return;
+        }
+        let shards = two_cpus().count() as usize;
+        // No system call has this number.
+        let builder = Server::with(driver).wrapper(&refuse("9999", Answer::Kill));
+        let statuses = files_of_server(builder.cores(shards).args(&["--pin", "auto"]), "status");
+        assert_eq!(cpu_counts(&statuses), cpus_of_shards(driver, shards, "auto"));
     }
 
     /// Shards must not be pinned automatically if they leave CPUs unused, since other servers on
