@@ -8,6 +8,11 @@
 //! - The kernel prepares completions only while this thread is in one of these calls. A completion
 //!   therefore never interrupts the service. [`KernelRing::has_news`] tells without a system call
 //!   whether there is something to prepare.
+//!
+//! Linux 6.1.39 to 6.14 counts a sleep in `io_uring_enter` as waiting for a disk, so the CPU of an
+//! idle shard would show 100 % iowait. Before 6.15, a shard therefore sleeps in `ppoll`. Its ring
+//! then also prepares completions at the end of other system calls. An eventfd of the usual ring is
+//! no alternative, because some kernels raise it late (16 ms were measured).
 
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -17,11 +22,13 @@ use std::time::{Duration, Instant};
 use io_uring::squeue::{self, Flags};
 use io_uring::types::{Fd, SubmitArgs, Timespec};
 use io_uring::{EnterFlags, IoUring, opcode};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::Errno;
 
 use super::request_id::RequestId;
 use super::{Direction, name_call};
 use crate::SocketWrite;
-use crate::probe::create_ring;
+use crate::probe::{create_pollable_ring, create_ring};
 
 /// Capacity of the io_uring submission queue. Larger batches take multiple system calls.
 const REQUESTS: u32 = 256;
@@ -60,10 +67,19 @@ impl Completion {
     }
 }
 
+/// System call in which a shard sleeps.
+#[derive(Clone, Copy, Debug)]
+enum Sleep {
+    /// `io_uring_enter`, with these flags.
+    InRing(EnterFlags),
+    /// `ppoll`, on the descriptor of a ring from [`create_pollable_ring`].
+    InPoll,
+}
+
 /// A shard's io_uring instance.
 pub(super) struct KernelRing {
     ring: IoUring,
-    wait_flags: EnterFlags,
+    sleep: Sleep,
     /// Message headers for vectored writes, reused across [`write_each`](Self::write_each) calls to
     /// avoid allocations.
     headers: Vec<libc::msghdr>,
@@ -84,20 +100,29 @@ impl KernelRing {
     /// not allow io_uring or locked memory.
     pub(super) fn new() -> io::Result<Self> {
         let ring = create_ring(REQUESTS, COMPLETIONS)?;
-        // Without this flag, a shard that waits for clients counts as waiting for a disk.
-        let wait_flags = if ring.params().is_feature_no_iowait() {
-            EnterFlags::NO_IOWAIT
-        } else {
-            EnterFlags::empty()
-        };
-        Ok(Self {
+        if ring.params().is_feature_no_iowait() {
+            return Ok(Self::with(ring, Sleep::InRing(EnterFlags::NO_IOWAIT)));
+        }
+        // Without memory for another ring, the first one works, too.
+        Ok(Self::pollable()
+            .unwrap_or_else(|_| Self::with(ring, Sleep::InRing(EnterFlags::empty()))))
+    }
+
+    /// Creates an instance that sleeps in `ppoll`.
+    fn pollable() -> io::Result<Self> {
+        let ring = create_pollable_ring(REQUESTS, COMPLETIONS)?;
+        Ok(Self::with(ring, Sleep::InPoll))
+    }
+
+    fn with(ring: IoUring, sleep: Sleep) -> Self {
+        Self {
             ring,
-            wait_flags,
+            sleep,
             headers: Vec::new(),
             write_error: None,
             refused_since: None,
             dropped: 0,
-        })
+        }
     }
 
     /// Queues a one-shot poll that completes when the descriptor becomes readable or writable.
@@ -179,14 +204,34 @@ impl KernelRing {
     /// Like [`submit`](Self::submit).
     pub(super) fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         self.check()?;
+        let Sleep::InRing(flags) = self.sleep else {
+            return self.wait_in_poll(timeout);
+        };
         let timeout = timeout.map(Timespec::from);
         let arguments = match &timeout {
             Some(timeout) => SubmitArgs::new().timespec(timeout),
             None => SubmitArgs::new(),
         };
         let submitter = self.ring.submitter();
-        let result = submitter.submit_with_args_and_flags(1, &arguments, self.wait_flags);
+        let result = submitter.submit_with_args_and_flags(1, &arguments, flags);
         self.ignore_temporary(result)
+    }
+
+    fn wait_in_poll(&mut self, timeout: Option<Duration>) -> io::Result<()> {
+        if !self.is_submitted() {
+            self.submit()?;
+        }
+        // If the kernel has refused requests, the sleep might never end.
+        if !self.is_submitted() || !self.ring.completion().is_empty() {
+            return Ok(());
+        }
+        // SAFETY: the ring owns the descriptor, and outlives this borrow.
+        let fd = unsafe { BorrowedFd::borrow_raw(self.ring.as_raw_fd()) };
+        let timeout = timeout.and_then(|timeout| timeout.try_into().ok());
+        match poll(&mut [PollFd::new(&fd, PollFlags::IN)], timeout.as_ref()) {
+            Ok(_) | Err(Errno::INTR | Errno::NOMEM) => Ok(()),
+            Err(error) => Err(name_call("ppoll", &error.into())),
+        }
     }
 
     /// Drains the completion queue.
@@ -334,7 +379,42 @@ fn write_request(write: &SocketWrite<'_>, headers: &mut Vec<libc::msghdr>) -> sq
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
+    use crate::wake::Wake;
+
+    #[test]
+    fn completion_ends_a_sleep_in_ppoll() {
+        const TIMEOUT: Duration = Duration::from_secs(60);
+        let Ok(mut ring) = KernelRing::pollable() else {
+            println!("skipped: no io_uring here");
+            return;
+        };
+        let wake = Wake::new().unwrap();
+        let calls = fs::canonicalize("/proc/thread-self/syscall").unwrap();
+        let is_in_ppoll = || {
+            let call = fs::read_to_string(&calls).unwrap();
+            call.starts_with(&format!("{} ", libc::SYS_ppoll))
+        };
+        let fd = wake.signal().fd();
+        ring.poll(fd, Direction::Read, RequestId::WakeUp).unwrap();
+        wake.announce_sleep();
+        let start = Instant::now();
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                while !is_in_ppoll() {
+                    assert!(start.elapsed() < TIMEOUT, "no sleep in ppoll");
+                    thread::yield_now();
+                }
+                wake.wake();
+            });
+            while ring.completions().count() == 0 {
+                ring.wait(Some(TIMEOUT)).unwrap();
+                assert!(start.elapsed() < TIMEOUT, "the wake-up was lost");
+            }
+        });
+    }
 
     /// Tests that only transient errors are retried, using the errors listed in
     /// `io_uring_enter(2)`.
