@@ -17,7 +17,7 @@ complete -c gnatsd -l max_traced_msg_len -d 'Maximum length of a message in the 
 complete -c gnatsd -s P -l pid -d 'File that the server writes its process id to.' -r -F
 complete -c gnatsd -l ports_file_dir -d 'Directory in which the server writes a JSON file with its addresses, called `gnatsd_<pid>.ports`.' -r -f -a "(__fish_complete_directories)"
 complete -c gnatsd -l cores -d 'Number of shards, 1 to 64. A shard is a thread that serves a part of the connections. Without this key, there is one for each CPU that the process may use.' -r -f
-complete -c gnatsd -l pin -d 'Whether each shard is pinned to a CPU of its own: on, off or auto. `auto` pins the shards if they use all CPUs that the process may use, and neither a CPU quota nor a filter for system calls applies.' -r -f -a "on\t''
+complete -c gnatsd -l pin -d 'Whether each shard is pinned to a CPU of its own: on, off or auto. `auto` pins the shards if they use all CPUs that the process may use (or 64 of them), no CPU quota applies, and no filter for system calls forbids it.' -r -f -a "on\t''
 off\t''
 auto\t''"
 complete -c gnatsd -l driver -d 'I/O driver: uring, epoll, or auto for the better one that is available.' -r -f -a "auto\t''

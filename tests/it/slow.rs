@@ -222,6 +222,18 @@ both_drivers! {
         healthy.ping();
     }
 
+    fn the_log_names_a_slow_consumer(driver) {
+        let conf = "max_pending: 1mb\nauthorization { user: ann, password: p }\n";
+        let server = server(driver, conf);
+        let mut stuck = server.login(r#"{"user":"ann","pass":"p","name":"a\nb","verbose":false}"#);
+        stuck.subscribe("s", 1);
+        let mut publisher = server.login(r#"{"user":"ann","pass":"p","verbose":false}"#);
+        while server.varz()["slow_consumers"] == 0 {
+            publish_with_pongs(&mut publisher, 1, "s", 16, 64 * KIB);
+        }
+        server.wait_log(r#"MaxPending of 1048576 Exceeded - Name "a\nb", User "ann""#, LIMIT);
+    }
+
     /// A subscriber reading at 1 KiB/s must be closed when it cannot drain its pending data within
     /// `write_deadline`.
     fn s3_write_deadline(driver) {

@@ -109,8 +109,8 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             "Pin each shard to a CPU: on, off, auto (default: auto)",
         )),
         about: "Whether each shard is pinned to a CPU of its own: on, off or auto. `auto` pins the shards \
-                if they use all CPUs that the process may use, and neither a CPU quota nor a filter for \
-                system calls applies.",
+                if they use all CPUs that the process may use (or 64 of them), no CPU quota applies, \
+                and no filter for system calls forbids it.",
         default: "auto",
         is_unset: values::is_empty_or_0,
         effect: Effect::Set(|draft, value| {

@@ -17,7 +17,7 @@ fn user(subjects: &str) -> String {
     )
 }
 
-const LOGIN: &str = r#"{"user":"a","pass":"p","verbose":false}"#;
+const LOGIN: &str = r#"{"user":"a","pass":"p","name":"billing","verbose":false}"#;
 
 both_drivers! {
 fn logins_of_open_connections_are_checked_again(driver) {
@@ -40,6 +40,8 @@ fn logins_of_open_connections_are_checked_again(driver) {
     assert!(log.contains("Reloaded: authorization username"), "{log}");
     assert!(!log.contains(" = q"), "a password is in the log: {log}");
     client.expect_last("-ERR 'Authorization Violation'\r\n");
+    let line = r#"Authorization Error - Name "billing", User "a""#;
+    server.wait_log(line, RELOAD_TIMEOUT);
     server
         .login(r#"{"user":"b","pass":"q","verbose":false}"#)
         .ping();

@@ -90,6 +90,7 @@ impl Connections {
         cx.quota
             .charge(CONNECT_WORK + parsed.signature.as_ref().map_or(0, |_| SIGNATURE_WORK));
         connection.client.merge(parsed);
+        connection.client.headers &= cx.config.info.headers;
         self.check_login(cx, interest, edge, key)
     }
 

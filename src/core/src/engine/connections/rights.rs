@@ -158,6 +158,25 @@ impl Connections {
         cx.log.add(Level::Error, &self[key].peer, text);
     }
 
+    /// Refuses a subscription that exceeds `max_sub_tokens`.
+    #[cold]
+    pub(crate) fn refuse_too_many_tokens(
+        &mut self,
+        cx: &mut Context,
+        key: ConnKey,
+        subject: &[u8],
+        sid: &[u8],
+    ) {
+        cx.quota
+            .charge(REFUSAL_WORK + (subject.len() + sid.len()) * QUOTED_BYTE_WORK);
+        let (subject, sid) = (Quoted(subject), Printable(sid));
+        let text = format!("Permissions Violation for Subscription to {subject}, too many tokens");
+        self.send_error(cx, key, &text);
+        let text =
+            format_args!("Subscription Violation Too Many Tokens - Subject {subject}, SID {sid}");
+        cx.log.add(Level::Error, &self[key].peer, text);
+    }
+
     /// Replaces the permissions of a connection, and checks its subscriptions against them.
     pub(super) fn set_permissions(
         &mut self,

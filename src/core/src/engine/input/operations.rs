@@ -12,6 +12,7 @@ use crate::engine::{Edge, Level, Limits, Mutant};
 use crate::interest::{ConnKey, ConnSubs};
 use crate::proto::{Op, ProtocolError, connect};
 use crate::quote::Printable;
+use crate::subject::tokens;
 
 /// Handles an operation. The caller must first deliver the messages of other shards that have to
 /// precede it (rule K3).
@@ -122,6 +123,11 @@ fn subscribe(
         connections.refuse_subscription(cx, key, subject, queue, sid);
         return Ok(());
     };
+    let tokens_max = cx.config.limits.subscription_tokens_max;
+    if tokens_max > 0 && tokens(subject).nth(tokens_max).is_some() {
+        connections.refuse_too_many_tokens(cx, key, subject, sid);
+        return Ok(());
+    }
     if let Some(error) = limit_error(&cx.config.limits, &connection.subs) {
         cx.log.add(
             Level::Error,

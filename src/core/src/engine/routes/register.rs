@@ -114,10 +114,11 @@ impl Routes {
             }
             Registration::Refused(rejection) => return self.reject(parts, key, &rejection),
         };
+        let has_headers = info.headers && self.info.headers;
         let session = self.session(key);
         (session.stage, session.held, session.last_input) = (Stage::Registered, None, now);
         (session.is_main, session.is_pinned) = (is_main, is_pinned);
-        session.has_headers = info.headers;
+        session.has_headers = has_headers;
         session.accepts_updates = info.proto >= PROTO_WITH_UPDATES;
         session.progress = Progress::new(info.dialect());
         // INFO may have changed since it was sent.

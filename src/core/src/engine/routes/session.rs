@@ -64,7 +64,7 @@ pub(super) struct Session {
     pub(super) is_pinned: bool,
     /// Whether the peer accepts INFO updates.
     pub(super) accepts_updates: bool,
-    /// Whether the peer supports message headers.
+    /// Whether both servers support message headers.
     pub(super) has_headers: bool,
     /// Progress of announcing local subscriptions to the peer.
     pub(super) progress: Progress,
@@ -159,6 +159,7 @@ impl Routes {
             cluster: self.info.cluster.clone(),
             cluster_dynamic: self.info.cluster_dynamic,
             tls_required: self.info.tls_required,
+            headers: self.info.headers,
             ..RouteConnect::default()
         };
         log(

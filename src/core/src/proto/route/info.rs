@@ -183,6 +183,8 @@ pub struct RouteConnect {
     pub cluster_dynamic: bool,
     /// Whether the connecting server requires TLS on its own cluster port.
     pub tls_required: bool,
+    /// Whether the connecting server supports message headers.
+    pub headers: bool,
     /// Client library language. Sent only by clients, never by servers.
     pub lang: String,
     /// The sender's cluster name, set only if it is trying to open a gateway rather than a route.
@@ -230,7 +232,7 @@ impl RouteConnect {
             user: self.user.as_deref(),
             pass: self.pass.as_ref().map(Secret::reveal),
             tls_required: self.tls_required,
-            headers: true,
+            headers: self.headers,
             name: &self.name,
             cluster: &self.cluster,
             cluster_dynamic: self.cluster_dynamic,
