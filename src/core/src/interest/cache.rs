@@ -137,18 +137,12 @@ impl Cache {
     /// Returns the cache slot of the match result for `subject`. The result may be outdated.
     #[inline(always)]
     pub(super) fn find(&self, hash: u32, account: AccountId, subject: &[u8]) -> Option<u32> {
-        self.table
-            .find(
-                spread(hash),
-                #[inline(always)]
-                |key| {
-                    key.hash == hash
-                        && self.slots[key.slot as usize]
-                            .set
-                            .has_subject(account, subject)
-                },
-            )
-            .map(|key| key.slot)
+        for key in self.table.iter_hash(spread(hash)) {
+            if key.hash == hash && self.set(key.slot).has_subject(account, subject) {
+                return Some(key.slot);
+            }
+        }
+        None
     }
 
     /// Applies recent wildcard subscription changes to a cached match result. Returns `false` if

@@ -37,6 +37,9 @@ impl Literals {
         lists: &SubLists,
         subs: &Subs,
     ) -> SubList {
+        if self.table.len() == 0 {
+            return SubList::NONE;
+        }
         self.table
             .find(spread(hash), |bucket| {
                 bucket.hash == hash && subs[lists.first(bucket.entry)].has_subject(account, subject)

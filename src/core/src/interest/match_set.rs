@@ -528,14 +528,6 @@ impl MatchSet {
         debug_assert_eq!(receiver.account, self.account(), "account of a receiver");
         let Receiver { sub, queue, .. } = *receiver;
         meter.charge(RECEIVER_WORK + queue.len());
-        let mut group = |set: &mut Self, meter: &mut Meter| match *last_group {
-            Some((name, at)) if name.len() == queue.len() && bytes_equal(name, queue) => at,
-            _ => {
-                last_group
-                    .insert((queue, set.find_or_add_group(queue, buffers, meter)))
-                    .1
-            }
-        };
         let conn = match receiver.holder {
             Holder::Conn(conn) => conn,
             Holder::Shard { shard, .. } if queue.is_empty() => {
@@ -543,7 +535,7 @@ impl MatchSet {
                 return Some(self.remote_patterns.len() - 1);
             }
             Holder::Shard { shard, weight } => {
-                let at = group(self, meter);
+                let at = self.group_for(queue, last_group, buffers, meter);
                 self.add_members(at, RemoteMembers { shard, weight, sub });
                 return Some(self.groups[at].remote.len() - 1);
             }
@@ -560,11 +552,31 @@ impl MatchSet {
             &mut self.plain
         } else {
             self.members += 1;
-            let at = group(self, meter);
+            let at = self.group_for(queue, last_group, buffers, meter);
             &mut self.groups[at].members
         };
         list.push(target);
         Some(list.len() - 1)
+    }
+
+    /// Like [`find_or_add_group`](Self::find_or_add_group), but tries and updates `last_group`.
+    #[inline(always)]
+    fn group_for<'a>(
+        &mut self,
+        name: &'a [u8],
+        last_group: &mut Option<(&'a [u8], usize)>,
+        buffers: &mut BuildBuffers,
+        meter: &mut Meter,
+    ) -> usize {
+        if let Some((last, at)) = *last_group
+            && last.len() == name.len()
+            && bytes_equal(last, name)
+        {
+            return at;
+        }
+        let at = self.find_or_add_group(name, buffers, meter);
+        *last_group = Some((name, at));
+        at
     }
 
     /// Returns the index of the queue group with this name. Adds the group if it is missing.

@@ -319,10 +319,10 @@ impl Trie {
         meter: &mut Meter,
         mut found: impl FnMut(SubList) -> usize,
     ) {
+        let mut node = &self.nodes[visit.node];
         loop {
             count_steps(1);
             meter.charge(NODE_WORK);
-            let node = &self.nodes[visit.node];
             let has_token = visit.start <= subject.len();
             let list = if has_token {
                 node.full_wildcard
@@ -339,11 +339,7 @@ impl Trie {
                 } else {
                     let token = TokenKey::at(subject, visit.start);
                     meter.charge(token.text.len());
-                    let literal = match node.children {
-                        0 => None,
-                        1 => Some(node.child_ids).filter(|&only| self.nodes[only].token.is(token)),
-                        _ => self.child(hashes.child(visit.node, token), visit.node, token),
-                    };
+                    let literal = self.literal_child(hashes, (visit.node, node), token);
                     visit = Visit {
                         node: node.star_child,
                         depth: visit.depth + 1,
@@ -353,15 +349,17 @@ impl Trie {
                         if visit.node != NIL {
                             walk.pending.push(visit);
                         }
-                        visit.node = child;
+                        (visit.node, node) = child;
+                        continue;
                     }
                     if visit.node != NIL {
+                        node = &self.nodes[visit.node];
                         continue;
                     }
                 }
             }
             match walk.next_pending(meter) {
-                Some(next) => visit = next,
+                Some(next) => (visit, node) = (next, &self.nodes[next.node]),
                 None => return,
             }
         }
@@ -410,24 +408,40 @@ impl Trie {
         };
     }
 
+    /// Returns the child of `parent` whose first token is the literal `token`, with its ID. An only
+    /// child is found without a hash.
     #[inline(always)]
-    fn child(&self, hash: u32, parent: u32, token: TokenKey<'_>) -> Option<u32> {
-        self.children
-            .find(spread(hash), |child| {
+    fn literal_child(
+        &self,
+        hashes: &Hashes,
+        (at, parent): (u32, &Node),
+        token: TokenKey<'_>,
+    ) -> Option<(u32, &Node)> {
+        if parent.children <= 1 {
+            let only = (parent.children == 1).then(|| &self.nodes[parent.child_ids])?;
+            return only.token.is(token).then_some((parent.child_ids, only));
+        }
+        let (hash, mut found) = (hashes.child(at, token), None);
+        self.children.find(
+            spread(hash),
+            #[inline(always)]
+            |child| {
                 child.hash == hash && {
                     let node = &self.nodes[child.node];
-                    node.parent == parent && node.token.is(token)
+                    found = Some((child.node, node));
+                    node.parent == at && node.token.is(token)
                 }
-            })
-            .map(|child| child.node)
+            },
+        )?;
+        found
     }
 
     fn find_or_add_child(&mut self, hashes: &Hashes, parent: u32, token: &[u8]) -> u32 {
         let key = TokenKey::first(token);
-        let hash = hashes.child(parent, key);
-        if let Some(child) = self.child(hash, parent, key) {
+        if let Some((child, _)) = self.literal_child(hashes, (parent, &self.nodes[parent]), key) {
             return child;
         }
+        let hash = hashes.child(parent, key);
         let node = self
             .nodes
             .insert(Node::new(parent, hash, Token::new(token)));

@@ -35,7 +35,7 @@ impl Trie {
             meter.charge(NODE_WORK);
             let child = match subject::tokens(rest).next().unwrap_or_default() {
                 b"*" => self.nodes[at].star_child,
-                first => self.literal_child(hashes, at, first),
+                first => self.series_child(hashes, at, first),
             };
             if child == NIL {
                 return self.add_series(hashes, at, rest);
@@ -53,10 +53,13 @@ impl Trie {
     }
 
     /// Returns the child of `parent` whose first token is the literal `token`, or [`NIL`].
-    fn literal_child(&self, hashes: &Hashes, parent: u32, token: &[u8]) -> u32 {
-        let token = TokenKey::first(token);
-        let hash = hashes.child(parent, token);
-        self.child(hash, parent, token).unwrap_or(NIL)
+    fn series_child(&self, hashes: &Hashes, parent: u32, token: &[u8]) -> u32 {
+        let child = self.literal_child(
+            hashes,
+            (parent, &self.nodes[parent]),
+            TokenKey::first(token),
+        );
+        child.map_or(NIL, |(id, _)| id)
     }
 
     fn add_series(&mut self, hashes: &Hashes, parent: u32, series: &[u8]) -> u32 {
@@ -143,7 +146,7 @@ impl Trie {
         let text = |span: &Range<usize>| &subject[span.clone()];
         let spans = &walk.spans[depth as usize..];
         meter.charge(text(&spans[0]).len());
-        let literal = self.literal_child(hashes, at, text(&spans[0]));
+        let literal = self.series_child(hashes, at, text(&spans[0]));
         for child in [self.nodes[at].star_child, literal] {
             if child == NIL {
                 continue;
