@@ -3,7 +3,7 @@
 //! The other shards receive the following:
 //! - for a literal subject: the hash of its account and text, and whether there are subscriptions
 //! - for a wildcard subject: its account and text, and whether there are subscriptions
-//! - for a queue group: the account, the subject, the name, and the number of members, called *weight*
+//! - for a queue group: its account, subject and name, and the number of members, called *weight*
 //!
 //! A SUB that begins interest and an UNSUB that ends it are encoded at once, because clients rely
 //! on them. The operation waits until all lanes have room (rule K1). All other changes, mainly the

@@ -20,7 +20,7 @@ use super::split_table::{Hashed, SplitTable};
 use super::subs::{AccountId, Sub, SubId, Subs};
 use super::token::{Token, TokenKey};
 use crate::meter::{Meter, NODE_WORK, count_steps};
-use crate::subject::{self, TOKEN_SEPARATOR};
+use crate::subject::TOKEN_SEPARATOR;
 
 const NIL: u32 = u32::MAX;
 /// Number of leading pattern tokens that each get their own trie node. Few patterns are longer than
@@ -199,9 +199,11 @@ impl Trie {
         }
         let mut at = self.latest_root;
         let mut entry = None;
-        for (depth, token) in (0..).zip(subject::tokens(pattern)) {
+        let (mut depth, mut start) = (0, 0);
+        while start < pattern.len() {
             meter.charge(NODE_WORK);
-            at = match token {
+            let token = TokenKey::at(pattern, start);
+            at = match token.text {
                 b">" => {
                     entry = Some(&mut self.nodes[at].full_wildcard);
                     break;
@@ -215,6 +217,7 @@ impl Trie {
                 b"*" => self.find_or_add_star(at),
                 _ => self.find_or_add_child(hashes, at, token),
             };
+            (depth, start) = (depth + 1, start + token.text.len() + 1);
         }
         let entry = match entry {
             Some(full_wildcard) => full_wildcard,
@@ -436,15 +439,14 @@ impl Trie {
         found
     }
 
-    fn find_or_add_child(&mut self, hashes: &Hashes, parent: u32, token: &[u8]) -> u32 {
-        let key = TokenKey::first(token);
+    fn find_or_add_child(&mut self, hashes: &Hashes, parent: u32, key: TokenKey<'_>) -> u32 {
         if let Some((child, _)) = self.literal_child(hashes, (parent, &self.nodes[parent]), key) {
             return child;
         }
         let hash = hashes.child(parent, key);
         let node = self
             .nodes
-            .insert(Node::new(parent, hash, Token::new(token)));
+            .insert(Node::new(parent, hash, Token::new(key.text)));
         self.link_literal(parent, hash, node);
         node
     }

@@ -109,38 +109,7 @@ impl Server {
                 queue,
             } => {
                 *sids += 1;
-                let sid = sids.to_string();
-                let Shard {
-                    table,
-                    subs,
-                    expected,
-                    ..
-                } = &mut self.0[usize::from(shard)];
-                let group = (!queue.is_empty()).then_some(queue.as_bytes());
-                let needs_announcement =
-                    table.needs_announcement(account, subject.as_bytes(), group);
-                let before = table.outgoing_len();
-                let inserted = table.subscribe(
-                    account,
-                    ConnKey(1),
-                    subs,
-                    subject.as_bytes(),
-                    group,
-                    sid.as_bytes(),
-                );
-                if let Ok(Inserted::New(id)) = inserted {
-                    assert_eq!(
-                        table.outgoing_len() > before,
-                        needs_announcement,
-                        "news goes out at once"
-                    );
-                    expected.push(ModelSub {
-                        account,
-                        subject,
-                        queue,
-                        id,
-                    });
-                }
+                self.subscribe(shard, account, subject, queue, *sids);
                 self.publish(shard);
             }
             Step::Unsub { shard, at } => {
@@ -177,6 +146,47 @@ impl Server {
                 work_max,
             } => self.search(shard, account, subject, work_max),
             Step::Publish { shard, subject } => self.check_known(shard, account, subject),
+        }
+    }
+
+    fn subscribe(
+        &mut self,
+        shard: u16,
+        account: AccountId,
+        subject: String,
+        queue: &'static str,
+        sid: u32,
+    ) {
+        let sid = sid.to_string();
+        let Shard {
+            table,
+            subs,
+            expected,
+            ..
+        } = &mut self.0[usize::from(shard)];
+        let group = (!queue.is_empty()).then_some(queue.as_bytes());
+        let needs_announcement = table.needs_announcement(account, subject.as_bytes(), group);
+        let before = table.outgoing_len();
+        let inserted = table.subscribe(
+            account,
+            ConnKey(1),
+            subs,
+            subject.as_bytes(),
+            group,
+            sid.as_bytes(),
+        );
+        if let Ok(Inserted::New(id)) = inserted {
+            assert_eq!(
+                table.outgoing_len() > before,
+                needs_announcement,
+                "news goes out at once"
+            );
+            expected.push(ModelSub {
+                account,
+                subject,
+                queue,
+                id,
+            });
         }
     }
 
