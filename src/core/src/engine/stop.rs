@@ -45,6 +45,13 @@ struct Sending {
     next_check: Time,
 }
 
+impl Stopping {
+    /// Returns whether all connections have been closed, and only their last writes are left.
+    pub(super) fn is_sending(&self) -> bool {
+        self.sending.is_some()
+    }
+}
+
 impl Engine {
     /// Begins to stop the shard. This must be called on every shard of the server. The last turn
     /// returns [`Next::Stop`].

@@ -7,6 +7,7 @@ use super::refs::Source;
 use super::schedule::policy::READ_BYTES;
 use super::schedule::prices::STEP_WORK;
 use super::schedule::{Class, Job, Share, Step};
+use super::stop::Stopping;
 use super::{Edge, Engine, Level, TurnPart};
 
 impl Engine {
@@ -145,14 +146,22 @@ impl Engine {
             parts,
             routes,
             closed,
+            stopping,
             ..
         } = self;
+        let is_last_stage = stopping.as_ref().is_some_and(Stopping::is_sending);
         while let Some(Ended { key, cause }) = parts.connections.pop_ended() {
             let Some(cause @ (reason, _)) = cause else {
                 flush_log(&mut parts.cx, edge);
                 parts.connections.close_socket(edge, key);
                 continue;
             };
+            if is_last_stage {
+                // Nobody will ask about the connection, and the log has had its last line.
+                edge.ended(key, reason);
+                flush(parts, edge, key);
+                continue;
+            }
             closed.record(
                 &mut parts.cx,
                 &parts.connections[key],

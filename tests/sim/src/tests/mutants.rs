@@ -134,7 +134,7 @@ fn switching_all_shards_together_is_needed() {
 
 #[test]
 fn new_options_before_new_connections_are_needed() {
-    assert_found(Mutant::OldGreeting, 1, &[Fault::OldOptions]);
+    assert_found(Mutant::OldGreeting, 1_220, &[Fault::OldOptions]);
 }
 
 #[test]

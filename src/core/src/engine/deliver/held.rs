@@ -206,7 +206,10 @@ impl HeldDeliveries {
             Source::Lane(from) => Some(peers.hint(from)),
         };
         let result = match hint {
-            None => Ok(interest.cancel_search(search)),
+            None => {
+                interest.cancel_search(search);
+                Ok(())
+            }
             Some(hint) => {
                 let work = cx.quota.search_work().min(cx.quota.left());
                 interest

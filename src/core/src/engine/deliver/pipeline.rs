@@ -180,6 +180,9 @@ enum Stop<'a> {
 
 /// Sends `message` and its series to the other shards and copies them on this one, until one has a
 /// consequence or the allowance is used up. `message` is then the last one that was begun.
+///
+/// # Cost
+/// `fanout` counts the work of each message, and the caller charges it.
 #[inline(always)]
 fn copy_series<'a, F: Feed<'a>>(
     fanout: &mut Fanout<'_>,
