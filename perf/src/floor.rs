@@ -1,10 +1,10 @@
-//! Relay without protocol processing, as a lower limit for the cost of a server.
+//! Relay without protocol processing, as a reference for what the kernel costs.
 //!
 //! An epoll loop reads up to 256 KiB from a publisher and writes the same bytes to every subscriber
 //! of its first subject. The relay handles CONNECT, SUB and PING only as far as the load generator
 //! needs it, and identifies itself in INFO. It does not convert `PUB` to `MSG`, so the generator
-//! sends the bytes that the subscribers expect. A server that parses the protocol cannot cost less
-//! than this relay.
+//! sends the bytes that the subscribers expect. A server can cost less than the relay if it makes
+//! fewer or cheaper system calls.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};

@@ -29,7 +29,7 @@ pub enum Reason {
     WrongType {
         /// What the option takes, such as `a whole number`.
         wanted: &'static str,
-        /// What was found instead, such as `a list`.
+        /// Type or value that the file has in place of the expected one, such as `a list`.
         found: String,
     },
     /// The value of a key is invalid, for a reason that does not name the key itself.
@@ -240,7 +240,7 @@ pub enum ClusterError {
     Route {
         /// The URL with its password redacted.
         url: String,
-        /// What is wrong with the URL.
+        /// Reason why the URL cannot be used.
         why: String,
     },
 }

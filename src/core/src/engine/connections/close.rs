@@ -28,9 +28,9 @@ const REMOVALS_PER_STEP: usize = 64;
 /// What happens to the socket of a connection that ends.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Farewell {
-    /// It is closed without writing the pending data.
+    /// The socket is closed without writing the pending data.
     AtOnce,
-    /// It is closed when the pending data is written. The client has finished sending.
+    /// The socket is closed when the pending data is written. The client has finished sending.
     Flush,
     /// Like `Flush`, but the client may still be sending, so its input is discarded for a while.
     Linger,
