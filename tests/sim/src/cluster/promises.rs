@@ -137,9 +137,14 @@ impl<'a> Promises<'a> {
         // A request for a queue group passes a third server only if that has just lost a member.
         let mut rests = self.cluster.rests.iter();
         let known = rests.rfind(|rest| rest.is_whole && rest.tick < request.sent);
+        // A member with a maximum ends on its server before its client reads the last message.
+        let may_be_full = |sub: &Sub| {
+            let last = sub.max.and_then(|unsub| sub.got.get(unsub.max - 1));
+            last.is_some_and(|&(msg, _)| history.msgs[msg].sent <= tick)
+        };
         let is_leaving = |sub: &Sub| {
             sub.queue == queue
-                && self.has_ended(sub, tick)
+                && (self.has_ended(sub, tick) || may_be_full(sub))
                 && known.is_none_or(|rest| !self.has_ended(sub, rest.tick))
         };
         let is_direct = queue.is_none() || !history.subs.iter().any(is_leaving);

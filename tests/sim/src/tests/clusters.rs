@@ -26,11 +26,14 @@ fn promises_of_clusters_hold() {
 }
 
 /// Replays a seed in which a server forgot a member that had restarted between its report and the
-/// first route. The seed only covers this as long as the random choices stay the same.
+/// first route, and one in which a request passes a third server because a member has reached its
+/// maximum. The seeds only cover this as long as the random choices stay the same.
 #[test]
 fn seeds_of_fixed_cluster_faults_pass() {
-    if let Err(failure) = run(5316, &clusters()) {
-        panic!("{failure}");
+    for seed in [5316, 9328] {
+        if let Err(failure) = run(seed, &clusters()) {
+            panic!("{failure}");
+        }
     }
 }
 
