@@ -7,7 +7,6 @@ use super::refs::Source;
 use super::schedule::policy::READ_BYTES;
 use super::schedule::prices::STEP_WORK;
 use super::schedule::{Class, Job, Share, Step};
-use super::stop::Stopping;
 use super::{Edge, Engine, Level, TurnPart};
 
 impl Engine {
@@ -149,7 +148,7 @@ impl Engine {
             stopping,
             ..
         } = self;
-        let is_last_stage = stopping.as_ref().is_some_and(Stopping::is_sending);
+        let is_last_stage = stopping.as_ref().is_some_and(|stop| stop.is_sending());
         while let Some(Ended { key, cause }) = parts.connections.pop_ended() {
             let Some(cause @ (reason, _)) = cause else {
                 flush_log(&mut parts.cx, edge);

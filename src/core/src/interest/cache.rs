@@ -135,6 +135,9 @@ impl Cache {
     }
 
     /// Returns the cache slot of the match result for `subject`. The result may be outdated.
+    ///
+    /// # Cost
+    /// Constant on average, because the hash is keyed.
     #[inline(always)]
     pub(super) fn find(&self, hash: u32, account: AccountId, subject: &[u8]) -> Option<u32> {
         for key in self.table.iter_hash(spread(hash)) {
