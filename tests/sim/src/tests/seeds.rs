@@ -41,7 +41,8 @@ fn promises_hold_with_one_shard() {
     let summary = run_many(1, by_tier(20, 100), 2, 3, &options);
     let failures: Vec<String> = summary.failures.iter().map(ToString::to_string).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    assert_eq!(summary.tally.crossed, 0);
+    // `crossed` is not checked: it also counts a queue message that a shard forwards to itself.
+    assert_eq!((summary.tally.lane_stalls, summary.tally.rechosen), (0, 0));
 }
 
 #[test]
