@@ -91,8 +91,8 @@ impl Connections {
         }
     }
 
-    /// Gives up the pending data of a connection that has ended, and lets the turn close its
-    /// socket.
+    /// Discards the pending data of a connection that has ended. Its socket is closed later in
+    /// the turn.
     pub(crate) fn drop_socket(&mut self, cx: &mut Context, key: ConnKey) {
         let connection = self.table.at(key);
         if !matches!(
@@ -218,7 +218,7 @@ impl Connections {
         !self.ended.is_empty()
     }
 
-    /// Takes the oldest end that is not finished.
+    /// Removes and returns the oldest entry in the queue of connections that need cleaning up.
     ///
     /// If it has a cause, the caller records the end, calls
     /// [`start_removal`](Self::start_removal) and writes the pending data. Otherwise it calls

@@ -299,7 +299,7 @@ impl<'a> Fanout<'a> {
         self.progress.next_plain < self.set.plain.len() || !self.scratch.groups.is_empty()
     }
 
-    /// Takes the next queue group that gets the message on this shard.
+    /// Advances to the next queue group that gets the message on this shard, and returns it.
     #[inline(always)]
     pub(crate) fn next_group(&mut self) -> Option<&'a Group> {
         let mut at = self.progress.next_group;

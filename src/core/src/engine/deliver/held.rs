@@ -473,7 +473,7 @@ impl Held {
         is_done
     }
 
-    /// Gives the memory of a finished delivery back.
+    /// Releases the match result and the buffers of a finished delivery.
     fn release(mut self, parts: &mut Parts) {
         parts.interest.release(self.receivers);
         let input = parts.connections.input_mut();

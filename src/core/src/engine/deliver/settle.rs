@@ -215,7 +215,7 @@ fn remove_expired(scratch: &mut Scratch, parts: &mut Parts, message: &Envelope<'
     }
 }
 
-/// Takes the report that nobody has received a copy of a request to the shard of its publisher.
+/// Tells the shard of the publisher that nobody has received one copy of a request.
 /// That shard does not know which subjects are denied to the subscribers of the others, and it can
 /// learn late that the last one has left.
 ///

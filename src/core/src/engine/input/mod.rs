@@ -1,4 +1,4 @@
-//! Takes input from sockets and lanes, and handles it.
+//! Reads and handles the operations of clients and the batches of other shards.
 
 mod lanes;
 mod operations;

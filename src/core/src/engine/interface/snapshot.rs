@@ -48,6 +48,8 @@ pub struct ShardStats {
     /// Number of closed connections retained for monitoring.
     pub closed: u64,
     /// Number of messages sent to other shards. A message counts once for each shard.
+    ///
+    /// This and `crossed_in` also count a queue message that a shard forwards to itself.
     pub crossed_out: u64,
     /// Number of messages received from other shards.
     pub crossed_in: u64,
