@@ -1,0 +1,66 @@
+// Kinds of table columns.
+//
+// A column has a `label`, and a function `value` that returns what a row is sorted by. `mount` fills
+// an empty cell, and returns a function that shows a row in it. The options are:
+// - `width` in rem. The columns without one share the rest.
+// - `from`: the column is hidden in a table that is narrower than "medium", "large" or "full".
+// - `hint`: an explanation of the label.
+
+import { element, printable, setText } from "./dom.js";
+import { UNKNOWN, percent } from "./format.js";
+
+/** Shows a text that may be too long for its cell. The tooltip has all of it. */
+function setLongText(node, text) {
+  setText(node, text);
+  node.title = printable(text);
+}
+
+/** Column of texts. `value` returns a string, or nothing. */
+export function text(label, value, options = {}) {
+  const mount = (cell) => (row) => setLongText(cell, value(row) || UNKNOWN);
+  return { label, value, mount, ...options };
+}
+
+/** Column of numbers. `value` returns a number for `format`, or nothing. */
+export function number(label, value, format, options = {}) {
+  const mount = (cell) => (row) => {
+    setText(cell, value(row) == null ? UNKNOWN : format(value(row)));
+    cell.classList.toggle("zero", !value(row));
+  };
+  return { label, value, mount, isNumber: true, width: 6, ...options };
+}
+
+/** Column of bars for shares between 0 and 1. */
+export function share(label, value, options = {}) {
+  const mount = (cell) => {
+    const [bar, figure] = [element("span"), element("span")];
+    const track = element("span", { className: "track" }, bar);
+    cell.append(element("div", { className: "share" }, track, figure));
+    return (row) => {
+      bar.style.width = `${Math.min(value(row), 1) * 100}%`;
+      setText(figure, percent(value(row)));
+    };
+  };
+  return { label, value, mount, isDescending: true, ...options };
+}
+
+/**
+ * Column of the names of the rows. Further options are functions of a row: `badge` and `remark`
+ * return a text or nothing, and `onClick` makes the name a button.
+ */
+export function name(label, value, { badge, remark, onClick, ...options } = {}) {
+  const mount = (cell) => {
+    const title = element(onClick ? "button" : "span", { className: "title" });
+    const mark = element("span", { className: "badge" });
+    const note = element("span", { className: "remark" });
+    cell.append(element("div", { className: "name" }, title, mark, note));
+    return (row) => {
+      // A button needs a text that can be seen.
+      setLongText(title, value(row).trim() ? value(row) : `"${value(row)}"`);
+      setText(mark, badge?.(row) || "");
+      setLongText(note, remark?.(row) || "");
+      title.onclick = onClick && (() => onClick(row));
+    };
+  };
+  return { label, value, mount, ...options };
+}

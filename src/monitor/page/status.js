@@ -1,0 +1,99 @@
+// The top of the page: which server this is, its state in one word, and the causes.
+
+import { byId, element, printable, setTerms, setText } from "./dom.js";
+import { clock, count, counted, duration } from "./format.js";
+
+/** Word and colour of each state. The server reports the first three, and the page the others. */
+const STATES = {
+  ok: ["Healthy", "good"],
+  degraded: ["Degraded", "warning"],
+  draining: ["Draining", "warning"],
+  lost: ["Lost", "bad"],
+  stalled: ["Stalled", "bad"],
+  locked: ["Locked", "bad"],
+  paused: ["Paused", "neutral"],
+};
+
+/** Section of the page with the details of a kind of cause. */
+const SECTIONS = {
+  route_down: "routes",
+  slow_consumers: "closed",
+  connection_limit: "connections",
+};
+
+/** Counters since the start of the server that point to a client with a problem. */
+const TROUBLES = [
+  ["Slow consumers", "slow_consumers"],
+  ["Refused logins", "refused_logins"],
+  ["Denied operations", "denied_operations"],
+  ["No subscriber", "msgs_without_subscribers"],
+];
+
+/** Shows the state that the server reports in `snapshot`. */
+export function showStatus(snapshot) {
+  const { server, totals, now } = snapshot;
+  const facts = [
+    `gnatsd ${server.version}`,
+    server.cluster && `cluster ${server.cluster}`,
+    `port ${server.port}`,
+    ...server.tags,
+    `up ${duration(now - server.start)}`,
+  ];
+  setText(byId("name"), server.name);
+  setText(byId("facts"), facts.filter(Boolean).join(" · "));
+  const troubles = TROUBLES.map(([term, key]) => [term, count(totals[key])]);
+  for (const value of setTerms(byId("troubles"), troubles)) {
+    value.classList.toggle("zero", value.textContent === "0");
+  }
+  const causes = snapshot.causes.map(({ kind, text }) => ({ text, section: SECTIONS[kind] }));
+  const notes = [...causes, ...slowClients(snapshot)];
+  show(snapshot.state, notes.length > 0 ? notes : [{ text: summary(snapshot) }]);
+}
+
+/** Shows that a poll has failed with `error`. `snapshot` is the last one, if there is one. */
+export function showOutage(error, snapshot) {
+  const [state, text] = {
+    401: ["locked", "The server refuses the login. Reload the page to log in again."],
+    503: ["stalled", "A shard of the server does not answer. The page keeps trying."],
+  }[error.status] ?? [
+    "lost",
+    `${error.status ? error.message : "The server does not answer."} The page keeps trying.`,
+  ];
+  show(state, [{ text }, ...ageOf(snapshot)]);
+}
+
+/** Shows that the user has stopped the polls after `snapshot`. */
+export function showPause(snapshot) {
+  show("paused", ageOf(snapshot));
+}
+
+function ageOf(snapshot) {
+  return snapshot ? [{ text: `The figures are from ${clock(snapshot.now)}.` }] : [];
+}
+
+function summary({ totals, routes, server }) {
+  const clients = counted(totals.connections, "client");
+  const peers = server.is_clustered ? ` and ${counted(routes.length, "route")}` : "";
+  return `Serving ${clients}${peers}. Nothing needs attention.`;
+}
+
+function slowClients({ connections }) {
+  const slow = connections.filter((connection) => connection.is_slow).length;
+  const text = `${counted(slow, "client")} cannot keep up with the messages.`;
+  return slow > 0 ? [{ text, section: "connections" }] : [];
+}
+
+/** The notes on the page, as JSON. They are replaced only if they change, which keeps the focus. */
+let shownNotes;
+
+function show(state, notes) {
+  const [word, tone] = STATES[state];
+  Object.assign(document.body.dataset, { state, tone });
+  setText(byId("state"), word);
+  document.title = `${word} · ${byId("name").textContent}`;
+  if (shownNotes === JSON.stringify(notes)) return;
+  shownNotes = JSON.stringify(notes);
+  const item = ({ text, section }) =>
+    element("li", {}, element(section ? "a" : "span", { href: `#${section}` }, printable(text)));
+  byId("causes").replaceChildren(...notes.map(item));
+}

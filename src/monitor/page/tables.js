@@ -1,0 +1,253 @@
+// Which tables the page has, and which rows of a snapshot they show.
+
+import { name, number, share, text } from "./columns.js";
+import { byId } from "./dom.js";
+import { address, byteRate, bytes, count, counted, duration, exact, micros } from "./format.js";
+import { SPAN_MS } from "./history.js";
+import { Table, by } from "./table.js";
+
+/** Number of shards that are listed by their number. Of more shards, the busiest are first. */
+const SHARDS_LIMIT = 9;
+
+/** Share of its time above which a shard is marked. */
+const BUSY_MAX = 0.9;
+
+const field = (key) => (row) => row[key];
+const from = (size, column) => ({ ...column, from: size });
+
+const MSGS_IN = number("In/s", field("in_msgs_rate"), count, {
+  width: 5,
+  hint: "Messages per second that the server receives",
+});
+const MSGS_OUT = number("Out/s", field("out_msgs_rate"), count, {
+  width: 5,
+  hint: "Messages per second that the server sends",
+});
+const PENDING = number("Pending", field("pending_bytes"), bytes, {
+  hint: "Data that waits to be sent",
+});
+const SUBSCRIPTIONS = number("Subs", field("subscriptions"), count, {
+  width: 5,
+  hint: "Subscriptions",
+});
+const ROUND_TRIP = number("RTT", field("rtt_us"), micros, { hint: "Round trip time of a PING" });
+const CLIENTS = number("Clients", field("connections"), exact, { width: 5.5 });
+const USER = text("User", field("user"), { width: 8 });
+const ADDRESS = text("Address", (row) => address(row.ip, row.port), { width: 12 });
+const TYPE = text("Type", (row) => row.type + (row.tls_version ? ", TLS" : ""), { width: 8.5 });
+
+const traffic = (row) => (row.in_msgs_rate ?? 0) + (row.out_msgs_rate ?? 0);
+const busiestFirst = by(traffic, true);
+
+/** Returns the order in which the rows for which `isMarked` holds come before the busiest ones. */
+const markedFirst = (isMarked) => (a, b) => isMarked(b) - isMarked(a) || busiestFirst(a, b);
+
+/** Returns whether one of `texts` contains `search`, in upper or lower case. */
+function matches(search, ...texts) {
+  return texts.some((text) => (text ?? "").toLowerCase().includes(search.toLowerCase()));
+}
+
+/** Returns the connections of `list` in `snapshot` that match `search`. */
+function found(snapshot, list, search) {
+  // The server searches all connections. Until it has answered, the known ones are searched.
+  if (snapshot.search === search) return snapshot[list];
+  const isMatch = (row) => matches(search, row.name, row.user, row.ip, row.lang);
+  return snapshot[list].filter((row) => isMatch(row) || String(row.cid) === search);
+}
+
+function clientName({ openConnection }) {
+  return name("Client", (row) => row.name || "unnamed", {
+    badge: (row) => row.is_slow && "slow",
+    remark: (row) => `#${row.cid}`,
+    onClick: openConnection,
+  });
+}
+
+const shards = () => ({
+  title: "Shards",
+  limit: SHARDS_LIMIT,
+  key: field("shard"),
+  order: by(field("rank")),
+  isMarked: (row) => row.busy > BUSY_MAX,
+  columns: [
+    name("Shard", (row) => String(row.shard), {
+      width: 6,
+      remark: (row) => row.owns_routes && "routes",
+    }),
+    share("Busy", field("busy"), { hint: "Share of the last second in which the shard worked" }),
+    from("medium", CLIENTS),
+    MSGS_IN,
+    MSGS_OUT,
+    number("Longest turn", field("longest_turn_us"), micros, {
+      width: 8,
+      from: "large",
+      hint: "Longest pass of the shard's loop since the start",
+    }),
+  ],
+  select: ({ shards, server }) => ({
+    rows: shards.map((row) => ({
+      ...row,
+      rank: shards.length > SHARDS_LIMIT ? -row.busy : row.shard,
+    })),
+    note: `on ${counted(server.cores, "CPU")}`,
+    empty: "",
+  }),
+});
+
+const routes = () => ({
+  title: "Routes",
+  limit: SHARDS_LIMIT,
+  key: field("key"),
+  order: (a, b) => b.isDown - a.isDown || by(field("name"))(a, b),
+  isMarked: field("isDown"),
+  columns: [
+    name("Server", field("name"), { badge: (row) => row.isDown && "down", remark: field("remark") }),
+    from("large", ROUND_TRIP),
+    from("medium", MSGS_IN),
+    from("medium", MSGS_OUT),
+    PENDING,
+  ],
+  select: ({ routes, down_routes, server }, search) => {
+    const up = routes.map((route) => {
+      const remark = address(route.ip, route.port);
+      return { ...route, key: `${route.name} ${remark}`, remark, isDown: false };
+    });
+    const down = down_routes.map(({ url, last_error }) => {
+      return { key: url, name: url, remark: last_error, isDown: true };
+    });
+    return {
+      rows: [...down, ...up].filter((row) => matches(search, row.name, row.remark)),
+      note: server.is_clustered ? `${up.length} up, ${down.length} down` : "",
+      empty: server.is_clustered ? "No server has joined." : "This server is not in a cluster.",
+    };
+  },
+});
+
+const connections = (actions) => ({
+  title: "Connections",
+  limit: 8,
+  key: field("cid"),
+  order: markedFirst(field("is_slow")),
+  isMarked: field("is_slow"),
+  columns: [
+    clientName(actions),
+    from("medium", USER),
+    from("full", ADDRESS),
+    from("full", TYPE),
+    from("large", SUBSCRIPTIONS),
+    MSGS_IN,
+    MSGS_OUT,
+    number("Data", (row) => row.in_bytes_rate + row.out_bytes_rate, byteRate, {
+      width: 7,
+      from: "full",
+      hint: "Payload in both directions",
+    }),
+    from("medium", PENDING),
+    from("full", ROUND_TRIP),
+    number("Age", field("age"), duration, { from: "full" }),
+  ],
+  select: (snapshot, search) => {
+    const { now, totals } = snapshot;
+    const rows = found(snapshot, "connections", search);
+    const subscriptions = counted(totals.subscriptions, "subscription");
+    const all = `${exact(totals.connections)} open, ${subscriptions}`;
+    const isPart = rows.length < totals.connections;
+    const part = search ? `${rows.length} found` : `the ${rows.length} slowest, busiest and newest`;
+    return {
+      rows: rows.map((row) => ({ ...row, age: now - row.start })),
+      note: isPart ? `${part} of ${all}` : all,
+      empty: "No client is connected.",
+    };
+  },
+});
+
+const subjects = () => ({
+  title: "Busiest subjects",
+  limit: 6,
+  key: field("subject"),
+  order: by(field("msgs_rate"), true),
+  columns: [
+    name("Subject", field("subject")),
+    share("Share", field("share"), { width: 9, from: "medium", hint: "Share of these messages" }),
+    number("Msgs/s", field("msgs_rate"), count),
+    number("Data", field("bytes_rate"), byteRate, { width: 7 }),
+  ],
+  select: ({ subjects }, search) => {
+    const total = subjects?.reduce((sum, row) => sum + row.msgs_rate, 0);
+    const rows = (subjects ?? []).filter((row) => matches(search, row.subject));
+    return {
+      rows: rows.map((row) => ({ ...row, share: total ? row.msgs_rate / total : 0 })),
+      note: subjects ? "estimated from a sample" : "",
+      empty: subjects
+        ? "No message has been sampled."
+        : "Add “sample_subjects: true” to the configuration and reload it to see them.",
+    };
+  },
+});
+
+const users = ({ searchFor }) => ({
+  title: "Users",
+  limit: 6,
+  key: field("name"),
+  order: busiestFirst,
+  columns: [
+    // The server ends a name that it has cut with an ellipsis.
+    name("User", field("name"), { onClick: (row) => searchFor(row.name.replace(/…$/, "")) }),
+    from("medium", CLIENTS),
+    from("large", SUBSCRIPTIONS),
+    MSGS_IN,
+    MSGS_OUT,
+    from("medium", PENDING),
+  ],
+  select: ({ users }, search) => ({
+    rows: users.filter((row) => matches(search, row.name)),
+    empty: "No client has logged in with a user name.",
+  }),
+});
+
+const closed = (actions) => ({
+  title: "Closed connections",
+  limit: 6,
+  key: field("cid"),
+  // Clients that come and go must not push a slow consumer out of sight.
+  order: (a, b) => b.isRecentlySlow - a.isRecentlySlow || b.stop - a.stop,
+  isMarked: field("isRecentlySlow"),
+  columns: [
+    clientName(actions),
+    text("Reason", field("reason")),
+    from("large", USER),
+    from("full", ADDRESS),
+    from("full", TYPE),
+    number("Lasted", (row) => row.stop - row.start, duration, { from: "full" }),
+    number("Closed", field("age"), (age) => `${duration(age)} ago`, {
+      width: 8,
+      from: "medium",
+      isDescending: false,
+    }),
+  ],
+  select: (snapshot, search) => ({
+    rows: found(snapshot, "closed", search).map((row) => {
+      const age = snapshot.now - row.stop;
+      return { ...row, age, isRecentlySlow: row.is_slow && age < SPAN_MS };
+    }),
+    empty: "No connection has been closed.",
+  }),
+});
+
+/**
+ * Creates the tables. `actions` has the functions `openConnection` and `searchFor`. Returns a
+ * function that shows the rows of a snapshot which match a search.
+ */
+export function createTables(actions) {
+  const definitions = { shards, routes, connections, subjects, users, closed };
+  const tables = Object.entries(definitions).map(([id, define]) => {
+    const definition = define(actions);
+    return [new Table(byId(id), definition), definition.select];
+  });
+  return (snapshot, search) => {
+    for (const [table, select] of tables) {
+      const content = select(snapshot, search);
+      table.show(search ? { ...content, empty: "Nothing matches the search." } : content);
+    }
+  };
+}
