@@ -6,7 +6,8 @@
 //! - [`run`] starts the server, handles signals and stops the server.
 //! - [`listen`] accepts client connections, and [`shard`] serves them.
 //! - [`auth`] checks the credentials of clients, and [`tls`] encrypts their connections.
-//! - [`monitor`] serves the monitoring port, and [`logging`] writes the log.
+//! - [`monitor`] serves the monitoring port, and [`logging`] writes the log. [`http`] parses
+//!   requests and encodes responses.
 //! - [`files`] reads and writes the files that an operator names. [`scheduling`] finds out whether
 //!   the process may change priorities, and [`system_memory`] how much memory it may use.
 //! - [`text`] formats system errors and addresses as Go does. [`published`] holds values that are
@@ -15,8 +16,8 @@
 //! A module imports only modules that stand to its right in the following list of layers:
 //!
 //! ```text
-//!   main > run > monitor > shard > config, listen, logging > auth > tls > files, scheduling,
-//!   system_memory > text, published
+//!   main > run > monitor > shard > config, listen, logging > auth > tls > files, http,
+//!   scheduling, system_memory > text, published
 //! ```
 //!
 //! The protocol, the interest table and message delivery are in the package `gnatsd-core`, which
@@ -28,6 +29,7 @@
 pub mod auth;
 pub mod config;
 pub mod files;
+pub mod http;
 pub mod listen;
 pub mod logging;
 pub mod monitor;

@@ -65,7 +65,7 @@ const HOMES: &[(&str, &[&str])] = &[
             "src/shard/",
         ],
     ),
-    ("data_encoding", &["src/auth/"]),
+    ("data_encoding", &["src/auth/", "src/http/"]),
     ("env_logger", &["src/logging/"]),
     ("getrandom", &["src/auth/random.rs"]),
     ("glommio", &["shards/src/driver/executor.rs"]),
@@ -74,6 +74,7 @@ const HOMES: &[(&str, &[&str])] = &[
         &["src/core/src/interest/", "src/core/src/permissions"],
     ),
     ("hdrhistogram", &["perf/src/loads/", "perf/src/report.rs"]),
+    ("httparse", &["src/http/"]),
     ("indicatif", &["perf/src/progress.rs"]),
     (
         "io_uring",
@@ -85,7 +86,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("rustls_native_certs", &["src/tls/"]),
     ("signal_hook", &["src/run/signals.rs"]),
     ("socket2", &["src/listen/", "src/run/"]),
-    ("tiny_http", &["src/monitor/http/"]),
+    ("tiny_http", &["src/http/", "src/monitor/http/"]),
     ("x509_parser", &["src/tls/"]),
 ];
 
