@@ -79,6 +79,7 @@ impl ShardConfig {
                 limits: options.limits.clone(),
                 info,
                 auth,
+                websocket: None,
                 cluster: None,
                 debug: options.debug,
                 trace: options.trace,

@@ -13,7 +13,7 @@ use gnatsd_core::engine::{
     Batch, Edge, EngineConfig, Lane, Lanes, Level, LogLine, Received, Sent, Transmit,
 };
 use gnatsd_core::interest::ConnKey;
-use gnatsd_core::route::{Dial, Lookup};
+use gnatsd_core::route::{ClientUrls, Dial, Lookup};
 use gnatsd_shards::{Io, SocketWrite, Token};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
@@ -533,9 +533,9 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
         }
     }
 
-    fn announce_client_urls(&mut self, urls: &[String]) {
+    fn announce_client_urls(&mut self, urls: &ClientUrls) {
         if let Some(services) = &self.sockets.route_services {
-            services.announce(ClusterChange::ClientUrls(urls.to_vec()));
+            services.announce(ClusterChange::ClientUrls(urls.tcp.clone()));
         }
     }
 

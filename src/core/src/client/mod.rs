@@ -13,6 +13,16 @@ use crate::auth::Credentials;
 use crate::proto::ProtocolError;
 use crate::proto::connect::Connect;
 
+/// How a client reaches the server. Each transport has a port of its own.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Transport {
+    /// The protocol directly on TCP or TLS. Routes use it, too.
+    #[default]
+    Tcp,
+    /// The protocol in WebSocket frames.
+    WebSocket,
+}
+
 /// Options set by a client in CONNECT.
 ///
 /// A client that never sends CONNECT gets the same defaults as in gnatsd 1.2.0.
@@ -118,6 +128,14 @@ impl Client {
             merge(&mut texts.version, connect.version);
             merge(&mut texts.user, connect.user);
         }
+    }
+
+    /// Takes the user, the password and the token from `cookies` if CONNECT has left them empty.
+    pub fn fill_credentials(&mut self, cookies: Credentials) {
+        let own = self.credentials.get_or_insert_default();
+        own.user = (own.user.take().filter(|user| !user.is_empty())).or(cookies.user);
+        own.password = (own.password.take().filter(|text| !text.is_empty())).or(cookies.password);
+        own.token = (own.token.take().filter(|text| !text.is_empty())).or(cookies.token);
     }
 
     /// Validates the merged CONNECT options and marks the client as connected.

@@ -35,11 +35,7 @@ impl Context {
             is_cluster_shard: setup.cluster_shard == Some(setup.shard),
             now,
             config: Arc::clone(&setup.config),
-            log: Log {
-                lines: Vec::new(),
-                is_busy: false,
-                config: Arc::clone(&setup.config),
-            },
+            log: Log::new(Arc::clone(&setup.config)),
             stats: ShardStats::default(),
             quota: Quota::new(setup.config.limits.turn_work),
             ready: ReadyQueue::default(),

@@ -28,6 +28,8 @@ impl Engine {
             routes.open(&mut self.parts, key, &accepted);
             return edge.arm_read(key);
         }
+        cx.log
+            .set_forwarded_for(accepted.cid, accepted.forwarded_for);
         if !accepted.is_logged {
             cx.log.add(
                 Level::Debug,

@@ -45,7 +45,7 @@ mod tests;
 mod turn;
 mod upkeep;
 
-pub use interface::config::{ClusterConfig, EngineConfig, ErrorReports};
+pub use interface::config::{ClusterConfig, EngineConfig, ErrorReports, WebSocketConfig};
 pub use interface::edge::{Edge, Next, Ready, Received, Sent, Transmit};
 pub use interface::lanes::{Batch, Lane, Lanes};
 pub use interface::limits::Limits;

@@ -17,7 +17,7 @@ impl Engine {
             cx, connections, ..
         } = &mut self.parts;
         cx.now = now;
-        connections.begin_reload(cx, config.info != cx.config.info);
+        connections.begin_reload(cx, &config);
         if let Some(routes) = &mut self.routes {
             routes.reconfigure(&mut self.parts, &config);
         }

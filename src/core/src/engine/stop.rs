@@ -133,7 +133,7 @@ impl Engine {
                         Received::Bytes(_) => connections[key].mark_ready(cx, Class::Busy),
                         Received::Blocked => edge.arm_read(key),
                         // The client may have closed only its write side.
-                        Received::Eof => {}
+                        Received::Eof | Received::Invalid => {}
                         Received::Failed => connections.drop_socket(cx, key),
                     }
                 } else if cx.is_mutant(Mutant::BusyStop) {

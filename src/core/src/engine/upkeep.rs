@@ -176,10 +176,9 @@ impl Engine {
                 Some(routes) => routes.forget(parts, key, reason),
                 None => {
                     let text = format_args!("Client connection closed");
-                    parts
-                        .cx
-                        .log
-                        .add(Level::Debug, &parts.connections[key].peer, text);
+                    let peer = &parts.connections[key].peer;
+                    parts.cx.log.add(Level::Debug, peer, text);
+                    parts.cx.log.set_forwarded_for(peer.cid, None);
                 }
             }
             flush_log(&mut parts.cx, edge);

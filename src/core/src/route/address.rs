@@ -5,6 +5,15 @@ use std::net::{IpAddr, SocketAddr};
 
 use crate::auth::Secret;
 
+/// Addresses at which clients can reach one or more servers, each as `host:port`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClientUrls {
+    /// Addresses of the ports for TCP clients.
+    pub tcp: Vec<String>,
+    /// Addresses of the ports for WebSocket clients.
+    pub websocket: Vec<String>,
+}
+
 /// Maximum length of a host name, in bytes.
 const HOST_BYTES_MAX: usize = 253;
 

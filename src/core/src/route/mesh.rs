@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::address::{Address, DialId, Task};
+use super::address::{Address, ClientUrls, DialId, Task};
 use super::dialler::{Dialler, DownRoute, Failure, MeshConfig, Plan};
 use super::gossip::{self, Repetition};
 use super::members::{Link, Members, Slot};
@@ -380,11 +380,19 @@ impl Mesh {
     }
 
     /// Returns the client-facing addresses of all peers that are not in lame duck mode.
-    pub fn client_urls(&self) -> Vec<String> {
+    pub fn client_urls(&self) -> ClientUrls {
+        ClientUrls {
+            tcp: self.urls(|info| &info.connect_urls),
+            websocket: self.urls(|info| &info.ws_connect_urls),
+        }
+    }
+
+    /// Returns the sorted addresses in one field of the INFO of those peers.
+    fn urls(&self, field: fn(&RouteInfo) -> &Vec<String>) -> Vec<String> {
         let infos = self.members.joined().map(|(_, member)| member.info());
         let mut urls: Vec<String> = infos
             .filter(|info| !info.ldm)
-            .flat_map(|info| info.connect_urls.iter().take(CLIENT_URLS_MAX))
+            .flat_map(|info| field(info).iter().take(CLIENT_URLS_MAX))
             .filter(|url| url.len() <= CLIENT_URL_BYTES_MAX)
             .cloned()
             .collect();

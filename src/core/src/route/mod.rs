@@ -34,7 +34,7 @@ mod target;
 #[cfg(test)]
 mod tests;
 
-pub use address::{Address, Dial, DialId, Lookup, RouteUrl, Task};
+pub use address::{Address, ClientUrls, Dial, DialId, Lookup, RouteUrl, Task};
 pub use dialler::{DownRoute, Failure, MeshConfig, Plan};
 pub use members::{SYSTEM_ACCOUNT, Slot};
 pub use mesh::{InfoSubject, Mesh, Registration, Rejection};

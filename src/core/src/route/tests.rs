@@ -300,5 +300,5 @@ fn clients_are_told_a_limited_number_of_addresses() {
     info.connect_urls = (0..3000).map(|port| format!("h:{port}")).collect();
     info.connect_urls[0] = "h".repeat(1000);
     mesh.register(ConnKey(1), None, &info, Time::ZERO);
-    assert_eq!(mesh.client_urls().len(), 63);
+    assert_eq!(mesh.client_urls().tcp.len(), 63);
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use super::waits::Waits;
 use super::{Connection, ConnectionState, Connections};
-use crate::client::CloseReason;
 use crate::client::outbox::MESSAGE_BUFFER_BYTES_MAX;
+use crate::client::{CloseReason, Transport};
 use crate::engine::context::Context;
 use crate::engine::refs::ConnRef;
 use crate::engine::schedule::prices::{END_WORK, READ_WORK};
@@ -58,7 +58,7 @@ impl Connections {
         how: Farewell,
     ) {
         if self[key].is_open() {
-            self.mark_ended(cx, key, how);
+            self.mark_ended(cx, key, reason, how);
             cx.quota.charge(END_WORK);
             let cause = Some((reason, self[key].outbox.pending_bytes()));
             self.ended.push_back(Ended { key, cause });
@@ -68,14 +68,18 @@ impl Connections {
         }
     }
 
-    fn mark_ended(&mut self, cx: &mut Context, key: ConnKey, how: Farewell) {
+    fn mark_ended(&mut self, cx: &mut Context, key: ConnKey, reason: CloseReason, how: Farewell) {
         let until = match how {
             Farewell::LingerFor(time) => cx.now + time,
             _ => cx.now + cx.config.limits.write_deadline,
         };
         let lingers = matches!(how, Farewell::Linger | Farewell::LingerFor(_));
         let connection = self.table.at(key);
-        connection.state = ConnectionState::Flushing { until, lingers };
+        connection.state = ConnectionState::Flushing {
+            until,
+            lingers,
+            reason,
+        };
         (connection.waits, connection.has_backlog) = (Waits::default(), false);
         if connection.input.capacity() > MESSAGE_BUFFER_BYTES_MAX {
             let buffer = self.input.take(&mut connection.input);
@@ -86,6 +90,8 @@ impl Connections {
             rights.drop_permits();
         }
         cx.stats.connections -= 1;
+        cx.stats.websocket_connections -=
+            u64::from(connection.peer.transport == Transport::WebSocket);
         if !matches!(how, Farewell::AtOnce) {
             self.schedule_timer(key, until);
         }
@@ -270,9 +276,13 @@ impl Connections {
     /// Goes on with a connection that has ended and has no more pending data in its outbox.
     pub(crate) fn finish_flushing(&mut self, cx: &mut Context, edge: &mut impl Edge, key: ConnKey) {
         let connection = &mut self[key];
-        let ConnectionState::Flushing { lingers, .. } = connection.state else {
+        let ConnectionState::Flushing {
+            lingers, reason, ..
+        } = connection.state
+        else {
             return;
         };
+        edge.end_output(key, reason);
         if edge.has_unsent(key) {
             connection.is_blocked = true;
             edge.arm_write(key);
@@ -314,7 +324,9 @@ impl Connections {
                 return true;
             }
             Received::Blocked => edge.arm_read(key),
-            Received::Bytes(_) | Received::Eof | Received::Failed => self.drop_socket(cx, key),
+            Received::Bytes(_) | Received::Eof | Received::Invalid | Received::Failed => {
+                self.drop_socket(cx, key)
+            }
         }
         false
     }

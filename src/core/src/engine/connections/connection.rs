@@ -9,10 +9,11 @@ use std::time::Duration;
 use super::input::HeldInput;
 use super::output::DirtyMark;
 use super::waits::Waits;
-use crate::auth::{Nonce, User};
-use crate::client::{Client, Outbox, PingTimer};
+use crate::auth::{AuthRules, Nonce, User};
+use crate::client::{Client, CloseReason, Outbox, PingTimer, Transport};
 use crate::engine::NewConnection;
 use crate::engine::context::Context;
+use crate::engine::interface::log::Prefix;
 use crate::engine::refs::{ConnRef, Origin};
 use crate::engine::schedule::ReadyMark;
 use crate::interest::{AccountId, ConnKey, ConnSubs, MatchHint};
@@ -44,7 +45,11 @@ pub(crate) enum ConnectionState {
     Open,
     /// The connection has ended, and its pending data is written until the given time. If `lingers`
     /// is set, the next state is [`ConnectionState::Lingering`].
-    Flushing { until: Time, lingers: bool },
+    Flushing {
+        until: Time,
+        lingers: bool,
+        reason: CloseReason,
+    },
     /// The write side is closed, and input is discarded until the given time. Closing a socket with
     /// unread input would reset the connection and lose the last `-ERR`.
     Lingering { until: Time, discarded_bytes: u32 },
@@ -77,14 +82,15 @@ pub(super) enum FinalRead {
     },
 }
 
-/// Address and id of a client or another server. Log lines show them as `IP:PORT - cid:N`, or with
-/// `rid` for a server.
+/// Address and id of a client or another server. Log lines show them as `IP:PORT - cid:N`, with
+/// `rid` for a server, and with `wid` for a WebSocket client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Peer {
     pub(crate) ip: IpAddr,
     pub(crate) port: u16,
     pub(crate) cid: u64,
     pub(crate) kind: PeerKind,
+    pub(crate) transport: Transport,
 }
 
 impl Peer {
@@ -111,9 +117,19 @@ impl fmt::Display for PeerKind {
     }
 }
 
+impl Prefix for Peer {
+    fn cid(&self) -> u64 {
+        self.cid
+    }
+}
+
 impl fmt::Display for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = if self.is_route() { "rid" } else { "cid" };
+        let kind = match (self.kind, self.transport) {
+            (PeerKind::Route, _) => "rid",
+            (PeerKind::Client, Transport::Tcp) => "cid",
+            (PeerKind::Client, Transport::WebSocket) => "wid",
+        };
         write!(f, "{}:{} - {kind}:{}", self.ip, self.port, self.cid)
     }
 }
@@ -212,9 +228,9 @@ pub(crate) struct Connection {
 // A connection fits into a block of 512 bytes, together with the header of the system's allocator.
 const _: () = assert!(size_of::<Connection>() <= 504);
 
-/// Returns the time between two PINGs for the connections of a shard.
-pub(super) fn ping_interval(cx: &Context) -> Duration {
-    let interval = cx.config.limits.ping_interval;
+/// Returns the time between two PINGs for the connections of a shard that use `transport`.
+pub(super) fn ping_interval(cx: &Context, transport: Transport) -> Duration {
+    let interval = cx.config.ping_interval_for(transport);
     match cx.is_cluster_shard {
         true => interval.min(ROUTE_PING_INTERVAL_MAX),
         false => interval,
@@ -272,11 +288,12 @@ impl Connection {
                 port,
                 cid,
                 kind,
+                transport: accepted.transport,
             },
             user: None,
             nonce: accepted.nonce.map(Box::new),
             start: now,
-            ping: PingTimer::new(now, ping_interval(cx)),
+            ping: PingTimer::new(now, ping_interval(cx, accepted.transport)),
             timer_at: None,
         }
     }
@@ -316,6 +333,11 @@ impl Connection {
     #[inline]
     pub(crate) fn is_watched(&self) -> bool {
         self.is_watched
+    }
+
+    /// Returns the rules for the login of this connection.
+    pub(super) fn auth<'a>(&self, cx: &'a Context) -> &'a AuthRules {
+        cx.config.auth_for(self.peer.transport)
     }
 
     /// Returns the user name for logs and monitoring. Without a login, this is the name that the

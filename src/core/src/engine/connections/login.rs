@@ -29,8 +29,9 @@ const CREDENTIAL_CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 impl Connections {
     /// Starts the login timeout of a new connection, if a login is required.
     pub(crate) fn start_login_deadline(&mut self, cx: &Context, key: ConnKey) {
-        if cx.config.auth.is_required {
-            let until = cx.now + cx.config.auth.timeout;
+        let auth = self[key].auth(cx);
+        if auth.is_required {
+            let until = cx.now + auth.timeout;
             self[key].gate = LoginGate::AwaitingConnect { until };
             self.schedule_timer(key, until);
         }
@@ -51,7 +52,7 @@ impl Connections {
         if first.eq_ignore_ascii_case(&b'C') {
             return true;
         }
-        let anonymous = cx.config.auth.anonymous.clone();
+        let anonymous = self[key].auth(cx).anonymous.clone();
         let login = match anonymous.filter(|_| !cx.is_cluster_shard) {
             Some(user) => Login::Granted(user),
             None => Login::Refused(Refusal::default()),
@@ -90,6 +91,9 @@ impl Connections {
         cx.quota
             .charge(CONNECT_WORK + parsed.signature.as_ref().map_or(0, |_| SIGNATURE_WORK));
         connection.client.merge(parsed);
+        if let Some(cookies) = edge.take_cookies(key) {
+            connection.client.fill_credentials(cookies);
+        }
         connection.client.headers &= cx.config.info.headers;
         self.check_login(cx, interest, edge, key)
     }
@@ -102,7 +106,7 @@ impl Connections {
         edge: &mut impl Edge,
         key: ConnKey,
     ) -> bool {
-        if !cx.config.auth.is_required {
+        if !self[key].auth(cx).is_required {
             self.set_user(cx, interest, key, None);
             return self.finish_connect(cx, key);
         }
@@ -125,7 +129,7 @@ impl Connections {
         match self[key].gate {
             // The result of the first check came after the options had changed.
             LoginGate::Checking { .. } => return self.check_login(cx, interest, edge, key),
-            _ if !cx.config.auth.is_required => self.set_user(cx, interest, key, None),
+            _ if !self[key].auth(cx).is_required => self.set_user(cx, interest, key, None),
             LoginGate::AwaitingConnect { .. } => {}
             LoginGate::Open | LoginGate::CheckingAgain { .. } => {
                 match self.check_credentials(cx, edge, key, self[key].user.as_ref()) {
@@ -148,7 +152,7 @@ impl Connections {
         user: Option<&Arc<User>>,
     ) -> Login {
         let (credentials, nonce) = (self[key].client.credentials(), self[key].nonce.as_deref());
-        match (&cx.config.auth.anonymous, user) {
+        match (&self[key].auth(cx).anonymous, user) {
             // Wrong credentials are refused, and do not lead to the anonymous user.
             (Some(user), _) if credentials.is_empty() => Login::Granted(Arc::clone(user)),
             (_, Some(user)) => edge.log_in_again(key, user, credentials, nonce),
@@ -158,7 +162,7 @@ impl Connections {
 
     /// Lets a connection wait for the check of its credentials. `gate` gets the deadline.
     fn wait_for_login(&mut self, cx: &Context, key: ConnKey, gate: impl FnOnce(Time) -> LoginGate) {
-        let until = cx.now + cx.config.auth.timeout.max(CREDENTIAL_CHECK_TIMEOUT);
+        let until = cx.now + self[key].auth(cx).timeout.max(CREDENTIAL_CHECK_TIMEOUT);
         self[key].gate = gate(until);
         self[key].wait(Wait::Login);
         self.schedule_timer(key, until);
@@ -189,7 +193,7 @@ impl Connections {
     ) {
         match login {
             Login::Refused(refusal) => {
-                let who = self[key].identity(!cx.config.auth.has_users);
+                let who = self[key].identity(!self[key].auth(cx).has_users);
                 self.refuse_login(cx, key, &refusal, &who);
             }
             login => drop(self.apply_login(cx, interest, key, login)),
@@ -260,7 +264,7 @@ impl Connections {
             cx.log
                 .add(Level::Debug, &connection.peer, format_args!("{detail}"));
         }
-        let user = match cx.config.auth.has_users {
+        let user = match self[key].auth(cx).has_users {
             true => format!(" - {}", LoginName(connection.client.credentials())),
             false => String::new(),
         };

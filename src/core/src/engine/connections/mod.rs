@@ -22,6 +22,7 @@ use std::ops::{Index, IndexMut};
 
 use super::context::Context;
 use super::refs::ConnRef;
+use crate::client::Transport;
 use crate::interest::{ConnKey, Interest};
 use crate::meter::count_call;
 use crate::permissions::PermitMemory;
@@ -135,6 +136,8 @@ impl Connections {
             slots.resize_with(at + 1, || None);
         }
         debug_assert!(slots[at].is_none(), "key given twice");
+        cx.stats.websocket_connections +=
+            u64::from(connection.peer.transport == Transport::WebSocket);
         slots[at] = Some(Box::new(connection));
         cx.stats.connections += 1;
         cx.stats.connections_total += 1;

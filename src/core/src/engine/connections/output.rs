@@ -199,7 +199,10 @@ impl Connections {
 
     pub(crate) fn send_info(&mut self, cx: &mut Context, key: ConnKey) {
         let Connection { peer, nonce, .. } = &self[key];
-        let line = cx.config.info.line(peer.cid, peer.ip, nonce.as_deref());
+        let line = cx
+            .config
+            .info_for(peer.transport)
+            .line(peer.cid, peer.ip, nonce.as_deref());
         self.send(cx, key, &line);
     }
 

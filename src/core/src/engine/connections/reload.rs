@@ -16,11 +16,12 @@
 use std::{fmt, mem};
 
 use super::connection::ping_interval;
-use super::{Connection, Connections, Wait};
+use super::{Connection, Connections, Farewell, Wait};
+use crate::client::{CloseReason, Transport};
 use crate::engine::context::Context;
 use crate::engine::schedule::prices::UPDATE_WORK;
 use crate::engine::schedule::{Job, Step};
-use crate::engine::{Edge, Level};
+use crate::engine::{Edge, EngineConfig, Level};
 use crate::interest::{ConnKey, Interest};
 
 /// Most removed subscriptions that a shard logs one by one for a reload. More would flood the log.
@@ -31,8 +32,8 @@ const LOGGED_REMOVALS_MAX: u64 = 1000;
 pub(super) struct Reload {
     /// Number of changes of the options.
     revision: u32,
-    /// Revision in which INFO last changed.
-    info_revision: u32,
+    /// Revision in which INFO last changed, for each [`Transport`].
+    info_revisions: [u32; 2],
     /// Key of the next connection to update. `None` if there is no [`Job::Update`].
     next: Option<u32>,
     /// Number of jobs that update connections or review subscriptions.
@@ -72,12 +73,18 @@ impl Reload {
 }
 
 impl Connections {
-    /// Marks all connections as outdated, and queues the job that updates them.
-    pub(crate) fn begin_reload(&mut self, cx: &mut Context, has_new_info: bool) {
+    /// Marks all connections as outdated, and queues the job that updates them to the options
+    /// `new`.
+    ///
+    /// # Cost
+    /// Compares the INFO of each transport.
+    pub(crate) fn begin_reload(&mut self, cx: &mut Context, new: &EngineConfig) {
         let reload = &mut self.reload;
         reload.revision += 1;
-        if has_new_info {
-            reload.info_revision = reload.revision;
+        for transport in [Transport::Tcp, Transport::WebSocket] {
+            if new.info_for(transport) != cx.config.info_for(transport) {
+                reload.info_revisions[transport as usize] = reload.revision;
+            }
         }
         if reload.next.replace(0).is_none() {
             reload.begin_review();
@@ -137,7 +144,12 @@ impl Connections {
         let Some(old_revision) = self.begin_update(cx, key) else {
             return;
         };
-        if old_revision < self.reload.info_revision {
+        let transport = self[key].peer.transport;
+        if !cx.config.serves(transport) {
+            // The port of the client was removed, and the rules for its login with it.
+            return self.end(cx, key, CloseReason::ServerShutdown, Farewell::Linger);
+        }
+        if old_revision < self.reload.info_revisions[transport as usize] {
             // A client that does not accept another INFO yet gets it after its first PONG.
             let connection = &mut self[key];
             connection.misses_info = !connection.client.accepts_async_info();
@@ -157,7 +169,8 @@ impl Connections {
         cx.quota.charge(UPDATE_WORK);
         let connection = self.table.at(key);
         let old_revision = mem::replace(&mut connection.revision, self.reload.revision);
-        if connection.ping.shorten(cx.now, ping_interval(cx)) {
+        let interval = ping_interval(cx, connection.peer.transport);
+        if connection.ping.shorten(cx.now, interval) {
             self.ping_timers.push(connection.ping.due(), connection.id);
         }
         if connection.is_blocked {

@@ -159,8 +159,9 @@ impl Connections {
         key: ConnKey,
         activity: Option<Time>,
     ) {
-        let (interval, ping_max) = (ping_interval(cx), cx.config.limits.ping_max);
         let connection = self.table.at(key);
+        let interval = ping_interval(cx, connection.peer.transport);
+        let ping_max = cx.config.limits.ping_max;
         if connection.ping.will_be_stale(ping_max)
             && let Err(again) = connection.read_finally(cx)
         {

@@ -80,7 +80,7 @@ impl Engine {
         match received {
             Received::Bytes(n) => {
                 cx.quota.charge(n / RECEIVED_BYTES_PER_WORK);
-                let has_more = n == asked || connection.has_backlog;
+                let has_more = n == asked || connection.has_backlog || edge.has_more_input();
                 if connection.is_active() && !has_more {
                     edge.arm_read(key);
                 }
@@ -97,6 +97,7 @@ impl Engine {
                     connections.end(cx, key, CloseReason::ClientClosed, Farewell::Flush);
                 }
             }
+            Received::Invalid => connections.end(cx, key, CloseReason::ReadError, Farewell::Linger),
             Received::Failed => connections.end(cx, key, CloseReason::ReadError, Farewell::AtOnce),
         }
         (0, false)

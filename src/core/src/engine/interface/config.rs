@@ -2,9 +2,11 @@
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::limits::Limits;
 use crate::auth::{AuthRules, Secret};
+use crate::client::Transport;
 use crate::permissions::Permissions;
 use crate::proto::info::ServerInfo;
 use crate::proto::route::RouteInfo;
@@ -21,6 +23,8 @@ pub struct EngineConfig {
     pub info: ServerInfo,
     /// Authentication rules for clients.
     pub auth: AuthRules,
+    /// Options that differ for WebSocket clients. `None` if the server has no port for them.
+    pub websocket: Option<WebSocketConfig>,
     /// Options for the routes to other servers. `None` if the server is not in a cluster.
     pub cluster: Option<ClusterConfig>,
     /// Whether [`Level::Debug`](super::log::Level::Debug) logging is enabled.
@@ -29,6 +33,45 @@ pub struct EngineConfig {
     pub trace: bool,
     /// Maximum number of message bytes shown in a trace log line. 0 means no limit.
     pub traced_bytes_max: usize,
+}
+
+impl EngineConfig {
+    /// Returns the INFO for the clients of a transport.
+    pub fn info_for(&self, transport: Transport) -> &ServerInfo {
+        self.port(transport).map_or(&self.info, |port| &port.info)
+    }
+
+    /// Returns the rules for the logins of the clients of a transport.
+    pub(crate) fn auth_for(&self, transport: Transport) -> &AuthRules {
+        self.port(transport).map_or(&self.auth, |port| &port.auth)
+    }
+
+    /// Returns the time between two PINGs for the clients of a transport.
+    pub(crate) fn ping_interval_for(&self, transport: Transport) -> Duration {
+        let own = self.port(transport).and_then(|port| port.ping_interval);
+        own.unwrap_or(self.limits.ping_interval)
+    }
+
+    /// Returns whether the server has a port for a transport.
+    pub(crate) fn serves(&self, transport: Transport) -> bool {
+        transport == Transport::Tcp || self.websocket.is_some()
+    }
+
+    fn port(&self, transport: Transport) -> Option<&WebSocketConfig> {
+        let port = self.websocket.as_ref();
+        port.filter(|_| transport == Transport::WebSocket)
+    }
+}
+
+/// Options of the WebSocket port that replace those of the server for its clients.
+#[derive(Clone, Debug, Default)]
+pub struct WebSocketConfig {
+    /// INFO with the address of this port. Its `connect_urls` are WebSocket ports, too.
+    pub info: ServerInfo,
+    /// Rules for the logins on this port.
+    pub auth: AuthRules,
+    /// Time between two PINGs. `None` selects [`Limits::ping_interval`].
+    pub ping_interval: Option<Duration>,
 }
 
 /// Configuration for cluster routes.

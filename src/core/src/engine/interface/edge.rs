@@ -12,7 +12,7 @@ use super::log::LogLine;
 use crate::auth::{Credentials, Login, Nonce, User};
 use crate::client::CloseReason;
 use crate::interest::ConnKey;
-use crate::route::{Dial, Lookup};
+use crate::route::{ClientUrls, Dial, Lookup};
 use crate::time::Time;
 
 /// Result of a read.
@@ -24,6 +24,8 @@ pub enum Received {
     Blocked,
     /// The client has closed its side of the connection.
     Eof,
+    /// A layer below the protocol has refused the client's input. Data can still be sent.
+    Invalid,
     /// The connection is broken.
     Failed,
 }
@@ -78,6 +80,12 @@ pub enum Next {
 pub trait Edge: Lanes {
     /// Performs a single read from a connection.
     fn receive(&mut self, key: ConnKey, into: &mut [u8]) -> Received;
+    /// Returns whether more input may be ready, although the last [`receive`](Self::receive) has
+    /// not filled its buffer. This happens if a layer removes bytes, such as frame headers.
+    #[inline]
+    fn has_more_input(&self) -> bool {
+        false
+    }
     /// Performs a single vectored write to a connection.
     fn send(&mut self, key: ConnKey, slices: &[IoSlice<'_>]) -> Sent;
     /// Performs one write per entry in `transmits` and stores the result in that entry. No
@@ -99,6 +107,12 @@ pub trait Edge: Lanes {
     /// Returns the total number of bytes sent from the I/O layer's internal buffer for a
     /// connection, or 0 if writes are unbuffered.
     fn buffered_bytes_sent(&self, key: ConnKey) -> u64;
+    /// Returns the credentials that a client has sent in the cookies of its WebSocket handshake.
+    /// Only the first call for a connection returns them.
+    fn take_cookies(&mut self, key: ConnKey) -> Option<Credentials> {
+        let _ = key;
+        None
+    }
     /// Verifies a client's credentials. `nonce` is the nonce sent to the client in INFO.
     ///
     /// If the result is [`Login::Pending`], the final result must be passed to
@@ -132,6 +146,11 @@ pub trait Edge: Lanes {
     fn arm_write(&mut self, key: ConnKey);
     /// Reports that a connection has ended. Its socket may still be used to send pending data.
     fn ended(&mut self, key: ConnKey, reason: CloseReason);
+    /// Reports that [`Self::send`] has accepted the last data of a connection that has ended for
+    /// `reason`. The edge may append data of its own. This can be called several times.
+    fn end_output(&mut self, key: ConnKey, reason: CloseReason) {
+        let _ = (key, reason);
+    }
     /// Returns whether any data accepted by [`Self::send`] is still buffered.
     ///
     /// If so, the engine is notified when the data has been sent, or when there is room for more of
@@ -183,7 +202,7 @@ pub trait Edge: Lanes {
     }
     /// Reports the client URLs of the other servers in the cluster. They must be advertised to
     /// local clients in INFO.
-    fn announce_client_urls(&mut self, urls: &[String]) {
+    fn announce_client_urls(&mut self, urls: &ClientUrls) {
         let _ = urls;
     }
     /// Reports the name of the cluster after it has changed. It must be told to local clients in

@@ -3,7 +3,9 @@
 //! The engine does not write to a log. It collects the lines, and the caller takes them. Lines of a
 //! disabled level are never formatted.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::config::EngineConfig;
@@ -32,6 +34,12 @@ pub struct LogLine {
     pub text: String,
 }
 
+/// Connection that a log line is about. It is displayed as the prefix of the line.
+pub(crate) trait Prefix: fmt::Display {
+    /// Returns the id of the connection.
+    fn cid(&self) -> u64;
+}
+
 /// Buffer of log lines waiting to be written.
 #[derive(Debug)]
 pub(crate) struct Log {
@@ -42,16 +50,30 @@ pub(crate) struct Log {
     /// Engine configuration, which determines whether [`Level::Debug`] and [`Level::Trace`] are
     /// enabled.
     pub(crate) config: Arc<EngineConfig>,
+    /// Addresses for which proxies claim to connect, by the id of the open connection.
+    forwarded: BTreeMap<u64, IpAddr>,
 }
 
 impl Log {
+    pub(crate) fn new(config: Arc<EngineConfig>) -> Self {
+        Log {
+            lines: Vec::new(),
+            is_busy: false,
+            config,
+            forwarded: BTreeMap::new(),
+        }
+    }
+
+    /// Starts each line about the connection `cid` with `address`. `None` ends this.
+    pub(crate) fn set_forwarded_for(&mut self, cid: u64, address: Option<IpAddr>) {
+        match address {
+            Some(address) => self.forwarded.insert(cid, address),
+            None => self.forwarded.remove(&cid),
+        };
+    }
+
     #[inline]
-    pub(crate) fn add(
-        &mut self,
-        level: Level,
-        prefix: &impl fmt::Display,
-        text: fmt::Arguments<'_>,
-    ) {
+    pub(crate) fn add(&mut self, level: Level, prefix: &impl Prefix, text: fmt::Arguments<'_>) {
         let is_on = match level {
             Level::Debug => self.config.debug,
             Level::Trace => self.config.trace,
@@ -72,10 +94,11 @@ impl Log {
     }
 
     #[cold]
-    fn push(&mut self, level: Level, prefix: &impl fmt::Display, text: fmt::Arguments<'_>) {
-        self.lines.push(LogLine {
-            level,
-            text: format!("{prefix} - {text}"),
-        });
+    fn push(&mut self, level: Level, prefix: &impl Prefix, text: fmt::Arguments<'_>) {
+        let text = match self.forwarded.get(&prefix.cid()) {
+            Some(address) => format!("{address}/{prefix} - {text}"),
+            None => format!("{prefix} - {text}"),
+        };
+        self.lines.push(LogLine { level, text });
     }
 }

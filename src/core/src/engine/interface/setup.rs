@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::config::EngineConfig;
 use crate::auth::Nonce;
+use crate::client::Transport;
 use crate::route::DialId;
 
 /// Maximum number of shards in a server. A set of shards must fit into 64 bits.
@@ -40,11 +41,15 @@ pub struct NewConnection {
     pub ip: IpAddr,
     /// Port of the client.
     pub port: u16,
+    /// How the client reaches the server.
+    pub transport: Transport,
+    /// Address for which a proxy claims to connect. Anybody can claim this, so it is only logged.
+    pub forwarded_for: Option<IpAddr>,
     /// Whether the connection limit is exceeded. The client then gets an error and is disconnected.
     pub is_refused: bool,
     /// Nonce that the client signs to log in with an nkey. `None` if no user has an nkey.
     pub nonce: Option<Nonce>,
-    /// Whether INFO has already been sent, in clear text before the TLS handshake.
+    /// Whether INFO has already been sent, as part of a TLS or WebSocket handshake.
     pub is_greeted: bool,
     /// Whether INFO has changed since it was sent.
     pub misses_info: bool,
@@ -55,12 +60,14 @@ pub struct NewConnection {
 }
 
 impl NewConnection {
-    /// Creates a `NewConnection` with no nonce and all flags cleared.
+    /// Creates a TCP connection with no nonce and all flags cleared.
     pub fn new(cid: u64, ip: IpAddr, port: u16) -> Self {
         NewConnection {
             cid,
             ip,
             port,
+            transport: Transport::Tcp,
+            forwarded_for: None,
             is_refused: false,
             nonce: None,
             is_greeted: false,

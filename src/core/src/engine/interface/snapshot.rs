@@ -17,6 +17,8 @@ use crate::time::Time;
 pub struct ShardStats {
     /// Number of currently open client connections.
     pub connections: u64,
+    /// Number of the open client connections that use WebSocket.
+    pub websocket_connections: u64,
     /// Total number of client connections since startup, including refused ones.
     pub connections_total: u64,
     /// Number of other servers that have a route. Always 0 except on the cluster shard.

@@ -43,7 +43,7 @@ use crate::client::CloseReason;
 use crate::engine::connections::Farewell;
 use crate::interest::ConnKey;
 use crate::proto::route::RouteInfo;
-use crate::route::{Address, DownRoute, Mesh, Task};
+use crate::route::{Address, ClientUrls, DownRoute, Mesh, Task};
 use crate::time::Time;
 use passing::Passing;
 use session::Session;
@@ -81,7 +81,7 @@ pub(crate) struct Routes {
     /// Whether the peers' client URLs may have changed since they were last reported.
     are_urls_changed: bool,
     /// Client URLs of the peer servers, as last reported to the I/O layer.
-    client_urls: Vec<String>,
+    client_urls: ClientUrls,
     passing: Passing,
     /// Reusable list of the remote subscriptions that receive the current message.
     receivers: Vec<Receiver>,
@@ -108,7 +108,7 @@ impl Routes {
             sessions: BTreeMap::new(),
             has_more_to_announce: false,
             are_urls_changed: false,
-            client_urls: Vec::new(),
+            client_urls: ClientUrls::default(),
             passing: Passing::new(),
             receivers: Vec::new(),
             line: Vec::new(),

@@ -26,7 +26,9 @@ impl Routes {
         if self.info == info {
             return;
         }
-        let has_new_urls = self.info.connect_urls != info.connect_urls && !info.ldm;
+        let has_new_urls = !info.ldm
+            && (self.info.connect_urls != info.connect_urls
+                || self.info.ws_connect_urls != info.ws_connect_urls);
         let has_new_pool = self.info.route_pool_size != info.route_pool_size;
         let is_outdated = |peer: &RouteInfo| has_new_urls || has_new_pool && peer.pool_size() > 0;
         let reopened = self.mesh.reopen(&info, is_outdated, now);

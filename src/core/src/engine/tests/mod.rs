@@ -42,4 +42,5 @@ mod test_shard;
 mod tickets;
 mod timers;
 mod waits;
+mod websocket;
 mod wide;

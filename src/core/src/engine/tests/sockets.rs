@@ -16,7 +16,7 @@ use crate::auth::{Credentials, Login, Nonce, Refusal};
 use crate::client::CloseReason;
 use crate::engine::{Batch, Edge, EngineConfig, Lane, Lanes, LogLine, Ready, Received, Sent};
 use crate::interest::ConnKey;
-use crate::route::Dial;
+use crate::route::{ClientUrls, Dial};
 
 /// Input that a client sends again and again.
 #[derive(Debug, Default)]
@@ -412,8 +412,8 @@ impl Edge for MockSockets {
         self.dials.push(dial);
     }
 
-    fn announce_client_urls(&mut self, urls: &[String]) {
-        self.client_urls = urls.to_vec();
+    fn announce_client_urls(&mut self, urls: &ClientUrls) {
+        self.client_urls.clone_from(&urls.tcp);
     }
 
     fn announce_cluster_name(&mut self, name: &str) {

@@ -63,6 +63,9 @@ pub struct RouteInfo {
     /// Addresses at which clients can reach the server, as `host:port`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub connect_urls: Vec<String>,
+    /// Addresses at which WebSocket clients can reach the server, as `host:port`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ws_connect_urls: Vec<String>,
     /// Whether the server is in lame duck mode and will stop soon.
     #[serde(skip_serializing_if = "is_false")]
     pub ldm: bool,

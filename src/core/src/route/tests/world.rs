@@ -255,7 +255,7 @@ impl World {
     pub(super) fn check_complete(&self) {
         let up: Vec<_> = self.servers.iter().filter(|server| server.is_up).collect();
         for server in &up {
-            let urls = server.mesh.client_urls().len();
+            let urls = server.mesh.client_urls().tcp.len();
             assert_eq!(server.mesh.len(), up.len() - 1, "{}", server.info.server_id);
             assert_eq!(urls, up.len() - 1, "{}", server.info.server_id);
         }
