@@ -27,7 +27,7 @@ export function axisEnd(max, isBinary) {
 /**
  * Card with a chart. A definition has:
  * - `title`, and `format` for the values,
- * - `lines`: one or two pairs of a label and a column of the history,
+ * - `lines`: the labels of one or two columns of the history,
  * - `floor`: the least end of the vertical axis, and `isBinary` if it counts bytes,
  * - `isLarge`: the card has both axes,
  * - `note`: a function that gets the snapshot and the shown point, and returns a remark.
@@ -53,8 +53,8 @@ export class Chart {
   /** Draws the history of `snapshot`. */
   show(snapshot) {
     this.#snapshot = snapshot;
-    const { history } = snapshot;
-    this.#plot?.setData([history.time, ...this.#definition.lines.map(([, key]) => history[key])]);
+    const keys = ["time", ...Object.keys(this.#definition.lines)];
+    this.#plot?.setData(keys.map((key) => snapshot.history[key]));
     this.#showValues();
   }
 
@@ -66,8 +66,8 @@ export class Chart {
     const columns = Object.entries(this.#snapshot.history);
     const point = Object.fromEntries(columns.map(([key, values]) => [key, values.at(index ?? -1)]));
     const isKnown = point.time !== undefined;
-    const texts = lines.map(([label, key]) => [label, isKnown ? format(point[key]) : UNKNOWN]);
-    setTerms(this.#values, texts);
+    const term = ([key, label]) => [label, isKnown ? format(point[key]) : UNKNOWN];
+    setTerms(this.#values, Object.entries(lines).map(term));
     const remark = () => (index == null ? note(this.#snapshot, point) : `at ${clock(point.time)}`);
     setText(this.#note, isKnown ? remark() : "");
   }
@@ -96,11 +96,11 @@ export class Chart {
       width,
       height,
       ms: 1,
-      padding: [rem() / 2, 2, isLarge ? 0 : 2, 0],
+      padding: [rem() / 2, 2, 0, 0],
       legend: { show: false },
       cursor: { y: false, drag: { x: false }, points: { size: rem() / 2 }, sync: { key: "all" } },
       scales: { x: { range: timeRange }, y: { range: valueRange } },
-      series: [{}, ...lines.map(series)],
+      series: [{}, ...Object.keys(lines).map(series)],
       axes: isLarge ? this.#axes() : [{ show: false }, { show: false }],
       hooks: { setCursor: [() => this.#showValues()] },
     };
@@ -114,7 +114,8 @@ export class Chart {
       ticks: { show: false },
     };
     const time = {
-      size: 1.6 * rem(),
+      size: 1.7 * rem(),
+      gap: 0.6 * rem(),
       space: 6 * rem(),
       incrs: TIME_STEPS,
       grid: { show: false },
@@ -122,7 +123,7 @@ export class Chart {
         marks.map((mark) => clock(mark).slice(0, step < 60_000 ? 8 : 5)),
     };
     const value = {
-      size: (isBinary ? 4.8 : 3.2) * rem(),
+      size: (isBinary ? 4 : 3.2) * rem(),
       grid: { stroke: colour("--line"), width: 1 },
       splits: (_, _axis, _min, max) => [0, max / 2, max],
       values: (_, marks) => marks.map((mark) => format(mark).replace(/\.0+ |(\.\d)0 /, "$1 ")),

@@ -2,21 +2,21 @@
 
 import { Chart } from "./chart.js";
 import { byId } from "./dom.js";
-import { byteRate, bytes, count, exact, percent } from "./format.js";
+import { bytes, count, exact, percent } from "./format.js";
 
 const CHARTS = [
   {
     title: "Messages per second",
-    lines: [["In", "in_msgs"], ["Out", "out_msgs"]],
+    lines: { in_msgs: "In", out_msgs: "Out" },
     format: count,
     floor: 10,
     isLarge: true,
     note: ({ totals }) => `${count(totals.in_msgs)} received`,
   },
   {
-    title: "Data",
-    lines: [["In", "in_bytes"], ["Out", "out_bytes"]],
-    format: byteRate,
+    title: "Data per second",
+    lines: { in_bytes: "In", out_bytes: "Out" },
+    format: bytes,
     floor: 1024,
     isBinary: true,
     isLarge: true,
@@ -24,28 +24,28 @@ const CHARTS = [
   },
   {
     title: "Connections",
-    lines: [["Open", "connections"]],
+    lines: { connections: "Open" },
     format: exact,
     floor: 10,
     note: ({ server }) => (server.max_connections > 0 ? `of ${exact(server.max_connections)}` : ""),
   },
   {
-    title: "Turnover",
-    lines: [["Opened", "opened"], ["Closed", "closed"]],
+    title: "Opened, closed",
+    lines: { opened: "Opened", closed: "Closed" },
     format: count,
     floor: 10,
     note: () => "per second",
   },
   {
     title: "Busiest shard",
-    lines: [["Busy", "busiest_shard"]],
+    lines: { busiest_shard: "Busy" },
     format: percent,
     floor: 1,
     note: (_, point) => `CPU ${percent(point.cpu / 100)}`,
   },
   {
     title: "Memory",
-    lines: [["Resident", "mem"]],
+    lines: { mem: "Resident" },
     format: bytes,
     floor: 1024,
     isBinary: true,

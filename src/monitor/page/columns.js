@@ -1,9 +1,9 @@
 // Kinds of table columns.
 //
-// A column has a `label`, and a function `value` that returns what a row is sorted by. `mount` fills
-// an empty cell, and returns a function that shows a row in it. The options are:
+// A column has a `label`, and a function `value` that returns what a row is sorted by. `mount`
+// fills an empty cell, and returns a function that shows a row in it. The options are:
 // - `width` in rem. The columns without one share the rest.
-// - `from`: the column is hidden in a table that is narrower than "medium", "large" or "full".
+// - `from`: the narrowest table that shows the column: "medium", "large", "wide" or "full".
 // - `hint`: an explanation of the label.
 
 import { element, printable, setText } from "./dom.js";
@@ -27,7 +27,7 @@ export function number(label, value, format, options = {}) {
     setText(cell, value(row) == null ? UNKNOWN : format(value(row)));
     cell.classList.toggle("zero", !value(row));
   };
-  return { label, value, mount, isNumber: true, width: 6, ...options };
+  return { label, value, mount, isNumber: true, width: 6.25, ...options };
 }
 
 /** Column of bars for shares between 0 and 1. */

@@ -9,7 +9,7 @@ const INTERVAL_MS = 1000;
 /** Time between two polls in milliseconds while the tab is hidden. Its title shows the state. */
 const HIDDEN_INTERVAL_MS = 10_000;
 
-/** Source of snapshots: documents of /statez with the whole history and the `search` they answer. */
+/** Source of snapshots: documents of /statez with the whole history and their `search`. */
 export class Feed {
   #onSnapshot;
   #onError;

@@ -1,9 +1,9 @@
-// Writes numbers and times. Large numbers get three digits and a unit, so that their width is bounded.
+// Writes numbers and times. Large numbers get three digits and a unit, which limits their width.
 
 /** Text for a value that is not known. */
 export const UNKNOWN = "–";
 
-/** Writes `value` in the first of `units` in which it is below 1000. Each is `step` times larger. */
+/** Writes `value` in the first of `units` in which it is below 1000. They grow by `step`. */
 function scaled(value, step, units) {
   let unit = 0;
   for (; value >= 999.5 && unit < units.length - 1; unit += 1) value /= step;
@@ -34,7 +34,7 @@ export const percent = (share) => `${Math.round(share * 100)} %`;
 /** Writes a short time that is given in microseconds, such as `1.20 ms`. */
 export const micros = (value) => scaled(value, 1000, ["µs", "ms", "s"]);
 
-/** Writes a long time that is given in milliseconds with its two largest units, such as `3h 05m`. */
+/** Writes a time that is given in milliseconds with its two largest units, such as `3h 05m`. */
 export function duration(millis) {
   const seconds = Math.max(0, Math.floor(millis / 1000));
   const [minutes, hours, days] = [60, 3600, 86400].map((unit) => Math.floor(seconds / unit));

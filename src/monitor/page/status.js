@@ -1,7 +1,7 @@
 // The top of the page: which server this is, its state in one word, and the causes.
 
 import { byId, element, printable, setTerms, setText } from "./dom.js";
-import { clock, count, counted, duration } from "./format.js";
+import { clock, count, counted, duration, percent } from "./format.js";
 
 /** Word and colour of each state. The server reports the first three, and the page the others. */
 const STATES = {
@@ -26,8 +26,17 @@ const TROUBLES = [
   ["Slow consumers", "slow_consumers"],
   ["Refused logins", "refused_logins"],
   ["Denied operations", "denied_operations"],
-  ["No subscriber", "msgs_without_subscribers"],
+  ["Without subscriber", "msgs_without_subscribers"],
 ];
+
+/** Share of its time above which a shard counts as saturated. */
+export const BUSY_MAX = 0.9;
+
+/** Number of seconds for which a shard must be saturated until it is named among the causes. */
+const SATURATED_SECONDS = 5;
+
+/** Length of the longest name of a client that a sentence quotes. */
+const NAME_LENGTH_MAX = 40;
 
 /** Shows the state that the server reports in `snapshot`. */
 export function showStatus(snapshot) {
@@ -46,7 +55,7 @@ export function showStatus(snapshot) {
     value.classList.toggle("zero", value.textContent === "0");
   }
   const causes = snapshot.causes.map(({ kind, text }) => ({ text, section: SECTIONS[kind] }));
-  const notes = [...causes, ...slowClients(snapshot)];
+  const notes = [...causes, ...slowClients(snapshot), ...saturatedShards(snapshot)];
   show(snapshot.state, notes.length > 0 ? notes : [{ text: summary(snapshot) }]);
 }
 
@@ -72,15 +81,25 @@ function ageOf(snapshot) {
 }
 
 function summary({ totals, routes, server }) {
+  if (totals.connections === 0) return "Waiting for clients. Nothing needs attention.";
   const clients = counted(totals.connections, "client");
   const peers = server.is_clustered ? ` and ${counted(routes.length, "route")}` : "";
   return `Serving ${clients}${peers}. Nothing needs attention.`;
 }
 
 function slowClients({ connections }) {
-  const slow = connections.filter((connection) => connection.is_slow).length;
-  const text = `${counted(slow, "client")} cannot keep up with the messages.`;
-  return slow > 0 ? [{ text, section: "connections" }] : [];
+  const slow = connections.filter((connection) => connection.is_slow);
+  if (slow.length === 0) return [];
+  const [{ cid, name }] = slow;
+  const one = `The client ${name && name.length <= NAME_LENGTH_MAX ? `“${name}”` : `#${cid}`}`;
+  const text = slow.length === 1 ? `${one} reads too slowly.` : "Several clients read too slowly.";
+  return [{ text, section: "connections" }];
+}
+
+function saturatedShards({ history }) {
+  const seconds = history.busiest_shard.slice(-SATURATED_SECONDS).filter((busy) => busy > BUSY_MAX);
+  const text = `A shard is busy for more than ${percent(BUSY_MAX)} of its time.`;
+  return seconds.length === SATURATED_SECONDS ? [{ text, section: "shards" }] : [];
 }
 
 /** The notes on the page, as JSON. They are replaced only if they change, which keeps the focus. */

@@ -3,7 +3,7 @@
 import { element, setText } from "./dom.js";
 import { exact } from "./format.js";
 
-/** Time in milliseconds for which the same rows keep their places, although their figures change. */
+/** Time in milliseconds for which the same rows keep their places while their figures change. */
 const SETTLE_MS = 5000;
 
 /** Time in milliseconds for which no row moves after the user has pointed at one. */

@@ -4,37 +4,35 @@ import { name, number, share, text } from "./columns.js";
 import { byId } from "./dom.js";
 import { address, byteRate, bytes, count, counted, duration, exact, micros } from "./format.js";
 import { SPAN_MS } from "./history.js";
+import { BUSY_MAX } from "./status.js";
 import { Table, by } from "./table.js";
 
 /** Number of shards that are listed by their number. Of more shards, the busiest are first. */
 const SHARDS_LIMIT = 9;
 
-/** Share of its time above which a shard is marked. */
-const BUSY_MAX = 0.9;
-
 const field = (key) => (row) => row[key];
 const from = (size, column) => ({ ...column, from: size });
 
 const MSGS_IN = number("In/s", field("in_msgs_rate"), count, {
-  width: 5,
+  width: 5.25,
   hint: "Messages per second that the server receives",
 });
 const MSGS_OUT = number("Out/s", field("out_msgs_rate"), count, {
-  width: 5,
+  width: 5.25,
   hint: "Messages per second that the server sends",
 });
 const PENDING = number("Pending", field("pending_bytes"), bytes, {
   hint: "Data that waits to be sent",
 });
 const SUBSCRIPTIONS = number("Subs", field("subscriptions"), count, {
-  width: 5,
+  width: 5.25,
   hint: "Subscriptions",
 });
 const ROUND_TRIP = number("RTT", field("rtt_us"), micros, { hint: "Round trip time of a PING" });
 const CLIENTS = number("Clients", field("connections"), exact, { width: 5.5 });
 const USER = text("User", field("user"), { width: 8 });
 const ADDRESS = text("Address", (row) => address(row.ip, row.port), { width: 12 });
-const TYPE = text("Type", (row) => row.type + (row.tls_version ? ", TLS" : ""), { width: 8.5 });
+const TYPE = text("Type", (row) => row.type + (row.tls_version ? ", TLS" : ""), { width: 9 });
 
 const traffic = (row) => (row.in_msgs_rate ?? 0) + (row.out_msgs_rate ?? 0);
 const busiestFirst = by(traffic, true);
@@ -71,7 +69,7 @@ const shards = () => ({
   isMarked: (row) => row.busy > BUSY_MAX,
   columns: [
     name("Shard", (row) => String(row.shard), {
-      width: 6,
+      width: 6.5,
       remark: (row) => row.owns_routes && "routes",
     }),
     share("Busy", field("busy"), { hint: "Share of the last second in which the shard worked" }),
@@ -101,7 +99,10 @@ const routes = () => ({
   order: (a, b) => b.isDown - a.isDown || by(field("name"))(a, b),
   isMarked: field("isDown"),
   columns: [
-    name("Server", field("name"), { badge: (row) => row.isDown && "down", remark: field("remark") }),
+    name("Server", field("name"), {
+      badge: (row) => row.isDown && "down",
+      remark: field("remark"),
+    }),
     from("large", ROUND_TRIP),
     from("medium", MSGS_IN),
     from("medium", MSGS_OUT),
@@ -133,17 +134,17 @@ const connections = (actions) => ({
     clientName(actions),
     from("medium", USER),
     from("full", ADDRESS),
-    from("full", TYPE),
+    from("wide", TYPE),
     from("large", SUBSCRIPTIONS),
     MSGS_IN,
     MSGS_OUT,
     number("Data", (row) => row.in_bytes_rate + row.out_bytes_rate, byteRate, {
-      width: 7,
+      width: 7.5,
       from: "full",
       hint: "Payload in both directions",
     }),
     from("medium", PENDING),
-    from("full", ROUND_TRIP),
+    from("wide", ROUND_TRIP),
     number("Age", field("age"), duration, { from: "full" }),
   ],
   select: (snapshot, search) => {
@@ -152,10 +153,10 @@ const connections = (actions) => ({
     const subscriptions = counted(totals.subscriptions, "subscription");
     const all = `${exact(totals.connections)} open, ${subscriptions}`;
     const isPart = rows.length < totals.connections;
-    const part = search ? `${rows.length} found` : `the ${rows.length} slowest, busiest and newest`;
+    const part = search ? `${rows.length} found` : "the slowest, busiest and newest are listed";
     return {
       rows: rows.map((row) => ({ ...row, age: now - row.start })),
-      note: isPart ? `${part} of ${all}` : all,
+      note: isPart ? `${all} · ${part}` : all,
       empty: "No client is connected.",
     };
   },
@@ -170,7 +171,7 @@ const subjects = () => ({
     name("Subject", field("subject")),
     share("Share", field("share"), { width: 9, from: "medium", hint: "Share of these messages" }),
     number("Msgs/s", field("msgs_rate"), count),
-    number("Data", field("bytes_rate"), byteRate, { width: 7 }),
+    number("Data", field("bytes_rate"), byteRate, { width: 7.5 }),
   ],
   select: ({ subjects }, search) => {
     const total = subjects?.reduce((sum, row) => sum + row.msgs_rate, 0);
@@ -214,10 +215,10 @@ const closed = (actions) => ({
   isMarked: field("isRecentlySlow"),
   columns: [
     clientName(actions),
-    text("Reason", field("reason")),
+    text("Reason", ({ reason }) => (reason === "Client" ? "Closed by the client" : reason)),
     from("large", USER),
     from("full", ADDRESS),
-    from("full", TYPE),
+    from("wide", TYPE),
     number("Lasted", (row) => row.stop - row.start, duration, { from: "full" }),
     number("Closed", field("age"), (age) => `${duration(age)} ago`, {
       width: 8,
