@@ -34,7 +34,7 @@ const CHARTS = [
     lines: { opened: "Opened", closed: "Closed" },
     format: count,
     floor: 10,
-    note: () => "per second",
+    note: () => "per s",
   },
   {
     title: "Busiest shard",

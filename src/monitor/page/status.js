@@ -80,11 +80,12 @@ function ageOf(snapshot) {
   return snapshot ? [{ text: `The figures are from ${clock(snapshot.now)}.` }] : [];
 }
 
-function summary({ totals, routes, server }) {
+function summary({ totals, routes, server, search }) {
   if (totals.connections === 0) return "Waiting for clients. Nothing needs attention.";
   const clients = counted(totals.connections, "client");
   const peers = server.is_clustered ? ` and ${counted(routes.length, "route")}` : "";
-  return `Serving ${clients}${peers}. Nothing needs attention.`;
+  // The answer to a search lacks the slow clients that do not match it.
+  return `Serving ${clients}${peers}.${search ? "" : " Nothing needs attention."}`;
 }
 
 function slowClients({ connections }) {

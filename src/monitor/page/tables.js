@@ -10,6 +10,9 @@ import { Table, by } from "./table.js";
 /** Number of shards that are listed by their number. Of more shards, the busiest are first. */
 const SHARDS_LIMIT = 9;
 
+/** Number of connections after which the server ends a search. */
+const FOUND_MAX = 100;
+
 const field = (key) => (row) => row[key];
 const from = (size, column) => ({ ...column, from: size });
 
@@ -140,7 +143,7 @@ const connections = (actions) => ({
     MSGS_OUT,
     number("Data", (row) => row.in_bytes_rate + row.out_bytes_rate, byteRate, {
       width: 7.5,
-      from: "full",
+      from: "wide",
       hint: "Payload in both directions",
     }),
     from("medium", PENDING),
@@ -153,7 +156,8 @@ const connections = (actions) => ({
     const subscriptions = counted(totals.subscriptions, "subscription");
     const all = `${exact(totals.connections)} open, ${subscriptions}`;
     const isPart = rows.length < totals.connections;
-    const part = search ? `${rows.length} found` : "the slowest, busiest and newest are listed";
+    const matching = `${rows.length}${rows.length < FOUND_MAX ? "" : " or more"} found`;
+    const part = search ? matching : "the slowest, busiest and newest are listed";
     return {
       rows: rows.map((row) => ({ ...row, age: now - row.start })),
       note: isPart ? `${all} · ${part}` : all,
