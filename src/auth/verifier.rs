@@ -97,7 +97,7 @@ impl Verifier {
 /// the same process.
 ///
 /// bcrypt hashes and empty strings are returned unchanged.
-pub(super) fn fingerprint(secret: &Secret) -> Secret {
+pub fn fingerprint(secret: &Secret) -> Secret {
     static DIGESTER: LazyLock<Digester> = LazyLock::new(Digester::new);
     match Verifier::new(secret, &DIGESTER) {
         Verifier::Text(Digest(tag)) if !secret.is_empty() => {

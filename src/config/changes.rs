@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 
 use gnatsd_core::engine::Limits;
 
-use super::settings::{Advertise, Authorization, ClusterOptions, Options, TlsOptions};
+use super::settings::{
+    Advertise, Authorization, ClusterOptions, MonitoringOptions, Options, TlsOptions,
+};
 use super::url::Url;
 use crate::text::{duration_text, host_port};
 
@@ -47,6 +49,7 @@ impl Changes {
             http_host,
             http_port,
             https_port,
+            monitoring,
             pid_file,
             ports_file_dir,
             debug,
@@ -97,6 +100,7 @@ impl Changes {
         }
         self.value("http_port", &old.http_port, http_port);
         self.value("https_port", &old.https_port, https_port);
+        self.compare_monitoring(&old.monitoring, monitoring);
         self.compare_clusters(old.cluster.as_ref(), cluster.as_ref());
         self.path("pid_file", old.pid_file.as_ref(), pid_file.as_ref());
         let (old_dir, dir) = (old.ports_file_dir.as_ref(), ports_file_dir.as_ref());
@@ -128,6 +132,25 @@ impl Changes {
             self.lines
                 .push(format!("Reload: client_advertise = {advertised}"));
         }
+    }
+
+    fn compare_monitoring(&mut self, old: &MonitoringOptions, new: &MonitoringOptions) {
+        let MonitoringOptions {
+            base_path,
+            login,
+            metrics_prefix,
+            samples_subjects,
+            closed_max,
+            tags,
+            metadata,
+        } = new;
+        self.value("http_base_path", &old.base_path, base_path);
+        self.secret("http_authorization", &old.login, login);
+        self.value("metrics_prefix", &old.metrics_prefix, metrics_prefix);
+        self.value("sample_subjects", &old.samples_subjects, samples_subjects);
+        self.value("max_closed_clients", &old.closed_max, closed_max);
+        self.secret("server_tags", &old.tags, tags);
+        self.secret("server_metadata", &old.metadata, metadata);
     }
 
     fn compare_lame_duck(&mut self, old: &Options, new: &Options) {

@@ -31,6 +31,8 @@ pub(super) struct Draft {
     pub(super) no_auth_user: Option<String>,
     pub(super) tls_flags: TlsFlags,
     pub(super) cluster: ClusterDraft,
+    /// Digest of the file. Empty without a file.
+    pub(super) digest: String,
     /// Source positions of the top-level options.
     pub(super) positions: Positions,
 }

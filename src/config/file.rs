@@ -8,6 +8,7 @@ use std::path::Path;
 
 use gnatsd_core::conf::{self, ConfError, ConfErrors, INPUT_BYTES_MAX, Map, Problem, Sources};
 
+use super::digest::digest;
 use super::draft::Draft;
 use super::entries::{self, Unknown};
 use super::error::{ConfigError, Reason};
@@ -69,6 +70,7 @@ pub(super) fn all_errors(found: ConfErrors) -> Vec<ConfigError> {
 pub(super) fn apply(map: &Map) -> Result<(Draft, Findings), Vec<ConfigError>> {
     let mut draft = Draft {
         logins_position: logins::last_position(map),
+        digest: digest(map),
         ..Draft::default()
     };
     let mut findings = Findings::default();
@@ -197,12 +199,12 @@ mod tests {
 
     #[test]
     fn unknown_options_are_reported() {
-        let text = "jetstream { store_dir: x }\nbogus: 1\nV = 1\nport = $V\nSERVER_TAGS: [a]";
+        let text = "jetstream { store_dir: x }\nbogus: 1\nV = 1\nport = $V\nOCSP_CACHE: true";
         let warnings = warnings(text);
         assert_eq!(warnings.len(), 3);
         assert!(warnings[0].starts_with("t.conf:1:1: \"jetstream\" is not supported: "));
         assert_eq!(warnings[1], "t.conf:2:1: unknown field \"bogus\"");
-        assert!(warnings[2].starts_with("t.conf:5:1: \"SERVER_TAGS\" is not supported: "));
+        assert!(warnings[2].starts_with("t.conf:5:1: \"OCSP_CACHE\" is not supported: "));
     }
 
     #[test]

@@ -104,8 +104,8 @@ fn outcome(
         FinishError::Flag(error) => usage_error(program, &error),
         FinishError::File(errors) => file_error(&errors),
     })?;
-    let stdout_notes = resolved.stdout_notes;
-    let prepared = Prepared::new(resolved.options, resolved.warnings);
+    let stdout_notes = resolved.stdout_notes.clone();
+    let prepared = prepare(resolved);
     let prepared = prepared.map_err(|errors| file_error(&errors))?;
     if let Some(old) = request.reload_from.as_deref().filter(|_| request.check) {
         return Ok(tested_reload(
@@ -145,6 +145,8 @@ pub(super) struct Resolved {
     pub(super) options: Options,
     pub(super) warnings: Vec<String>,
     pub(super) stdout_notes: Vec<String>,
+    /// Digest of the file. Empty without a file.
+    pub(super) digest: String,
 }
 
 /// Reads the configuration file, if there is one, and applies the flags to its options.
@@ -186,7 +188,7 @@ impl ConfigSource {
             FinishError::Flag(error) => vec![error],
             FinishError::File(errors) => errors.iter().map(ToString::to_string).collect(),
         })?;
-        Prepared::new(resolved.options, resolved.warnings)
+        prepare(resolved)
     }
 }
 
@@ -254,6 +256,15 @@ pub(super) fn finish(
         options,
         warnings: findings.warnings,
         stdout_notes: findings.stdout_notes,
+        digest: draft.digest,
+    })
+}
+
+/// Loads what the options name, see [`Prepared::new`].
+fn prepare(resolved: Resolved) -> Result<Prepared, Vec<String>> {
+    Ok(Prepared {
+        digest: resolved.digest,
+        ..Prepared::new(resolved.options, resolved.warnings)?
     })
 }
 

@@ -23,6 +23,7 @@
 mod block;
 mod changes;
 pub(crate) mod cli;
+mod digest;
 mod draft;
 mod entries;
 mod error;
@@ -47,7 +48,8 @@ pub use load::{ConfigSource, Outcome, load, program_name};
 pub use prepare::Prepared;
 pub use settings::{
     Advertise, Authorization, CONNECTIONS_MAX_DEFAULT, ClusterOptions, HOST_DEFAULT,
-    HandshakeFirst, Options, PORT_DEFAULT, PORT_RANDOM, Pin, TlsOptions, UserEntry, VERSION,
+    HandshakeFirst, MonitoringOptions, Options, PORT_DEFAULT, PORT_RANDOM, Pin, TlsOptions,
+    UserEntry, VERSION,
 };
 pub use url::Url;
 

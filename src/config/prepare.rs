@@ -33,6 +33,10 @@ pub struct Prepared {
     pub authenticator: Arc<Authenticator>,
     /// Authenticator for cluster peers, or `None` for a standalone server.
     pub route_authenticator: Option<Arc<Authenticator>>,
+    /// Authenticator for the monitoring port, or `None` if it has no login.
+    pub monitor_authenticator: Option<Arc<Authenticator>>,
+    /// Digest of the configuration file. Empty without a file.
+    pub digest: String,
     /// Warnings to log when the server starts, one line each.
     pub warnings: Vec<String>,
 }
@@ -84,6 +88,7 @@ impl Prepared {
             let authenticator = route_authenticator(cluster);
             authenticator.map_err(|error| errors.push(error)).ok()
         });
+        let monitor_authenticator = monitor_authenticator(&mut options, &mut errors);
         options.authorization.forget_secrets();
         options.limits.client_memory_max = client_memory_max(options.max_client_memory);
         match authenticator {
@@ -95,6 +100,8 @@ impl Prepared {
                 remote_syslog,
                 authenticator: Arc::new(authenticator),
                 route_authenticator: route_authenticator.map(Arc::new),
+                monitor_authenticator,
+                digest: String::new(),
                 warnings,
             }),
             Ok(_) => Err(errors),
@@ -104,6 +111,20 @@ impl Prepared {
             }
         }
     }
+}
+
+/// Builds the authenticator for the monitoring port, and removes its secrets from `options`.
+fn monitor_authenticator(
+    options: &mut Options,
+    errors: &mut Vec<String>,
+) -> Option<Arc<Authenticator>> {
+    let login = options.monitoring.login.as_mut()?;
+    let authenticator = Authenticator::new(login, false);
+    login.forget_secrets();
+    authenticator
+        .map(Arc::new)
+        .map_err(|error| errors.push(error))
+        .ok()
 }
 
 /// Builds the authenticator for the servers that connect to the port for routes.

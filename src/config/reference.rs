@@ -2,7 +2,7 @@
 //! definitions.
 //!
 //! `UPDATE_PAGES=1 cargo test -p gnatsd --lib pages` writes `configs/full.conf`,
-//! `configs/options.md` and files in `configs/package`.
+//! `configs/options.md`, `configs/options-missing.md` and files in `configs/package`.
 
 use std::collections::HashSet;
 use std::fmt::Write as _;
@@ -89,6 +89,11 @@ fn tables() -> Vec<Table> {
     vec![
         table("Listening", "", listen::OPTIONS),
         table("Monitoring", "", monitor::OPTIONS),
+        table(
+            "Monitoring: `http_authorization`",
+            "http_authorization",
+            monitor::LOGIN,
+        ),
         table("Logins", "", logins::OPTIONS),
         table("Logins: `authorization`", "authorization", logins::BLOCK),
         table(
@@ -192,6 +197,7 @@ fn conf_option(row: &Row, path: &str, tables: &[Table]) -> String {
         None => {
             let is_off = match path {
                 "" => row.default.is_empty(),
+                "http_authorization" => key == "token",
                 _ => ALTERNATIVES.contains(&key),
             };
             let mark = if is_off { "#" } else { "" };
@@ -225,8 +231,8 @@ fn wrapped(text: &str, width: usize) -> Vec<String> {
 const OPTIONS_PAGE_HEAD: &str = "\
 # Options
 
-This page lists every flag and key of gnatsd 1.2.0, of nats-server 2.15 as far as it concerns the core of a server, and
-of this server. Each of them works, causes a warning, or is refused. [full.conf](full.conf) shows the keys as a file.
+This page lists every flag and key that works, and [full.conf](full.conf) shows the keys as a file. The other options of
+gnatsd 1.2.0 and nats-server 2.15 cause a warning or are refused, see [options-missing.md](options-missing.md).
 
 A flag takes precedence over the key in the same row. Flags can be written with one dash or two. Those with an argument
 take it as `--port 4222` or `--port=4222`. Keys may use upper case, too. Numbers and booleans may stand in quotes.
@@ -238,8 +244,8 @@ The column \"reload\" says whether a new value applies after `gnatsd -sl reload`
 not at all. In the last case, the reload fails, and the log names the option.
 ";
 
-/// Returns the content of `configs/options.md`.
-fn options_page() -> String {
+/// Returns the contents of `configs/options.md` and `configs/options-missing.md`.
+fn options_pages() -> (String, String) {
     let mut text = OPTIONS_PAGE_HEAD.to_owned();
     let mut warnings: Vec<(&str, Vec<String>)> = Vec::new();
     let mut refused = Vec::new();
@@ -264,6 +270,10 @@ fn options_page() -> String {
             let _ = write!(text, "\n## {}\n\n{}{head}\n{rows}", table.title, table.note);
         }
     }
+    let working = text;
+    let mut text = "# Missing options\n\n\
+        The Go servers have these options, and this server does not. [options.md](options.md) lists those that work.\n"
+        .to_owned();
     text += "\n## Options that cause a warning\n\n\
              The server starts with these options, and logs what does not work.\n\n\
              | option | consequence |\n| --- | --- |\n";
@@ -275,7 +285,7 @@ fn options_page() -> String {
     for line in wrapped(&refused.join(", "), 110) {
         let _ = writeln!(text, "{line}");
     }
-    text
+    (working, text)
 }
 
 fn table_row(row: &Row) -> String {
@@ -350,7 +360,9 @@ fn reloadable_options() -> String {
 fn pages_are_up_to_date() {
     check_page("tests/it/reload/options.txt", &reloadable_options());
     check_page("configs/full.conf", &full_conf());
-    check_page("configs/options.md", &options_page());
+    let (working, missing) = options_pages();
+    check_page("configs/options.md", &working);
+    check_page("configs/options-missing.md", &missing);
     for (path, text) in command_files::files() {
         check_page(path, &text);
     }

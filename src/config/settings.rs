@@ -4,6 +4,7 @@
 
 mod advertise;
 mod cluster;
+pub(super) mod monitoring;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,6 +16,7 @@ pub use crate::auth::{Authorization, UserEntry};
 pub use crate::tls::{HandshakeFirst, TlsOptions};
 pub use advertise::Advertise;
 pub use cluster::ClusterOptions;
+pub use monitoring::MonitoringOptions;
 
 /// Version of the server, as sent in INFO.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -78,6 +80,8 @@ with_defaults! {
         /// Port for monitoring over HTTPS: 1 to 65535, [`PORT_RANDOM`], or 0 for none. It cannot be
         /// combined with `http_port`.
         pub https_port: i32,
+        /// Settings for the monitoring pages.
+        pub monitoring: MonitoringOptions,
         /// File to write the process id to.
         pub pid_file: Option<PathBuf>,
         /// File to append the log to. `None` means standard error.

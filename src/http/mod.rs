@@ -12,4 +12,4 @@ mod target;
 pub use access::credentials;
 pub use head::{Body, HEAD_BYTES_MAX, HeadError, Request, find_head_end};
 pub use response::{Response, ResponseFormat};
-pub use target::{Target, escape_path, unescape};
+pub use target::{Target, clean_path, escape_path, unescape};

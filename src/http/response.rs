@@ -17,7 +17,7 @@ const TEXT: &str = "text/plain; charset=utf-8";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
     status: u16,
-    fields: Vec<(&'static str, String)>,
+    fields: Vec<(String, String)>,
     body: Vec<u8>,
 }
 
@@ -74,12 +74,17 @@ impl Response {
         Response::new(301, "text/html; charset=utf-8", body.into()).with_field("Location", location)
     }
 
-    /// Adds a header field. It is left out if it has other characters than printable ASCII, so no
-    /// value can end its line. The fields for the length, `Connection` and `Upgrade` cannot be set.
+    /// Adds a header field. It is left out if its name or value has other characters than printable
+    /// ASCII, so neither can end its line. The fields for the length, `Connection` and `Upgrade`
+    /// cannot be set.
     #[must_use]
-    pub fn with_field(mut self, name: &'static str, value: &str) -> Self {
-        if value.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
-            self.fields.push((name, value.to_owned()));
+    pub fn with_field(mut self, name: &str, value: &str) -> Self {
+        if name
+            .bytes()
+            .chain(value.bytes())
+            .all(|byte| matches!(byte, b' '..=b'~'))
+        {
+            self.fields.push((name.to_owned(), value.to_owned()));
         }
         self
     }
@@ -106,7 +111,7 @@ impl Response {
     }
 
     fn print(&self, format: ResponseFormat, upgrade: Option<&str>) -> Vec<u8> {
-        let fields = self.fields.iter().map(|(name, value)| (*name, &**value));
+        let fields = self.fields.iter().map(|(name, value)| (&**name, &**value));
         let headers = fields
             .chain([("Server", "gnatsd")])
             .filter_map(|(name, value)| Header::from_bytes(name, value).ok());

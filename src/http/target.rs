@@ -95,7 +95,7 @@ fn hex(digit: u8) -> Option<u8> {
 }
 
 /// Normalizes a path by resolving empty, `.` and `..` segments. A trailing slash is preserved.
-fn clean_path(path: &[u8]) -> Vec<u8> {
+pub fn clean_path(path: &[u8]) -> Vec<u8> {
     let mut segments: Vec<&[u8]> = Vec::new();
     for segment in path.split(|&b| b == b'/') {
         match segment {

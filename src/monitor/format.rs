@@ -1,8 +1,10 @@
-//! Text formats for times and durations on the monitoring pages. They are those of gnatsd 1.2.0,
+//! Formats of the values on the monitoring pages. Times and durations have those of gnatsd 1.2.0,
 //! because scripts parse them.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
+use gnatsd_core::engine::snapshot::TEXT_BYTES_MAX;
 use jiff::Zoned;
 
 use crate::text::duration_text;
@@ -68,6 +70,20 @@ pub(super) fn rtt(measured: Duration) -> String {
         return format!("{}µs", nanos / 1_000);
     }
     duration_text(measured)
+}
+
+/// Cuts a text that is longer than [`TEXT_BYTES_MAX`], and marks the cut with an ellipsis.
+pub(super) fn cut(text: &str) -> Cow<'_, str> {
+    match text.len() {
+        ..=TEXT_BYTES_MAX => text.into(),
+        _ => format!("{}…", &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]).into(),
+    }
+}
+
+/// Rounds a rate or a share to three decimal places.
+pub(super) fn rounded(value: f64) -> f64 {
+    // The addition turns the -0 of an empty sum into 0.
+    (value * 1000.0).round() / 1000.0 + 0.0
 }
 
 #[cfg(test)]

@@ -1,42 +1,42 @@
 //! HTTP monitoring of the server.
 //!
-//! Pages, fields and texts are those of gnatsd 1.2.0. Fields that nats-server 2.x added are
-//! included where they cost nothing. The monitor has its own sockets and threads, and no shard
-//! waits for them. Its data comes from queries to the shards (see `shards.rs`) and from
-//! [`ActiveConfig`].
+//! Pages, fields and texts are those of gnatsd 1.2.0, with the additions of nats-server 2.x. The
+//! monitor has its own sockets and three threads, and no shard waits for them. Its data comes from
+//! queries to the shards and from [`ActiveConfig`].
 //!
-//! - `http` is the HTTP server.
-//! - `pages` creates the pages.
-//! - `shards.rs` queries the shards. A response of a shard has at most 512 entries.
+//! - `http` is the HTTP server, and `website.rs` gives it the pages.
+//! - `pages` creates the pages. `page` has the files of the start page.
+//! - `history.rs` keeps the rates of ten minutes, and `survey.rs` adds up users and routes.
+//! - `shards.rs` queries the shards. Long lists come in parts.
 
 mod format;
+mod history;
 mod http;
+mod json;
 mod pages;
 mod process;
+mod query;
 mod shards;
+mod survey;
 #[cfg(test)]
 mod tests;
+mod website;
 
 use std::io;
-use std::net::TcpListener;
 use std::sync::Arc;
 
-use crossbeam_channel::Receiver;
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::time::Time;
 use gnatsd_shards::Handle;
 
+use crate::auth::Authenticator;
 use crate::config::Options;
 use crate::published::Published;
 use crate::shard::clock::Clock;
 use crate::shard::control::Control;
 use crate::tls::TlsServer;
+pub use http::Port;
 use pages::Pages;
-use process::CpuMeter;
-use shards::ShardQueries;
-
-/// Response body for a request that fails because a shard does not respond.
-const SHARD_UNAVAILABLE_BODY: &str = "a part of the server did not answer in time\n";
 
 /// Configuration that the server currently uses.
 ///
@@ -58,31 +58,55 @@ pub struct ActiveConfig {
     pub route_tls: Option<TlsServer>,
     /// Time at which the configuration was loaded.
     pub loaded: Time,
+    /// Digest of the configuration file. Empty without a file.
+    pub digest: String,
+    /// Port for WebSocket clients. `None` if the server has none.
+    pub websocket: Option<ActiveWebSocket>,
+    /// Login for the monitoring port. `None` admits everybody.
+    pub login: Option<Arc<Authenticator>>,
+    /// Number of reloads that have failed since the start.
+    pub failed_reloads: u64,
+    /// Whether the last reload has failed.
+    pub has_failed_reload: bool,
+}
+
+/// Port for WebSocket clients that the server currently has.
+#[derive(Clone, Debug)]
+pub struct ActiveWebSocket {
+    /// Number of the port.
+    pub port: u16,
+    /// Addresses of the WebSocket ports in the cluster.
+    pub connect_urls: Vec<String>,
+    /// TLS configuration of the port. `None` means no TLS.
+    pub tls: Option<TlsServer>,
+}
+
+impl ActiveConfig {
+    /// Returns the name and the TLS configuration of each port with a certificate of its own.
+    fn certificates(&self) -> impl Iterator<Item = (&'static str, &TlsServer)> {
+        let websocket = self.websocket.as_ref().and_then(|port| port.tls.as_ref());
+        let ports = [
+            ("client", self.client_tls.as_ref()),
+            ("cluster", self.route_tls.as_ref()),
+            ("websocket", websocket),
+        ];
+        ports
+            .into_iter()
+            .filter_map(|(name, tls)| Some((name, tls?)))
+    }
 }
 
 /// Serves the monitoring endpoints on background threads that run until the process exits.
 ///
-/// When the current listener is shut down, the next one is taken from `listeners`. `clock` converts
-/// shard timestamps to wall-clock time.
+/// `clock` converts shard timestamps to wall-clock time.
 ///
 /// # Errors
 ///
-/// Returns an error if a thread cannot be spawned.
+/// Returns an error if the process runs out of threads or file descriptors.
 pub fn serve(
-    listeners: Receiver<TcpListener>,
     config: Arc<Published<ActiveConfig>>,
     clock: Clock,
     shards: Vec<Handle<Control>>,
-) -> io::Result<()> {
-    serve_from(listeners, config, clock, Box::new(shards))
-}
-
-fn serve_from(
-    listeners: Receiver<TcpListener>,
-    config: Arc<Published<ActiveConfig>>,
-    clock: Clock,
-    shards: Box<dyn ShardQueries>,
-) -> io::Result<()> {
-    let pages = Pages::new(config, clock, shards, CpuMeter::start()?);
-    http::serve(listeners, Arc::new(pages))
+) -> io::Result<Port> {
+    http::serve(Arc::new(Pages::new(config, clock, Box::new(shards))))
 }

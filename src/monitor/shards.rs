@@ -8,14 +8,21 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use gnatsd_core::engine::snapshot::{ConnQuery, ConnSnapshot, Page, SubSnapshot};
+use gnatsd_core::engine::snapshot::{
+    ConnLoad, ConnQuery, ConnSnapshot, OwnerTotals, Page, SubSnapshot, SubjectCount,
+};
+use gnatsd_core::route::DownRoute;
 use gnatsd_shards::Handle;
 
 use crate::shard::control::{Control, RouteReport, ShardReport};
+use crate::shard::summary::Summary;
 
 /// Maximum number of entries fetched from a shard per query. Kept small so that the shard is not
 /// blocked for long.
 const PAGE_ENTRIES: u32 = 512;
+/// Maximum number of connections whose counters are fetched from a shard per query. They cost less
+/// than other entries.
+const LOAD_ENTRIES: u32 = 2048;
 /// How long to wait for a shard to answer a query.
 const PAGE_TIME_MAX: Duration = Duration::from_secs(2);
 
@@ -29,20 +36,14 @@ pub(super) fn sum(reports: &[ShardReport], read: fn(&ShardReport) -> u64) -> u64
 }
 
 /// Interface through which the monitoring endpoints query the shards.
+///
+/// Each method returns an error if a shard does not respond.
 pub(super) trait ShardQueries: Send + Sync {
     /// Returns the counters of all shards, ordered by shard number.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if a shard does not respond.
     fn stats(&self) -> Result<Vec<ShardReport>, ShardUnavailable>;
 
     /// Calls `take` for each connection that matches `query`, ignoring the query's cursor and
     /// limit.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if a shard does not respond.
     fn connections(
         &self,
         query: ConnQuery,
@@ -50,27 +51,37 @@ pub(super) trait ShardQueries: Send + Sync {
     ) -> Result<(), ShardUnavailable>;
 
     /// Returns the routes to other servers.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if a shard does not respond.
     fn routes(&self) -> Result<RouteReport, ShardUnavailable>;
 
     /// Calls `take` for each subscription until it returns [`ControlFlow::Break`].
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if a shard does not respond.
     fn subscriptions(
         &self,
         take: &mut dyn FnMut(SubSnapshot) -> ControlFlow<()>,
     ) -> Result<(), ShardUnavailable>;
 
+    /// Returns the counters of all open connections, and brings the totals of their owners up to
+    /// date.
+    fn loads(&self) -> Result<Vec<ConnLoad>, ShardUnavailable>;
+
+    /// Returns the totals of users and other servers on each shard, and the routes that are down.
+    fn owners(&self) -> Result<(Vec<OwnerTotals>, Vec<DownRoute>), ShardUnavailable>;
+
+    /// Returns those of the `wanted` connections that are still open.
+    fn open_connections(&self, wanted: &[&ConnLoad])
+    -> Result<Vec<ConnSnapshot>, ShardUnavailable>;
+
+    /// Returns the last `count` closed connections of each shard, and up to `slow_count` slow
+    /// consumers before them.
+    fn last_closed(
+        &self,
+        count: usize,
+        slow_count: usize,
+    ) -> Result<Vec<ConnSnapshot>, ShardUnavailable>;
+
+    /// Returns the sample of subjects of each shard.
+    fn subjects(&self) -> Result<Vec<SubjectCount>, ShardUnavailable>;
+
     /// Fetches the full subscription list for each open connection whose snapshot was truncated.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if a shard does not respond.
     fn complete_subjects(
         &self,
         connections: Vec<&mut ConnSnapshot>,
@@ -96,19 +107,57 @@ pub(super) trait ShardQueries: Send + Sync {
 
 impl ShardQueries for Vec<Handle<Control>> {
     fn stats(&self) -> Result<Vec<ShardReport>, ShardUnavailable> {
-        let responses: Result<Vec<_>, _> = self
-            .iter()
-            .map(|shard| send(shard, Control::Stats))
-            .collect();
-        let deadline = Instant::now() + PAGE_TIME_MAX;
-        responses?
-            .iter()
-            .map(|response| {
-                response
-                    .recv_deadline(deadline)
-                    .map_err(|_| ShardUnavailable)
-            })
-            .collect()
+        ask_all(self, |_, to| Control::Stats(to))
+    }
+
+    fn loads(&self) -> Result<Vec<ConnLoad>, ShardUnavailable> {
+        let mut loads = Vec::new();
+        let request = |from, to| Control::Summary(Summary::Loads(from, LOAD_ENTRIES, to));
+        each_page(self, request, &mut |load| {
+            loads.push(load);
+            ControlFlow::Continue(())
+        })?;
+        Ok(loads)
+    }
+
+    fn owners(&self) -> Result<(Vec<OwnerTotals>, Vec<DownRoute>), ShardUnavailable> {
+        let responses = ask_all(self, |_, to| Control::Summary(Summary::Owners(to)))?;
+        let (owners, down): (Vec<_>, Vec<_>) = responses.into_iter().unzip();
+        Ok((joined(owners), joined(down)))
+    }
+
+    fn open_connections(
+        &self,
+        wanted: &[&ConnLoad],
+    ) -> Result<Vec<ConnSnapshot>, ShardUnavailable> {
+        if wanted.is_empty() {
+            return Ok(Vec::new());
+        }
+        let request = |shard, to| {
+            let own = wanted
+                .iter()
+                .filter(|load| usize::from(load.place.0) == shard);
+            Control::Summary(Summary::Open(
+                own.map(|load| (load.place.1, load.cid)).collect(),
+                to,
+            ))
+        };
+        ask_all(self, request).map(joined)
+    }
+
+    fn last_closed(
+        &self,
+        count: usize,
+        slow_count: usize,
+    ) -> Result<Vec<ConnSnapshot>, ShardUnavailable> {
+        ask_all(self, |_, to| {
+            Control::Summary(Summary::Closed(count, slow_count, to))
+        })
+        .map(joined)
+    }
+
+    fn subjects(&self) -> Result<Vec<SubjectCount>, ShardUnavailable> {
+        ask_all(self, |_, to| Control::Summary(Summary::Subjects(to))).map(joined)
     }
 
     fn routes(&self) -> Result<RouteReport, ShardUnavailable> {
@@ -161,6 +210,29 @@ fn send<T>(
     let (to, response) = bounded(1);
     shard.send(request(to)).map_err(|_| ShardUnavailable)?;
     Ok(response)
+}
+
+/// Sends a request to each shard at once, and returns their responses in order. `request` gets the
+/// index of the shard.
+fn ask_all<T>(
+    shards: &[Handle<Control>],
+    request: impl Fn(usize, Sender<T>) -> Control,
+) -> Result<Vec<T>, ShardUnavailable> {
+    let sent = shards.iter().enumerate();
+    let responses: Result<Vec<_>, _> = sent
+        .map(|(at, shard)| send(shard, |to| request(at, to)))
+        .collect();
+    let deadline = Instant::now() + PAGE_TIME_MAX;
+    let receive = |response: Receiver<T>| {
+        response
+            .recv_deadline(deadline)
+            .map_err(|_| ShardUnavailable)
+    };
+    responses?.into_iter().map(receive).collect()
+}
+
+fn joined<T>(lists: Vec<Vec<T>>) -> Vec<T> {
+    lists.into_iter().flatten().collect()
 }
 
 /// Requests a list from all shards and calls `take` for each entry. Each round requests one page

@@ -9,16 +9,19 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, bounded};
-use gnatsd_core::engine::snapshot::{ConnQuery, ConnSnapshot, ShardStats, SubSnapshot};
+use gnatsd_core::client::Transport;
+use gnatsd_core::engine::snapshot::{
+    ConnLoad, ConnQuery, ConnSnapshot, OwnerTotals, ShardStats, SubSnapshot, SubjectCount, Traffic,
+};
+use gnatsd_core::interest::ConnKey;
 use gnatsd_core::proto::info::ServerInfo;
+use gnatsd_core::route::DownRoute;
 use gnatsd_core::time::Time;
 use serde_json::Value;
 
+use super::ActiveConfig;
 use super::pages::Pages;
-use super::process::CpuMeter;
 use super::shards::{ShardQueries, ShardUnavailable};
-use super::{ActiveConfig, serve_from};
 use crate::config::Options;
 use crate::published::Published;
 use crate::shard::clock::Clock;
@@ -30,6 +33,8 @@ pub(super) fn conn(cid: u64) -> ConnSnapshot {
         cid,
         ip: IpAddr::V4(Ipv4Addr::LOCALHOST),
         port: 4000,
+        transport: Transport::Tcp,
+        encryption: None,
         start: Time(1_000),
         last_activity: Time(2_000),
         stop: None,
@@ -49,6 +54,22 @@ pub(super) fn conn(cid: u64) -> ConnSnapshot {
     }
 }
 
+/// Returns the counters of an open client without a user that has seen no traffic.
+pub(super) fn load(cid: u64) -> ConnLoad {
+    ConnLoad {
+        cid,
+        place: (0, ConnKey(0)),
+        owner: "".into(),
+        is_route: false,
+        is_slow: false,
+        start: Time(1_000),
+        traffic: Traffic::default(),
+        pending_bytes: 0,
+        subscriptions: 0,
+        rtt: None,
+    }
+}
+
 pub(super) fn reported(engine: ShardStats) -> ShardReport {
     ShardReport {
         engine,
@@ -62,6 +83,10 @@ pub(super) struct FakeShards {
     pub(super) subs: Vec<SubSnapshot>,
     pub(super) routes: RouteReport,
     pub(super) stats: Vec<ShardReport>,
+    pub(super) owners: Mutex<Vec<OwnerTotals>>,
+    pub(super) subjects: Vec<SubjectCount>,
+    /// Number of times that the counters of all connections were read.
+    pub(super) surveys: AtomicUsize,
     /// Number of queries that asked for round-trip times to be measured.
     pub(super) rtt_queries: AtomicUsize,
     /// Fault currently injected into the mock shards, if any.
@@ -91,6 +116,40 @@ impl ShardQueries for Arc<FakeShards> {
 
     fn routes(&self) -> Result<RouteReport, ShardUnavailable> {
         Ok(self.routes.clone())
+    }
+
+    fn loads(&self) -> Result<Vec<ConnLoad>, ShardUnavailable> {
+        self.surveys.fetch_add(1, SeqCst);
+        let open = self.conns.iter().filter(|conn| conn.stop.is_none());
+        Ok(open.map(|conn| load(conn.cid)).collect())
+    }
+
+    fn owners(&self) -> Result<(Vec<OwnerTotals>, Vec<DownRoute>), ShardUnavailable> {
+        Ok((
+            self.owners.lock().unwrap().clone(),
+            self.routes.down.clone(),
+        ))
+    }
+
+    fn open_connections(
+        &self,
+        wanted: &[&ConnLoad],
+    ) -> Result<Vec<ConnSnapshot>, ShardUnavailable> {
+        let is_wanted = |conn: &&ConnSnapshot| wanted.iter().any(|load| load.cid == conn.cid);
+        Ok(self.conns.iter().filter(is_wanted).cloned().collect())
+    }
+
+    fn last_closed(&self, _: usize, _: usize) -> Result<Vec<ConnSnapshot>, ShardUnavailable> {
+        Ok(self
+            .conns
+            .iter()
+            .filter(|conn| conn.stop.is_some())
+            .cloned()
+            .collect())
+    }
+
+    fn subjects(&self) -> Result<Vec<SubjectCount>, ShardUnavailable> {
+        Ok(self.subjects.clone())
     }
 
     fn connections(
@@ -150,6 +209,11 @@ pub(super) fn config() -> ActiveConfig {
         },
         tls: None,
         loaded: Time::ZERO,
+        digest: String::new(),
+        websocket: None,
+        login: None,
+        failed_reloads: 0,
+        has_failed_reload: false,
     }
 }
 
@@ -157,21 +221,17 @@ pub(super) fn config() -> ActiveConfig {
 pub(super) fn pages() -> Pages {
     let shards = Box::new(Arc::new(FakeShards::default()));
     let config = Arc::new(Published::new(config()));
-    Pages::new(config, Clock::start(), shards, CpuMeter::start().unwrap())
+    Pages::new(config, Clock::start(), shards)
 }
 
-/// Starts listening on a free port and returns the listener and its address.
-pub(super) fn listen() -> (TcpListener, SocketAddr) {
+/// Serves `pages` on a free port and returns its address.
+pub(super) fn listen(pages: Pages) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let addr = listener.local_addr().unwrap();
-    (listener, addr)
-}
-
-/// Returns a channel that yields `listener` and then closes.
-pub(super) fn only(listener: TcpListener) -> Receiver<TcpListener> {
-    let (to_monitor, listeners) = bounded(1);
-    to_monitor.send(listener).unwrap();
-    listeners
+    super::http::serve(Arc::new(pages))
+        .unwrap()
+        .listen(listener);
+    addr
 }
 
 pub(super) fn serve(fake: FakeShards) -> (SocketAddr, Arc<FakeShards>) {
@@ -185,10 +245,11 @@ pub(super) fn serve_config(
     fake: &Arc<FakeShards>,
     config: Arc<Published<ActiveConfig>>,
 ) -> SocketAddr {
-    let (listener, addr) = listen();
-    let shards = Box::new(Arc::clone(fake));
-    serve_from(only(listener), config, Clock::start(), shards).unwrap();
-    addr
+    listen(Pages::new(
+        config,
+        Clock::start(),
+        Box::new(Arc::clone(fake)),
+    ))
 }
 
 pub(super) fn connect(addr: SocketAddr) -> TcpStream {
@@ -328,7 +389,7 @@ fn a_callback_wraps_pages_but_not_errors() {
 #[test]
 fn unknown_and_unclean_paths() {
     let (addr, _) = serve(FakeShards::default());
-    for path in ["/nothing", "/VARZ", "/varz/", "/metrics"] {
+    for path in ["/nothing", "/VARZ", "/varz/", "/metrics/"] {
         let text = "text/plain; charset=utf-8".to_owned();
         assert_eq!(
             get(addr, path),

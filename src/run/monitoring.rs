@@ -3,13 +3,13 @@
 use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::sync::Arc;
 
-use crossbeam_channel::{Sender, unbounded};
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::time::Time;
 use gnatsd_shards::Handle;
 use log::info;
 use socket2::SockRef;
 
+use super::shards::closed_max;
 use crate::config::{Options, Prepared};
 use crate::listen::listen_in_place_of;
 use crate::monitor::{self, ActiveConfig};
@@ -26,9 +26,9 @@ pub(super) struct Monitor {
     shards: Vec<Handle<Control>>,
     /// Listener for the monitoring port, or `None` if monitoring is disabled.
     pub(super) port: Option<Arc<TcpListener>>,
-    /// Channel for handing new listeners to the monitoring threads. `None` until those threads are
+    /// Handle for passing new listeners to the monitoring threads. `None` until those threads are
     /// started on first use.
-    to_threads: Option<Sender<TcpListener>>,
+    to_threads: Option<monitor::Port>,
 }
 
 impl Monitor {
@@ -40,6 +40,32 @@ impl Monitor {
             port: None,
             to_threads: None,
         }
+    }
+
+    /// Switches to a reloaded configuration.
+    pub(super) fn reconfigure(&self, prepared: &Prepared, info: &ServerInfo, now: Time) {
+        let old = self.config.read();
+        self.config.replace(ActiveConfig {
+            route_port: old.route_port,
+            websocket: old.websocket.clone(),
+            failed_reloads: old.failed_reloads,
+            ..active_config(prepared, info, now)
+        });
+        let all = prepared.options.monitoring.closed_max;
+        for (at, shard) in self.shards.iter().enumerate() {
+            // Sending fails only if the server is stopping.
+            let _ = shard.send(Control::KeepClosed(closed_max(all, at, self.shards.len())));
+        }
+    }
+
+    /// Records that a reload has failed, so that the old configuration is still in use.
+    pub(super) fn count_failed_reload(&self) {
+        let old = self.config.read();
+        self.config.replace(ActiveConfig {
+            failed_reloads: old.failed_reloads + 1,
+            has_failed_reload: true,
+            ..(*old).clone()
+        });
     }
 
     /// Returns the address of the monitoring port.
@@ -63,14 +89,11 @@ impl Monitor {
         let to_threads = match self.to_threads.take() {
             Some(to_threads) => to_threads,
             None => {
-                let (to_threads, ports) = unbounded();
                 let (config, clock) = (Arc::clone(&self.config), self.clock.clone());
-                monitor::serve(ports, config, clock, self.shards.clone()).map_err(fail)?;
-                to_threads
+                monitor::serve(config, clock, self.shards.clone()).map_err(fail)?
             }
         };
-        // The thread that receives the ports does not end before this sender is dropped.
-        let _ = to_threads.send(port);
+        to_threads.listen(port);
         self.to_threads = Some(to_threads);
         Ok(())
     }
@@ -126,6 +149,11 @@ pub(super) fn active_config(prepared: &Prepared, info: &ServerInfo, loaded: Time
         tls: prepared.monitor_tls.clone(),
         client_tls: prepared.client_tls.clone(),
         route_tls: prepared.route_tls.as_ref().map(|tls| tls.server.clone()),
+        websocket: None,
+        login: prepared.monitor_authenticator.clone(),
+        digest: prepared.digest.clone(),
         loaded,
+        failed_reloads: 0,
+        has_failed_reload: false,
     }
 }

@@ -15,7 +15,7 @@ use log::{error, info, warn};
 use socket2::SockRef;
 
 use super::cluster::cluster_config;
-use super::monitoring::{active_config, has_same_port, log_monitoring_port, open_monitoring_port};
+use super::monitoring::{has_same_port, log_monitoring_port, open_monitoring_port};
 use super::pid_file::{remove_pid_file, write_pid_file};
 use super::ports_file::{OpenPorts, PortsFile};
 use super::{
@@ -25,7 +25,6 @@ use super::{
 use crate::config::{self, ConfigSource, Options, Prepared};
 use crate::listen::listen_in_place_of;
 use crate::logging::{Log, PreparedLog};
-use crate::monitor::ActiveConfig;
 use crate::shard::{ShardConfig, roll_out};
 use crate::text::host_port;
 
@@ -192,6 +191,7 @@ impl Server {
             Ok(reload) => reload,
             Err(errors) => {
                 log_failure(&errors);
+                self.monitor.count_failed_reload();
                 self.reloads.finish(self.in_use());
                 return;
             }
@@ -215,11 +215,8 @@ impl Server {
         }
         self.counts.set_max(self.options.max_connections);
         self.config = Arc::new(self.replaced_config(prepared));
-        let active = ActiveConfig {
-            route_port: self.monitor.config.read().route_port,
-            ..active_config(prepared, &self.config.engine.info, self.clock.now())
-        };
-        self.monitor.config.replace(active);
+        self.monitor
+            .reconfigure(prepared, &self.config.engine.info, self.clock.now());
         // The thread for the old configuration must end first.
         drop(self.certificates.take());
         self.certificates = watch_certificates(prepared, self.runtime.handles());

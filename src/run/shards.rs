@@ -16,9 +16,8 @@ use crate::shard::logins::LoginService;
 use crate::shard::memory::ClientMemory;
 use crate::shard::{ShardConfig, ShardIo, lanes};
 
-/// Maximum number of closed connections that the server remembers for monitoring. Source: gnatsd
-/// 1.2.0.
-const CLOSED_MAX: usize = 10_000;
+/// Longest list of closed connections that is not divided among the shards.
+const CLOSED_UNDIVIDED_MAX: usize = 1024;
 
 /// How the shards are split between client connections and cluster routes.
 #[derive(Clone, Copy, Debug)]
@@ -87,6 +86,7 @@ pub(super) fn start_shards(
     let (config, logins) = (Arc::clone(config), Arc::clone(logins));
     let (clock, counts) = (clock.clone(), Arc::clone(counts));
     let memory = Arc::new(ClientMemory::new(shards));
+    let all_closed_max = options.monitoring.closed_max;
     let shortens_time_slice = runtime_config.pin && scheduling::may_change();
     let start = gnatsd_shards::start(runtime_config, move |shard, lanes| {
         if shortens_time_slice {
@@ -97,7 +97,7 @@ pub(super) fn start_shards(
             shard: shard.0,
             config: Arc::clone(&config.for_shard(cluster_shard == Some(shard.0)).engine),
             seed: random_number(),
-            closed_max: closed_max(shard.index(), shards),
+            closed_max: closed_max(all_closed_max, shard.index(), shards),
             ..setup.clone()
         };
         ShardIo::new(
@@ -123,10 +123,14 @@ fn available_cpus() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Returns how many closed connections a shard keeps for monitoring. [`CLOSED_MAX`] is split evenly
-/// among the shards.
-fn closed_max(shard: usize, shards: usize) -> usize {
-    CLOSED_MAX / shards + usize::from(shard < CLOSED_MAX % shards)
+/// Returns how many of the server's `all` closed connections a shard keeps for monitoring. A long
+/// list is split evenly among the shards.
+pub(super) fn closed_max(all: usize, shard: usize, shards: usize) -> usize {
+    match all {
+        // The newest ones may all have been on one shard. `/connz` leaves out the surplus.
+        ..=CLOSED_UNDIVIDED_MAX => all,
+        _ => all / shards + usize::from(shard < all % shards),
+    }
 }
 
 /// Returns a random number that clients cannot predict, derived from the standard library's

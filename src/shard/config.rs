@@ -84,6 +84,7 @@ impl ShardConfig {
                 debug: options.debug,
                 trace: options.trace,
                 traced_bytes_max: options.traced_bytes_max,
+                samples_subjects: options.monitoring.samples_subjects,
             }),
             authenticator: Arc::clone(&prepared.authenticator),
             maps_certificates: options.tls.as_ref().is_some_and(|tls| tls.verify_and_map),

@@ -11,12 +11,14 @@ use gnatsd_core::engine::snapshot::{
 };
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::route::{Dial, DialId, DownRoute};
+use gnatsd_core::time::Time;
 use gnatsd_shards::LoopStats;
 
 use super::config::ShardConfig;
 use super::handshakes::SlowStep;
 use super::rollout::Rollout;
 use super::routes::RouteServices;
+use super::summary::Summary;
 use crate::listen::Accepted;
 
 /// Control message sent to a shard by another thread.
@@ -48,6 +50,10 @@ pub enum Control {
     Stats(Sender<ShardReport>),
     /// Requests a page of connections.
     Connections(ConnQuery, Sender<Page<ConnSnapshot>>),
+    /// Requests a summary of the traffic.
+    Summary(Summary),
+    /// Changes the number of closed connections that the shard keeps for monitoring.
+    KeepClosed(usize),
     /// Requests the ids of all open client connections.
     ClientIds(Sender<Vec<u64>>),
     /// Closes the given client connections because the connection limit has been lowered.
@@ -78,6 +84,8 @@ pub struct ShardReport {
     pub shard: u16,
     /// Whether the shard owns the cluster routes. If so, it serves no clients.
     pub owns_routes: bool,
+    /// Time at which the shard has made this report.
+    pub at: Time,
     /// Engine statistics, including connections still in their TLS handshake.
     pub engine: ShardStats,
     /// Event loop statistics.

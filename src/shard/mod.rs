@@ -14,6 +14,7 @@ mod recheck;
 mod rollout;
 pub mod routes;
 mod sockets;
+pub mod summary;
 mod turn_cause;
 
 use std::fmt;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use gnatsd_core::client::CloseReason;
+use gnatsd_core::engine::snapshot::Encryption;
 use gnatsd_core::engine::{self, Batch, Engine, NewConnection};
 use gnatsd_core::route::Dial;
 use gnatsd_core::time::Time;
@@ -227,7 +229,13 @@ impl ShardIo {
         let result = result.and_then(|()| recheck::check_new(socket, &handshake, config));
         let (cid, peer) = (socket.cid, handshake.peer);
         let name = PeerName::new(peer, cid, self.engine.is_cluster_shard());
+        let suite = match &socket.stage {
+            Stage::Tls(session) => session.suite_number(),
+            _ => None,
+        };
+        let is_first = !handshake.is_greeted;
         let opening = NewConnection {
+            encryption: suite.map(|suite| Encryption { suite, is_first }),
             nonce: handshake.nonce,
             is_greeted: handshake.is_greeted,
             misses_info: handshake.is_greeted && handshake.info() != &config.engine.info,
@@ -364,7 +372,10 @@ impl ShardIo {
         }
     }
 
-    fn report(&self, io: &impl Io) -> ShardReport {
+    fn report(&mut self, io: &impl Io) -> ShardReport {
+        let at = self.clock.time_at(io.now());
+        // The monitor asks for a report every second.
+        self.engine.refresh_subject_sample(at);
         let mut engine = self.engine.stats();
         if !self.engine.is_cluster_shard() {
             // Count connections in their handshake, too, because they have been accepted.
@@ -374,6 +385,7 @@ impl ShardIo {
         ShardReport {
             shard: self.engine.shard(),
             owns_routes: self.engine.is_cluster_shard(),
+            at,
             engine,
             run: io.stats(),
             lane_depth: self.lanes.depth() as u64,
@@ -422,6 +434,8 @@ impl Service for ShardIo {
                 let now = self.clock.time_at(io.now());
                 drop(to.try_send(self.engine.connections_page(&query, now)))
             }
+            Control::Summary(query) => query.answer(&mut self.engine, self.clock.time_at(io.now())),
+            Control::KeepClosed(count) => self.engine.set_closed_max(count),
             Control::ClientIds(to) => drop(to.try_send(self.engine.client_ids())),
             Control::CloseSurplus(ids) => {
                 let now = self.clock.time_at(io.now());

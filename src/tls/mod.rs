@@ -39,7 +39,7 @@ mod verifier;
 mod watch;
 
 pub use identity::PeerNames;
-pub use names::{CIPHER_NAMES, CURVE_NAMES, check_names};
+pub use names::{CIPHER_NAMES, CURVE_NAMES, check_names, describe_suite};
 pub use options::{HANDSHAKE_FIRST_AUTO, HandshakeFirst, TlsOptions, TlsVersion};
 pub use route::RouteTls;
 pub use scratch::{SEND_BYTES_MAX, Scratch};

@@ -207,6 +207,18 @@ pub(super) fn kx_groups(
     }
 }
 
+/// Returns the TLS version and the name of the cipher suite with this number, or `None` if the
+/// server does not support it.
+pub fn describe_suite(number: [u8; 2]) -> Option<(&'static str, String)> {
+    let suite = all_suites().find(|suite| suite.suite().to_array() == number)?;
+    let version = if suite.tls13().is_some() {
+        "1.3"
+    } else {
+        "1.2"
+    };
+    Some((version, suite_name(suite)))
+}
+
 /// Returns the Go name of a TLS cipher suite, as logged by nats-server 2.x.
 pub(super) fn suite_name(suite: SupportedCipherSuite) -> String {
     let name = SUITES.iter().find(|(_, known)| *known == suite);

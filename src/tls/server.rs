@@ -97,7 +97,7 @@ impl TlsServer {
     }
 
     /// Returns the server certificate's expiry time as a Unix timestamp.
-    pub(super) fn not_after(&self) -> i64 {
+    pub fn not_after(&self) -> i64 {
         self.loaded.read().not_after
     }
 

@@ -283,6 +283,11 @@ impl Session {
         }
     }
 
+    /// Returns the number of the negotiated cipher suite, or `None` before negotiation.
+    pub fn suite_number(&self) -> Option<[u8; 2]> {
+        Some(self.tls.negotiated_cipher_suite()?.suite().to_array())
+    }
+
     /// Returns the error message if the peer rejected an outbound connection right after the
     /// handshake.
     ///

@@ -30,6 +30,10 @@ fn lost_protections(old: &Options, new: &Options) -> Vec<&'static str> {
             "HTTPS for monitoring",
             old.https_port != 0 && new.https_port == 0,
         ),
+        (
+            "the login for monitoring",
+            old.monitoring.login.is_some() && new.monitoring.login.is_none(),
+        ),
     ];
     // No reload can remove the whole cluster.
     if let (Some(old), Some(new)) = (&old.cluster, &new.cluster) {

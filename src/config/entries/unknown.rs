@@ -34,8 +34,9 @@ pub(in crate::config) enum Unknown {
 
 /// Security options, each with the name of its block. The block name is empty for top-level
 /// options.
-const SECURITY: [(&str, &str); 22] = [
+const SECURITY: [(&str, &str); 23] = [
     ("authorization", ""),
+    ("http_authorization", ""),
     ("no_auth_user", ""),
     ("tls", ""),
     ("allow_non_tls", ""),

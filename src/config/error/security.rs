@@ -21,6 +21,8 @@ pub enum LoginError {
     UserWithoutPassword(String),
     /// The file sets a password, but there is no user name.
     PasswordWithoutUser,
+    /// The login for monitoring has neither a user with a password nor a token.
+    MonitorIncomplete,
     /// The given user name or nkey appears more than once in `users`.
     Duplicate(String),
     /// A `users` entry combines an nkey with a user name or password.
@@ -53,6 +55,9 @@ impl fmt::Display for LoginError {
             ),
             LoginError::PasswordWithoutUser => {
                 f.write_str("a password needs a user name, otherwise nobody has to log in")
+            }
+            LoginError::MonitorIncomplete => {
+                f.write_str("http_authorization needs a user with a password, or a token")
             }
             LoginError::Duplicate(name) => write!(f, "Duplicate user {name:?} detected"),
             LoginError::NkeyAndPassword => {

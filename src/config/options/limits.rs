@@ -375,16 +375,6 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
     Opt {
-        keys: &["max_closed_clients"],
-        effect: Effect::Missing("the monitoring pages remember at most 10000 closed connections"),
-        #[cfg(test)]
-        tests: &[warns(
-            "max_closed_clients: 8",
-            "\"max_closed_clients\" is not supported: ",
-        )],
-        ..Opt::NEW
-    },
-    Opt {
         keys: &["lame_duck_duration"],
         is_duration: true,
         about: "Longest time in which a server in lame duck mode closes all clients, with the grace \

@@ -294,26 +294,6 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
     Opt {
-        keys: &["server_tags"],
-        effect: Effect::Missing("the monitoring pages show no tags"),
-        #[cfg(test)]
-        tests: &[warns(
-            "server_tags: [a]",
-            "\"server_tags\" is not supported: ",
-        )],
-        ..Opt::NEW
-    },
-    Opt {
-        keys: &["server_metadata"],
-        effect: Effect::Missing("the monitoring pages show no metadata"),
-        #[cfg(test)]
-        tests: &[warns(
-            "server_metadata { a: b }",
-            "\"server_metadata\" is not supported: ",
-        )],
-        ..Opt::NEW
-    },
-    Opt {
         keys: &["disable_sublist_cache", "no_sublist_cache"],
         effect: Effect::Missing("the cache of the subscription table cannot be disabled"),
         #[cfg(test)]

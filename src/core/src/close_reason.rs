@@ -50,7 +50,7 @@ pub enum CloseReason {
 }
 
 impl CloseReason {
-    /// Every `CloseReason` variant.
+    /// Every `CloseReason` variant, in the order of their definition.
     pub const ALL: [CloseReason; 21] = [
         CloseReason::ClientClosed,
         CloseReason::ReadError,
@@ -74,6 +74,14 @@ impl CloseReason {
         CloseReason::DuplicateRoute,
         CloseReason::RouteRemoved,
     ];
+
+    /// Returns whether the peer has not accepted its data fast enough.
+    pub fn is_slow_consumer(self) -> bool {
+        matches!(
+            self,
+            CloseReason::SlowConsumerPending | CloseReason::SlowConsumerDeadline
+        )
+    }
 
     /// Returns the description used in logs and `/connz`. The wording follows gnatsd 1.2.0, or
     /// nats-server 2.x for reasons added later.
@@ -109,3 +117,12 @@ impl fmt::Display for CloseReason {
         f.write_str(self.text())
     }
 }
+
+// Counters are indexed by `reason as usize`.
+const _: () = {
+    let mut at = 0;
+    while at < CloseReason::ALL.len() {
+        assert!(CloseReason::ALL[at] as usize == at);
+        at += 1;
+    }
+};

@@ -1,18 +1,19 @@
 //! Monitoring connections that have not sent anything yet.
 //!
-//! Most floods consist of such connections. They wait here without a thread, so there is room for
+//! Most floods consist of such connections. They wait here without a buffer, so there is room for
 //! many of them. A client with a slow network therefore has time to send its request, even if
 //! another program on the same machine opens hundreds of connections per second.
 
 use std::collections::{HashMap, VecDeque};
-use std::net::{IpAddr, TcpListener, TcpStream};
-use std::time::Instant;
+use std::net::{IpAddr, TcpStream};
+use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Resource, getrlimit};
 
-use super::connection::HEAD_TIMEOUT;
-
+/// Timeout for receiving a request's headers. Measured from accept for the first request, and from
+/// the first byte for later ones.
+pub(super) const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of connections that have not sent anything yet.
 const SILENT_MAX: u64 = 512;
 /// Limits monitoring connections that have not sent any data to `1 / OPEN_FILES_DIVISOR` of the
@@ -65,31 +66,31 @@ impl SilentConnections {
         self.waiting.pop_front();
     }
 
-    /// Waits for data on any connection, or until `listener` has a new connection. If `retry_at` is
-    /// given, new connections are ignored until that time.
+    /// Waits for data on any connection, until one of the `others` is ready, or until the given
+    /// time. Closes the connections whose clients have left or have sent nothing for
+    /// [`HEAD_TIMEOUT`].
     ///
-    /// Returns the connections with data, and closes those whose clients have left or have sent
-    /// nothing for [`HEAD_TIMEOUT`].
+    /// Returns the connections with data, and for each of the `others` whether it is ready.
     pub(super) fn wait(
         &mut self,
-        listener: &TcpListener,
-        retry_at: Option<Instant>,
-    ) -> Vec<SilentConnection> {
-        let oldest = self.waiting.front().map(|first| first.accepted);
-        let until = oldest.map(|accepted| accepted + HEAD_TIMEOUT);
-        let until = until.into_iter().chain(retry_at).min();
+        others: &[PollFd<'_>],
+        until: Option<Instant>,
+    ) -> (Vec<SilentConnection>, Vec<bool>) {
+        let oldest = self
+            .waiting
+            .front()
+            .map(|first| first.accepted + HEAD_TIMEOUT);
+        let until = oldest.into_iter().chain(until).min();
         let limit = until.map(|until| until.saturating_duration_since(Instant::now()));
         let limit = limit.and_then(|limit| Timespec::try_from(limit).ok());
         let streams = self.waiting.iter().map(|waiting| &waiting.stream);
-        let mut watched: Vec<PollFd<'_>> = streams
-            .map(|stream| PollFd::new(stream, PollFlags::IN))
-            .collect();
-        if retry_at.is_none() {
-            watched.push(PollFd::new(listener, PollFlags::IN));
-        }
-        // After an error, no connection has data.
+        let streams = streams.map(|stream| PollFd::new(stream, PollFlags::IN));
+        let mut watched: Vec<PollFd<'_>> = streams.collect();
+        watched.extend_from_slice(others);
+        // After an error, nothing is ready.
         let _ = poll(&mut watched, limit.as_ref());
-        let has_news: Vec<bool> = watched.iter().map(|fd| !fd.revents().is_empty()).collect();
+        let mut has_news: Vec<bool> = watched.iter().map(|fd| !fd.revents().is_empty()).collect();
+        let is_ready = has_news.split_off(self.waiting.len());
         let now = Instant::now();
         let mut ready = Vec::new();
         for (connection, has_news) in std::mem::take(&mut self.waiting).into_iter().zip(has_news) {
@@ -101,19 +102,14 @@ impl SilentConnections {
                 ready.push(connection);
             }
         }
-        ready
-    }
-
-    /// Removes and returns all connections. Called after the listener has been shut down.
-    pub(super) fn take_all(&mut self) -> impl Iterator<Item = SilentConnection> {
-        self.waiting.drain(..)
+        (ready, is_ready)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::io::{Read, Write};
-    use std::time::Duration;
+    use std::net::TcpListener;
 
     use super::*;
 
@@ -143,7 +139,7 @@ mod tests {
             silent.add(connection);
             ends.push(end);
         }
-        let left: Vec<IpAddr> = silent.take_all().map(|c| c.network).collect();
+        let left: Vec<IpAddr> = silent.waiting.iter().map(|c| c.network).collect();
         assert_eq!(left, [1, 2, 3, 2].map(network));
     }
 
@@ -165,7 +161,7 @@ mod tests {
         let mut ready = Vec::new();
         while ready.is_empty() || silent.waiting.len() > 1 {
             assert!(begin.elapsed() < Duration::from_secs(10));
-            ready.extend(silent.wait(&listener, None));
+            ready.extend(silent.wait(&[], None).0);
         }
         let networks = |of: &[SilentConnection]| -> Vec<IpAddr> {
             of.iter().map(|connection| connection.network).collect()

@@ -1,117 +1,69 @@
-//! TCP or TLS stream of one HTTP connection. Every operation has a deadline.
+//! TCP or TLS stream of one HTTP connection. No operation blocks.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
 
-use crate::tls::{Scratch, Session, Step, TlsServer};
+use crate::tls::{Scratch, Session};
 
-/// Type of a TLS handshake record. It is the first byte that a TLS client sends.
-const TLS_HANDSHAKE_RECORD: u8 = 0x16;
-/// Response to an unencrypted HTTP request on the HTTPS port. Source: Go's net/http.
-const NOT_HTTPS: &[u8] =
-    b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
+/// Buffers for TLS that the connections of a thread share. `None` before their first use.
+pub(super) type Buffers = Option<Scratch>;
 
-/// TCP or TLS stream to an HTTP client.
-pub(super) struct HttpStream<'a> {
-    stream: &'a TcpStream,
-    tls: Option<Box<Tls>>,
+/// TCP or TLS stream to an HTTP client. Dropping it closes the connection.
+pub(super) struct HttpStream {
+    /// Socket. Only a worker that runs a step of the handshake has another strong reference.
+    pub(super) socket: Arc<TcpStream>,
+    /// TLS session. `None` without TLS, and while a worker has it.
+    pub(super) session: Option<Box<Session>>,
 }
 
-struct Tls {
-    session: Session,
-    scratch: Scratch,
-}
-
-impl<'a> HttpStream<'a> {
-    /// Wraps an accepted connection, performing the TLS handshake if `tls` is set.
+impl HttpStream {
+    /// Reads data and returns its length. 0 means that the client has closed the connection.
     ///
     /// # Errors
     ///
-    /// Returns an error if the handshake fails or times out. A plaintext client is sent an HTTP
-    /// error first.
-    pub(super) fn open(
-        stream: &'a TcpStream,
-        tls: Option<&TlsServer>,
-        deadline: Instant,
-    ) -> io::Result<Self> {
-        let mut connection = HttpStream { stream, tls: None };
-        let Some(server) = tls else {
-            return Ok(connection);
+    /// Returns `WouldBlock` if no data has arrived, or the error of a broken connection.
+    pub(super) fn read(&mut self, into: &mut [u8], buffers: &mut Buffers) -> io::Result<usize> {
+        let mut socket = &*self.socket;
+        match &mut self.session {
+            None => socket.read(into),
+            Some(session) => session.receive(&mut socket, into, buffers.get_or_insert_default()),
+        }
+    }
+
+    /// Returns whether [`read`](Self::read) has a result although the socket may be empty.
+    pub(super) fn has_plaintext(&self) -> bool {
+        self.session.as_ref().is_some_and(|tls| tls.has_plaintext())
+    }
+
+    /// Writes a part of `bytes`, which are not empty, and returns its length.
+    ///
+    /// # Errors
+    ///
+    /// Returns `WouldBlock` if the socket is full, or the error of a broken connection.
+    pub(super) fn write(&mut self, bytes: &[u8], buffers: &mut Buffers) -> io::Result<usize> {
+        let (mut socket, slices) = (&*self.socket, [IoSlice::new(bytes)]);
+        let count = match &mut self.session {
+            None => socket.write(bytes)?,
+            Some(session) => session.send(&mut socket, &slices, buffers.get_or_insert_default())?,
         };
-        let mut first = [0];
-        stream.set_read_timeout(time_left(deadline)?)?;
-        if stream.peek(&mut first)? == 0 {
-            return Err(ErrorKind::UnexpectedEof.into());
-        }
-        if first[0] != TLS_HANDSHAKE_RECORD {
-            connection.write(NOT_HTTPS, deadline)?;
-            return Err(ErrorKind::InvalidData.into());
-        }
-        let mut tls = Box::new(Tls {
-            session: server.session(),
-            scratch: Scratch::default(),
-        });
-        loop {
-            stream.set_read_timeout(time_left(deadline)?)?;
-            stream.set_write_timeout(time_left(deadline)?)?;
-            let mut socket = stream;
-            match tls.session.handshake(&mut socket, &mut tls.scratch) {
-                Step::Done => break,
-                Step::Blocked { .. } => {}
-                Step::Failed(text) => return Err(io::Error::other(text)),
-            }
-        }
-        connection.tls = Some(tls);
-        Ok(connection)
-    }
-
-    /// Waits for data and returns the number of bytes read. 0 means that the client closed the
-    /// connection.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if the connection breaks or `deadline` passes without data.
-    pub(super) fn read(&mut self, into: &mut [u8], deadline: Instant) -> io::Result<usize> {
-        loop {
-            self.stream.set_read_timeout(time_left(deadline)?)?;
-            let mut socket = self.stream;
-            let read = match &mut self.tls {
-                None => socket.read(into),
-                Some(tls) => tls.session.receive(&mut socket, into, &mut tls.scratch),
-            };
-            match read {
-                Err(e) if is_transient(&e) => {}
-                result => return result,
-            }
+        match count {
+            0 => Err(ErrorKind::WriteZero.into()),
+            count => Ok(count),
         }
     }
 
-    /// Writes all bytes.
+    /// Sends the encrypted data that the socket has not accepted yet.
     ///
     /// # Errors
     ///
-    /// Returns an error if the connection breaks or `deadline` passes first.
-    pub(super) fn write(&mut self, mut bytes: &[u8], deadline: Instant) -> io::Result<()> {
-        while !bytes.is_empty() || self.tls.as_ref().is_some_and(|t| t.session.has_unsent()) {
-            self.stream.set_write_timeout(time_left(deadline)?)?;
-            let mut socket = self.stream;
-            let written = match &mut self.tls {
-                None => socket.write(bytes),
-                Some(tls) if bytes.is_empty() => tls.session.flush(&mut socket).map(|_| 0),
-                Some(tls) => {
-                    let slices = [IoSlice::new(bytes)];
-                    tls.session.send(&mut socket, &slices, &mut tls.scratch)
-                }
-            };
-            match written {
-                Ok(0) if !bytes.is_empty() => return Err(ErrorKind::WriteZero.into()),
-                Ok(count) => bytes = bytes.get(count..).unwrap_or_default(),
-                Err(e) if is_transient(&e) => {}
-                Err(e) => return Err(e),
-            }
+    /// Returns `WouldBlock` if some is left, or the error of a broken connection.
+    pub(super) fn flush(&mut self) -> io::Result<()> {
+        let session = self.session.as_mut();
+        match session.map_or(Ok(true), |session| session.flush(&mut &*self.socket))? {
+            true => Ok(()),
+            false => Err(ErrorKind::WouldBlock.into()),
         }
-        Ok(())
     }
 
     /// Shuts down the write half of the connection. Data already written is still delivered.
@@ -120,30 +72,9 @@ impl<'a> HttpStream<'a> {
     ///
     /// Returns an error if the connection is already broken.
     pub(super) fn finish(&mut self) -> io::Result<()> {
-        let mut socket = self.stream;
-        if let Some(tls) = &mut self.tls {
-            tls.session.close_notify(&mut socket);
+        if let Some(session) = &mut self.session {
+            session.close_notify(&mut &*self.socket);
         }
-        self.stream.shutdown(Shutdown::Write)
-    }
-}
-
-/// Returns whether an I/O error is retryable. This includes socket timeouts, because the deadline
-/// is checked separately.
-fn is_transient(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        ErrorKind::Interrupted | ErrorKind::WouldBlock | ErrorKind::TimedOut
-    )
-}
-
-/// Returns the time until `deadline`, for use as a socket timeout. Returns an error if the deadline
-/// has passed.
-fn time_left(deadline: Instant) -> io::Result<Option<Duration>> {
-    let left = deadline.saturating_duration_since(Instant::now());
-    if left.is_zero() {
-        Err(ErrorKind::TimedOut.into())
-    } else {
-        Ok(Some(left))
+        self.socket.shutdown(Shutdown::Write)
     }
 }

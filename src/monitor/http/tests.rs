@@ -4,9 +4,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use super::SHARD_UNAVAILABLE_BODY;
 use super::connection_limit::CONNECTIONS_MAX;
-use super::head::HEAD_BYTES_MAX;
-use crate::monitor::SHARD_UNAVAILABLE_BODY;
+use crate::http::HEAD_BYTES_MAX;
 use crate::monitor::tests::{FakeShards, Fault, cids, conn, connect, exchange, get, page, serve};
 
 /// Upper bound on the response time in these tests. A request stuck behind an idle connection would

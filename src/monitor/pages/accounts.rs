@@ -6,8 +6,8 @@
 use serde::Serialize;
 
 use super::subsz::Subsz;
-use super::{PageError, Request};
-use crate::monitor::http::{HttpResponse, InvalidParameter};
+use super::{Content, PageError, Request};
+use crate::monitor::query::InvalidParameter;
 use crate::monitor::shards::sum;
 use crate::shard::control::ShardReport;
 
@@ -41,7 +41,7 @@ struct AccountDetail {
 }
 
 /// Creates the `/accountz` page.
-pub(super) fn accountz(request: &Request<'_>) -> Result<HttpResponse, PageError> {
+pub(super) fn accountz(request: &Request<'_>) -> Result<Content, PageError> {
     let account_detail = match request.query.text("acc") {
         None => None,
         Some(name) if name == GLOBAL_ACCOUNT.as_bytes() => Some(AccountDetail::new(request)?),
@@ -117,7 +117,7 @@ struct Messages {
 
 /// Renders `/accstatz`. Accounts with no connections are listed only if the `unused` parameter is
 /// set.
-pub(super) fn accstatz(request: &Request<'_>) -> Result<HttpResponse, PageError> {
+pub(super) fn accstatz(request: &Request<'_>) -> Result<Content, PageError> {
     let includes_unused = request.query.boolean("unused")?;
     let account = AccountStats::new(&request.pages.shards.stats()?);
     let is_listed = includes_unused || account.conns > 0;

@@ -3,15 +3,18 @@
 use std::cmp::Ordering;
 use std::collections::HashSet;
 
+use gnatsd_core::client::Transport;
 use gnatsd_core::engine::snapshot::{ConnQuery, ConnSnapshot};
 use gnatsd_core::time::Time;
 use serde::Serialize;
 
-use super::{PageError, Request};
+use super::subsz::{SubInfo, Subs, fill_details};
+use super::{Content, PageError, Request};
 use crate::monitor::format;
-use crate::monitor::http::{HttpResponse, InvalidParameter, Query, Window};
+use crate::monitor::query::{InvalidParameter, Query, Window};
 use crate::monitor::shards::{ShardUnavailable, sum};
 use crate::shard::control::ShardReport;
+use crate::tls::describe_suite;
 
 /// Minimum number of connections that `/connz` buffers before sorting them and discarding the
 /// excess.
@@ -137,7 +140,7 @@ impl SortKey {
 #[derive(Clone, Copy, Debug)]
 struct Parameters {
     auth: bool,
-    subs: bool,
+    subs: Subs,
     window: Window,
     cid: Option<u64>,
     state: State,
@@ -151,7 +154,7 @@ impl Parameters {
     /// Returns an error for the first invalid parameter.
     fn parse(query: &Query) -> Result<Self, InvalidParameter> {
         let auth = query.boolean("auth")?;
-        let subs = query.boolean("subs")?;
+        let subs = Subs::parse(query)?;
         let mut window = query.window()?;
         let cid = Some(query.uint64("cid")?).filter(|&cid| cid != 0);
         let state = State::parse(query)?;
@@ -175,7 +178,7 @@ pub(super) fn is_counted(query: &Query) -> bool {
 }
 
 /// Creates the `/connz` page.
-pub(super) fn page(request: &Request<'_>) -> Result<HttpResponse, PageError> {
+pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
     let parameters = Parameters::parse(request.query)?;
     let key = SortKey::parse(request.query, parameters.state)?;
     request.json(&Connz::new(request, parameters, key)?)
@@ -197,6 +200,8 @@ struct Connz<'a> {
 #[derive(Debug, Serialize)]
 struct ConnInfo {
     cid: u64,
+    kind: &'static str,
+    r#type: &'static str,
     ip: String,
     port: u16,
     start: String,
@@ -223,10 +228,18 @@ struct ConnInfo {
     lang: Box<str>,
     #[serde(skip_serializing_if = "str::is_empty")]
     version: Box<str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tls_version: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tls_cipher_suite: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    tls_first: bool,
     #[serde(skip_serializing_if = "str::is_empty")]
     authorized_user: Box<str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     subscriptions_list: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    subscriptions_list_detail: Vec<SubInfo>,
 }
 
 impl<'a> Connz<'a> {
@@ -235,62 +248,35 @@ impl<'a> Connz<'a> {
     /// # Errors
     ///
     /// Returns an error if a shard does not respond.
-    ///
-    /// # Cost
-    ///
-    /// Reads every selected connection, but holds at most `max(2048, 2 * (offset + limit))` of them
-    /// in memory.
     fn new(
         request: &'a Request<'_>,
         parameters: Parameters,
         key: SortKey,
     ) -> Result<Self, ShardUnavailable> {
-        let (shards, now) = (&request.pages.shards, request.pages.clock.now());
-        let order = |a: &ConnSnapshot, b: &ConnSnapshot| key.compare(a, b, now);
-        let candidates_max = parameters
-            .window
-            .end()
-            .saturating_mul(2)
-            .max(CANDIDATES_MIN);
-        let mut candidates: Vec<ConnSnapshot> = Vec::new();
-        // A connection that closes between the two queries would otherwise be listed twice.
-        let mut seen = HashSet::new();
-        for closed in [false, true] {
-            if !parameters.state.includes(closed) {
-                continue;
-            }
-            let query = ConnQuery {
-                closed,
-                cid: parameters.cid,
-                subjects: parameters.subs,
-                measure_rtt: !closed,
-                ..ConnQuery::default()
-            };
-            shards.connections(query, &mut |conn| {
-                if seen.insert(conn.cid) {
-                    candidates.push(conn);
-                }
-                if candidates.len() >= candidates_max {
-                    candidates.sort_unstable_by(order);
-                    candidates.truncate(parameters.window.end());
-                }
-            })?;
-        }
-        candidates.sort_unstable_by(order);
-        candidates.truncate(parameters.window.end());
+        let (shards, now) = (&*request.pages.shards, request.pages.clock.now());
+        let (mut shown, count) = select(request, parameters, |a, b| key.compare(a, b, now))?;
         let total = match parameters.cid {
             // `total` counts all connections in this state, not only the requested one.
-            Some(_) => count_connections(&shards.stats()?, parameters.state),
-            None => seen.len() as u64,
+            Some(_) => {
+                let closed_max = request.config.options.monitoring.closed_max as u64;
+                count_connections(&shards.stats()?, parameters.state, closed_max)
+            }
+            None => count,
         };
-        if parameters.subs {
-            let shown = candidates.iter_mut().skip(parameters.window.start());
-            shards.complete_subjects(shown.collect())?;
+        if parameters.subs == Subs::Subjects {
+            shards.complete_subjects(shown.iter_mut().collect())?;
         }
-        let shown = candidates.into_iter().skip(parameters.window.start());
-        let connections: Vec<ConnInfo> = shown
-            .map(|conn| ConnInfo::new(request, conn, parameters.auth, now))
-            .collect();
+        let shown = shown
+            .into_iter()
+            .map(|conn| ConnInfo::new(request, conn, parameters, now));
+        let mut connections: Vec<ConnInfo> = shown.collect();
+        if parameters.subs == Subs::Detail {
+            let open = connections
+                .iter_mut()
+                .filter(|conn| conn.stop.is_none() && conn.subscriptions > 0);
+            let lists = open.map(|conn| (conn.cid, &mut conn.subscriptions_list_detail));
+            fill_details(shards, lists.collect())?;
+        }
         Ok(Connz {
             server_id: &request.config.info.server_id,
             now: request.time(now),
@@ -303,10 +289,98 @@ impl<'a> Connz<'a> {
     }
 }
 
-fn count_connections(reports: &[ShardReport], state: State) -> u64 {
+/// Returns the connections that the page shows, and the number of all that match its filters.
+///
+/// # Cost
+///
+/// Reads every connection, but holds at most `max(2048, 2 * (offset + limit))` of them in memory.
+fn select(
+    request: &Request<'_>,
+    parameters: Parameters,
+    order: impl Fn(&ConnSnapshot, &ConnSnapshot) -> Ordering,
+) -> Result<(Vec<ConnSnapshot>, u64), ShardUnavailable> {
+    let (window, user) = (parameters.window, request.query.text("user"));
+    let candidates_max = window.end().saturating_mul(2).max(CANDIDATES_MIN);
+    let mut candidates: Vec<ConnSnapshot> = Vec::new();
+    // A connection that closes between the two queries would otherwise be listed twice.
+    let mut seen = HashSet::new();
+    for closed in [false, true] {
+        if !parameters.state.includes(closed) {
+            continue;
+        }
+        let oldest = if closed {
+            oldest_closed(request)?
+        } else {
+            None
+        };
+        let query = ConnQuery {
+            closed,
+            cid: parameters.cid,
+            subjects: parameters.subs == Subs::Subjects
+                || closed && parameters.subs == Subs::Detail,
+            measure_rtt: !closed,
+            ..ConnQuery::default()
+        };
+        request.pages.shards.connections(query, &mut |conn| {
+            let is_wanted =
+                user.is_none_or(|user| user == conn.user.as_bytes()) && closing(&conn) >= oldest;
+            if is_wanted && seen.insert(conn.cid) {
+                candidates.push(conn);
+            }
+            if candidates.len() >= candidates_max {
+                candidates.sort_unstable_by(&order);
+                candidates.truncate(window.end());
+            }
+        })?;
+    }
+    candidates.sort_unstable_by(&order);
+    candidates.truncate(window.end());
+    candidates.drain(..window.start().min(candidates.len()));
+    Ok((candidates, seen.len() as u64))
+}
+
+/// Returns the position of a connection in the order of closing, or `None` if it is open.
+fn closing(conn: &ConnSnapshot) -> Option<(Time, u64)> {
+    conn.stop.map(|(at, _)| (at, conn.cid))
+}
+
+/// Returns the [`closing`] of the oldest connection within `max_closed_clients`, or `None` if the
+/// shards together keep no more than that.
+fn oldest_closed(request: &Request<'_>) -> Result<Option<(Time, u64)>, ShardUnavailable> {
+    let (shards, max) = (
+        &request.pages.shards,
+        request.config.options.monitoring.closed_max,
+    );
+    if sum(&shards.stats()?, |r| r.engine.closed) <= max as u64 {
+        return Ok(None);
+    }
+    let query = ConnQuery {
+        closed: true,
+        ..ConnQuery::default()
+    };
+    let mut all = Vec::new();
+    shards.connections(query, &mut |conn| all.extend(closing(&conn)))?;
+    all.sort_unstable();
+    Ok(all.get(all.len().saturating_sub(max)).copied())
+}
+
+/// Returns how a client is connected, in the words of nats-server 2.x.
+pub(super) fn type_name(conn: &ConnSnapshot) -> &'static str {
+    match conn.transport {
+        Transport::Tcp => "nats",
+        Transport::WebSocket => "websocket",
+    }
+}
+
+/// Returns the TLS version and the cipher suite of a connection, or `None` without TLS.
+pub(super) fn tls_names(conn: &ConnSnapshot) -> Option<(&'static str, String)> {
+    describe_suite(conn.encryption?.suite)
+}
+
+fn count_connections(reports: &[ShardReport], state: State, closed_max: u64) -> u64 {
     let (open, closed) = (
         sum(reports, |r| r.engine.connections),
-        sum(reports, |r| r.engine.closed),
+        sum(reports, |r| r.engine.closed).min(closed_max),
     );
     match state {
         State::Open => open,
@@ -316,11 +390,23 @@ fn count_connections(reports: &[ShardReport], state: State) -> u64 {
 }
 
 impl ConnInfo {
-    fn new(request: &Request<'_>, conn: ConnSnapshot, with_user: bool, now: Time) -> Self {
+    fn new(request: &Request<'_>, conn: ConnSnapshot, parameters: Parameters, now: Time) -> Self {
+        let (tls_version, tls_cipher_suite) = tls_names(&conn).unzip();
+        let subjects = conn.subjects.iter();
+        let subjects = subjects.map(|subject| String::from_utf8_lossy(subject).into_owned());
+        let (subscriptions_list, subscriptions_list_detail) = match parameters.subs {
+            Subs::Detail => (
+                Vec::new(),
+                subjects.map(|s| SubInfo::of_closed(s, conn.cid)).collect(),
+            ),
+            Subs::Count | Subs::Subjects => (subjects.collect(), Vec::new()),
+        };
         let time = |at| request.time(at);
         let end = conn.stop.map_or(now, |(at, _)| at);
         ConnInfo {
             cid: conn.cid,
+            kind: "Client",
+            r#type: type_name(&conn),
             ip: conn.ip.to_string(),
             port: conn.port,
             start: time(conn.start),
@@ -340,12 +426,16 @@ impl ConnInfo {
             name: conn.name,
             lang: conn.lang,
             version: conn.version,
-            authorized_user: if with_user { conn.user } else { Box::default() },
-            subscriptions_list: conn
-                .subjects
-                .iter()
-                .map(|subject| String::from_utf8_lossy(subject).into_owned())
-                .collect(),
+            tls_version,
+            tls_cipher_suite,
+            tls_first: conn.encryption.is_some_and(|tls| tls.is_first),
+            authorized_user: if parameters.auth {
+                conn.user
+            } else {
+                Box::default()
+            },
+            subscriptions_list,
+            subscriptions_list_detail,
         }
     }
 }

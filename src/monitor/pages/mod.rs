@@ -1,31 +1,36 @@
 //! Monitoring pages.
 //!
 //! [`PAGES`] lists all pages. A new page is an entry in this table and a function that creates it,
-//! usually in a file of its own.
+//! usually in a file of its own. A page is created from its path and its parameters, and does not
+//! depend on HTTP.
 
 mod accounts;
 mod connz;
-mod per_shard;
+mod figures;
+mod metrics;
 mod root;
 mod routez;
 mod services;
+mod statez;
+mod subjectz;
 mod subsz;
 mod varz;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
 
 use gnatsd_core::time::Time;
 use serde::Serialize;
 
-use super::http::{self, HttpResponse, InvalidParameter, Query, Site};
-use super::process::{self, CpuMeter};
+use super::history::{History, ProcessUse};
+use super::http::Effort;
+use super::query::{InvalidParameter, Query};
 use super::shards::{ShardQueries, ShardUnavailable};
-use super::{ActiveConfig, SHARD_UNAVAILABLE_BODY, format};
+use super::{ActiveConfig, format, json, process};
 use crate::published::Published;
 use crate::shard::clock::Clock;
-use crate::tls::TlsServer;
 
 /// Response body for `/healthz` in lame duck mode, in the format used by nats-server 2.x.
 const LAME_DUCK_BODY: &[u8] = br#"{"status":"unavailable","error":"lame duck mode"}"#;
@@ -33,31 +38,38 @@ const LAME_DUCK_BODY: &[u8] = br#"{"status":"unavailable","error":"lame duck mod
 /// All monitoring pages.
 const PAGES: &[Page] = &[
     Page {
+        effort: |_| Effort::None,
         counted: Counted::FromStart(|_| true),
-        ..Page::new("/", root::page)
+        ..Page::new("/", |_| root::file(b"/").ok_or(PageError::NotFound))
     },
     Page {
-        summary: Some("the server"),
         counted: Counted::FromStart(|_| true),
         ..Page::new("/varz", varz::page)
     },
     Page {
-        summary: Some("its connections"),
-        is_list: true,
+        effort: |_| Effort::List,
         counted: Counted::FromStart(connz::is_counted),
         ..Page::new("/connz", connz::page)
     },
     Page {
-        summary: Some("its routes"),
+        effort: |query| list_if_given(query, "subs"),
         counted: Counted::FromStart(routez::is_counted),
         ..Page::new("/routez", routez::page)
     },
     Page {
         aliases: &["/subscriptionsz"],
-        summary: Some("its subscriptions"),
-        is_list: true,
+        effort: |_| Effort::List,
         counted: Counted::FromStart(|_| true),
         ..Page::new("/subsz", subsz::page)
+    },
+    Page {
+        effort: |_| Effort::List,
+        ..Page::new("/subjectz", subjectz::page)
+    },
+    Page::new("/metrics", metrics::page),
+    Page {
+        effort: |query| list_if_given(query, "search"),
+        ..Page::new("/statez", statez::page)
     },
     Page::new("/accountz", accounts::accountz),
     Page::new("/accstatz", accounts::accstatz),
@@ -65,22 +77,29 @@ const PAGES: &[Page] = &[
     Page::new("/leafz", services::leafz),
     Page::new("/jsz", services::jsz),
     Page {
+        effort: |_| Effort::None,
+        is_public: true,
         counted: Counted::Never,
-        ..Page::new("/healthz", |request| {
-            if request.config.info.ldm {
-                return Err(PageError(HttpResponse::unavailable(LAME_DUCK_BODY)));
-            }
-            Ok(request.json_text(br#"{"status":"ok"}"#.to_vec()))
+        ..Page::new("/healthz", |request| match request.config.info.ldm {
+            true => Err(PageError::Unhealthy(LAME_DUCK_BODY)),
+            false => Ok(Content::json(br#"{"status":"ok"}"#.to_vec())),
         })
     },
     Page {
         counted: Counted::Never,
-        ..Page::new("/stacksz", |request| {
-            // The content type is JSON although the text is not. Source: gnatsd 1.2.0.
-            Ok(request.json_text(process::threads().into_bytes()))
+        // The content type is JSON although the text is not. Source: gnatsd 1.2.0.
+        ..Page::new("/stacksz", |_| {
+            Ok(Content::json(process::threads().into_bytes()))
         })
     },
 ];
+
+/// Returns the effort of a page that only reads a long list if it has this parameter.
+fn list_if_given(query: &Query, parameter: &str) -> Effort {
+    query
+        .text(parameter)
+        .map_or(Effort::Query, |_| Effort::List)
+}
 
 /// Definition of a monitoring endpoint.
 struct Page {
@@ -88,29 +107,24 @@ struct Page {
     path: &'static str,
     /// Alternative URL paths for the endpoint.
     aliases: &'static [&'static str],
-    /// Description shown next to the endpoint's link on the index page, or `None` to omit the link.
-    /// The set of links matches gnatsd 1.2.0.
-    summary: Option<&'static str>,
-    /// Whether the response contains a potentially large list, such as connections or
-    /// subscriptions.
-    is_list: bool,
+    /// Returns the work that the page needs with these parameters.
+    effort: fn(&Query) -> Effort,
+    /// Whether the page needs no login.
+    is_public: bool,
     /// Which requests to this endpoint count toward `http_req_stats` in `/varz`.
     counted: Counted,
     /// Handler that renders the response.
-    make: fn(&Request<'_>) -> Result<HttpResponse, PageError>,
+    make: fn(&Request<'_>) -> Result<Content, PageError>,
 }
 
 impl Page {
-    /// Defines an endpoint with no aliases and no link on the index page.
-    const fn new(
-        path: &'static str,
-        make: fn(&Request<'_>) -> Result<HttpResponse, PageError>,
-    ) -> Self {
+    /// Defines an endpoint of limited size that asks the shards.
+    const fn new(path: &'static str, make: fn(&Request<'_>) -> Result<Content, PageError>) -> Self {
         Page {
             path,
             aliases: &[],
-            summary: None,
-            is_list: false,
+            effort: |_| Effort::Query,
+            is_public: false,
             counted: Counted::Always,
             make,
         }
@@ -136,8 +150,6 @@ enum Counted {
 /// Monitoring request, with the server state needed to answer it.
 struct Request<'a> {
     query: &'a Query,
-    /// Name of the JSONP function, or `None` for plain JSON.
-    callback: Option<&'a [u8]>,
     /// Snapshot of the server configuration, used for the entire request.
     config: Arc<ActiveConfig>,
     pages: &'a Pages,
@@ -145,16 +157,13 @@ struct Request<'a> {
 
 impl Request<'_> {
     /// Encodes `page` as JSON.
-    fn json(&self, page: &impl Serialize) -> Result<HttpResponse, PageError> {
-        Ok(self.json_text(http::pretty(page)?))
+    fn json(&self, page: &impl Serialize) -> Result<Content, PageError> {
+        Ok(Content::json(json::pretty(page)?))
     }
 
-    /// Wraps serialized JSON in a response, using JSONP if the request has a `callback` parameter.
-    fn json_text(&self, text: Vec<u8>) -> HttpResponse {
-        match self.callback {
-            Some(callback) => HttpResponse::jsonp(callback, &text),
-            None => HttpResponse::json(text),
-        }
+    /// Converts a shard timestamp to milliseconds since 1970.
+    fn millis(&self, at: Time) -> i64 {
+        self.pages.clock.wall_at(at).timestamp().as_millisecond()
     }
 
     /// Formats a shard timestamp as wall-clock time.
@@ -168,33 +177,69 @@ impl Request<'_> {
     }
 }
 
-/// Error response from a monitoring endpoint.
-struct PageError(HttpResponse);
+/// Finished page.
+#[derive(Debug)]
+pub(super) struct Content {
+    pub(super) kind: Kind,
+    pub(super) body: Vec<u8>,
+}
+
+impl Content {
+    fn json(body: Vec<u8>) -> Self {
+        let kind = Kind::Json;
+        Content { kind, body }
+    }
+}
+
+/// Format of a page.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Kind {
+    Json,
+    /// The page has this media type.
+    Other(&'static str),
+}
+
+/// Reason why a page cannot be created.
+#[derive(Debug)]
+pub(super) enum PageError {
+    NotFound,
+    Invalid(InvalidParameter),
+    /// A shard does not respond.
+    Unavailable,
+    /// The server should get no more clients. Holds the explanation as JSON.
+    Unhealthy(&'static [u8]),
+    /// A value cannot be written as JSON.
+    Encoding,
+}
 
 impl From<InvalidParameter> for PageError {
     fn from(error: InvalidParameter) -> Self {
-        PageError(HttpResponse::bad_request(error))
+        PageError::Invalid(error)
     }
 }
 
 impl From<ShardUnavailable> for PageError {
     fn from(_: ShardUnavailable) -> Self {
-        PageError(HttpResponse::failed(503, SHARD_UNAVAILABLE_BODY))
+        PageError::Unavailable
     }
 }
 
 impl From<serde_json::Error> for PageError {
     fn from(_: serde_json::Error) -> Self {
-        PageError(HttpResponse::failed(500, "Error marshaling response\n"))
+        PageError::Encoding
     }
 }
 
-/// Serves the monitoring endpoints and tracks their request counts.
+/// Creates the monitoring pages, and keeps what they remember between requests.
 pub(super) struct Pages {
     config: Arc<Published<ActiveConfig>>,
     clock: Clock,
     shards: Box<dyn ShardQueries>,
-    cpu: CpuMeter,
+    /// Number of logical CPUs available to the process at the start.
+    cores: usize,
+    history: Mutex<History>,
+    sample: statez::SharedSample,
+    labelled_users: metrics::LabelledUsers,
     table: &'static [Page],
     /// Request count for each endpoint in `table`.
     request_counts: Vec<AtomicU64>,
@@ -205,16 +250,76 @@ impl Pages {
         config: Arc<Published<ActiveConfig>>,
         clock: Clock,
         shards: Box<dyn ShardQueries>,
-        cpu: CpuMeter,
     ) -> Self {
         Pages {
             config,
             clock,
             shards,
-            cpu,
+            cores: thread::available_parallelism().map_or(1, usize::from),
+            history: Mutex::default(),
+            sample: statez::SharedSample::default(),
+            labelled_users: metrics::LabelledUsers::default(),
             table: PAGES,
             request_counts: PAGES.iter().map(|_| AtomicU64::new(0)).collect(),
         }
+    }
+
+    /// Returns the configuration that the server uses now.
+    pub(super) fn config(&self) -> Arc<ActiveConfig> {
+        self.config.read()
+    }
+
+    /// Returns whether the page at `path` needs no login.
+    pub(super) fn is_public(&self, path: &[u8]) -> bool {
+        self.table
+            .iter()
+            .any(|page| page.is_public && page.has_path(path))
+    }
+
+    /// Returns the work that [`create`](Self::create) needs for these arguments.
+    pub(super) fn effort_for(&self, path: &[u8], query: &Query) -> Effort {
+        let page = self.table.iter().find(|page| page.has_path(path));
+        page.map_or(Effort::None, |page| (page.effort)(query))
+    }
+
+    /// Creates the page at `path`, such as `/varz`. This may wait for the shards.
+    pub(super) fn create(&self, path: &[u8], query: &Query) -> Result<Content, PageError> {
+        let Some(at) = self.table.iter().position(|page| page.has_path(path)) else {
+            return root::file(path).ok_or(PageError::NotFound);
+        };
+        let page = &self.table[at];
+        let is_counted = match page.counted {
+            Counted::Never => false,
+            Counted::Always => true,
+            Counted::FromStart(is_counted) => is_counted(query),
+        };
+        if is_counted {
+            self.request_counts[at].fetch_add(1, Relaxed);
+        }
+        (page.make)(&self.request(query))
+    }
+
+    /// Adds a point to the history of rates. Call this once a second.
+    pub(super) fn record_history(&self) {
+        let reports = self.shards.stats().ok();
+        let process = ProcessUse {
+            at: self.clock.now(),
+            cpu: process::cpu_time(),
+            resident_bytes: process::resident_bytes(),
+        };
+        self.history().record(process, reports);
+    }
+
+    fn request<'a>(&'a self, query: &'a Query) -> Request<'a> {
+        Request {
+            query,
+            config: self.config.read(),
+            pages: self,
+        }
+    }
+
+    fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the request counts for `http_req_stats` in `/varz`, keyed by endpoint path.
@@ -230,44 +335,6 @@ impl Pages {
     }
 }
 
-impl Site for Pages {
-    fn tls(&self) -> Option<TlsServer> {
-        self.config.read().tls.clone()
-    }
-
-    fn is_list(&self, path: &[u8]) -> bool {
-        self.table
-            .iter()
-            .any(|page| page.is_list && page.has_path(path))
-    }
-
-    fn response(&self, path: &[u8], query: &Query) -> HttpResponse {
-        let Some(at) = self.table.iter().position(|page| page.has_path(path)) else {
-            return HttpResponse::not_found();
-        };
-        let page = &self.table[at];
-        let is_counted = match page.counted {
-            Counted::Never => false,
-            Counted::Always => true,
-            Counted::FromStart(is_counted) => is_counted(query),
-        };
-        if is_counted {
-            self.request_counts[at].fetch_add(1, Relaxed);
-        }
-        let callback = match query.callback() {
-            Ok(callback) => callback,
-            Err(error) => return HttpResponse::bad_request(error),
-        };
-        let request = Request {
-            query,
-            callback,
-            config: self.config.read(),
-            pages: self,
-        };
-        (page.make)(&request).unwrap_or_else(|PageError(response)| response)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::HashSet;
@@ -277,29 +344,25 @@ mod tests {
 
     #[test]
     fn new_page_needs_one_entry() {
-        const TABLE: &[Page] = &[
-            Page::new("/", root::page),
-            Page {
-                aliases: &["/alias"],
-                summary: Some("a new page"),
-                is_list: true,
-                ..Page::new("/newz", |request| {
-                    request.json(&request.pages.request_counts())
-                })
-            },
-        ];
-        let pages = Arc::new(Pages {
+        const TABLE: &[Page] = &[Page {
+            aliases: &["/alias"],
+            effort: |_| Effort::List,
+            ..Page::new("/newz", |request| {
+                request.json(&request.pages.request_counts())
+            })
+        }];
+        let pages = Pages {
             table: TABLE,
             request_counts: TABLE.iter().map(|_| AtomicU64::new(0)).collect(),
             ..pages()
-        });
-        assert!(pages.is_list(b"/newz") && pages.is_list(b"/alias"));
-        let (listener, addr) = listen();
-        http::serve(crate::monitor::tests::only(listener), pages).unwrap();
+        };
+        assert_eq!(
+            pages.effort_for(b"/alias", &Query::parse(b"")),
+            Effort::List
+        );
+        let addr = listen(pages);
         assert_eq!(get(addr, "/newz").2, "{\n  \"/newz\": 1\n}");
         assert_eq!(get(addr, "/alias").2, "{\n  \"/newz\": 2\n}");
-        let link = "<li><a href=\"/newz\">newz</a> a new page</li>";
-        assert!(get(addr, "/").2.contains(link));
         assert_eq!(get(addr, "/varz").0, 404);
     }
 

@@ -1,18 +1,15 @@
 //! `/routez`: the connections to other servers.
 
-use std::collections::HashMap;
-use std::ops::ControlFlow;
-
 use gnatsd_core::engine::snapshot::{RouteSnapshot, SubjectLists};
 use gnatsd_core::route::DownRoute;
 use gnatsd_core::time::Time;
 use serde::Serialize;
 
-use super::subsz::SubInfo;
-use super::{PageError, Request};
+use super::subsz::{SubInfo, Subs, fill_details};
+use super::{Content, PageError, Request};
 use crate::config::ClusterOptions;
 use crate::monitor::format;
-use crate::monitor::http::{HttpResponse, InvalidParameter, Query};
+use crate::monitor::query::Query;
 use crate::shard::control::RouteReport;
 use crate::text::host_port;
 
@@ -37,7 +34,7 @@ struct Routez<'a> {
 
 /// Configured route that leads to no member.
 #[derive(Serialize)]
-struct DownRouteInfo {
+pub(super) struct DownRouteInfo {
     /// Host and port, as in `cluster.urls` of `/varz`.
     url: String,
     attempts: u32,
@@ -55,37 +52,12 @@ impl From<DownRoute> for DownRouteInfo {
     }
 }
 
-/// Value of the parameter `subs`: what the page shows of the subscriptions of each route.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Subs {
-    Count,
-    Subjects,
-    Detail,
-}
-
-impl Subs {
-    fn parse(query: &Query) -> Result<Self, InvalidParameter> {
-        if query
-            .text("subs")
-            .is_some_and(|subs| subs.eq_ignore_ascii_case(b"detail"))
-        {
-            return Ok(Subs::Detail);
-        }
-        Ok(if query.boolean("subs")? {
-            Subs::Subjects
-        } else {
-            Subs::Count
-        })
-    }
-}
-
 /// Details of one route in a `/routez` response. Fields added since gnatsd 1.2.0 follow nats-server
 /// 2.x.
 #[derive(Serialize)]
 struct RouteInfo {
     rid: u64,
     remote_id: String,
-    #[serde(skip_serializing_if = "String::is_empty")]
     remote_name: String,
     did_solicit: bool,
     is_configured: bool,
@@ -157,7 +129,7 @@ pub(super) fn is_counted(query: &Query) -> bool {
 }
 
 /// Creates the `/routez` page.
-pub(super) fn page(request: &Request<'_>) -> Result<HttpResponse, PageError> {
+pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
     let subs = Subs::parse(request.query)?;
     let has_subjects = subs == Subs::Subjects;
     let RouteReport {
@@ -178,7 +150,9 @@ pub(super) fn page(request: &Request<'_>) -> Result<HttpResponse, PageError> {
         .map(|route| RouteInfo::new(request, route, has_subjects, now))
         .collect();
     if subs == Subs::Detail {
-        add_details(request, &mut routes)?;
+        let routes = routes.iter_mut();
+        let lists = routes.map(|route| (route.rid, &mut route.subscriptions_list_detail));
+        fill_details(&*request.pages.shards, lists.collect())?;
     }
     let cluster = request.config.options.cluster.as_ref();
     request.json(&Routez {
@@ -191,23 +165,6 @@ pub(super) fn page(request: &Request<'_>) -> Result<HttpResponse, PageError> {
         routes,
         down_routes: down.into_iter().map(Into::into).collect(),
     })
-}
-
-/// Fills `subscriptions_list_detail` of each route.
-fn add_details(request: &Request<'_>, routes: &mut [RouteInfo]) -> Result<(), PageError> {
-    let lists = routes
-        .iter_mut()
-        .map(|route| (route.rid, &mut route.subscriptions_list_detail));
-    let mut lists: HashMap<_, _> = lists.collect();
-    request.pages.shards.subscriptions(&mut |mut sub| {
-        if let Some(list) = lists.get_mut(&sub.cid) {
-            // The sid that stands for an `RS+` is a whole line.
-            sub.sid = sub.sid.trim_ascii_end().into();
-            list.push(SubInfo::new(&sub));
-        }
-        ControlFlow::Continue(())
-    })?;
-    Ok(())
 }
 
 #[cfg(test)]

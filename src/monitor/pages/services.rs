@@ -5,8 +5,8 @@
 
 use serde::Serialize;
 
-use super::{PageError, Request};
-use crate::monitor::http::{HttpResponse, InvalidParameter};
+use super::{Content, PageError, Request};
+use crate::monitor::query::InvalidParameter;
 
 /// Empty JSON object.
 #[derive(Default, Serialize)]
@@ -22,7 +22,7 @@ struct Gatewayz<'a> {
 }
 
 /// Creates the `/gatewayz` page.
-pub(super) fn gatewayz(request: &Request<'_>) -> Result<HttpResponse, PageError> {
+pub(super) fn gatewayz(request: &Request<'_>) -> Result<Content, PageError> {
     let subs = request.query.text("subs").unwrap_or_default();
     if !subs.eq_ignore_ascii_case(b"detail") {
         request.query.boolean("subs")?;
@@ -46,7 +46,7 @@ struct Leafz<'a> {
 }
 
 /// Creates the `/leafz` page.
-pub(super) fn leafz(request: &Request<'_>) -> Result<HttpResponse, PageError> {
+pub(super) fn leafz(request: &Request<'_>) -> Result<Content, PageError> {
     request.query.boolean("subs")?;
     request.json(&Leafz {
         server_id: &request.config.info.server_id,
@@ -93,7 +93,7 @@ struct JszConfig {
 }
 
 /// Creates the `/jsz` page.
-pub(super) fn jsz(request: &Request<'_>) -> Result<HttpResponse, PageError> {
+pub(super) fn jsz(request: &Request<'_>) -> Result<Content, PageError> {
     let query = request.query;
     for name in [
         "accounts",

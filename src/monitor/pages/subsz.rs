@@ -1,13 +1,14 @@
 //! `/subsz`: statistics of the interest tables and, on request, the list of subscriptions.
 
+use std::collections::HashMap;
 use std::ops::ControlFlow;
 
 use gnatsd_core::engine::snapshot::SubSnapshot;
 use gnatsd_core::subject;
 use serde::Serialize;
 
-use super::{PageError, Request};
-use crate::monitor::http::{HttpResponse, InvalidParameter, Query, Window};
+use super::{Content, PageError, Request};
+use crate::monitor::query::{InvalidParameter, Query, Window};
 use crate::monitor::shards::{ShardQueries, ShardUnavailable, sum};
 use crate::shard::control::ShardReport;
 
@@ -47,7 +48,40 @@ impl Parameters {
     }
 }
 
+/// Value of the parameter `subs`: what the page shows of the subscriptions of each connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Subs {
+    Count,
+    Subjects,
+    Detail,
+}
+
+impl Subs {
+    pub(super) fn parse(query: &Query) -> Result<Self, InvalidParameter> {
+        if query
+            .text("subs")
+            .is_some_and(|subs| subs.eq_ignore_ascii_case(b"detail"))
+        {
+            return Ok(Subs::Detail);
+        }
+        Ok(if query.boolean("subs")? {
+            Subs::Subjects
+        } else {
+            Subs::Count
+        })
+    }
+}
+
 /// Content of the `/subsz` page.
+#[derive(Serialize)]
+struct SubszPage<'a> {
+    server_id: &'a str,
+    now: String,
+    #[serde(flatten)]
+    content: Subsz,
+}
+
+/// Statistics of the subscriptions, and perhaps their list.
 #[derive(Debug, Serialize)]
 pub(super) struct Subsz {
     num_subscriptions: u64,
@@ -86,14 +120,18 @@ pub(super) struct SubInfo {
 }
 
 /// Creates the `/subsz` page.
-pub(super) fn page(request: &Request<'_>) -> Result<HttpResponse, PageError> {
+pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
     let parameters = Parameters::parse(request.query)?;
     let shards = &*request.pages.shards;
     let mut page = Subsz::figures(&shards.stats()?);
     if parameters.subs {
         page.details = details(shards, &parameters)?;
     }
-    request.json(&page)
+    request.json(&SubszPage {
+        content: page,
+        server_id: &request.config.info.server_id,
+        now: request.now(),
+    })
 }
 
 impl Subsz {
@@ -150,7 +188,37 @@ fn details(
     Ok(Some(details).filter(|details| details.total > 0))
 }
 
+/// Adds the subscriptions of open connections to their `lists`, which are found by connection id.
+pub(super) fn fill_details(
+    shards: &dyn ShardQueries,
+    mut lists: HashMap<u64, &mut Vec<SubInfo>>,
+) -> Result<(), ShardUnavailable> {
+    if lists.is_empty() {
+        return Ok(());
+    }
+    shards.subscriptions(&mut |mut sub| {
+        if let Some(list) = lists.get_mut(&sub.cid) {
+            // The sid that stands for the `RS+` of a route is a whole line.
+            sub.sid = sub.sid.trim_ascii_end().into();
+            list.push(SubInfo::new(&sub));
+        }
+        ControlFlow::Continue(())
+    })
+}
+
 impl SubInfo {
+    /// Describes a subscription of the closed connection `cid`. Only its subject is still known.
+    pub(super) fn of_closed(subject: String, cid: u64) -> Self {
+        SubInfo {
+            subject,
+            qgroup: None,
+            sid: String::new(),
+            msgs: 0,
+            max: 0,
+            cid,
+        }
+    }
+
     pub(super) fn new(sub: &SubSnapshot) -> Self {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         SubInfo {
@@ -270,12 +338,13 @@ mod tests {
             "/subsz?subs=1&offset=3",
         ] {
             let (_, _, body) = get(addr, path);
-            assert_eq!(keys(&body), figures, "{path}");
+            assert_eq!(keys(&body)[..2], ["server_id", "now"]);
+            assert_eq!(keys(&body)[2..], figures, "{path}");
             assert!(body.contains("\"avg_fanout\": 0\n}"), "{body}");
         }
         let (_, _, body) = get(addr, "/subsz?subs=1&limit=2");
         assert_eq!(
-            keys(&body)[8..],
+            keys(&body)[10..],
             ["total", "offset", "limit", "subscriptions_list"]
         );
         let want = "  \"total\": 2,\n  \"offset\": 0,\n  \"limit\": 2,\n  \"subscriptions_list\": [\n    {\n      \

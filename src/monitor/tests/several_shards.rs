@@ -144,10 +144,9 @@ impl Served {
         };
         let make = |id: ShardId, _: Lanes<()>| Shard::new(id);
         let runtime = gnatsd_shards::start(config, make).unwrap();
-        let (listener, addr) = listen();
         let config = Arc::new(Published::new(super::config()));
         let shards = runtime.handles().to_vec();
-        crate::monitor::serve(super::only(listener), config, Clock::start(), shards).unwrap();
+        let addr = listen(super::Pages::new(config, Clock::start(), Box::new(shards)));
         Served {
             addr,
             runtime: Some(runtime),

@@ -19,8 +19,9 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 #[test]
 fn closed_max_is_divided_among_shards() {
     for shards in [1, 2, 3, 16, 63, 64] {
-        let shares: Vec<usize> = (0..shards).map(|n| closed_max(n, shards)).collect();
-        assert_eq!(shares.iter().sum::<usize>(), CLOSED_MAX, "{shards}");
+        let shares: Vec<usize> = (0..shards).map(|n| closed_max(10_000, n, shards)).collect();
+        assert_eq!(closed_max(5, shards - 1, shards), 5);
+        assert_eq!(shares.iter().sum::<usize>(), 10_000, "{shards}");
         assert!(shares[0] - shares[shards - 1] <= 1, "{shares:?}");
     }
     assert!((1..=usize::from(SHARDS_MAX)).contains(&default_shards()));

@@ -22,7 +22,7 @@ both_drivers! {
         let before = a.varz();
         let route_port = a.route_address().port();
         let cluster = json!({
-            "addr": "127.0.0.1", "cluster_port": route_port, "auth_timeout": 2, "name": "c1"
+            "addr": "127.0.0.1", "cluster_port": route_port, "auth_timeout": 2, "name": "c1", "pool_size": 3
         });
         assert_eq!(before["cluster"], cluster);
         assert_eq!(before["connect_urls"], Value::Null);

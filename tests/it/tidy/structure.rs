@@ -49,7 +49,12 @@ const HOMES: &[(&str, &[&str])] = &[
     ),
     (
         "aws_lc_rs",
-        &["src/auth/", "src/tls/", "perf/src/wire/tls/"],
+        &[
+            "src/auth/",
+            "src/config/digest.rs",
+            "src/tls/",
+            "perf/src/wire/tls/",
+        ],
     ),
     ("bcrypt", &["src/auth/new_password.rs"]),
     ("blowfish", &["src/auth/"]),
@@ -86,7 +91,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("rustls_native_certs", &["src/tls/"]),
     ("signal_hook", &["src/run/signals.rs"]),
     ("socket2", &["src/listen/", "src/run/"]),
-    ("tiny_http", &["src/http/", "src/monitor/http/"]),
+    ("tiny_http", &["src/http/"]),
     ("x509_parser", &["src/tls/"]),
 ];
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::interface::log::Log;
 use super::interface::snapshot::ShardStats;
 use super::schedule::{Jobs, Quota, ReadyQueue};
+use super::subject_sample::SubjectSample;
 use super::{EngineConfig, Mutant, Setup};
 use crate::interest::Interest;
 use crate::time::Time;
@@ -21,6 +22,7 @@ pub(crate) struct Context {
     pub(crate) config: Arc<EngineConfig>,
     pub(crate) log: Log,
     pub(crate) stats: ShardStats,
+    pub(crate) subjects: SubjectSample,
     pub(crate) quota: Quota,
     pub(crate) ready: ReadyQueue,
     pub(crate) jobs: Jobs,
@@ -37,6 +39,7 @@ impl Context {
             config: Arc::clone(&setup.config),
             log: Log::new(Arc::clone(&setup.config)),
             stats: ShardStats::default(),
+            subjects: SubjectSample::new(setup.config.samples_subjects, 0, now),
             quota: Quota::new(setup.config.limits.turn_work),
             ready: ReadyQueue::default(),
             jobs: Jobs::default(),
@@ -55,6 +58,15 @@ impl Context {
             let _ = rule;
             false
         }
+    }
+
+    /// Adds the series that was received last to the sample of subjects.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn pick_subject(&mut self, subject: &[u8], messages: u64, bytes: u64) {
+        let (series, received) = ((messages, bytes), self.stats.in_msgs);
+        self.subjects
+            .pick(&mut self.quota, subject, series, received, self.now);
     }
 
     /// Charges the work that `interest` has done since the last call.

@@ -60,6 +60,7 @@ impl Engine {
         self.parts.cx.stats.connections_total += 1;
         self.closed.push(ConnSnapshot {
             stop: Some((now, reason)),
+            transport: accepted.transport,
             ..ConnSnapshot::new(accepted.cid, accepted.ip, accepted.port, start)
         });
     }

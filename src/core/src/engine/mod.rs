@@ -10,6 +10,7 @@
 //! | `interface` | types that the caller sees |
 //! | `refs` | references to connections |
 //! | `schedule` | budget, shares, and the queues of ready connections and of jobs |
+//! | `subject_sample` | estimate of the busiest subjects |
 //! | `context` | time, options, log, counters and schedule |
 //! | `connections` | table, waits, buffers, timers, logins, permissions |
 //! | `peers` | batches, room and notices between shards |
@@ -40,6 +41,7 @@ mod report;
 mod routes;
 mod schedule;
 mod stop;
+mod subject_sample;
 #[cfg(test)]
 mod tests;
 mod turn;
@@ -65,7 +67,7 @@ use context::Context;
 use deliver::Deliveries;
 use parts::Parts;
 use peers::Peers;
-use report::ClosedConnections;
+use report::{ClosedConnections, Ledger};
 use routes::Routes;
 use stop::Stopping;
 
@@ -78,6 +80,7 @@ pub struct Engine {
     routes: Option<Box<Routes>>,
     memory: Memory,
     closed: ClosedConnections,
+    ledger: Ledger,
     /// `None` until the shard is told to stop.
     stopping: Option<Stopping>,
 }
@@ -122,6 +125,7 @@ impl Engine {
             deliveries: Deliveries::new(shard, shards, seed),
             memory: Memory::new(shards),
             closed: ClosedConnections::new(setup.closed_max),
+            ledger: Ledger::default(),
             stopping: None,
         }
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::parts::Parts;
+use super::subject_sample::SubjectSample;
 use super::{Edge, Engine, EngineConfig};
 use crate::time::Time;
 
@@ -23,6 +24,9 @@ impl Engine {
         }
         let cx = &mut self.parts.cx;
         (cx.log.config, cx.log.is_busy) = (Arc::clone(&config), true);
+        if config.samples_subjects != cx.config.samples_subjects {
+            cx.subjects = SubjectSample::new(config.samples_subjects, cx.stats.in_msgs, now);
+        }
         cx.config = config;
     }
 

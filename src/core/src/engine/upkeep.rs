@@ -4,6 +4,7 @@ use super::connections::{Due, Ended, Wait};
 use super::output::{check_write_deadline, flush, flush_log, resume_publishers};
 use super::parts::Parts;
 use super::refs::Source;
+use super::report::owner_of;
 use super::schedule::policy::READ_BYTES;
 use super::schedule::prices::STEP_WORK;
 use super::schedule::{Class, Job, Share, Step};
@@ -145,6 +146,7 @@ impl Engine {
             parts,
             routes,
             closed,
+            ledger,
             stopping,
             ..
         } = self;
@@ -167,6 +169,9 @@ impl Engine {
                 &parts.interest,
                 cause,
             );
+            let connection = &parts.connections[key];
+            let owner = owner_of(connection, routes.as_deref());
+            ledger.close(connection, owner, reason.is_slow_consumer(), parts.cx.now);
             resume_publishers(parts, key);
             parts
                 .connections

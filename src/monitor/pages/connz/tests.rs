@@ -180,7 +180,7 @@ const WINDOWS: &[(&str, &[u64], u64, u64, u64)] = &[
     ("?cid=99", &[], 0, 1, 6),
     ("?sort=reason&state=closed", &[7, 8], 0, 1024, 2),
     ("?sort=rtt", &[1, 2, 3, 4, 5, 6], 0, 1024, 6),
-    ("?acc=x&user=y&unknown", &[1, 2, 3, 4, 5, 6], 0, 1024, 6),
+    ("?acc=x&unknown", &[1, 2, 3, 4, 5, 6], 0, 1024, 6),
 ];
 
 #[test]
@@ -269,8 +269,8 @@ fn fields_have_the_order_and_format_of_gnatsd_1_2_0() {
     let fields = body
         .lines()
         .filter_map(|line| line.strip_prefix("      \"")?.split('"').next());
-    let want = "cid ip port start last_activity stop reason rtt uptime idle pending_bytes in_msgs out_msgs \
-        in_bytes out_bytes stalls subscriptions name lang version authorized_user subscriptions_list";
+    let want = "cid kind type ip port start last_activity stop reason rtt uptime idle pending_bytes \
+        in_msgs out_msgs in_bytes out_bytes stalls subscriptions name lang version authorized_user subscriptions_list";
     let want: Vec<_> = want.split_whitespace().collect();
     assert_eq!(fields.collect::<Vec<_>>(), want);
     assert!(

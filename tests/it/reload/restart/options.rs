@@ -109,6 +109,20 @@ fn kind(path: &str, name: &str, default: &str) -> Option<Kind> {
         ("tls", "min_version") => Word(&["\"1.2\"", "\"1.3\""]),
 
         ("cluster", _) => return cluster_kind(name),
+        _ => return monitoring_kind(path, name),
+    })
+}
+
+/// Returns the kind of value that an option for the monitoring pages takes.
+fn monitoring_kind(path: &str, name: &str) -> Option<Kind> {
+    Some(match (path, name) {
+        ("", "http_base_path") => Word(&["\"/\"", "\"\""]),
+        ("", "metrics_prefix") => Word(&["nats", "a_b"]),
+        ("", "max_closed_clients") => Word(&["5", "2000", "0"]),
+        ("", "server_tags") => Word(&["a", "[b, C]"]),
+        ("", "server_metadata") => Word(&["{ a: b }", "{}"]),
+        ("", "http_authorization") => Word(&["{ token: s3cret }", "{ user: a, password: s3cret }"]),
+        ("http_authorization", "token") => Word(&PASSWORDS),
         _ => return None,
     })
 }

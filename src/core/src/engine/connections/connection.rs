@@ -16,6 +16,7 @@ use crate::engine::context::Context;
 use crate::engine::interface::log::Prefix;
 use crate::engine::refs::{ConnRef, Origin};
 use crate::engine::schedule::ReadyMark;
+use crate::engine::snapshot::{Encryption, Traffic};
 use crate::interest::{AccountId, ConnKey, ConnSubs, MatchHint};
 use crate::permissions::PublishChecker;
 use crate::quote::Quoted;
@@ -91,6 +92,7 @@ pub(crate) struct Peer {
     pub(crate) cid: u64,
     pub(crate) kind: PeerKind,
     pub(crate) transport: Transport,
+    pub(crate) encryption: Option<Encryption>,
 }
 
 impl Peer {
@@ -132,15 +134,6 @@ impl fmt::Display for Peer {
         };
         write!(f, "{}:{} - {kind}:{}", self.ip, self.port, self.cid)
     }
-}
-
-/// Messages and payload bytes of a connection, in both directions.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Traffic {
-    pub(crate) in_msgs: u64,
-    pub(crate) in_bytes: u64,
-    pub(crate) out_msgs: u64,
-    pub(crate) out_bytes: u64,
 }
 
 /// State of one connection. The fields for waits, timers, the login and throttling can only be
@@ -289,6 +282,7 @@ impl Connection {
                 cid,
                 kind,
                 transport: accepted.transport,
+                encryption: accepted.encryption,
             },
             user: None,
             nonce: accepted.nonce.map(Box::new),
@@ -349,6 +343,12 @@ impl Connection {
         }
     }
 
+    /// Returns the name of the configured user that the client has logged in as, or an empty
+    /// string. A client cannot choose it.
+    pub(crate) fn login_name(&self) -> &str {
+        self.user.as_ref().map_or("", |user| &user.name)
+    }
+
     /// Returns the end of a log line that tells who the client is, for example
     /// ` - Name "billing", User "ann"`. Parts that the client does not have are left out.
     pub(super) fn identity(&self, with_user: bool) -> String {
@@ -363,14 +363,24 @@ impl Connection {
         }
     }
 
-    /// Counts messages that the connection has sent, which have `bytes` of headers and payload.
+    /// Counts messages that the connection has sent to `subject`, which have `bytes` of headers and
+    /// payload.
     #[inline]
-    pub(crate) fn count_received(&mut self, cx: &mut Context, messages: u64, bytes: u64) {
+    pub(crate) fn count_received(
+        &mut self,
+        cx: &mut Context,
+        subject: &[u8],
+        messages: u64,
+        bytes: u64,
+    ) {
         self.traffic.in_msgs += messages;
         self.traffic.in_bytes += bytes;
         self.last_activity = cx.now;
         cx.stats.in_msgs += messages;
         cx.stats.in_bytes += bytes;
+        if cx.subjects.is_due(cx.stats.in_msgs) {
+            cx.pick_subject(subject, messages, bytes);
+        }
     }
 
     /// Records that the socket was read, even if it had no data.

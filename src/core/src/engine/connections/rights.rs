@@ -115,6 +115,7 @@ impl Connections {
         subject: &[u8],
         reply: Option<&[u8]>,
     ) {
+        cx.stats.denied_publishes += 1;
         let (refused, words, name) = match reply {
             None => (Quoted(subject), "to", "Subject"),
             Some(reply) => (Quoted(reply), "with Reply of", "Reply"),
@@ -140,6 +141,7 @@ impl Connections {
         queue: Option<&[u8]>,
         sid: &[u8],
     ) {
+        cx.stats.denied_subscriptions += 1;
         let quoted = subject.len() + queue.map_or(0, <[u8]>::len) + sid.len();
         cx.quota.charge(REFUSAL_WORK + quoted * QUOTED_BYTE_WORK);
         let subject = Quoted(subject);

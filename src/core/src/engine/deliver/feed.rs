@@ -42,6 +42,11 @@ pub(crate) trait Feed<'a> {
     /// Moves past `count` messages, of which `message` is the first.
     fn consume(&mut self, _message: &Envelope<'a>, _count: usize) {}
 
+    /// Returns the number of consumed messages if a client of this shard has published them.
+    fn published(&self) -> u64 {
+        0
+    }
+
     /// Changes `message` into the next one of its series. Returns `false` if there is none.
     fn next(&mut self, _message: &mut Envelope<'a>) -> bool {
         false

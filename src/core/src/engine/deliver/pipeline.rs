@@ -135,6 +135,9 @@ impl Deliveries {
         let owners = (cx, &mut parts.connections, subs, &mut self.scratch);
         let mut fanout = Fanout::new(owners, set, &message, F::REACH);
         let stop = copy_series(&mut fanout, peers, edge, &mut message, feed, allowance);
+        if F::REACH == Reach::AllShards && fanout.set.is_empty() {
+            fanout.cx.stats.msgs_without_subscribers += feed.published();
+        }
         let is_plain = matches!(stop, Stop::AfterMessage) && !fanout.needs_settling(&message);
         let (progress, scratch) = (fanout.finish(), &mut self.scratch);
         match stop {

@@ -79,7 +79,12 @@ pub(super) fn handle_publish(
     };
     let (mut feed, message) = Publishes::new(&parts.cx, &parts.connections[key], op, tail);
     let outcome = deliveries.deliver(parts, edge, found, message, &mut feed);
-    parts.connections[key].count_received(&mut parts.cx, feed.messages, feed.body_bytes);
+    parts.connections[key].count_received(
+        &mut parts.cx,
+        publish.subject,
+        feed.messages,
+        feed.body_bytes,
+    );
     parts.cx.charge_interest(&mut parts.interest);
     match outcome {
         Outcome::Plain => Handled::Plain(input.len() - feed.input.len()),
@@ -236,6 +241,10 @@ impl<'a> Feed<'a> for Publishes<'a> {
         self.body_bytes += (message.body_len * count) as u64;
     }
 
+    fn published(&self) -> u64 {
+        self.messages
+    }
+
     #[inline(always)]
     fn next(&mut self, message: &mut Envelope<'a>) -> bool {
         if message.headers_len > 0 {
@@ -311,7 +320,12 @@ fn handle_special(
         ..message
     };
     deliveries.deliver(parts, edge, found, message, &mut feed);
-    parts.connections[key].count_received(&mut parts.cx, 1, publish.body.len() as u64);
+    parts.connections[key].count_received(
+        &mut parts.cx,
+        publish.subject,
+        1,
+        publish.body.len() as u64,
+    );
     parts.cx.charge_interest(&mut parts.interest);
     if let Some(body) = shared_body {
         parts
@@ -349,7 +363,12 @@ fn refuse(parts: &mut Parts, key: ConnKey, publish: &Publish<'_>) {
     parts
         .connections
         .refuse_publish(&mut parts.cx, key, publish.subject, reply);
-    parts.connections[key].count_received(&mut parts.cx, 1, publish.body.len() as u64);
+    parts.connections[key].count_received(
+        &mut parts.cx,
+        publish.subject,
+        1,
+        publish.body.len() as u64,
+    );
 }
 
 /// Refuses a publish whose subject or reply subject contains a CR.
@@ -358,7 +377,12 @@ pub(super) fn refuse_invalid(parts: &mut Parts, key: ConnKey, publish: &Publish<
     inspect(parts, key, publish);
     let text = ProtocolError::InvalidPublishSubject.wire_text();
     parts.connections.send_error(&mut parts.cx, key, text);
-    parts.connections[key].count_received(&mut parts.cx, 1, publish.body.len() as u64);
+    parts.connections[key].count_received(
+        &mut parts.cx,
+        publish.subject,
+        1,
+        publish.body.len() as u64,
+    );
 }
 
 /// Logs a publish if its client is traced, and checks its subject if the client is pedantic.

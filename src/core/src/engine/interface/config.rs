@@ -33,6 +33,8 @@ pub struct EngineConfig {
     pub trace: bool,
     /// Maximum number of message bytes shown in a trace log line. 0 means no limit.
     pub traced_bytes_max: usize,
+    /// Whether the shards estimate their busiest subjects.
+    pub samples_subjects: bool,
 }
 
 impl EngineConfig {

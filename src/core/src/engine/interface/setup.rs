@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::config::EngineConfig;
+use super::snapshot::Encryption;
 use crate::auth::Nonce;
 use crate::client::Transport;
 use crate::route::DialId;
@@ -45,6 +46,8 @@ pub struct NewConnection {
     pub transport: Transport,
     /// Address for which a proxy claims to connect. Anybody can claim this, so it is only logged.
     pub forwarded_for: Option<IpAddr>,
+    /// Result of the TLS handshake. `None` without TLS.
+    pub encryption: Option<Encryption>,
     /// Whether the connection limit is exceeded. The client then gets an error and is disconnected.
     pub is_refused: bool,
     /// Nonce that the client signs to log in with an nkey. `None` if no user has an nkey.
@@ -68,6 +71,7 @@ impl NewConnection {
             port,
             transport: Transport::Tcp,
             forwarded_for: None,
+            encryption: None,
             is_refused: false,
             nonce: None,
             is_greeted: false,

@@ -5,12 +5,20 @@
 //! engine's monotonic clock, and the caller converts them to wall-clock time.
 
 use std::net::IpAddr;
+use std::ops::{AddAssign, Sub};
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::client::CloseReason;
+use crate::client::{CloseReason, Transport};
+use crate::interest::ConnKey;
 pub use crate::interest::InterestStats;
 pub use crate::proto::route::SubjectLists;
 use crate::time::Time;
+
+/// Length in bytes at which monitoring cuts the texts of clients in its summaries.
+pub const TEXT_BYTES_MAX: usize = 256;
+/// Name for all users that have no totals of their own, because there are too many.
+pub const OTHER_OWNERS: &str = "(other)";
 
 /// Statistics for one shard since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,6 +55,14 @@ pub struct ShardStats {
     /// Number of subscriptions refused because the client had reached `max_subscriptions` or
     /// `max_subscription_bytes`.
     pub refused_subscriptions: u64,
+    /// Number of messages from clients for which no subscription was known.
+    pub msgs_without_subscribers: u64,
+    /// Number of publishes that permissions have refused.
+    pub denied_publishes: u64,
+    /// Number of subscriptions that permissions have refused or removed.
+    pub denied_subscriptions: u64,
+    /// Number of connections that have ended, for each reason in [`CloseReason::ALL`].
+    pub closes: [u64; CloseReason::ALL.len()],
     /// Number of closed connections retained for monitoring.
     pub closed: u64,
     /// Number of messages sent to other shards. A message counts once for each shard.
@@ -69,6 +85,106 @@ pub struct ShardStats {
     pub interest: InterestStats,
 }
 
+/// Messages and payload bytes in both directions. `in` is from the peer to the server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// Number of messages received.
+    pub in_msgs: u64,
+    /// Number of payload bytes received.
+    pub in_bytes: u64,
+    /// Number of messages delivered.
+    pub out_msgs: u64,
+    /// Number of payload bytes delivered.
+    pub out_bytes: u64,
+}
+
+impl AddAssign for Traffic {
+    fn add_assign(&mut self, other: Traffic) {
+        self.in_msgs += other.in_msgs;
+        self.in_bytes += other.in_bytes;
+        self.out_msgs += other.out_msgs;
+        self.out_bytes += other.out_bytes;
+    }
+}
+
+/// The traffic since an earlier reading. No part is less than 0.
+impl Sub for Traffic {
+    type Output = Traffic;
+
+    fn sub(self, earlier: Traffic) -> Traffic {
+        Traffic {
+            in_msgs: self.in_msgs.saturating_sub(earlier.in_msgs),
+            in_bytes: self.in_bytes.saturating_sub(earlier.in_bytes),
+            out_msgs: self.out_msgs.saturating_sub(earlier.out_msgs),
+            out_bytes: self.out_bytes.saturating_sub(earlier.out_bytes),
+        }
+    }
+}
+
+/// Result of the TLS handshake of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Encryption {
+    /// Number of the cipher suite, as in the handshake. It also determines the TLS version.
+    pub suite: [u8; 2],
+    /// Whether the handshake came before INFO.
+    pub is_first: bool,
+}
+
+/// Counters of an open connection. Unlike a [`ConnSnapshot`], they need no allocation, so all
+/// connections can be read every second.
+#[derive(Clone, Debug)]
+pub struct ConnLoad {
+    /// Connection id.
+    pub cid: u64,
+    /// Shard that owns the connection, and its key there.
+    pub place: (u16, ConnKey),
+    /// Name of its owner, see [`OwnerTotals::name`].
+    pub owner: Arc<str>,
+    /// Whether the peer is another server.
+    pub is_route: bool,
+    /// Whether its socket is full and data piles up.
+    pub is_slow: bool,
+    /// Time at which the connection was accepted.
+    pub start: Time,
+    /// Traffic since `start`.
+    pub traffic: Traffic,
+    /// Number of bytes waiting to be sent.
+    pub pending_bytes: u64,
+    /// Number of subscriptions.
+    pub subscriptions: u64,
+    /// Last measured round-trip time.
+    pub rtt: Option<Duration>,
+}
+
+/// Totals of the open and closed connections that a user or another server has had on a shard.
+#[derive(Clone, Debug)]
+pub struct OwnerTotals {
+    /// Name of the user in the configuration, which is empty for clients without one. For another
+    /// server it is its name, or else its id.
+    pub name: Arc<str>,
+    /// Whether the owner is another server.
+    pub is_route: bool,
+    /// Traffic up to the last [`ConnLoad`] of each connection, or up to its end.
+    pub traffic: Traffic,
+    /// Number of connections closed as slow consumers.
+    pub slow_consumers: u64,
+}
+
+/// Estimated traffic of a subject.
+#[derive(Clone, Debug)]
+pub struct SubjectCount {
+    /// Subject, or its start if it is longer than [`TEXT_BYTES_MAX`].
+    pub subject: Arc<[u8]>,
+    /// Number of messages since the subject has entered the sample.
+    pub msgs: u64,
+    /// Number of their payload bytes.
+    pub bytes: u64,
+    /// Messages per second in the last 5 to 10 seconds.
+    pub msgs_rate: f64,
+    /// Payload bytes per second in the same time as `msgs_rate`.
+    pub bytes_rate: f64,
+}
+
 /// State of an open or closed connection, as shown in `/connz`.
 #[derive(Clone, Debug)]
 pub struct ConnSnapshot {
@@ -78,6 +194,10 @@ pub struct ConnSnapshot {
     pub ip: IpAddr,
     /// Port of the client.
     pub port: u16,
+    /// How the client reaches the server.
+    pub transport: Transport,
+    /// Result of the TLS handshake. `None` without TLS.
+    pub encryption: Option<Encryption>,
     /// Time at which the connection was accepted.
     pub start: Time,
     /// Time of the last CONNECT, SUB, UNSUB or message from the client, or of the last message to
@@ -144,6 +264,8 @@ impl ConnSnapshot {
             cid,
             ip,
             port,
+            transport: Transport::Tcp,
+            encryption: None,
             start,
             last_activity: start,
             stop: None,

@@ -14,8 +14,10 @@ use crate::interest::Interest;
 use crate::meter::RECEIVER_WORK;
 
 /// Memory limit for the closed connection history, in bytes. This is enough for 10 000 connections
-/// with short names.
+/// with short names. It grows with a longer list.
 const CLOSED_BYTES_MAX: usize = 3584 * 1024;
+/// Number of connections for which [`CLOSED_BYTES_MAX`] is meant.
+const USUAL_LEN: usize = 10_000;
 /// Maximum total length of the subjects recorded per closed connection, in bytes. Any further
 /// subjects are omitted.
 const SUBJECT_BYTES_MAX: usize = 16 * 1024;
@@ -66,6 +68,8 @@ pub(crate) struct ClosedConnections {
     subject_bytes: usize,
     /// Number of entries at the start of the list whose subjects were dropped to free memory.
     trimmed: usize,
+    /// Number of connections that were ever added, for each reason in [`CloseReason::ALL`].
+    counts: [u64; CloseReason::ALL.len()],
 }
 
 impl ClosedConnections {
@@ -76,7 +80,39 @@ impl ClosedConnections {
             text_bytes: 0,
             subject_bytes: 0,
             trimmed: 0,
+            counts: [0; _],
         }
+    }
+
+    /// Changes the maximum number of entries.
+    ///
+    /// # Cost
+    /// Linear in the number of removed entries.
+    pub(super) fn set_len_max(&mut self, len_max: usize) {
+        self.len_max = len_max;
+        while self.entries.len() > len_max {
+            self.remove_oldest();
+        }
+        self.entries.shrink_to(len_max);
+    }
+
+    pub(super) fn counts(&self) -> [u64; CloseReason::ALL.len()] {
+        self.counts
+    }
+
+    /// Returns the newest `count` entries, and the newest `slow_count` slow consumers before them.
+    ///
+    /// # Cost
+    /// Reads the reason of each entry, if there has been a slow consumer.
+    pub(super) fn newest(&self, count: usize, slow_count: usize) -> Vec<ConnSnapshot> {
+        let mut counts = CloseReason::ALL.iter().zip(self.counts);
+        let has_slow = counts.any(|(reason, count)| reason.is_slow_consumer() && count > 0);
+        let entries = self.entries.iter().rev().map(|entry| &entry.snapshot);
+        let is_slow =
+            |conn: &&ConnSnapshot| conn.stop.is_some_and(|(_, why)| why.is_slow_consumer());
+        let slow = entries.clone().skip(count).filter(is_slow);
+        let slow = slow.take(if has_slow { slow_count } else { 0 });
+        entries.take(count).chain(slow).cloned().collect()
     }
 
     /// Records a closed connection with an empty subject list.
@@ -89,6 +125,9 @@ impl ClosedConnections {
     /// # Cost
     /// Frees only as much memory as the new entry needs.
     fn push_with_subjects(&mut self, snapshot: ConnSnapshot, subjects: Box<[u8]>) {
+        if let Some((_, reason)) = snapshot.stop {
+            self.counts[reason as usize] += 1;
+        }
         if self.len_max == 0 {
             return;
         }
@@ -106,7 +145,8 @@ impl ClosedConnections {
         self.text_bytes += entry.text_bytes();
         self.subject_bytes += allocated_bytes(entry.subjects.len());
         self.entries.push_back(entry);
-        while self.bytes() > CLOSED_BYTES_MAX || self.subject_bytes > ALL_SUBJECT_BYTES_MAX {
+        let bytes_max = CLOSED_BYTES_MAX.saturating_mul(self.len_max.div_ceil(USUAL_LEN));
+        while self.bytes() > bytes_max || self.subject_bytes > ALL_SUBJECT_BYTES_MAX {
             self.free_some();
         }
     }

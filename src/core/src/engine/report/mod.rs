@@ -3,13 +3,28 @@
 mod closed;
 #[cfg(feature = "mutants")]
 pub mod held;
+mod ledger;
 mod pages;
 
 pub(crate) use closed::ClosedConnections;
+pub(crate) use ledger::Ledger;
 
 use super::connections::Connection;
+use super::routes::Routes;
 use super::snapshot::ConnSnapshot;
 use crate::interest::Interest;
+
+/// Returns the name under which the [`Ledger`] counts a connection. `routes` is `None` on a shard
+/// with clients.
+pub(crate) fn owner_of<'a>(
+    connection: &'a Connection,
+    routes: Option<&'a Routes>,
+) -> Option<&'a str> {
+    match routes {
+        Some(routes) => routes.peer_name(connection.id().key()),
+        None => Some(connection.login_name()),
+    }
+}
 
 /// Returns the state of a connection, with as many of its subjects as fit into `subject_bytes_max`.
 ///
@@ -34,6 +49,8 @@ fn snapshot(
         .cloned()
         .unwrap_or_default();
     ConnSnapshot {
+        transport: peer.transport,
+        encryption: peer.encryption,
         last_activity: connection.last_activity,
         rtt: connection.ping.rtt(),
         pending_bytes: connection.outbox.pending_bytes() as u64,

@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
-use super::snapshot;
+use super::{owner_of, snapshot};
 use crate::engine::Engine;
 use crate::engine::connections::Connection;
 use crate::engine::parts::Parts;
+use crate::engine::refs::ConnRef;
 use crate::engine::snapshot::{
-    ConnQuery, ConnSnapshot, Page, RouteSnapshot, ShardStats, SubSnapshot,
+    ConnLoad, ConnQuery, ConnSnapshot, OwnerTotals, Page, RouteSnapshot, ShardStats, SubSnapshot,
+    SubjectCount,
 };
+use crate::interest::ConnKey;
 use crate::proto::encode;
 use crate::route::DownRoute;
 use crate::time::Time;
@@ -19,6 +22,10 @@ const FIRST_PING_WAIT: Duration = Duration::from_secs(2);
 /// Memory limit for the subjects in a connection snapshot, in bytes. It also applies,
 /// approximately, to a whole page of snapshots. Copying this much takes up to 0.3 ms.
 const SUBJECT_BYTES_MAX: usize = 64 * 1024;
+/// Amount of pending data from which a connection with a full socket is called slow, in bytes.
+const SLOW_BYTES: usize = 1024 * 1024;
+/// Time without progress from which a connection with a full socket is called slow.
+const SLOW_TIME: Duration = Duration::from_millis(500);
 
 /// Collects a page of at most `limit` places. Each has its cursor, and perhaps an item.
 ///
@@ -63,6 +70,14 @@ fn needs_rtt_ping(connection: &Connection, now: Time) -> bool {
                 && now.since(connection.start) > FIRST_PING_WAIT)
 }
 
+/// Returns whether the socket of a connection is full, and data piles up.
+fn is_slow(connection: &Connection, now: Time) -> bool {
+    let pending = connection.outbox.pending_bytes();
+    connection.is_blocked
+        && (pending >= SLOW_BYTES
+            || pending > 0 && now.since(connection.last_progress) >= SLOW_TIME)
+}
+
 impl Engine {
     /// Returns the counters of this shard.
     pub fn stats(&self) -> ShardStats {
@@ -74,17 +89,21 @@ impl Engine {
         } = &self.parts;
         let stats = ShardStats {
             closed: self.closed.len() as u64,
+            closes: self.closed.counts(),
             client_memory: connections.memory_bytes(interest) as u64,
             interest: interest.stats(),
             ..cx.stats
         };
-        self.routes.as_ref().map_or(stats, |routes| ShardStats {
+        let Some(routes) = &self.routes else {
+            return stats;
+        };
+        ShardStats {
             connections: 0,
             connections_total: 0,
             closed: 0,
             routes: routes.member_count() as u64,
             ..stats
-        })
+        }
     }
 
     /// Returns a page of client connections.
@@ -132,6 +151,96 @@ impl Engine {
             connections.send(cx, key, encode::PING);
         }
         page
+    }
+
+    /// Returns a page of the counters of open connections, and brings the totals of their owners up
+    /// to date. `from` is the cursor of the previous page, or 0.
+    ///
+    /// # Cost
+    /// Linear in `limit`.
+    pub fn loads_page(&mut self, from: u32, limit: u32, now: Time) -> Page<ConnLoad> {
+        let Parts {
+            cx, connections, ..
+        } = &self.parts;
+        let mut all = connections.iter_from(from);
+        let open = all.by_ref().take(limit as usize).filter(|c| c.is_open());
+        let items = open.filter_map(|connection| {
+            let owner = owner_of(connection, self.routes.as_deref())?;
+            Some(ConnLoad {
+                cid: connection.peer.cid,
+                place: (cx.shard, connection.id().key()),
+                owner: self.ledger.book(connection, owner, now),
+                is_route: cx.is_cluster_shard,
+                is_slow: is_slow(connection, now),
+                start: connection.start,
+                traffic: connection.traffic,
+                pending_bytes: connection.outbox.pending_bytes() as u64,
+                subscriptions: connection.subs.len() as u64,
+                rtt: connection.ping.rtt(),
+            })
+        });
+        Page {
+            items: items.collect(),
+            next: all.next().map(|connection| connection.id().key().0),
+        }
+    }
+
+    /// Returns the totals of each user, or of each other server on the shard with the routes.
+    pub fn owner_totals(&self) -> Vec<OwnerTotals> {
+        self.ledger.totals()
+    }
+
+    /// Returns the open connections with these keys and ids. As
+    /// [`connections_page`](Self::connections_page), this may queue PINGs.
+    ///
+    /// # Cost
+    /// Linear in the number of `wanted` connections.
+    pub fn connections_at(&mut self, wanted: &[(ConnKey, u64)], now: Time) -> Vec<ConnSnapshot> {
+        let Parts {
+            cx,
+            connections,
+            interest,
+            ..
+        } = &mut self.parts;
+        cx.now = now;
+        let mut found = Vec::new();
+        for &(key, cid) in wanted {
+            let Some(connection) = connections.find_open(ConnRef::new(key, cid)) else {
+                continue;
+            };
+            found.push(snapshot(connection, interest, 0));
+            if !cx.is_cluster_shard && needs_rtt_ping(connection, now) {
+                connections[key].ping.handle_probe(now);
+                connections.send(cx, key, encode::PING);
+            }
+        }
+        found
+    }
+
+    /// Returns the last `count` closed clients, and up to `slow_count` slow consumers before them.
+    pub fn last_closed(&self, count: usize, slow_count: usize) -> Vec<ConnSnapshot> {
+        match self.is_cluster_shard() {
+            true => Vec::new(),
+            false => self.closed.newest(count, slow_count),
+        }
+    }
+
+    /// Changes the number of closed connections that this shard keeps.
+    pub fn set_closed_max(&mut self, closed_max: usize) {
+        self.closed.set_len_max(closed_max);
+    }
+
+    /// Returns the estimates for the busiest subjects that this shard has received. The list is
+    /// empty unless [`samples_subjects`](crate::engine::EngineConfig::samples_subjects) is set.
+    pub fn subject_counts(&self, now: Time) -> Vec<SubjectCount> {
+        self.parts.cx.subjects.counts(now)
+    }
+
+    /// Lets the sample of subjects recover from a flood that has ended. Call this about once a
+    /// second.
+    pub fn refresh_subject_sample(&mut self, now: Time) {
+        let cx = &mut self.parts.cx;
+        cx.subjects.refresh(cx.stats.in_msgs, now);
     }
 
     /// Returns a page of subscriptions. `from` is the cursor of the previous page, or 0.

@@ -48,7 +48,12 @@ impl Routes {
         let found =
             deliveries.find_receivers(parts, Source::Conn(conn), account, routed.subject)?;
         deliveries.reserve(parts, edge, Source::Conn(conn), found)?;
-        parts.connections[key].count_received(&mut parts.cx, 1, routed.body.len() as u64);
+        parts.connections[key].count_received(
+            &mut parts.cx,
+            routed.subject,
+            1,
+            routed.body.len() as u64,
+        );
         parts.cx.charge_interest(&mut parts.interest);
         if has_line_break(parts, key, routed) || !may_import(&parts.cx, routed) {
             return Ok(());

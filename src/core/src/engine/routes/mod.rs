@@ -179,6 +179,16 @@ impl Routes {
         .collect()
     }
 
+    /// Returns the name of the server at the other end of a route, or else its id. Returns `None`
+    /// if the server has not joined.
+    pub(crate) fn peer_name(&self, key: ConnKey) -> Option<&str> {
+        let info = self.mesh.info(key)?;
+        Some(match info.server_name.as_str() {
+            "" => &info.server_id,
+            name => name,
+        })
+    }
+
     /// Returns the configured routes that lead to no member.
     pub(crate) fn down_routes(&self) -> Vec<DownRoute> {
         self.mesh.down_routes()

@@ -15,7 +15,7 @@ use serde_json::ser::{CharEscape, Formatter, PrettyFormatter};
 ///
 /// Returns an error if `value` cannot be represented in JSON. No monitoring page contains such a
 /// value.
-pub(in crate::monitor) fn pretty(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
+pub(super) fn pretty(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
     let mut out = Vec::with_capacity(1024);
     let formatter = GoFormatter(PrettyFormatter::with_indent(b"  "));
     value.serialize(&mut Serializer::with_formatter(&mut out, formatter))?;

@@ -7,10 +7,10 @@ use std::fmt::Display;
 
 use gnatsd_core::quote::Quoted;
 
-use super::target::unescape;
+use crate::http::unescape;
 
 /// Default value of the `limit` pagination parameter. Source: gnatsd 1.2.0.
-const LIMIT_DEFAULT: u64 = 1024;
+pub(super) const LIMIT_DEFAULT: u64 = 1024;
 
 /// Name of the parameter that asks for JSONP.
 const CALLBACK: &str = "callback";
@@ -25,19 +25,19 @@ fn is_function_name(text: &[u8]) -> bool {
 
 /// Error for an invalid query parameter. Holds the body of the 400 response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::monitor) struct InvalidParameter(pub(in crate::monitor) Vec<u8>);
+pub(super) struct InvalidParameter(pub(in crate::monitor) Vec<u8>);
 
 impl InvalidParameter {
     /// Creates an error whose message is `text` followed by the parameter value, which is not
     /// escaped.
-    pub(in crate::monitor) fn with_value(text: &str, sent: &[u8]) -> Self {
+    pub(super) fn with_value(text: &str, sent: &[u8]) -> Self {
         InvalidParameter([text.as_bytes(), sent].concat())
     }
 }
 
 /// Decoded names and values of the request parameters.
 #[derive(Debug)]
-pub(in crate::monitor) struct Query {
+pub(super) struct Query {
     pairs: Vec<(Vec<u8>, Vec<u8>)>,
     /// Whether any `callback` parameter is neither empty nor a name, or cannot be decoded.
     has_invalid_callback: bool,
@@ -46,7 +46,7 @@ pub(in crate::monitor) struct Query {
 impl Query {
     /// Decodes the query string of a URL. Parameters with an invalid escape or a semicolon are
     /// ignored, except by [`callback`](Self::callback).
-    pub(in crate::monitor) fn parse(raw: &[u8]) -> Self {
+    pub(super) fn parse(raw: &[u8]) -> Self {
         let (mut pairs, mut has_invalid_callback) = (Vec::new(), false);
         for pair in raw.split(|&b| b == b'&').filter(|pair| !pair.is_empty()) {
             let mut parts = pair.splitn(2, |&b| b == b'=');
@@ -65,7 +65,7 @@ impl Query {
     }
 
     /// Returns the first value of a parameter. An empty value counts as missing.
-    pub(in crate::monitor) fn text(&self, name: &str) -> Option<&[u8]> {
+    pub(super) fn text(&self, name: &str) -> Option<&[u8]> {
         let (_, value) = self.pairs.iter().find(|(key, _)| key == name.as_bytes())?;
         Some(value.as_slice()).filter(|value| !value.is_empty())
     }
@@ -76,7 +76,7 @@ impl Query {
     ///
     /// Returns an error if the value is not a name, because a browser would run it as code. The
     /// error does not repeat the value.
-    pub(in crate::monitor) fn callback(&self) -> Result<Option<&[u8]>, InvalidParameter> {
+    pub(super) fn callback(&self) -> Result<Option<&[u8]>, InvalidParameter> {
         if self.has_invalid_callback {
             let text = "Error decoding callback: expected a name such as fn_1 or a.b";
             return Err(InvalidParameter(text.into()));
@@ -89,7 +89,7 @@ impl Query {
     /// # Errors
     ///
     /// Returns an error if Go's `strconv.ParseBool` would not accept the value.
-    pub(in crate::monitor) fn boolean(&self, name: &str) -> Result<bool, InvalidParameter> {
+    pub(super) fn boolean(&self, name: &str) -> Result<bool, InvalidParameter> {
         match self.text(name) {
             None | Some(b"0" | b"f" | b"F" | b"FALSE" | b"false" | b"False") => Ok(false),
             Some(b"1" | b"t" | b"T" | b"TRUE" | b"true" | b"True") => Ok(true),
@@ -108,7 +108,7 @@ impl Query {
     /// # Errors
     ///
     /// Returns an error if the value is not an integer or does not fit in 64 bits.
-    pub(in crate::monitor) fn int(&self, name: &str) -> Result<i64, InvalidParameter> {
+    pub(super) fn int(&self, name: &str) -> Result<i64, InvalidParameter> {
         let Some(value) = self.text(name) else {
             return Ok(0);
         };
@@ -120,7 +120,7 @@ impl Query {
     /// # Errors
     ///
     /// Returns an error if the value is not an unsigned integer or does not fit in 64 bits.
-    pub(in crate::monitor) fn uint64(&self, name: &str) -> Result<u64, InvalidParameter> {
+    pub(super) fn uint64(&self, name: &str) -> Result<u64, InvalidParameter> {
         let Some(value) = self.text(name) else {
             return Ok(0);
         };
@@ -132,7 +132,7 @@ impl Query {
     /// # Errors
     ///
     /// Returns an error if one of them is not an integer. `offset` is checked first.
-    pub(in crate::monitor) fn window(&self) -> Result<Window, InvalidParameter> {
+    pub(super) fn window(&self) -> Result<Window, InvalidParameter> {
         let offset = self.int("offset")?;
         let limit = self.int("limit")?;
         Ok(Window {
@@ -147,21 +147,21 @@ impl Query {
 
 /// Pagination range selected by the `offset` and `limit` query parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::monitor) struct Window {
+pub(super) struct Window {
     /// Number of entries to skip at the start of the list.
-    pub(in crate::monitor) offset: u64,
+    pub(super) offset: u64,
     /// Maximum number of entries in the response.
-    pub(in crate::monitor) limit: u64,
+    pub(super) limit: u64,
 }
 
 impl Window {
     /// Returns the end index of the pagination range (exclusive).
-    pub(in crate::monitor) fn end(self) -> usize {
+    pub(super) fn end(self) -> usize {
         usize::try_from(self.offset.saturating_add(self.limit)).unwrap_or(usize::MAX)
     }
 
     /// Returns the start index of the pagination range.
-    pub(in crate::monitor) fn start(self) -> usize {
+    pub(super) fn start(self) -> usize {
         usize::try_from(self.offset).unwrap_or(usize::MAX)
     }
 }

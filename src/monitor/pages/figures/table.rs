@@ -1,0 +1,429 @@
+//! Table of all figures of the server and its shards. A new figure is one entry in it.
+
+use std::time::Duration;
+
+use gnatsd_core::client::CloseReason;
+use gnatsd_core::time::Time;
+use serde_json::{Value, json};
+
+use super::Source::{
+    EachShard, EachShardText, Server, Sum, SumAndEachShard, SumByKind, SumOfClients,
+};
+use super::{Figure, Varz, field};
+use crate::config::Options;
+use crate::monitor::shards::sum;
+use crate::monitor::{format, process};
+use crate::text::host_port;
+use crate::tls::TlsServer;
+
+/// TLS handshake timeout reported by `/varz` when TLS is not configured, in seconds. Source: the
+/// nats-server 2.x default.
+const TLS_TIMEOUT_S: f64 = 2.0;
+
+/// All `/varz` fields, in output order.
+///
+/// The gnatsd 1.2.0 fields come first, in their original order, followed by nats-server 2.x
+/// additions and then this server's own extensions.
+pub(super) const FIGURES: &[Figure] = &[
+    field("server_id", Server(|v| v.info.server_id.as_str().into())),
+    field("version", Server(|v| v.info.version.as_str().into())),
+    field("proto", Server(|v| v.info.proto.into())),
+    field("go", Server(|v| v.info.go.as_str().into())),
+    field("host", Server(|v| v.info.host.as_str().into())),
+    field("auth_required", Server(|v| if_true(v.info.auth_required))),
+    field("tls_required", Server(|v| if_true(v.info.tls_required))),
+    field("tls_verify", Server(|v| if_true(v.info.tls_verify))),
+    field(
+        "connect_urls",
+        Server(|v| if_not_empty(&v.info.connect_urls)),
+    ),
+    field("addr", Server(|v| v.options.host.as_str().into())),
+    field(
+        "max_connections",
+        Server(|v| v.options.max_connections.into()),
+    ),
+    field(
+        "max_subscriptions",
+        Server(|v| if_not_0(v.limits.subscriptions_max)),
+    ),
+    field(
+        "ping_interval",
+        Server(|v| nanos(v.limits.ping_interval).into()),
+    ),
+    field("ping_max", Server(|v| v.limits.ping_max.into())),
+    field("http_host", Server(|v| v.options.http_host.as_str().into())),
+    field("http_port", Server(|v| v.options.http_port.into())),
+    field("https_port", Server(|v| v.options.https_port.into())),
+    field(
+        "auth_timeout",
+        Server(|v| v.options.authorization.timeout.as_secs_f64().into()),
+    ),
+    field(
+        "max_control_line",
+        Server(|v| v.limits.control_line_bytes_max.into()),
+    ),
+    field("cluster", Server(cluster)),
+    field("tls_timeout", Server(|v| tls_timeout_s(v.options).into())),
+    field("port", Server(|v| v.info.port.into())),
+    field("max_payload", Server(|v| v.limits.payload_bytes_max.into())),
+    field("start", Server(|v| v.request.time(Time::ZERO).into())),
+    field("now", Server(|v| v.request.time(v.now).into())),
+    field(
+        "uptime",
+        Server(|v| format::uptime(v.now.since(Time::ZERO)).into()),
+    ),
+    field("mem", Server(|_| process::resident_bytes().into())),
+    field("cores", Server(|v| v.request.pages.cores.into())),
+    field(
+        "cpu",
+        Server(|v| v.request.pages.history().cpu_percent().into()),
+    ),
+    field("shard", EachShard(|r| r.shard.into())),
+    field("connections", SumAndEachShard(|r| r.engine.connections))
+        .gauge("connections", "Open client connections."),
+    field("total_connections", Sum(|r| r.engine.connections_total)).counter(
+        "connections_opened",
+        "Client connections accepted, including refused ones.",
+    ),
+    field("routes", Sum(|r| r.engine.routes)),
+    field("remotes", Sum(|r| r.engine.routes)),
+    field("in_msgs", SumAndEachShard(|r| r.engine.in_msgs))
+        .counter("in_msgs", "Messages received from clients and routes."),
+    field("out_msgs", SumAndEachShard(|r| r.engine.out_msgs))
+        .counter("out_msgs", "Messages delivered to clients and routes."),
+    field("in_bytes", SumAndEachShard(|r| r.engine.in_bytes))
+        .counter("in_bytes", "Payload received from clients and routes."),
+    field("out_bytes", SumAndEachShard(|r| r.engine.out_bytes))
+        .counter("out_bytes", "Payload delivered to clients and routes."),
+    field("slow_consumers", Sum(|r| r.engine.slow_consumers)).counter(
+        "slow_consumers",
+        "Connections closed because they read too slowly.",
+    ),
+    field("max_pending", Server(|v| v.limits.pending_bytes_max.into())),
+    field(
+        "write_deadline",
+        Server(|v| nanos(v.limits.write_deadline).into()),
+    ),
+    field("subscriptions", Sum(|r| r.engine.interest.subscriptions)),
+    field(
+        "http_req_stats",
+        Server(|v| v.request.pages.request_counts().into_iter().collect()),
+    ),
+    field(
+        "config_load_time",
+        Server(|v| v.request.time(v.request.config.loaded).into()),
+    ),
+    field(
+        "server_name",
+        Server(|v| v.info.server_name.as_str().into()),
+    ),
+    field("in_client_msgs", SumOfClients(|r| r.engine.in_msgs))
+        .counter("in_client_msgs", "Messages received from clients."),
+    field("in_client_bytes", SumOfClients(|r| r.engine.in_bytes))
+        .counter("in_client_bytes", "Payload received from clients."),
+    field("out_client_msgs", SumOfClients(|r| r.engine.out_msgs))
+        .counter("out_client_msgs", "Messages delivered to clients."),
+    field("out_client_bytes", SumOfClients(|r| r.engine.out_bytes))
+        .counter("out_client_bytes", "Payload delivered to clients."),
+    field("stale_connections", Sum(|r| r.engine.stale_connections)).counter(
+        "stale_connections",
+        "Connections closed because of unanswered PINGs.",
+    ),
+    field("stalled_clients", Sum(|r| r.engine.stalled_clients)).counter(
+        "stalled_clients",
+        "Pauses of publishers for a lagging subscriber.",
+    ),
+    field(
+        "tls_cert_not_after",
+        Server(|v| certificate_end(v.request.config.client_tls.as_ref())),
+    ),
+    field(
+        "slow_consumer_stats",
+        SumByKind(|r| r.engine.slow_consumers),
+    ),
+    field(
+        "stale_connection_stats",
+        SumByKind(|r| r.engine.stale_connections),
+    ),
+    field(
+        "http_base_path",
+        Server(|v| v.options.monitoring.base_path.as_str().into()),
+    ),
+    field(
+        "config_digest",
+        Server(|v| v.request.config.digest.as_str().into()),
+    ),
+    field("tags", Server(|v| if_not_empty(&v.options.monitoring.tags))),
+    field("metadata", Server(metadata)).not_exported(),
+    // The number of threads that serve connections has this name in Go.
+    field("gomaxprocs", Sum(|r| u64::from(!r.owns_routes))),
+    field("leafnodes", Server(|_| 0.into())),
+    field("gateway", Server(|_| json!({}))),
+    field("leaf", Server(|_| json!({}))),
+    field("mqtt", Server(|_| json!({}))),
+    field("jetstream", Server(|_| json!({}))),
+    field("websocket", Server(websocket)),
+    field("ws_connect_urls", Server(websocket_urls)),
+    field(
+        "websocket_connections",
+        Sum(|r| r.engine.websocket_connections),
+    )
+    .gauge(
+        "websocket_connections",
+        "Open client connections that use WebSocket.",
+    ),
+    field("lame_duck_mode", Server(|v| v.info.ldm.into()))
+        .gauge("lame_duck_mode", "Whether the server is in lame duck mode."),
+    field(
+        "failed_reloads",
+        Server(|v| v.request.config.failed_reloads.into()),
+    )
+    .counter(
+        "failed_reloads",
+        "Reloads of the configuration that have failed.",
+    ),
+    field(
+        "last_reload_failed",
+        Server(|v| v.request.config.has_failed_reload.into()),
+    )
+    .gauge("last_reload_failed", "Whether the last reload has failed."),
+    field(
+        "msgs_without_subscribers",
+        Sum(|r| r.engine.msgs_without_subscribers),
+    )
+    .counter(
+        "msgs_without_subscribers",
+        "Messages of clients that matched no subscription.",
+    ),
+    field(
+        "refused_logins",
+        Sum(|r| r.engine.closes[CloseReason::AuthenticationFailure as usize]),
+    )
+    .counter(
+        "refused_logins",
+        "Clients and routes closed because of their credentials.",
+    ),
+    field("denied_operations", Server(denied_operations))
+        .counter(
+            "denied_operations",
+            "Operations that permissions have refused.",
+        )
+        .by("operation"),
+    field("closed_connections", Server(closes))
+        .counter("connections_closed", "Client connections that have ended.")
+        .by("reason"),
+    field(
+        "max_subscription_bytes",
+        Server(|v| if_not_0(v.limits.subscription_bytes_max)),
+    ),
+    field(
+        "max_client_memory",
+        Server(|v| if_limited(v.limits.client_memory_max)),
+    ),
+    field("client_memory", SumAndEachShard(|r| r.engine.client_memory)).gauge(
+        "client_memory",
+        "Bytes in use for output, input and subscriptions.",
+    ),
+    field("closed_for_memory", Sum(|r| r.engine.closed_for_memory)).counter(
+        "closed_for_memory",
+        "Clients closed because of max_client_memory.",
+    ),
+    field(
+        "refused_subscriptions",
+        Sum(|r| r.engine.refused_subscriptions),
+    )
+    .counter(
+        "refused_subscriptions",
+        "Subscriptions refused because of a limit.",
+    ),
+    field("crossed_in", EachShard(|r| r.engine.crossed_in))
+        .counter("crossed_in", "Messages received from other shards."),
+    field("crossed_out", EachShard(|r| r.engine.crossed_out)).counter(
+        "crossed_out",
+        "Messages sent to other shards, once for each.",
+    ),
+    field("lane_depth", EachShard(|r| r.lane_depth)).gauge(
+        "lane_depth",
+        "Batches that wait in the lanes to other shards.",
+    ),
+    field("lane_stalls", EachShard(|r| r.engine.lane_stalls))
+        .counter("lane_stalls", "Waits of connections for room in a lane."),
+    field(
+        "lane_stalled_us",
+        EachShard(|r| micros(r.engine.lane_stalled)),
+    )
+    .counter(
+        "lane_stalled_seconds",
+        "Time that connections waited for room in a lane.",
+    )
+    .divided_by(1e6),
+    field("parked_ms", EachShard(|r| micros(r.run.parked) / 1000))
+        .counter("parked_seconds", "Time that the shard has slept.")
+        .divided_by(1e3),
+    field("turns", EachShard(|r| r.run.turns)),
+    field("longest_turn_us", EachShard(|r| micros(r.run.longest_turn)))
+        .gauge("longest_turn_seconds", "Duration of the longest turn.")
+        .divided_by(1e6),
+    // What most of the longest turn was spent on.
+    field(
+        "longest_turn_cause",
+        EachShardText(|r| r.longest_turn_cause),
+    ),
+    // Numbers of turns that took longer than `gnatsd_shards::TURN_LIMITS`.
+    field("turns_over_1ms", EachShard(|r| r.run.turns_over[0])),
+    field("turns_over_2ms", EachShard(|r| r.run.turns_over[1])),
+    field("turns_over_4ms", EachShard(|r| r.run.turns_over[2])),
+    field("turns_over_8ms", EachShard(|r| r.run.turns_over[3])),
+    field("turns_over_16ms", EachShard(|r| r.run.turns_over[4])),
+    field("turns_over_32ms", EachShard(|r| r.run.turns_over[5])),
+    field("long_turns", EachShard(|r| r.run.long_turns))
+        .counter("long_turns", "Turns that were long enough for a warning."),
+    field("rechosen", EachShard(|r| r.engine.rechosen)).counter(
+        "rechosen",
+        "Queue messages passed on because the member had left.",
+    ),
+    field("congestions", EachShard(|r| r.engine.congestions)).counter(
+        "congestions",
+        "Pauses of other shards while queue messages waited.",
+    ),
+    // Always 0, because publishers wait instead. Existing dashboards show it.
+    field("rechoice_dropped", EachShard(|_| 0)),
+    field("rescues", EachShard(|r| r.run.rescues))
+        .counter("rescues", "Work found without a wake-up, which is a bug."),
+];
+
+/// Returns the `cluster` object for `/varz`, which is empty for a standalone server.
+fn cluster(page: &Varz<'_>) -> Value {
+    let Some(cluster) = &page.options.cluster else {
+        return json!({});
+    };
+    let urls = cluster.routes.iter();
+    let urls: Vec<String> = urls.map(|url| host_port(&url.host, url.port)).collect();
+    let tls = cluster.tls.as_ref();
+    let fields = [
+        ("addr", cluster.host.as_str().into()),
+        ("cluster_port", page.request.config.route_port.into()),
+        ("auth_timeout", cluster.timeout.as_secs_f64().into()),
+        (
+            "name",
+            Some(&*page.info.cluster)
+                .filter(|name| !name.is_empty())
+                .into(),
+        ),
+        ("urls", if_not_empty(&urls)),
+        (
+            "tls_timeout",
+            tls.map(|tls| tls.timeout.as_secs_f64()).into(),
+        ),
+        ("tls_required", if_true(tls.is_some())),
+        // Both sides of a route always check the certificate of the other one.
+        ("tls_verify", if_true(tls.is_some())),
+        ("pool_size", if_not_0(cluster.pool_size as usize)),
+        ("write_deadline", cluster.write_deadline.map(nanos).into()),
+        (
+            "tls_cert_not_after",
+            certificate_end(page.request.config.route_tls.as_ref()),
+        ),
+    ];
+    let fields = fields.into_iter().filter(|(_, value)| !value.is_null());
+    fields.collect()
+}
+
+/// Returns the `websocket` object, which is empty without a port for WebSocket clients.
+fn websocket(page: &Varz<'_>) -> Value {
+    let Some(port) = &page.request.config.websocket else {
+        return json!({});
+    };
+    let fields = [
+        ("port", port.port.into()),
+        ("tls_cert_not_after", certificate_end(port.tls.as_ref())),
+    ];
+    let fields = fields.into_iter().filter(|(_, value)| !value.is_null());
+    fields.collect()
+}
+
+fn websocket_urls(page: &Varz<'_>) -> Value {
+    let port = page.request.config.websocket.as_ref();
+    port.map_or(Value::Null, |port| if_not_empty(&port.connect_urls))
+}
+
+fn metadata(page: &Varz<'_>) -> Value {
+    let metadata = &page.options.monitoring.metadata;
+    if metadata.is_empty() {
+        Value::Null
+    } else {
+        json!(metadata)
+    }
+}
+
+fn denied_operations(page: &Varz<'_>) -> Value {
+    json!({
+        "publish": sum(&page.reports, |r| r.engine.denied_publishes),
+        "subscribe": sum(&page.reports, |r| r.engine.denied_subscriptions),
+    })
+}
+
+/// Returns the number of client connections that have ended, for every reason.
+fn closes(page: &Varz<'_>) -> Value {
+    let reports = page.reports.iter().filter(|report| !report.owns_routes);
+    let count = |reason| {
+        reports
+            .clone()
+            .map(|r| r.engine.closes[reason as usize])
+            .sum::<u64>()
+    };
+    let reasons = CloseReason::ALL.into_iter();
+    reasons
+        .map(|reason| (reason.text(), count(reason)))
+        .collect()
+}
+
+/// Returns the certificate's expiry time, or `null` if TLS is disabled.
+fn certificate_end(tls: Option<&TlsServer>) -> Value {
+    tls.map(TlsServer::not_after_text).into()
+}
+
+/// Converts a list to JSON. An empty list becomes `null`, so that the field is omitted.
+fn if_not_empty(texts: &[String]) -> Value {
+    if texts.is_empty() {
+        Value::Null
+    } else {
+        texts.into()
+    }
+}
+
+/// Converts a flag to JSON. `false` becomes `null`, so that the field is omitted.
+fn if_true(flag: bool) -> Value {
+    if flag { flag.into() } else { Value::Null }
+}
+
+/// Converts a number to JSON. Zero becomes `null`, so that the field is omitted.
+fn if_not_0(number: usize) -> Value {
+    if number == 0 {
+        Value::Null
+    } else {
+        number.into()
+    }
+}
+
+/// Converts a limit to JSON. `usize::MAX` (unlimited) becomes `null`, so that the field is omitted.
+fn if_limited(number: usize) -> Value {
+    if number == usize::MAX {
+        Value::Null
+    } else {
+        number.into()
+    }
+}
+
+fn tls_timeout_s(options: &Options) -> f64 {
+    let tls = options.tls.as_ref();
+    tls.map_or(TLS_TIMEOUT_S, |tls| tls.timeout.as_secs_f64())
+}
+
+fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+
+fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}

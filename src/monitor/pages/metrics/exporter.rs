@@ -1,0 +1,131 @@
+//! Series with the names of prometheus-nats-exporter, which existing dashboards and rules use.
+//!
+//! A name consists of the page and the path of a field in it. The exporter declares counters as
+//! gauges. They stay so, and the real counters have other names.
+
+use jiff::Timestamp;
+use serde_json::Value;
+
+use super::exposition::{Exposition, Type};
+use crate::monitor::pages::PageError;
+use crate::monitor::pages::figures::Varz;
+use crate::monitor::pages::subsz::Subsz;
+use crate::monitor::query::LIMIT_DEFAULT;
+use crate::monitor::shards::sum;
+use crate::monitor::survey::{Survey, Usage};
+
+/// Fields whose text becomes the label `value` of a series with the value 1.
+const TEXTS: [&str; 4] = ["server_id", "server_name", "version", "name"];
+/// Fields whose time becomes a number of milliseconds since 1970.
+const TIMES: [&str; 2] = ["start", "config_load_time"];
+
+/// Writes the series for all pages that the exporter reads.
+pub(super) fn write(
+    out: &mut Exposition,
+    varz: &Varz<'_>,
+    survey: &Survey,
+) -> Result<(), PageError> {
+    for figure in varz.figures.iter().filter(|figure| figure.is_exported()) {
+        write_field(out, "varz", figure.name, &figure.total(varz));
+    }
+    write_connz(out, varz, survey);
+    let subsz = serde_json::to_value(Subsz::figures(&varz.reports))?;
+    for (name, value) in subsz.as_object().into_iter().flatten() {
+        write_field(out, "subsz", name, value);
+    }
+    for (name, value) in [("total", 0), ("offset", 0), ("limit", LIMIT_DEFAULT)] {
+        write_number(out, "subsz", name, value);
+    }
+    write_number(
+        out,
+        "routez",
+        "num_routes",
+        sum(&varz.reports, |r| r.engine.routes),
+    );
+    write_field(
+        out,
+        "routez",
+        "server_id",
+        &varz.info.server_id.as_str().into(),
+    );
+    write_field(
+        out,
+        "routez",
+        "server_name",
+        &varz.info.server_name.as_str().into(),
+    );
+    let (code, status) = if varz.info.ldm {
+        (1, "unavailable")
+    } else {
+        (0, "ok")
+    };
+    let help = "Result of /healthz, where 0 is healthy.";
+    out.metric("healthz_status", Type::Gauge, help)
+        .series(&[], code);
+    let help = "Result of /healthz, where 1 is healthy.";
+    out.metric("healthz_status_value", Type::Gauge, help)
+        .series(&[("value", status)], 1 - code);
+    Ok(())
+}
+
+/// Writes the sums over the open connections. Unlike those of the exporter, they cover all of them.
+fn write_connz(out: &mut Exposition, varz: &Varz<'_>, survey: &Survey) {
+    let mut all = Usage::default();
+    for load in survey.loads.iter().filter(|load| !load.is_route) {
+        all.traffic += load.traffic;
+        all.subscriptions += load.subscriptions;
+        all.pending_bytes += load.pending_bytes;
+    }
+    let connections = sum(&varz.reports, |r| r.engine.connections);
+    for (name, value) in [
+        ("num_connections", connections),
+        ("total", connections),
+        ("offset", 0),
+        ("limit", LIMIT_DEFAULT),
+        ("pending_bytes", all.pending_bytes),
+        ("subscriptions", all.subscriptions),
+        ("in_msgs", all.traffic.in_msgs),
+        ("out_msgs", all.traffic.out_msgs),
+        ("in_bytes", all.traffic.in_bytes),
+        ("out_bytes", all.traffic.out_bytes),
+    ] {
+        write_number(out, "connz", name, value);
+    }
+}
+
+fn write_number(out: &mut Exposition, parent: &str, key: &str, number: u64) {
+    write_field(out, parent, key, &number.into());
+}
+
+/// Writes the series for the field `key` of the page or object `parent`.
+fn write_field(out: &mut Exposition, parent: &str, key: &str, value: &Value) {
+    // The keys of `http_req_stats` are paths.
+    let name = match key.trim_start_matches('/') {
+        "" => parent.to_owned(),
+        key => format!("{parent}_{key}"),
+    };
+    let kind = if key == "total" {
+        Type::Untyped
+    } else {
+        Type::Gauge
+    };
+    let help = "Field of a monitoring page, named as by prometheus-nats-exporter.";
+    match value {
+        Value::Number(number) => out.metric(&name, kind, help).series(&[], number),
+        Value::String(text) if TEXTS.contains(&key) => {
+            out.metric(&name, kind, help).series(&[("value", text)], 1);
+        }
+        Value::String(text) if TIMES.contains(&key) => {
+            if let Ok(time) = text.parse::<Timestamp>() {
+                out.metric(&name, kind, help)
+                    .series(&[], time.as_millisecond());
+            }
+        }
+        Value::Object(fields) => {
+            for (key, value) in fields {
+                write_field(out, &name, key, value);
+            }
+        }
+        _ => {}
+    }
+}

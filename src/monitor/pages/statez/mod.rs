@@ -1,0 +1,364 @@
+//! `/statez`: everything that the start page shows, in one response.
+//!
+//! Each open page asks once a second. All of them share one *sample*, which is only renewed when
+//! somebody asks. Times are milliseconds since 1970, and texts of clients are cut.
+
+mod causes;
+mod readings;
+mod rows;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use gnatsd_core::engine::snapshot::{ConnLoad, ConnQuery, ConnSnapshot};
+use gnatsd_core::time::Time;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::connz::type_name;
+use super::figures::Varz;
+use super::metrics::NO_USER;
+use super::routez::DownRouteInfo;
+use super::subjectz::{self, BY_MSGS_RATE, SubjectInfo};
+use super::{Content, PageError, Request};
+use crate::monitor::format::rounded;
+use crate::monitor::history::COLUMNS;
+use crate::monitor::shards::sum;
+use crate::monitor::survey::Survey;
+use causes::{Cause, Facts};
+use readings::{LISTED_MAX, Reading};
+use rows::{ConnRow, Link, OwnerRow, Rates};
+
+/// Age from which a sample is renewed. A single page that asks every second always gets a new one.
+const SAMPLE_AGE_MAX: Duration = Duration::from_millis(900);
+/// Number of closed connections in the list.
+const CLOSED_MAX: usize = 50;
+/// Number of slow consumers that the list of closed connections has even if they are older.
+const CLOSED_SLOW_MAX: usize = 20;
+/// Number of users in the list.
+const USERS_MAX: usize = 100;
+/// Number of subjects in the list.
+const SUBJECTS_MAX: usize = 50;
+/// Fields of `/varz` that are repeated as `totals`.
+const TOTALS: [&str; 12] = [
+    "connections",
+    "total_connections",
+    "subscriptions",
+    "in_msgs",
+    "out_msgs",
+    "in_bytes",
+    "out_bytes",
+    "slow_consumers",
+    "msgs_without_subscribers",
+    "refused_logins",
+    "client_memory",
+    "mem",
+];
+
+/// Last sample of the server. `None` before the first request.
+#[derive(Debug, Default)]
+pub(super) struct SharedSample(Mutex<Option<Arc<Sample>>>);
+
+#[derive(Debug, Default)]
+struct Sample {
+    reading: Reading,
+    /// [`Overview`] as JSON.
+    overview: Vec<u8>,
+    /// [`Lists`] as JSON.
+    lists: Vec<u8>,
+}
+
+/// Part of the response that does not depend on its parameters.
+#[derive(Serialize)]
+struct Overview<'a> {
+    now: i64,
+    server: Value,
+    state: &'static str,
+    causes: Vec<Cause>,
+    totals: BTreeMap<&'static str, Value>,
+    shards: Vec<Value>,
+    routes: Vec<OwnerRow<'a>>,
+    down_routes: Vec<DownRouteInfo>,
+    users: Vec<OwnerRow<'a>>,
+    subjects: Option<Vec<SubjectInfo>>,
+}
+
+/// Part of the response that a search replaces.
+#[derive(Serialize)]
+struct Lists<'a> {
+    connections: Vec<ConnRow<'a>>,
+    closed: Vec<ConnRow<'a>>,
+}
+
+/// Creates the `/statez` page.
+pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
+    let history = history(request, request.query.int("since")?)?;
+    let sample = request.pages.sample.current(request)?;
+    let found = match request.query.text("search") {
+        Some(text) => Some(search(request, &sample.reading, text)?),
+        None => None,
+    };
+    let mut body = Vec::new();
+    for object in [
+        &sample.overview,
+        found.as_ref().unwrap_or(&sample.lists),
+        &history,
+    ] {
+        body.push(if body.is_empty() { b'{' } else { b',' });
+        body.extend_from_slice(&object[1..object.len() - 1]);
+    }
+    body.push(b'}');
+    Ok(Content::json(body))
+}
+
+impl SharedSample {
+    fn current(&self, request: &Request<'_>) -> Result<Arc<Sample>, PageError> {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = request.pages.clock.now();
+        let sample = match last.as_ref() {
+            Some(last) if now.since(last.reading.at) < SAMPLE_AGE_MAX => {
+                return Ok(Arc::clone(last));
+            }
+            Some(last) => Sample::take(request, &last.reading)?,
+            None => Sample::take(request, &Reading::default())?,
+        };
+        Ok(Arc::clone(last.insert(Arc::new(sample))))
+    }
+}
+
+impl Sample {
+    /// Asks the shards. Rates are those since the `previous` reading.
+    fn take(request: &Request<'_>, previous: &Reading) -> Result<Self, PageError> {
+        let shards = &*request.pages.shards;
+        let survey = Survey::take(shards)?;
+        let varz = Varz::new(request)?;
+        let (reading, selected) = Reading::new(previous, &survey, varz.now);
+        let open = shards.open_connections(&selected)?;
+        let closed = newest(shards.last_closed(CLOSED_MAX, CLOSED_SLOW_MAX)?);
+        let facts = Facts {
+            config: &request.config,
+            now: varz.now,
+            connections: sum(&varz.reports, |r| r.engine.connections),
+            down_routes: &survey.down_routes,
+            closed: &closed,
+        };
+        let (state, causes) = facts.state();
+        let subjects = match varz.options.monitoring.samples_subjects {
+            true => Some(subjectz::busiest(shards, BY_MSGS_RATE)?),
+            false => None,
+        };
+        let overview = serde_json::to_vec(&Overview {
+            now: request.millis(varz.now),
+            server: server(&varz),
+            state,
+            causes,
+            totals: totals(&varz),
+            shards: shard_rows(&varz),
+            routes: routes(request, &survey.loads, previous, &reading)?,
+            down_routes: survey.down_routes.iter().cloned().map(Into::into).collect(),
+            users: users(previous, &reading),
+            subjects: subjects
+                .map(|all| all.into_iter().take(SUBJECTS_MAX).map(Into::into).collect()),
+        })?;
+        Ok(Sample {
+            overview,
+            lists: lists(request, &reading, &open, &closed)?,
+            reading,
+        })
+    }
+}
+
+fn server(varz: &Varz<'_>) -> Value {
+    let (info, limits) = (varz.info, varz.limits);
+    json!({
+        "id": info.server_id,
+        "name": info.server_name,
+        "version": info.version,
+        "start": varz.request.millis(Time::ZERO),
+        "host": info.host,
+        "port": info.port,
+        "cluster": Some(&info.cluster).filter(|name| !name.is_empty()),
+        "is_clustered": varz.options.cluster.is_some(),
+        "tls_required": info.tls_required,
+        "auth_required": info.auth_required,
+        "cores": varz.request.pages.cores,
+        "tags": varz.options.monitoring.tags,
+        "max_connections": varz.options.max_connections.max(-1),
+        "max_pending": limits.pending_bytes_max,
+        "max_client_memory": Some(limits.client_memory_max).filter(|max| *max != usize::MAX),
+    })
+}
+
+fn totals(varz: &Varz<'_>) -> BTreeMap<&'static str, Value> {
+    let figures = varz
+        .figures
+        .iter()
+        .filter(|figure| TOTALS.contains(&figure.name));
+    let denied = sum(&varz.reports, |r| {
+        r.engine.denied_publishes + r.engine.denied_subscriptions
+    });
+    let totals = figures.map(|figure| (figure.name, figure.total(varz)));
+    totals
+        .chain([("denied_operations", denied.into())])
+        .collect()
+}
+
+fn shard_rows(varz: &Varz<'_>) -> Vec<Value> {
+    let history = varz.request.pages.history();
+    let rows = varz.reports.iter().map(|report| {
+        let rates = history.shard(report.shard);
+        json!({
+            "shard": report.shard,
+            "owns_routes": report.owns_routes,
+            "busy": rounded(rates.busy),
+            "connections": report.engine.connections,
+            "in_msgs_rate": rounded(rates.in_msgs),
+            "out_msgs_rate": rounded(rates.out_msgs),
+            "lane_depth": report.lane_depth,
+            "lane_stalls": report.engine.lane_stalls,
+            "longest_turn_us": report.run.longest_turn.as_micros() as u64,
+        })
+    });
+    rows.collect()
+}
+
+/// Returns a row for each other server that has a route.
+fn routes<'a>(
+    request: &Request<'_>,
+    loads: &[ConnLoad],
+    previous: &Reading,
+    reading: &'a Reading,
+) -> Result<Vec<OwnerRow<'a>>, PageError> {
+    let mut links: Vec<&ConnLoad> = loads.iter().filter(|load| load.is_route).collect();
+    links.sort_unstable_by_key(|load| Reverse(load.cid));
+    let oldest: HashMap<&str, u64> = links.iter().map(|load| (&*load.owner, load.cid)).collect();
+    let links = request.pages.shards.open_connections(&links)?;
+    let rows = reading.routes.iter().filter_map(|(name, usage)| {
+        let link = links
+            .iter()
+            .find(|link| Some(&link.cid) == oldest.get(&**name))?;
+        let rates = reading.of_owner(usage, previous.routes.get(name), previous.at);
+        let mut row = OwnerRow::new(name, usage, rates);
+        row.link = Some(Link::new(request, link));
+        Some(row)
+    });
+    Ok(rows.collect())
+}
+
+/// Returns the busiest users, or nothing if no client has had a user.
+fn users<'a>(previous: &Reading, reading: &'a Reading) -> Vec<OwnerRow<'a>> {
+    if reading.users.keys().all(|name| name.is_empty()) {
+        return Vec::new();
+    }
+    let rows = reading.users.iter().map(|(name, usage)| {
+        let rates = reading.of_owner(usage, previous.users.get(name), previous.at);
+        OwnerRow::new(if name.is_empty() { NO_USER } else { name }, usage, rates)
+    });
+    let mut rows: Vec<_> = rows.collect();
+    rows.sort_by(|a, b| b.flow.rates.msgs().total_cmp(&a.flow.rates.msgs()));
+    rows.truncate(USERS_MAX);
+    rows
+}
+
+fn is_closed_as_slow(conn: &ConnSnapshot) -> bool {
+    conn.stop
+        .is_some_and(|(_, reason)| reason.is_slow_consumer())
+}
+
+/// Returns the closed connections that are listed, newest first.
+fn newest(mut closed: Vec<ConnSnapshot>) -> Vec<ConnSnapshot> {
+    closed.sort_unstable_by_key(|conn| Reverse((conn.stop.map(|(at, _)| at), conn.cid)));
+    let older = closed.split_off(closed.len().min(CLOSED_MAX));
+    closed.extend(
+        older
+            .into_iter()
+            .filter(is_closed_as_slow)
+            .take(CLOSED_SLOW_MAX),
+    );
+    closed
+}
+
+/// Encodes the [`Lists`].
+fn lists(
+    request: &Request<'_>,
+    reading: &Reading,
+    open: &[ConnSnapshot],
+    closed: &[ConnSnapshot],
+) -> serde_json::Result<Vec<u8>> {
+    let connections = open.iter().map(|conn| {
+        let (rates, is_slow) = reading.of_connection(conn.cid);
+        ConnRow::new(request, conn, rates, is_slow)
+    });
+    let closed = closed.iter();
+    let closed =
+        closed.map(|conn| ConnRow::new(request, conn, Rates::default(), is_closed_as_slow(conn)));
+    serde_json::to_vec(&Lists {
+        connections: connections.collect(),
+        closed: closed.collect(),
+    })
+}
+
+/// Encodes the [`Lists`] of the connections that match `text`.
+fn search(request: &Request<'_>, reading: &Reading, text: &[u8]) -> Result<Vec<u8>, PageError> {
+    let text = String::from_utf8_lossy(text).to_ascii_lowercase();
+    let cid: Option<u64> = text.parse().ok();
+    let matches = |conn: &ConnSnapshot| {
+        let (ip, reason) = (
+            conn.ip.to_string(),
+            conn.stop.map_or("", |(_, why)| why.text()),
+        );
+        let fields = [
+            &*conn.name,
+            &conn.user,
+            &conn.lang,
+            &ip,
+            type_name(conn),
+            reason,
+        ];
+        cid == Some(conn.cid)
+            || fields
+                .iter()
+                .any(|field| field.to_ascii_lowercase().contains(&text))
+    };
+    let (shards, mut open, mut closed) = (&request.pages.shards, Vec::new(), Vec::new());
+    shards.connections(ConnQuery::default(), &mut |conn| {
+        if (open.len() < LISTED_MAX || cid == Some(conn.cid)) && matches(&conn) {
+            open.truncate(LISTED_MAX - 1);
+            open.push(conn);
+        }
+    })?;
+    let query = ConnQuery {
+        closed: true,
+        ..ConnQuery::default()
+    };
+    shards.connections(query, &mut |conn| {
+        closed.extend(Some(conn).filter(matches));
+        if closed.len() >= 10 * CLOSED_MAX {
+            closed = newest(std::mem::take(&mut closed));
+        }
+    })?;
+    Ok(lists(request, reading, &open, &newest(closed))?)
+}
+
+/// Encodes the field `history`, with the points after the time `since`.
+fn history(request: &Request<'_>, since: i64) -> serde_json::Result<Vec<u8>> {
+    let history = request.pages.history();
+    let points = history.points().iter().rev();
+    let points = points.map(|point| (request.millis(point.at), point.values));
+    let mut points: Vec<_> = points.take_while(|(time, _)| *time > since).collect();
+    drop(history);
+    points.reverse();
+    let mut columns = BTreeMap::from([("time", Value::from_iter(points.iter().map(|p| p.0)))]);
+    for (at, (name, _)) in COLUMNS.iter().enumerate() {
+        columns.insert(
+            name,
+            points
+                .iter()
+                .map(|(_, values)| rounded(values[at]))
+                .collect(),
+        );
+    }
+    serde_json::to_vec(&BTreeMap::from([("history", columns)]))
+}

@@ -1,0 +1,99 @@
+//! Reads the counters of all connections, and adds them up for each user and each other server.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use gnatsd_core::engine::snapshot::{ConnLoad, Traffic};
+use gnatsd_core::route::DownRoute;
+
+use super::shards::{ShardQueries, ShardUnavailable};
+
+/// Figures of a user or of another server.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Usage {
+    /// Traffic of its open and closed connections.
+    pub(super) traffic: Traffic,
+    pub(super) slow_consumers: u64,
+    /// Number of open connections. The following fields only cover these.
+    pub(super) connections: u64,
+    pub(super) subscriptions: u64,
+    pub(super) pending_bytes: u64,
+    /// Longest round-trip time.
+    pub(super) rtt: Option<Duration>,
+}
+
+impl Usage {
+    pub(super) fn add(&mut self, other: &Usage) {
+        self.traffic += other.traffic;
+        self.slow_consumers += other.slow_consumers;
+        self.connections += other.connections;
+        self.subscriptions += other.subscriptions;
+        self.pending_bytes += other.pending_bytes;
+        self.rtt = self.rtt.max(other.rtt);
+    }
+}
+
+/// Figures by the name of their owner.
+pub(super) type Usages = BTreeMap<Arc<str>, Usage>;
+
+/// Counters of all connections and of their owners.
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    /// Open connections of clients and of other servers.
+    pub(super) loads: Vec<ConnLoad>,
+    /// Users that have had a connection. Clients without a user have the empty name.
+    pub(super) users: Usages,
+    /// Other servers that have had a route.
+    pub(super) routes: Usages,
+    pub(super) down_routes: Vec<DownRoute>,
+}
+
+impl Survey {
+    /// Asks all shards.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if a shard does not respond.
+    pub(super) fn take(shards: &dyn ShardQueries) -> Result<Self, ShardUnavailable> {
+        // The totals only include what the loads have shown, so they come second.
+        let loads = shards.loads()?;
+        let (owners, down_routes) = shards.owners()?;
+        let mut survey = Survey {
+            down_routes,
+            ..Survey::default()
+        };
+        // A shard has one copy of each name, so its address is a faster key than its text.
+        let mut open: HashMap<*const u8, (&ConnLoad, Usage)> = HashMap::new();
+        for load in &loads {
+            let entry = open.entry(load.owner.as_ptr());
+            entry.or_insert((load, Usage::default())).1.add(&Usage {
+                connections: 1,
+                subscriptions: load.subscriptions,
+                pending_bytes: load.pending_bytes,
+                rtt: load.rtt,
+                ..Usage::default()
+            });
+        }
+        for (load, usage) in open.into_values() {
+            survey.usage(&load.owner, load.is_route).add(&usage);
+        }
+        for totals in owners {
+            survey.usage(&totals.name, totals.is_route).add(&Usage {
+                traffic: totals.traffic,
+                slow_consumers: totals.slow_consumers,
+                ..Usage::default()
+            });
+        }
+        Ok(Survey { loads, ..survey })
+    }
+
+    fn usage(&mut self, name: &Arc<str>, is_route: bool) -> &mut Usage {
+        let usages = if is_route {
+            &mut self.routes
+        } else {
+            &mut self.users
+        };
+        usages.entry(Arc::clone(name)).or_default()
+    }
+}
