@@ -54,14 +54,17 @@ fn with_short_turns(shards: u16) -> Shards {
 fn new_publisher_does_not_overtake_waiting_ones() {
     let mut s = with_short_turns(2);
     let (reader, late) = (subscriber(&mut s, 1, "*"), s.connect(0, ""));
-    send_from_new_clients(&mut s, vec![publish("fill", 0); LONG_LANE]);
-    let mut subjects: Vec<String> = (0..PUBLISHERS).map(|n| n.to_string()).collect();
-    send_from_new_clients(&mut s, subjects.iter().map(|name| publish(name, 2000)));
-    s.test_shard(1).run_until_idle();
-    assert_eq!(received_subjects(&mut s, reader).len(), LONG_LANE);
-    s.send(late, publish("late", 0));
-    subjects.push("late".to_owned());
-    assert_eq!(received_subjects(&mut s, reader), subjects);
+    // The second round begins after tickets have been served.
+    for _ in 0..2 {
+        send_from_new_clients(&mut s, vec![publish("fill", 0); LONG_LANE]);
+        let mut subjects: Vec<String> = (0..PUBLISHERS).map(|n| n.to_string()).collect();
+        send_from_new_clients(&mut s, subjects.iter().map(|name| publish(name, 2000)));
+        s.test_shard(1).run_until_idle();
+        assert_eq!(received_subjects(&mut s, reader).len(), LONG_LANE);
+        s.send(late, publish("late", 0));
+        subjects.push("late".to_owned());
+        assert_eq!(received_subjects(&mut s, reader), subjects);
+    }
 }
 
 #[test]
