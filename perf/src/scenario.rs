@@ -2,11 +2,13 @@
 //!
 //! For example, `fanout10:128` is the shape `fanout` with 10 subscribers and payloads of 128 bytes.
 
+mod everyday;
 mod paced;
 
 use std::fmt;
 use std::str::FromStr;
 
+pub(crate) use everyday::{Everyday, Traffic, Way};
 pub(crate) use paced::{Paced, Pattern};
 
 use crate::Result;
@@ -72,6 +74,8 @@ pub(crate) enum Shape {
     /// Creates the given number of subscriptions and publishes mostly to a few of their subjects,
     /// following a Zipf distribution.
     Zipf(usize),
+    /// Several publishers whose subjects, sizes or headers change with every message.
+    Everyday(Everyday),
 }
 
 /// Workload type whose name takes a numeric suffix, such as `fanout10`.
@@ -152,6 +156,9 @@ impl FromStr for Shape {
             "flooded" => return Ok(Shape::Flooded),
             _ => {}
         }
+        if let Some(everyday) = Everyday::parse(text) {
+            return Ok(Shape::Everyday(everyday));
+        }
         let digits_at = text
             .find(|c: char| c.is_ascii_digit())
             .unwrap_or(text.len());
@@ -188,6 +195,7 @@ impl fmt::Display for Shape {
             Shape::RequestReply => f.write_str("reqrep"),
             Shape::RequestPairs(count) => write!(f, "reqrep{count}"),
             Shape::Paced(paced) => paced.fmt(f),
+            Shape::Everyday(everyday) => everyday.fmt(f),
             Shape::Open(rate) => write!(f, "open{rate}"),
             Shape::Flooded => f.write_str("flooded"),
             Shape::Idle(count) => write!(f, "idle{count}"),
@@ -203,11 +211,16 @@ impl fmt::Display for Shape {
 }
 
 impl Shape {
+    /// Returns whether the load needs two servers with a route between them.
+    pub(crate) fn has_route(self) -> bool {
+        matches!(self, Shape::Everyday(everyday) if everyday.way == Way::Route)
+    }
+
     /// Returns the TLS and login requirements that the server must enforce for this workload.
     pub(crate) fn demands(self) -> Demands {
         let nothing = Demands::default();
         match self {
-            Shape::Handshakes(_) => Demands {
+            Shape::Handshakes(_) | Shape::Everyday(Everyday { way: Way::Tls, .. }) => Demands {
                 requires_tls: true,
                 ..nothing
             },
@@ -224,7 +237,7 @@ impl Shape {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Scenario {
     pub(crate) shape: Shape,
-    /// Payload size in bytes. For [`Shape::Mixed`], it is the mean size.
+    /// Payload size in bytes. For [`Shape::Mixed`] and [`Shape::Everyday`], it is the mean size.
     pub(crate) payload_bytes: usize,
 }
 
@@ -281,6 +294,9 @@ mod tests {
             "hot100000:16",
             "uniform100000:128",
             "zipf1:16",
+            "telemetry:120",
+            "workers-route:170",
+            "blobs-tls:65536",
         ] {
             assert_eq!(name.parse::<Scenario>().unwrap().to_string(), name);
         }
@@ -301,6 +317,7 @@ mod tests {
         for name in [
             "",
             "pubs",
+            "users-",
             "mixed0",
             "fanout0",
             "fanout-1",

@@ -55,8 +55,31 @@ pub(crate) const CROSSING: Set = Set {
     time_max: None,
 };
 
-const SETS: [Set; 3] = [
-    // These are the rows of the table in the README. Five rounds of thirteen scenarios leave about
+const SETS: [Set; 4] = [
+    // Traffic as applications send it. The README quotes this set first.
+    Set {
+        name: "everyday",
+        scenarios: &[
+            "telemetry:120",
+            "million:64",
+            "users:120",
+            "headers:350",
+            "workers:170",
+            "topics:128",
+            "blobs:65536",
+            "blobs:200000",
+            "telemetry-tls:120",
+            "telemetry-route:120",
+            "workers-route:170",
+        ],
+        peers: &["uring", "gnatsd-1x", "newest", "floor"],
+        references: &["newest", "gnatsd-1x"],
+        rounds: 5,
+        measured_time: Duration::from_millis(800),
+        warmup: Duration::from_millis(300),
+        time_max: Some(Duration::from_secs(9 * 60 + 30)),
+    },
+    // The best and the worst cases. Five rounds of thirteen scenarios leave about
     // one and a half seconds for each measurement.
     Set {
         name: "headline",
@@ -148,7 +171,7 @@ mod tests {
 
     #[test]
     fn sets_with_floods_include_mixed_traffic() {
-        for set in SETS.iter().filter(|set| set.name != "waiting") {
+        for set in SETS.iter().filter(|set| set.scenarios.contains(&"1to1:16")) {
             assert!(set.scenarios.contains(&"mixed8:128"), "{}", set.name);
         }
     }

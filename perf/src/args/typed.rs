@@ -128,7 +128,7 @@ pub(super) struct ShapeArgs {
 
 #[derive(Args, Debug)]
 struct CompareArgs {
-    /// Named set of scenarios and options: headline or waiting (at most 10 minutes), or quick (at
+    /// Named set of scenarios and options: everyday, headline or waiting (at most 10 minutes), or quick (at
     /// most 2).
     /// Other options override those of the set.
     #[arg(long, value_name = "NAME", value_parser = set, overrides_with = "set")]
@@ -387,7 +387,7 @@ fn figure(text: &str) -> std::result::Result<Figure, String> {
 }
 
 fn set(text: &str) -> std::result::Result<&'static Set, String> {
-    sets::named(text).ok_or_else(|| "there are headline, waiting and quick".to_owned())
+    sets::named(text).ok_or_else(|| "there are everyday, headline, waiting and quick".to_owned())
 }
 
 /// Checks that the topic of a recorded comparison can be part of a folder name.

@@ -95,7 +95,7 @@ struct Reading {
 #[derive(Debug)]
 pub(crate) struct Watch {
     assignment: CpuAssignment,
-    server_pid: u32,
+    server_pids: Vec<u32>,
     begin: Reading,
 }
 
@@ -104,11 +104,11 @@ impl Watch {
     ///
     /// # Errors
     /// Returns an error if the server has exited or a CPU does not exist.
-    pub(crate) fn begin(assignment: &CpuAssignment, server_pid: u32) -> Result<Self> {
+    pub(crate) fn begin(assignment: &CpuAssignment, server_pids: Vec<u32>) -> Result<Self> {
         Ok(Self {
             assignment: assignment.clone(),
-            server_pid,
-            begin: Reading::take(assignment, server_pid)?,
+            begin: Reading::take(assignment, &server_pids)?,
+            server_pids,
         })
     }
 
@@ -117,13 +117,13 @@ impl Watch {
     /// # Errors
     /// Returns an error if the server has exited.
     pub(crate) fn end(self) -> Result<ForeignLoad> {
-        let end = Reading::take(&self.assignment, self.server_pid)?;
+        let end = Reading::take(&self.assignment, &self.server_pids)?;
         Ok(foreign(&self.assignment, &self.begin, &end))
     }
 }
 
 impl Reading {
-    fn take(assignment: &CpuAssignment, server_pid: u32) -> Result<Self> {
+    fn take(assignment: &CpuAssignment, server_pids: &[u32]) -> Result<Self> {
         let text = fs::read_to_string("/proc/stat").map_err(|e| format!("/proc/stat: {e}"))?;
         let cpus = assignment.server.iter().chain(&assignment.client);
         let own = clock_gettime(ClockId::ProcessCPUTime);
@@ -132,7 +132,10 @@ impl Reading {
             cpus: cpus
                 .map(|cpu| times_of(*cpu, &text))
                 .collect::<Result<_>>()?,
-            server: cpu::cpu_time(server_pid)?,
+            server: server_pids
+                .iter()
+                .map(|pid| cpu::cpu_time(*pid))
+                .sum::<Result<_>>()?,
             generator: Duration::try_from(own).unwrap_or_default(),
         })
     }
@@ -315,9 +318,9 @@ mod tests {
             server: vec![0],
             client: None,
         };
-        let watch = Watch::begin(&assignment, std::process::id()).unwrap();
+        let watch = Watch::begin(&assignment, vec![std::process::id()]).unwrap();
         let foreign = watch.end().unwrap();
         assert!(foreign.share().is_finite() && foreign.stolen >= 0.0);
-        assert!(Watch::begin(&assignment, u32::MAX).is_err());
+        assert!(Watch::begin(&assignment, vec![u32::MAX]).is_err());
     }
 }

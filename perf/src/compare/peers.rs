@@ -43,7 +43,8 @@ pub(crate) struct Peer {
     pub(crate) command: Vec<String>,
     /// Installation instructions, shown if the server is not found.
     pub(crate) install: Option<String>,
-    /// Name prefixes of the workloads that the server supports. An empty list means all workloads.
+    /// Name prefixes of the workloads that the server supports. A prefix with `!` in front
+    /// excludes them. A list without other prefixes means all the rest.
     pub(crate) shapes: Vec<String>,
     /// Extra arguments that make the server load a configuration file, passed only when one is
     /// needed.
@@ -56,9 +57,27 @@ impl Peer {
     /// Returns whether the server supports a load scenario.
     pub(crate) fn supports(&self, scenario: &Scenario) -> bool {
         let name = scenario.shape.to_string();
-        let is_listed =
-            self.shapes.is_empty() || self.shapes.iter().any(|begin| name.starts_with(begin));
+        let names = |begin: &str| name.starts_with(begin);
+        let (excluded, listed): (Vec<_>, Vec<_>) =
+            self.shapes.iter().partition(|begin| begin.starts_with('!'));
+        let is_listed = (listed.is_empty() || listed.iter().any(|begin| names(begin)))
+            && !excluded.iter().any(|begin| names(&begin[1..]));
         is_listed && (self.takes_configuration() || !scenario.shape.demands().any())
+    }
+
+    /// Returns two such servers. The second opens a route to the first.
+    ///
+    /// # Errors
+    /// Returns an error if there is no free port.
+    pub(crate) fn as_cluster(&self) -> Result<[Peer; 2]> {
+        let url = || free_port().map(|port| format!("nats://127.0.0.1:{port}"));
+        let (seed, second) = (url()?, url()?);
+        Ok([&seed, &second].map(|own| {
+            let mut member = self.clone();
+            let options = ["--cluster", own, "--routes", &seed];
+            member.command.extend(options.map(str::to_owned));
+            member
+        }))
     }
 
     /// Returns whether the server command can load a configuration file.

@@ -46,17 +46,24 @@ impl TestedServer {
         files: &ConfigFiles,
     ) -> Result<(Outcome, ForeignLoad)> {
         let demands = self.peer.demands.and(cell.scenario.shape.demands());
-        let server = Running::start(&self.peer, demands, &plan.server_cpus, files)?;
+        let start = |peer: &Peer| Running::start(peer, demands, &plan.server_cpus, files);
+        let (server, second) = if cell.scenario.shape.has_route() {
+            let [first, second] = self.peer.as_cluster()?;
+            (start(&first)?, Some(start(&second)?))
+        } else {
+            (start(&self.peer)?, None)
+        };
         let load = Load {
             server: server.target.clone(),
             server_pid: Some(server.pid()),
+            second_server: second.as_ref().map(|it| (it.target.clone(), it.pid())),
             placeholders: self.placement.map_or(0, Placement::placeholders),
             ..plan.load.clone()
         };
         if let Some(placement) = self.placement {
             placement.wait_until_empty(&server)?;
         }
-        let watch = Watch::begin(assignment, server.pid())?;
+        let watch = Watch::begin(assignment, load.server_pids())?;
         let outcome = loads::run(&cell.scenario, &load)?;
         let foreign = watch.end()?;
         if let Some(placement) = self.placement {

@@ -45,8 +45,8 @@ pub(super) enum Delivery {
     Each,
     /// Each subscriber receives messages from exactly one publisher.
     Paired,
-    /// Each message goes to one of the subscribers.
-    Shared,
+    /// Each message goes to this many of the subscribers.
+    Shared(u64),
 }
 
 /// Publishers and subscribers of a load test.
@@ -239,18 +239,21 @@ impl Flow {
     /// subscriber.
     fn counts(&self) -> impl Iterator<Item = (u64, u64)> {
         let sent = self.sent();
-        let is_shared = self.delivery == Delivery::Shared;
-        let together = is_shared.then(|| (self.received(), sent));
+        let together = match self.delivery {
+            Delivery::Shared(copies) => Some((self.received(), sent * copies)),
+            _ => None,
+        };
         let subscribers = self.subscribers.iter().enumerate();
-        let each = subscribers
-            .filter(move |_| !is_shared)
-            .map(move |(index, connection)| {
-                let expected = match self.delivery {
-                    Delivery::Paired => self.publishers[index].sent_messages(),
-                    _ => sent,
-                };
-                (connection.scanner.messages, expected)
-            });
+        let each =
+            subscribers
+                .filter(move |_| together.is_none())
+                .map(move |(index, connection)| {
+                    let expected = match self.delivery {
+                        Delivery::Paired => self.publishers[index].sent_messages(),
+                        _ => sent,
+                    };
+                    (connection.scanner.messages, expected)
+                });
         together.into_iter().chain(each)
     }
 
@@ -278,7 +281,7 @@ impl Flow {
         // Number of messages that the slowest subscriber has received. Without subscribers there is
         // no limit.
         let got = match self.delivery {
-            Delivery::Shared => counts().sum(),
+            Delivery::Shared(copies) => counts().sum::<u64>() / copies,
             _ => counts().min().unwrap_or(sent),
         };
         // Publishers of the same subject get equal shares. Otherwise the one that the server reads

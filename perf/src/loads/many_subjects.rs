@@ -84,7 +84,7 @@ pub(super) fn run(scenario: &Scenario, count: usize, load: &Load) -> Result<Outc
     let flow = Flow::new(
         publishers,
         subscribers,
-        Delivery::Shared,
+        Delivery::Shared(1),
         message_bytes,
         load,
     );

@@ -12,7 +12,7 @@ use crate::scenario::Scenario;
 
 /// Measures the CPU time used during one phase of a load test.
 pub(super) struct Meter {
-    server: Option<ServerClocks>,
+    servers: Vec<ServerClocks>,
     own: Duration,
     begin: Instant,
 }
@@ -40,8 +40,9 @@ impl Meter {
     /// # Errors
     /// Returns an error if the server process does not exist.
     pub(super) fn begin(load: &Load) -> Result<Self> {
+        let servers = load.server_pids().into_iter().map(ServerClocks::read);
         Ok(Self {
-            server: load.server_pid.map(ServerClocks::read).transpose()?,
+            servers: servers.collect::<Result<_>>()?,
             own: cpu::cpu_time(std::process::id())?,
             begin: Instant::now(),
         })
@@ -56,13 +57,15 @@ impl Meter {
         outcome.published = published;
         let own = cpu::cpu_time(std::process::id())?;
         outcome.generator_time = own.saturating_sub(self.own);
-        if let Some(before) = self.server {
+        for before in self.servers {
             let after = ServerClocks::read(before.pid)?;
             let (split, split_before) = (after.split, before.split);
-            outcome.server_time = Some(after.time.saturating_sub(before.time));
-            outcome.server_user = Some(split.user.saturating_sub(split_before.user));
-            outcome.server_system = Some(split.system.saturating_sub(split_before.system));
-            outcome.rss_peak = Some(cpu::rss_peak_of(before.pid)?);
+            *outcome.server_time.get_or_insert_default() += after.time.saturating_sub(before.time);
+            *outcome.server_user.get_or_insert_default() +=
+                split.user.saturating_sub(split_before.user);
+            *outcome.server_system.get_or_insert_default() +=
+                split.system.saturating_sub(split_before.system);
+            *outcome.rss_peak.get_or_insert_default() += cpu::rss_peak_of(before.pid)?;
         }
         Ok(outcome)
     }

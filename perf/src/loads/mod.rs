@@ -9,6 +9,7 @@
 //! | `flow` | `pub`, `1to1`, `fanout`, `fanin`, `pairs`, `queue` |
 //! | `mixed` | `mixed`, based on `flow` |
 //! | `many_subjects` | `hot`, `uniform`, `zipf`, based on `flow` |
+//! | `everyday` | `telemetry`, `workers` and others, based on `flow` |
 //! | `request_reply`, `request_pairs` | `reqrep`, based on `conversation` |
 //! | `open_loop` | `open`, based on `conversation` |
 //! | `paced` | `paced`, `bursts`, `pacedfanout` |
@@ -22,6 +23,7 @@ mod batch;
 mod client;
 mod connection_churn;
 mod conversation;
+mod everyday;
 mod flooded;
 mod flow;
 mod idle;
@@ -69,6 +71,8 @@ pub(crate) struct Load {
     pub(crate) server: Target,
     /// Process ID of the server, for measuring its CPU time. `None` disables this measurement.
     pub(crate) server_pid: Option<u32>,
+    /// Address and process ID of a server that has a route to the first. Its CPU time counts, too.
+    pub(crate) second_server: Option<(Target, u32)>,
     /// Subject to publish to. Workloads with multiple subjects use it as a prefix.
     pub(crate) subject: String,
     /// Condition that ends the measured phase.
@@ -94,6 +98,7 @@ impl Default for Load {
         Self {
             server: "127.0.0.1:4222".to_owned().into(),
             server_pid: None,
+            second_server: None,
             subject: "foo".to_owned(),
             stop: Stop::After(Duration::from_secs(3)),
             warmup: Duration::from_millis(500),
@@ -107,6 +112,12 @@ impl Default for Load {
 }
 
 impl Load {
+    /// Returns the process IDs of the measured servers.
+    pub(crate) fn server_pids(&self) -> Vec<u32> {
+        let second = self.second_server.as_ref().map(|(_, pid)| *pid);
+        self.server_pid.into_iter().chain(second).collect()
+    }
+
     /// Returns the condition that ends the warm-up phase.
     fn warm_up(&self) -> Stop {
         match self.stop {
@@ -143,6 +154,7 @@ pub(crate) fn run(scenario: &Scenario, load: &Load) -> Result<Outcome> {
         Shape::Handshakes(count) | Shape::Logins(count) => {
             arrivals::run(scenario, per_second(count), load)
         }
+        Shape::Everyday(everyday) => everyday::run(scenario, everyday, load),
         Shape::Mixed(count) => mixed::run(scenario, count, load),
         Shape::Hot(count) | Shape::Uniform(count) | Shape::Zipf(count) => {
             many_subjects::run(scenario, count, load)
@@ -168,6 +180,9 @@ fn check_verifiable(scenario: &Scenario) -> Result<()> {
             scenario.shape
         )
         .into());
+    }
+    if let Shape::Everyday(everyday) = scenario.shape {
+        return Err(format!("{everyday}: its messages are only counted").into());
     }
     if scenario.payload_bytes < STAMP_BYTES {
         let least = STAMP_BYTES;

@@ -239,6 +239,24 @@ fn every_shape_counts_deliveries() {
 }
 
 #[test]
+fn everyday_shapes_count_deliveries() {
+    for (name, counted) in [
+        ("telemetry:40", 200),
+        ("workers:0", 200),
+        ("topics:9", 2000),
+        ("blobs:70000", 200),
+    ] {
+        let outcome = run(
+            &name.parse().unwrap(),
+            &load(serve(Fault::None), 200, false),
+        );
+        assert_eq!(outcome.unwrap().counted, counted, "{name}");
+    }
+    let alone = run(&"users-route".parse().unwrap(), &Load::default());
+    assert!(alone.is_err_and(|e| e.to_string().contains("needs perf compare")));
+}
+
+#[test]
 fn shapes_with_a_fixed_rate() {
     let outcome = run(
         &"open2000:16".parse().unwrap(),

@@ -5,7 +5,8 @@
 //! the run with an error instead of a wrong count.
 //!
 //! Bytes can also be skipped without inspection. The next bytes must then match the expected
-//! position in the stream. With a [`Checker`], all input is parsed and verified instead. This
+//! position in the stream. If the lengths are not known, the size is read from the line of each
+//! message. With a [`Checker`], all input is parsed and verified instead. This
 //! module does not depend on sockets.
 
 use crate::Result;
@@ -37,8 +38,10 @@ pub(crate) struct Scanner {
     message_bytes: usize,
     /// Number of bytes still needed to complete the current message.
     ///
-    /// Invariant: less than `message_bytes`, unless both are 0.
+    /// Invariant: less than `message_bytes`, unless that is 0.
     missing_bytes: usize,
+    /// Whether messages of any length are expected.
+    reads_sizes: bool,
     /// Whether bytes were skipped since the scanner last saw the start of a message.
     needs_realignment: bool,
     /// Buffer for a partially received control line.
@@ -58,6 +61,11 @@ impl Scanner {
     pub(crate) fn expect_messages(&mut self, lengths: MessageLengths) {
         self.message_bytes = lengths.of(0);
         self.lengths = Some(lengths);
+    }
+
+    /// Expects messages of any length, with or without headers.
+    pub(crate) fn read_sizes(&mut self) {
+        self.reads_sizes = true;
     }
 
     /// Enables verification of all subsequent messages.
@@ -162,14 +170,7 @@ impl Scanner {
         {
             self.realign(bytes, &lengths)?;
         }
-        if self.missing_bytes > 0 {
-            let count = self.missing_bytes.min(bytes.len());
-            bytes = &bytes[count..];
-            self.missing_bytes -= count;
-            if self.missing_bytes == 0 {
-                self.finish_message();
-            }
-        }
+        bytes = self.take_missing(bytes);
         while let Some(first) = bytes.first() {
             if *first == b'M' && self.line.is_empty() && self.message_bytes > 0 {
                 let Some(rest) = bytes.get(self.message_bytes..) else {
@@ -188,10 +189,21 @@ impl Scanner {
                 bytes = &bytes[end.unwrap_or(bytes.len())..];
                 if end.is_some() || self.line.len() > LINE_BYTES_MAX {
                     self.take_line()?;
+                    bytes = self.take_missing(bytes);
                 }
             }
         }
         Ok(())
+    }
+
+    /// Passes over the rest of the current message, and returns the bytes after it.
+    fn take_missing<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
+        let count = self.missing_bytes.min(bytes.len());
+        self.missing_bytes -= count;
+        if count > 0 && self.missing_bytes == 0 {
+            self.finish_message();
+        }
+        &bytes[count..]
     }
 
     /// Counts the current message as received and advances to the next.
@@ -210,6 +222,12 @@ impl Scanner {
             b"PING" => self.pings += 1,
             b"PONG" => self.pongs += 1,
             line if line.starts_with(b"INFO ") => {}
+            line if self.reads_sizes
+                && (line.starts_with(b"MSG ") || line.starts_with(b"HMSG ")) =>
+            {
+                let size = line.rsplit(|byte| *byte == b' ').next().unwrap_or_default();
+                self.missing_bytes = str::from_utf8(size)?.parse::<usize>()? + 2;
+            }
             line => {
                 let line = line[..line.len().min(200)].escape_ascii();
                 return Err(format!("the server sent \"{line}\"").into());

@@ -72,6 +72,7 @@ impl Target {
         let mut options = json!({
             "verbose": false,
             "pedantic": false,
+            "headers": true,
             "name": "perf",
             "lang": "rust",
         });

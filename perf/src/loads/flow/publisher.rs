@@ -18,6 +18,7 @@ pub(in crate::loads) struct Publisher {
     /// Unsent bytes of a pending PONG.
     reply: &'static [u8],
     stamps: Option<Stamps>,
+    write_bytes_max: u64,
 }
 
 /// State for writing fresh sequence numbers and other verification data into a batch each time it
@@ -41,6 +42,15 @@ impl Publisher {
             end_bytes: 0,
             reply: &[],
             stamps: None,
+            write_bytes_max: u64::MAX,
+        }
+    }
+
+    /// Limits the size of each write.
+    pub(in crate::loads) fn writing_at_most(self, write_bytes_max: u64) -> Self {
+        Self {
+            write_bytes_max,
+            ..self
         }
     }
 
@@ -101,9 +111,10 @@ impl Publisher {
             self.reply = &self.reply[count..];
             return Ok(());
         }
-        let mut end = self
-            .end_bytes
-            .min(self.sent_bytes.saturating_add(budget_bytes));
+        let mut end = self.end_bytes.min(
+            self.sent_bytes
+                .saturating_add(budget_bytes.min(self.write_bytes_max)),
+        );
         if self.connection.scanner.pings > 0 {
             end = end.min(self.next_boundary());
         }

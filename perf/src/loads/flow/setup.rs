@@ -22,7 +22,7 @@ pub(super) fn open(scenario: &Scenario, load: &Load) -> Result<Flow> {
         Shape::FanOut(count) => (1, count, Delivery::Each),
         Shape::FanIn(count) => (count, 1, Delivery::Each),
         Shape::Pairs(count) => (count, count, Delivery::Paired),
-        Shape::Queue(count) => (1, count, Delivery::Shared),
+        Shape::Queue(count) => (1, count, Delivery::Shared(1)),
         Shape::OneToOne | Shape::Flooded => (1, 1, Delivery::Each),
         _ => (1, 0, Delivery::Each),
     };
@@ -39,7 +39,7 @@ pub(super) fn open(scenario: &Scenario, load: &Load) -> Result<Flow> {
         let mut connection = Connection::connect(&load.server)?;
         let subject = subject(index);
         let lengths = MessageLengths::uniform(batch::delivered_bytes(&subject, None, bytes));
-        if delivery == Delivery::Shared {
+        if delivery == Delivery::Shared(1) {
             if connection.is_floor {
                 return Err("the floor peer knows no queue groups".into());
             }
@@ -49,7 +49,7 @@ pub(super) fn open(scenario: &Scenario, load: &Load) -> Result<Flow> {
         }
         if load.is_verified {
             connection.scanner.check_with(match delivery {
-                Delivery::Shared => Checker::member_of(&group),
+                Delivery::Shared(_) => Checker::member_of(&group),
                 _ => Checker::complete(),
             });
         }

@@ -1,0 +1,70 @@
+//! Names of the loads that send what applications send, such as `telemetry` or `workers-route`.
+
+use std::fmt;
+
+/// Traffic in which subjects, sizes or headers change with every message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Everyday {
+    pub(crate) traffic: Traffic,
+    pub(crate) way: Way,
+}
+
+/// Who sends what to whom. `loads/everyday.rs` has the details.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Traffic {
+    Telemetry,
+    Million,
+    Users,
+    Headers,
+    Workers,
+    Topics,
+    Blobs,
+}
+
+/// What the messages pass besides one server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Way {
+    Direct,
+    /// All clients use TLS.
+    Tls,
+    /// The subscribers are clients of a second server.
+    Route,
+}
+
+const TRAFFICS: [(&str, Traffic); 7] = [
+    ("telemetry", Traffic::Telemetry),
+    ("million", Traffic::Million),
+    ("users", Traffic::Users),
+    ("headers", Traffic::Headers),
+    ("workers", Traffic::Workers),
+    ("topics", Traffic::Topics),
+    ("blobs", Traffic::Blobs),
+];
+
+const WAYS: [(&str, Way); 3] = [
+    ("", Way::Direct),
+    ("-tls", Way::Tls),
+    ("-route", Way::Route),
+];
+
+impl Everyday {
+    /// Returns `None` if `text` names another kind of load.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        TRAFFICS.into_iter().find_map(|(name, traffic)| {
+            let suffix = text.strip_prefix(name)?;
+            let (_, way) = WAYS.into_iter().find(|(name, _)| *name == suffix)?;
+            Some(Everyday { traffic, way })
+        })
+    }
+}
+
+impl fmt::Display for Everyday {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let traffic = TRAFFICS.iter().filter(|(_, it)| *it == self.traffic);
+        let way = WAYS.iter().filter(|(_, it)| *it == self.way);
+        let mut names = traffic
+            .map(|(name, _)| name)
+            .chain(way.map(|(name, _)| name));
+        names.try_for_each(|name| f.write_str(name))
+    }
+}
