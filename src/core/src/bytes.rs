@@ -10,11 +10,11 @@ pub(crate) fn take<'a>(bytes: &mut &'a [u8], len: usize) -> Option<&'a [u8]> {
 }
 
 /// Compares two slices of equal length. Avoids calling `memcmp` for up to 32 bytes, since most
-/// protocol lines and subjects are short.
+/// protocol lines and subjects are short, and for slices that differ in their first 32.
 #[inline(always)]
 pub(crate) fn bytes_equal(a: &[u8], b: &[u8]) -> bool {
     if a.len() > 32 {
-        return a == b;
+        return a.first_chunk::<32>() == b.first_chunk() && a == b;
     }
     ends_equal::<16>(a, b)
         .or_else(|| ends_equal::<8>(a, b))

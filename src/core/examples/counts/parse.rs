@@ -94,8 +94,8 @@ fn repeats(repeats: u32, buffer: &[u8]) -> Measured {
     let mut ops = 0;
     let took = measure(repeats, |_| {
         let mut rest = black_box(buffer);
-        while let Some(next) = parse_repeat(rest, b"foo.bar", &LIMITS) {
-            rest = &rest[next.len..];
+        while let Some((next, len)) = parse_repeat(rest, b"foo.bar", false, &LIMITS) {
+            rest = &rest[len..];
             black_box(next);
             ops += 1;
         }

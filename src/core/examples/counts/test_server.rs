@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gnatsd_core::auth::{AuthRules, Login, User};
-use gnatsd_core::engine::{Engine, EngineConfig, NewConnection, Next, Ready, Setup};
+use gnatsd_core::engine::{ClusterConfig, Engine, EngineConfig, NewConnection, Next, Ready, Setup};
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::permissions::{AccessLists, Entry, Permissions, Rules};
 use gnatsd_core::proto::info::ServerInfo;
+use gnatsd_core::proto::route::RouteInfo;
 use gnatsd_core::time::Time;
 
 use crate::sockets::{LaneEnds, MockSockets, RepeatedInput};
@@ -75,14 +76,23 @@ impl TestServer {
         TestServer::with_user(1, Some(Arc::new(user)))
     }
 
+    /// Creates a member of a cluster. Shard 0 is for clients, and shard 1 for routes.
+    pub(crate) fn in_cluster() -> Self {
+        TestServer::start(2, None, true)
+    }
+
     fn with_user(shards: u16, user: Option<Arc<User>>) -> Self {
+        TestServer::start(shards, user, false)
+    }
+
+    fn start(shards: u16, user: Option<Arc<User>>, is_member: bool) -> Self {
         let shard = |(own, ends)| {
             let mut edge = MockSockets::default();
             edge.ends = (shards > 1).then_some(ends);
             if let Some(user) = &user {
                 edge.login = Login::Granted(Arc::clone(user));
             }
-            let engine = Engine::new(setup(own, shards, user.is_some()), Time::ZERO);
+            let engine = Engine::new(setup(own, shards, user.is_some(), is_member), Time::ZERO);
             Shard { engine, edge }
         };
         let ends = LaneEnds::all(shards.into(), LANE_ENTRIES);
@@ -95,6 +105,18 @@ impl TestServer {
 
     /// Connects a client, which sends CONNECT and then `hello`.
     pub(crate) fn connect(&mut self, shard: usize, hello: &str) -> Client {
+        let connect = r#"CONNECT {"verbose":false,"pedantic":false,"headers":true}"#;
+        self.open(shard, format!("{connect}\r\n{hello}PING\r\n"))
+    }
+
+    /// Connects another server, which sends CONNECT, INFO and then `hello`.
+    pub(crate) fn connect_route(&mut self, hello: &str) -> Client {
+        let connect = r#"CONNECT {"name":"B","cluster":"c","headers":true}"#;
+        let info = r#"INFO {"server_id":"B","cluster":"c","proto":2,"headers":true,"via":true}"#;
+        self.open(1, format!("{connect}\r\n{info}\r\n{hello}PING\r\n"))
+    }
+
+    fn open(&mut self, shard: usize, text: String) -> Client {
         let Shard { engine, edge } = &mut self.shards[shard];
         let key = edge.open();
         edge.peer(key).is_output_dropped = true;
@@ -102,8 +124,7 @@ impl TestServer {
         engine.open(edge, key, opening, Time(self.now));
         let client = Client { shard, key };
         self.clients.push(client);
-        let connect = r#"CONNECT {"verbose":false,"pedantic":false,"headers":true}"#;
-        self.play(client, format!("{connect}\r\n{hello}PING\r\n").into_bytes());
+        self.play(client, text.into_bytes());
         client
     }
 
@@ -119,9 +140,18 @@ impl TestServer {
     fn play(&mut self, client: Client, text: Vec<u8>) {
         let len = text.len();
         self.repeat(client, text);
-        self.send(client, len);
-        for shard in 0..self.shards.len() {
-            self.settle(shard);
+        self.exchange(client, len);
+    }
+
+    /// Like [`send`](Self::send), but runs all shards until they have handled the bytes.
+    pub(crate) fn exchange(&mut self, client: Client, bytes: usize) {
+        self.send(client, bytes);
+        loop {
+            let is_read = self.input(client).due == 0;
+            (0..self.shards.len()).for_each(|shard| self.settle(shard));
+            if is_read {
+                return;
+            }
         }
     }
 
@@ -191,13 +221,25 @@ pub(crate) fn info() -> ServerInfo {
     }
 }
 
-fn setup(shard: u16, shards: u16, is_required: bool) -> Setup {
+fn setup(shard: u16, shards: u16, is_required: bool, is_member: bool) -> Setup {
+    let cluster = ClusterConfig {
+        info: RouteInfo {
+            server_id: "A".into(),
+            cluster: "c".into(),
+            proto: 2,
+            headers: true,
+            via: true,
+            ..RouteInfo::default()
+        },
+        ..ClusterConfig::default()
+    };
     Setup {
         shard,
         shards,
-        cluster_shard: None,
+        cluster_shard: is_member.then_some(shards - 1),
         config: Arc::new(EngineConfig {
             info: info(),
+            cluster: is_member.then_some(cluster),
             auth: AuthRules {
                 is_required,
                 timeout: Duration::from_secs(1),

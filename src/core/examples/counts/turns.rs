@@ -96,7 +96,7 @@ fn flood_of(messages: &str) -> Vec<u8> {
 
 /// Warms up the server, then times `repeats` calls to `turn`. The increase in `count` is reported
 /// as the number of operations.
-fn flooded(
+pub(crate) fn flooded(
     test_server: &mut TestServer,
     from: Client,
     repeats: u32,
@@ -159,11 +159,7 @@ fn flood_in(
 }
 
 /// Measures the deliveries of a publisher that has data for every turn.
-pub(crate) fn flood_from(
-    test_server: &mut TestServer,
-    publisher: Client,
-    repeats: u32,
-) -> Measured {
+fn flood_from(test_server: &mut TestServer, publisher: Client, repeats: u32) -> Measured {
     flooded(
         test_server,
         publisher,

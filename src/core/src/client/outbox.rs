@@ -369,6 +369,62 @@ impl Outbox {
         }
     }
 
+    /// Queues `<start><subject> <sid> <tail>`. An empty `sid` is left out with its blank.
+    ///
+    /// # Cost
+    /// Like [`push`](Self::push).
+    #[inline(never)]
+    pub fn push_message(
+        &mut self,
+        pool: &mut ChunkPool,
+        start: &[u8],
+        subject: &[u8],
+        sid: &[u8],
+        tail: &[u8],
+    ) {
+        let out = &mut self.tail;
+        let len =
+            start.len() + subject.len() + 1 + sid.len() + usize::from(!sid.is_empty()) + tail.len();
+        if out.capacity() - out.len() < len {
+            let blank = &b" "[..sid.len().min(1)];
+            return self.push_parts(pool, len, [start, subject, b" ", sid, blank, tail]);
+        }
+        self.pending += len;
+        // A copy of a few bytes is much faster if the compiler knows their number.
+        match *start {
+            [a, b, c, d] => out.extend_from_slice(&[a, b, c, d]),
+            _ => out.extend_from_slice(start),
+        }
+        out.extend_from_slice(subject);
+        match *sid {
+            [] => out.push(b' '),
+            [a] => out.extend_from_slice(&[b' ', a, b' ']),
+            [a, b] => out.extend_from_slice(&[b' ', a, b, b' ']),
+            _ => {
+                out.push(b' ');
+                out.extend_from_slice(sid);
+                out.push(b' ');
+            }
+        }
+        out.extend_from_slice(tail);
+    }
+
+    /// Queues `parts`, which have `len` bytes and do not fit in the current buffer.
+    #[inline(never)]
+    fn push_parts(&mut self, pool: &mut ChunkPool, len: usize, parts: [&[u8]; 6]) {
+        self.pending += len;
+        if !self.is_busy && len <= SMALL_CHUNK_BYTES && self.tail.capacity() == 0 {
+            self.tail = pool.take(SMALL_CHUNK_BYTES);
+            parts
+                .iter()
+                .for_each(|part| self.tail.extend_from_slice(part));
+        } else {
+            parts
+                .iter()
+                .for_each(|part| self.push_across_chunks(pool, part));
+        }
+    }
+
     /// Appends a reference to `body`, leaving out its first `skipped` bytes.
     ///
     /// If more than half of the body is skipped, the rest is copied instead. A reference would keep

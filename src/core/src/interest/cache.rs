@@ -1,12 +1,7 @@
 //! Cache of match results, and the result that was built last.
 //!
-//! A result is cached when its subject is published to for the second time. Inboxes, which are
-//! published to once, therefore neither fill the cache nor evict other results. The cache is
-//! limited in the number of results and in bytes. A clock algorithm evicts results that have not
-//! been used recently.
-//!
-//! Replacing a result costs more than a simple search. A full cache therefore replaces results only
-//! in proportion to the work of the searches that it could have saved, see [`REPLACEMENT_WORK`].
+//! The cache is limited in the number of results and in bytes. [`super::admission`] decides which
+//! results it gets, and a clock algorithm evicts those that have not been used recently.
 //!
 //! When a literal subscription is added or removed, the cached result for its subject is updated at
 //! once. Changes of wildcard subscriptions are applied when a result is next used (see
@@ -16,14 +11,14 @@
 //! applied all wildcard changes. No other state is needed to check this, so the hint of a
 //! connection is only a slot number.
 
-use std::sync::Arc;
+use std::rc::Rc;
 
 use hashbrown::HashTable;
 
+use super::admission::Verdict;
 use super::change_log::{ChangeLog, Fingerprints};
-use super::hash::{Hashes, fold, spread};
+use super::hash::{Hashes, UNHASHED, fold, spread};
 use super::match_set::{BuildBuffers, MatchSet, Receiver};
-use super::recent_subjects::RecentSubjects;
 use super::slot::{STALE, Slot, writable};
 use super::subs::AccountId;
 use crate::meter::Meter;
@@ -35,18 +30,19 @@ pub(super) const SLOT_EMPTY: u32 = 0;
 /// Reserved cache slot in which new match results are built. A result may later be moved to a
 /// regular slot.
 pub(super) const SLOT_LAST: u32 = 1;
-
-/// Work of searches for repeated subjects after which a full cache replaces one result.
-///
-/// About one in 30 of the simplest searches is then cached, and every search that finds several
-/// hundred receivers. A subject is chosen the sooner, the more its searches cost in total.
-pub(super) const REPLACEMENT_WORK: usize = 32 * 1024;
+/// Reserved cache slot for the [common](super::common) result that was used last. A hint to it is
+/// always stale.
+pub(super) const SLOT_COMMON: u32 = 2;
+/// Number of reserved cache slots.
+const RESERVED_SLOTS: usize = 3;
 
 /// Limits for the cache of match results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CacheLimits {
     /// Maximum number of cached match results.
     pub sets_max: usize,
+    /// Number of cached results from which those of simple searches only replace others.
+    pub simple_sets_max: usize,
     /// Maximum total size of the cached match results, in bytes. A result larger than half of this
     /// is not cached.
     pub bytes_max: usize,
@@ -59,6 +55,7 @@ impl Default for CacheLimits {
     fn default() -> Self {
         Self {
             sets_max: 4096,
+            simple_sets_max: 512,
             bytes_max: 16 * 1024 * 1024,
             changes_max: 1024,
         }
@@ -78,26 +75,21 @@ pub(super) struct Cache {
     /// Maps subject hashes to cache slots.
     table: HashTable<Key>,
     free: Vec<u32>,
-    /// Slot that the eviction algorithm examined last. [`SLOT_LAST`] before the first eviction.
+    /// Slot that the eviction algorithm examined last.
     clock_hand: usize,
     bytes: usize,
     limits: CacheLimits,
-    recent_subjects: RecentSubjects,
-    /// Work of the searches for repeated subjects since the full cache last replaced a result.
-    missed_work: usize,
 }
 
 impl Cache {
     pub(super) fn new(limits: CacheLimits) -> Self {
         Self {
-            slots: vec![Slot::new(), Slot::new()],
+            slots: (0..RESERVED_SLOTS).map(|_| Slot::new()).collect(),
             table: HashTable::new(),
             free: Vec::new(),
-            clock_hand: SLOT_LAST as usize,
+            clock_hand: RESERVED_SLOTS - 1,
             bytes: 0,
             limits,
-            recent_subjects: RecentSubjects::new(),
-            missed_work: 0,
         }
     }
 
@@ -109,8 +101,8 @@ impl Cache {
 
     /// Returns a shared handle to the match result in `slot`, for a delivery that spans several
     /// event loop iterations.
-    pub(super) fn share(&self, slot: u32) -> Arc<MatchSet> {
-        Arc::clone(&self.slots[slot as usize].set)
+    pub(super) fn share(&self, slot: u32) -> Rc<MatchSet> {
+        Rc::clone(&self.slots[slot as usize].set)
     }
 
     /// Returns whether `slot` holds an up-to-date match result for `subject`.
@@ -184,24 +176,31 @@ impl Cache {
     ) -> &mut MatchSet {
         let last = &mut self.slots[SLOT_LAST as usize];
         last.applied_changes = STALE;
-        let is_shared = Arc::strong_count(&last.set) > 1;
+        let is_shared = Rc::strong_count(&last.set) > 1;
         // A new result for the same subject needs the memory again, and freeing it takes long.
         let is_too_large = last.set.bytes() > self.limits.bytes_max / 2;
         if is_shared || (is_too_large && !last.set.has_subject(account, subject)) {
-            last.set = Arc::default();
+            last.set = Rc::default();
         }
-        let set = Arc::make_mut(&mut last.set);
+        let set = Rc::make_mut(&mut last.set);
         set.begin(account, subject, hashes, buffers, meter);
         set
     }
 
+    /// Puts a result into [`SLOT_COMMON`], or empties that slot.
+    #[inline]
+    pub(super) fn set_common(&mut self, set: Option<&Rc<MatchSet>>) {
+        let set = set.unwrap_or(&self.slots[SLOT_EMPTY as usize].set);
+        self.slots[SLOT_COMMON as usize].set = Rc::clone(set);
+    }
+
     /// Removes and returns the unfinished match result in [`SLOT_LAST`].
-    pub(super) fn take_last(&mut self) -> Arc<MatchSet> {
+    pub(super) fn take_last(&mut self) -> Rc<MatchSet> {
         std::mem::take(&mut self.slots[SLOT_LAST as usize].set)
     }
 
     /// Stores a match result in [`SLOT_LAST`]. Call [`Cache::built`] afterwards.
-    pub(super) fn set_last(&mut self, set: Arc<MatchSet>) {
+    pub(super) fn set_last(&mut self, set: Rc<MatchSet>) {
         self.slots[SLOT_LAST as usize].set = set;
     }
 
@@ -225,40 +224,20 @@ impl Cache {
         slot
     }
 
-    /// Caches the newly built match result if its subject has been seen recently, and if there is
-    /// room or a replacement is due. `work` is the work of its search. Returns the result's slot.
-    #[inline]
-    pub(super) fn admit(
+    /// Caches the newly built match result unless it is too large. Returns the result's slot.
+    #[inline(never)]
+    pub(super) fn keep_last(
         &mut self,
-        hash: u64,
-        work: usize,
+        verdict: Verdict,
         hashes: &Hashes,
         meter: &mut Meter,
     ) -> u32 {
-        if !self.recent_subjects.check_and_insert(hash) {
+        if !self.may_keep_last() {
             return SLOT_LAST;
         }
-        if self.table.len() >= self.limits.sets_max {
-            self.missed_work += work;
-            if self.missed_work < REPLACEMENT_WORK {
-                return SLOT_LAST;
-            }
-            self.missed_work = 0;
-        }
-        self.keep_last(hashes, meter)
-    }
-
-    /// Caches the newly built match result unless it is too large. Returns the result's slot.
-    #[inline(never)]
-    fn keep_last(&mut self, hashes: &Hashes, meter: &mut Meter) -> u32 {
-        if self.limits.sets_max == 0 || !self.may_keep_last() {
-            return SLOT_LAST;
-        }
-        let full = self.table.len() >= self.limits.sets_max;
-        let recycled = if full {
-            self.evict_idle(SLOT_LAST)
-        } else {
-            None
+        let recycled = match verdict {
+            Verdict::Add => None,
+            Verdict::Replace => self.evict_idle(SLOT_LAST),
         };
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot::new());
@@ -292,7 +271,7 @@ impl Cache {
         meter: &mut Meter,
     ) {
         let last = &mut self.slots[SLOT_LAST as usize];
-        if last.hash == hash {
+        if last.hash == hash || last.set.hash == UNHASHED {
             last.applied_changes = STALE;
         }
         let Some(slot) = self.find(hash, receiver.account, subject) else {
@@ -307,7 +286,7 @@ impl Cache {
     /// subject.
     pub(super) fn patch_literal_shards(&mut self, hash: u64, shards: ShardSet, meter: &mut Meter) {
         let last = &mut self.slots[SLOT_LAST as usize];
-        if last.set.hash == hash {
+        if last.set.hash == hash || last.set.hash == UNHASHED {
             last.applied_changes = STALE;
         }
         let slots = &self.slots;
@@ -337,11 +316,7 @@ impl Cache {
 
     pub(super) fn bytes(&self) -> usize {
         let last = self.slots[SLOT_LAST as usize].set.bytes();
-        self.slots.capacity() * size_of::<Slot>()
-            + self.table.allocation_size()
-            + self.recent_subjects.bytes()
-            + self.bytes
-            + last
+        self.slots.capacity() * size_of::<Slot>() + self.table.allocation_size() + self.bytes + last
     }
 
     fn may_keep_last(&self) -> bool {
@@ -350,9 +325,9 @@ impl Cache {
 
     /// Moves the newly built match result into `slot`, swapping buffers to avoid an allocation.
     fn store_last(&mut self, slot: u32, meter: &mut Meter) {
-        let (fixed, kept) = self.slots.split_at_mut(SLOT_LAST as usize + 1);
+        let (fixed, kept) = self.slots.split_at_mut(RESERVED_SLOTS);
         let last = &mut fixed[SLOT_LAST as usize];
-        let entry = &mut kept[slot as usize - SLOT_LAST as usize - 1];
+        let entry = &mut kept[slot as usize - RESERVED_SLOTS];
         std::mem::swap(&mut entry.set, &mut last.set);
         entry.applied_changes = std::mem::replace(&mut last.applied_changes, STALE);
         entry.patches_since_use = 0;
@@ -383,12 +358,12 @@ impl Cache {
     ///
     /// # Cost
     /// Limited by [`CacheLimits::sets_max`].
-    fn evict_idle(&mut self, keep: u32) -> Option<Arc<MatchSet>> {
+    fn evict_idle(&mut self, keep: u32) -> Option<Rc<MatchSet>> {
         // Two rounds are needed if all results were used recently.
         for _ in 0..2 * self.slots.len() {
             self.clock_hand += 1;
             if self.clock_hand >= self.slots.len() {
-                self.clock_hand = SLOT_LAST as usize + 1;
+                self.clock_hand = RESERVED_SLOTS;
             }
             let entry = self.slots.get_mut(self.clock_hand)?;
             let is_kept = !entry.set.subject().is_empty();
@@ -402,7 +377,7 @@ impl Cache {
         None
     }
 
-    fn evict(&mut self, slot: u32) -> Arc<MatchSet> {
+    fn evict(&mut self, slot: u32) -> Rc<MatchSet> {
         let entry = std::mem::replace(&mut self.slots[slot as usize], Slot::new());
         self.bytes -= entry.bytes;
         match self
@@ -428,7 +403,7 @@ impl Cache {
             "more results than allowed"
         );
         assert_eq!(
-            self.table.len() + self.free.len() + 2,
+            self.table.len() + self.free.len() + RESERVED_SLOTS,
             self.slots.len(),
             "every slot is kept or free"
         );
@@ -451,7 +426,7 @@ impl Cache {
                 "a subject is kept twice"
             );
             let mut caught_up = Slot {
-                set: Arc::clone(&slot.set),
+                set: Rc::clone(&slot.set),
                 ..*slot
             };
             if caught_up.catch_up(slot.set.subject(), change_log, &mut Meter::default()) {

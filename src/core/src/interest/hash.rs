@@ -11,6 +11,9 @@ use ahash::RandomState;
 use super::subs::AccountId;
 use super::token::{HEAD_BYTES, TokenKey};
 
+/// Stands for the hash of a subject if no table needed it.
+pub(super) const UNHASHED: u64 = 0;
+
 /// Keyed hash functions for a subscription table.
 #[derive(Clone, Debug)]
 pub(super) struct Hashes {

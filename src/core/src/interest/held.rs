@@ -5,7 +5,7 @@
 //! The id of a removed subscription can be reused at once. The removals are therefore recorded as
 //! long as a match result is held.
 
-use std::sync::Arc;
+use std::rc::Rc;
 
 use super::filters::Filters;
 use super::match_set::MatchSet;
@@ -16,7 +16,7 @@ use super::subs::{SubId, Subs};
 /// [`Interest::hold`](super::Interest::hold).
 #[derive(Debug)]
 pub struct HeldMatch {
-    pub(super) set: Arc<MatchSet>,
+    pub(super) set: Rc<MatchSet>,
     /// Value of [`Removals::count`] when this snapshot was taken.
     since: u64,
     /// Total number of subscriptions added before this snapshot was taken.
@@ -62,7 +62,7 @@ pub(super) struct Removals {
 }
 
 impl Removals {
-    pub(super) fn hold(&mut self, set: Arc<MatchSet>, inserts: u64) -> HeldMatch {
+    pub(super) fn hold(&mut self, set: Rc<MatchSet>, inserts: u64) -> HeldMatch {
         self.held += 1;
         let since = self.count;
         HeldMatch {

@@ -110,7 +110,10 @@ impl Interest {
             shared: self.remotes.bytes()
                 + self.announced.as_ref().map_or(0, Announced::bytes)
                 + self.clients.as_ref().map_or(0, |clients| clients.bytes()),
-            cache: self.cache.bytes() + self.change_log.bytes(),
+            cache: self.cache.bytes()
+                + self.admission.bytes()
+                + self.common.bytes()
+                + self.change_log.bytes(),
         }
     }
 

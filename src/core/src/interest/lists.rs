@@ -30,6 +30,11 @@ impl SubList {
         self == Self::NONE
     }
 
+    /// Returns a number that identifies the list until a subscription is added or removed.
+    pub(super) fn bits(self) -> u32 {
+        self.0.0
+    }
+
     fn list(self) -> Option<u32> {
         (self.0.0 & LIST_BIT != 0 && !self.is_none()).then_some(self.0.0 & !LIST_BIT)
     }

@@ -28,6 +28,9 @@ pub(super) struct Literals {
 
 impl Literals {
     /// Looks up the subscriptions that match `subject` exactly, using its precomputed `hash`.
+    ///
+    /// # Cost
+    /// Constant on average, because the hash is keyed.
     #[inline(always)]
     pub(super) fn find(
         &self,
@@ -40,11 +43,26 @@ impl Literals {
         if self.table.len() == 0 {
             return SubList::NONE;
         }
-        self.table
-            .find(spread(hash), |bucket| {
-                bucket.hash == hash && subs[lists.first(bucket.entry)].has_subject(account, subject)
-            })
-            .map_or(SubList::NONE, |bucket| bucket.entry)
+        for bucket in self.table.candidates(spread(hash)) {
+            if bucket.hash == hash && subs[lists.first(bucket.entry)].has_subject(account, subject)
+            {
+                return bucket.entry;
+            }
+        }
+        SubList::NONE
+    }
+
+    /// Returns the list that probably belongs to `hash`, without reading a subscription.
+    #[inline(always)]
+    pub(super) fn guess(&self, hash: u32) -> SubList {
+        let first = self.table.candidates(spread(hash)).next();
+        first.map_or(SubList::NONE, |bucket| bucket.entry)
+    }
+
+    /// Returns the number of subjects.
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.table.len()
     }
 
     pub(super) fn insert(

@@ -3,6 +3,8 @@
 //! A match set contains the receivers and the start of each one's delivery line, ready to be
 //! copied. It is built once and updated when subscriptions are added or removed. Text of removed
 //! receivers stays in the buffer until the set is rebuilt.
+//!
+//! A [common](super::common) result stores the subject only once, so that it can be replaced.
 
 mod removal;
 
@@ -26,7 +28,7 @@ const VERB: &[u8] = b"HMSG ";
 /// Length in bytes at which a subject is stored once and shared by all queue group members.
 ///
 /// Shorter subjects are duplicated per member, so that a delivery needs fewer copies.
-const LONG_SUBJECT_BYTES: u32 = 128;
+pub(super) const LONG_SUBJECT_BYTES: u32 = 128;
 /// Buffer size in bytes at which a match result stops duplicating a long subject for each non-queue
 /// subscriber.
 const REPEATED_TEXT_BYTES_MAX: usize = 256 * 1024;
@@ -161,11 +163,16 @@ pub struct MatchSet {
     /// Whether any receiver's stored line prefix may omit the subject. See
     /// [`start_before`](Self::start_before).
     has_short_prefixes: bool,
+    /// Whether no prefix contains the subject, and `text` begins with room for any subject that is
+    /// shorter than [`LONG_SUBJECT_BYTES`].
+    is_common: bool,
+    /// Whether a permission filter was asked about the subject.
+    is_filtered: bool,
     /// Number of bytes in `text` that are no longer used.
     garbage: u32,
     /// Total number of subscriptions in all queue groups.
     members: u32,
-    /// Keyed hash of the account and the published subject.
+    /// Keyed hash of the account and the published subject, or [`UNHASHED`](super::hash::UNHASHED).
     pub(super) hash: u64,
     /// Other shards that have non-queue subscriptions to this exact subject.
     literal_shards: ShardSet,
@@ -301,6 +308,7 @@ impl MatchSet {
     ///
     /// # Cost
     /// Uses a hash index, or visits at most `GROUPS_SEARCHED_MAX` groups.
+    #[inline]
     pub fn group_position(&self, name_hash: u64) -> Option<usize> {
         let queue_hash = fold(name_hash);
         let is_it = |group: &Group| group.name_hash == name_hash;
@@ -322,12 +330,14 @@ impl MatchSet {
         self.group_position(self.name_hash(receiver.queue))
     }
 
+    #[inline]
     pub(super) fn set_literal_shards(&mut self, shards: ShardSet, meter: &mut Meter) {
-        self.literal_shards = shards;
-        self.update_shards(meter);
+        if std::mem::replace(&mut self.literal_shards, shards) != shards {
+            self.update_shards(meter);
+        }
     }
 
-    fn update_shards(&mut self, meter: &mut Meter) {
+    pub(super) fn update_shards(&mut self, meter: &mut Meter) {
         meter.charge(self.remote_patterns.len() * VISIT_WORK);
         let mut shards = self.literal_shards;
         for &(_, shard) in &self.remote_patterns {
@@ -364,11 +374,11 @@ impl MatchSet {
     /// Returns the part of the protocol line that must be written before `target`'s
     /// [`prefix`](Self::prefix).
     ///
-    /// This is usually empty. It is `HMSG <subject> ` when the prefix was shortened to `<sid> ` to
-    /// save memory on a long subject.
+    /// This is usually empty. It is `HMSG <subject> ` when the prefix is only `<sid> `, because
+    /// the subject is long or the result is common to several.
     #[inline]
     pub fn start_before(&self, target: &Target) -> &[u8] {
-        if target.prefix_len > self.subject_len {
+        if target.prefix_len > self.subject_len && !self.is_common {
             return &[];
         }
         self.text
@@ -480,13 +490,37 @@ impl MatchSet {
         self.subject_len = subject.len() as u32;
         self.subject_key = subject_key(account, subject);
         self.sid_len_max = 0;
-        self.has_short_prefixes = false;
+        (self.has_short_prefixes, self.is_common, self.is_filtered) = (false, false, false);
         self.garbage = 0;
         self.members = 0;
         self.literal_shards = ShardSet::NONE;
         self.remote_patterns.clear();
         self.plain_shards = ShardSet::NONE;
         self.shards = ShardSet::NONE;
+    }
+
+    /// Lets a result that has just begun serve other subjects, too. The subject must be shorter than
+    /// [`LONG_SUBJECT_BYTES`].
+    pub(super) fn make_common(&mut self) {
+        self.text
+            .resize(VERB.len() + LONG_SUBJECT_BYTES as usize, 0);
+        (self.has_short_prefixes, self.is_common) = (true, true);
+    }
+
+    /// Replaces the subject of a [common](Self::make_common) result.
+    #[inline]
+    pub(super) fn replace_subject(&mut self, subject: &[u8]) {
+        debug_assert!(self.is_common && subject.len() < LONG_SUBJECT_BYTES as usize);
+        let room = &mut self.text[VERB.len()..=VERB.len() + subject.len()];
+        room[subject.len()] = b' ';
+        room[..subject.len()].copy_from_slice(subject);
+        self.subject_len = subject.len() as u32;
+        self.subject_key = subject_key(self.account(), subject);
+    }
+
+    /// Returns whether another subject that matches the same patterns could have other receivers.
+    pub(super) fn is_filtered(&self) -> bool {
+        self.is_filtered
     }
 
     /// Adds a receiver to a match result.
@@ -541,6 +575,7 @@ impl MatchSet {
             }
         };
         if let Some(filter) = receiver.filter {
+            self.is_filtered = true;
             meter.charge(FILTER_WORK + self.subject_len as usize);
             if filter.denies(self.subject()) {
                 return None;
@@ -645,9 +680,10 @@ impl MatchSet {
         let (is_plain, sid_len) = (receiver.queue.is_empty(), receiver.sid.len() as u32);
         self.sid_len_max = self.sid_len_max.max(sid_len);
         // `start_before` recognizes a prefix without the subject by its length.
-        let has_own_start = self.subject_len < LONG_SUBJECT_BYTES
-            || sid_len >= self.subject_len
-            || (is_plain && self.text.len() < REPEATED_TEXT_BYTES_MAX);
+        let has_own_start = !self.is_common
+            && (self.subject_len < LONG_SUBJECT_BYTES
+                || sid_len >= self.subject_len
+                || (is_plain && self.text.len() < REPEATED_TEXT_BYTES_MAX));
         self.has_short_prefixes |= !has_own_start;
         let mut start = 0;
         if self.text.len() > shared || !has_own_start {

@@ -17,7 +17,7 @@ use crate::meter::REMOTE_CHANGE_WORK;
 use crate::shard_set::ShardSet;
 
 /// Number of literal subjects from which their table is unlikely to be in the CPU cache.
-const PRELOADED_LITERALS_MIN: usize = 16 * 1024;
+pub(super) const PRELOADED_LITERALS_MIN: usize = 16 * 1024;
 
 #[derive(Debug)]
 struct Literal {
@@ -45,15 +45,21 @@ pub(super) struct RemoteInterest {
 impl RemoteInterest {
     /// Returns the shards (threads) that have a non-queue subscription to the literal subject with
     /// this hash.
-    #[inline]
+    ///
+    /// # Cost
+    /// Constant on average, because the hash is keyed.
+    #[inline(always)]
     pub(super) fn literal(&self, hash: u64) -> ShardSet {
         if self.literals.len() == 0 {
             // This is always the case on a server with one shard, and saves the look-up.
             return ShardSet::NONE;
         }
-        self.literals
-            .find(hash, |literal| literal.hash == hash)
-            .map_or(ShardSet::NONE, |literal| literal.shards)
+        for literal in self.literals.candidates(hash) {
+            if literal.hash == hash {
+                return literal.shards;
+            }
+        }
+        ShardSet::NONE
     }
 
     /// Loads the entries that a batch of changes refers to into the CPU cache. In this short loop,

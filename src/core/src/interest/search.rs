@@ -1,4 +1,4 @@
-//! Searches the subscriptions for the receivers of a published subject.
+//! Entry points of matching, and searches that take several turns.
 //!
 //! Thousands of patterns can match a subject, and a pattern can have 100 000 subscriptions. A
 //! search that exceeds its work limit is therefore *suspended*, and continues later. Subscriptions
@@ -11,22 +11,20 @@
 //!
 //! The result is therefore the same as that of a search at the end.
 
-use std::sync::Arc;
+use std::rc::Rc;
 
-use super::cache::{REPLACEMENT_WORK, SLOT_EMPTY, SLOT_LAST};
+use super::admission::REPLACEMENT_WORK;
+use super::cache::SLOT_LAST;
 use super::hash::fold;
-use super::lists::{ListCursor, SubList};
+use super::lists::{ListCursor, SubList, SubLists};
+use super::lookup::{Query, SUBS_PER_STEP};
 use super::match_set::{MatchSet, Receiver, Target};
 use super::sub_table::SubTable;
 use super::subs::{AccountId, ConnKey, ConnSubs, SubId};
 use super::trie::WalkBuffers;
-use super::{Interest, MatchHint, MatchRef};
-use crate::meter::{MATCH_WORK, Meter, NODE_WORK, VISIT_WORK, comparison_work, count_steps};
+use super::{Interest, MatchHint, MatchRef, Receivers};
+use crate::meter::{Meter, NODE_WORK, VISIT_WORK, comparison_work, count_steps};
 use crate::subject;
-
-/// Number of subscriptions added to a match result between work limit checks. Longer subscription
-/// lists are deferred until the trie walk is done.
-const SUBS_PER_STEP: usize = 256;
 
 /// Handle to a suspended subscriber search. Pass it to [`Interest::continue_search`] to resume or
 /// to [`Interest::cancel_search`] to cancel.
@@ -61,13 +59,32 @@ struct Search {
     subject: Box<[u8]>,
     hash: u64,
     /// Receivers found so far.
-    set: Arc<MatchSet>,
+    set: Rc<MatchSet>,
     walk: WalkBuffers,
-    /// Matching subscriptions that have not been added to `set` yet.
-    found: Vec<SubId>,
-    /// Long lists of matching subscriptions that have not been read completely.
-    lists: Vec<ListCursor>,
+    unread: Unread,
     positions: Positions,
+}
+
+/// Matching subscriptions that a search has found, but not added to its result.
+#[derive(Debug, Default)]
+struct Unread {
+    ids: Vec<SubId>,
+    /// Long lists, which are read in place.
+    lists: Vec<ListCursor>,
+}
+
+impl Unread {
+    /// Adds a list, and returns the work of that. Its members are charged when they are read.
+    fn push(&mut self, list: SubList, lists: &mut SubLists) -> usize {
+        let members = lists.members(&list);
+        let len = members.len();
+        if len > SUBS_PER_STEP {
+            self.lists.extend(lists.open_cursor(list));
+        } else {
+            self.ids.extend_from_slice(members);
+        }
+        len.min(SUBS_PER_STEP)
+    }
 }
 
 /// A shard's suspended subscriber searches.
@@ -99,7 +116,7 @@ impl Searches {
             if receiver.account == search.set.account()
                 && subject::matches(pattern, &search.subject)
             {
-                let (set, positions) = (Arc::make_mut(&mut search.set), &mut search.positions);
+                let (set, positions) = (Rc::make_mut(&mut search.set), &mut search.positions);
                 if let Some(at) = positions.get(sub)
                     && let Some(moved) = set.remove_at(receiver, at, meter)
                 {
@@ -135,7 +152,7 @@ impl Searches {
 
 impl Interest {
     /// Like [`match_subject`](Self::match_subject), but suspends the search if it takes too much
-    /// work.
+    /// work, and builds no result for the simplest receivers.
     ///
     /// # Errors
     /// Returns the ID of the suspended search if the work exceeds `work_max`.
@@ -146,14 +163,17 @@ impl Interest {
         subject: &[u8],
         hint: &mut MatchHint,
         work_max: usize,
-    ) -> Result<MatchRef, SearchId> {
+    ) -> Result<Receivers, SearchId> {
         if !self
             .cache
             .is_current(hint.slot, account, subject, &self.change_log)
         {
-            hint.slot = self.match_cached(account, subject, work_max)?;
+            match self.look_up(account, subject, work_max)? {
+                Receivers::Set(result) => hint.slot = result.slot,
+                simple => return Ok(simple),
+            }
         }
-        Ok(MatchRef { slot: hint.slot })
+        Ok(Receivers::Set(MatchRef { slot: hint.slot }))
     }
 
     /// Finds the receivers for `subject`, giving up and returning `None` if the work exceeds
@@ -166,7 +186,8 @@ impl Interest {
     ) -> Option<MatchRef> {
         let hint = &mut MatchHint { slot: SLOT_LAST };
         let result = self.match_within(account, subject, hint, work_max);
-        result.map_err(|search| self.cancel_search(search)).ok()
+        let receivers = result.map_err(|search| self.cancel_search(search)).ok()?;
+        Some(self.complete(receivers, account, subject))
     }
 
     /// Finds a non-queue subscription on `conn` that matches `subject` in `account`.
@@ -212,9 +233,13 @@ impl Interest {
         Some(plain[at].sub)
     }
 
-    /// Returns whether `conn` has a subscription of any kind among the receivers in `found`.
-    pub fn is_receiver(&mut self, found: MatchRef, conn: ConnKey) -> bool {
-        let (set, meter) = (self.cache.set(found.slot), &mut self.meter);
+    /// Returns whether `conn` has a subscription of any kind among the `receivers`.
+    pub fn is_receiver(&mut self, receivers: Receivers, conn: ConnKey) -> bool {
+        let (set, meter) = match receivers {
+            Receivers::Set(found) => (self.cache.set(found.slot), &mut self.meter),
+            Receivers::One(id) => return self.subs[id].conn() == conn,
+            Receivers::Shards(_) => return false,
+        };
         let is_own = |target: &Target| target.conn == conn;
         set.plain.position(meter, is_own).is_some() || {
             let mut groups = set.groups.walk(meter).iter();
@@ -222,141 +247,25 @@ impl Interest {
         }
     }
 
-    /// Returns the cache slot of the match result for `subject`. Builds the result if the cache has
-    /// no current one. If the work exceeds `work_max`, returns the id of a suspended search.
-    #[inline(never)]
-    pub(super) fn match_cached(
-        &mut self,
-        account: AccountId,
-        subject: &[u8],
-        work_max: usize,
-    ) -> Result<u32, SearchId> {
-        if subject.is_empty() {
-            return Ok(SLOT_EMPTY);
-        }
-        self.counts.matches += 1;
-        let hash = self.hashes.name(account, subject);
-        let found = self.cache.find(fold(hash), account, subject);
-        if let Some(slot) = found
-            && self
-                .cache
-                .catch_up(slot, subject, &self.change_log, &mut self.meter)
-        {
-            self.counts.cache_hits += 1;
-            return Ok(slot);
-        }
-        self.match_uncached(hash, account, subject, found, work_max)
-    }
-
-    /// Builds the match result for `subject` and returns its cache slot. `found` is the slot of an
-    /// outdated result. If the work exceeds `work_max`, returns the id of a suspended search.
-    #[inline(never)]
-    fn match_uncached(
-        &mut self,
-        hash: u64,
-        account: AccountId,
-        subject: &[u8],
-        found: Option<u32>,
-        work_max: usize,
-    ) -> Result<u32, SearchId> {
-        let before = self.meter.work();
-        if let Some(search) = self.build(hash, account, subject, work_max) {
-            self.trie.hold_nodes();
-            return Err(self.searches.add(search));
-        }
-        let work = self.meter.work() - before;
-        Ok(match found {
-            Some(slot) => self.cache.replace(slot, &mut self.meter),
-            None => self.cache.admit(hash, work, &self.hashes, &mut self.meter),
-        })
-    }
-
-    /// Searches the subscriptions for the receivers of `subject` and stores the match result in
-    /// [`SLOT_LAST`]. If the work exceeds `work_max`, returns the
-    /// unfinished search.
-    #[inline(always)]
-    fn build(
-        &mut self,
-        hash: u64,
-        account: AccountId,
-        subject: &[u8],
-        work_max: usize,
-    ) -> Option<Box<Search>> {
-        let Self {
-            hashes,
-            subs,
-            filters,
-            lists,
-            literals,
-            trie,
-            change_log,
-            cache,
-            walk,
-            buffers,
-            remotes,
-            meter,
-            ..
-        } = self;
-        let work_max = meter.work().saturating_add(work_max);
-        meter.charge(MATCH_WORK);
-        let set = cache.begin_last(account, subject, hashes, buffers, meter);
-        let literal = literals.find(fold(hash), account, subject, lists, subs);
-        let mut long_lists = Vec::new();
-        let mut add = |list: SubList| {
-            let members = lists.members(&list);
-            let mut meter = Meter::default();
-            if members.len() > SUBS_PER_STEP {
-                long_lists.push(list);
-            } else {
-                set.add_all(members, (subs, filters), buffers, &mut meter);
-            }
-            meter.work()
-        };
-        trie.walk(hashes, (account, subject), walk, meter, work_max, &mut add);
-        if !literal.is_none() {
-            meter.charge(add(literal));
-        }
-        if walk.is_unfinished() || !long_lists.is_empty() {
-            let mut rest = Vec::new();
-            while let Some(list) = long_lists.pop() {
-                let mut steps = lists.members(&list).chunks(SUBS_PER_STEP);
-                while meter.work() < work_max
-                    && let Some(some) = steps.next()
-                {
-                    set.add_all(some, (subs, filters), buffers, meter);
-                }
-                rest.extend(steps.next().map(|_| list));
-            }
-            if walk.is_unfinished() || !rest.is_empty() {
-                return Some(self.suspend(hash, subject, &rest));
-            }
-        }
-        set.hash = hash;
-        let shards = remotes.literal(hash);
-        if !shards.is_empty() {
-            set.set_literal_shards(shards, meter);
-        }
-        cache.built(fold(hash), change_log);
-        None
-    }
-
-    /// Saves an unfinished subscriber search so that it can be resumed. `rest` holds the long
-    /// lists that have not been read completely.
+    /// Saves an unfinished search so that it can be resumed. Its result so far is in [`SLOT_LAST`],
+    /// and contains the first `added` lists of `self.found`.
     #[cold]
-    fn suspend(&mut self, hash: u64, subject: &[u8], rest: &[SubList]) -> Box<Search> {
+    pub(super) fn suspend(&mut self, query: Query<'_>, added: usize) -> SearchId {
         let (set, mut positions) = (self.cache.take_last(), Positions::default());
         set.visit_positions(&mut self.meter, |id, at| positions.set(id, Some(at)));
-        self.meter.charge(rest.len() * NODE_WORK);
-        let cursors = rest.iter().filter_map(|&list| self.lists.open_cursor(list));
-        Box::new(Search {
-            subject: subject.into(),
-            hash,
+        let mut unread = Unread::default();
+        for &list in &self.found[added..] {
+            self.meter.charge(unread.push(list, &mut self.lists));
+        }
+        self.trie.hold_nodes();
+        self.searches.add(Box::new(Search {
+            subject: query.subject.into(),
+            hash: query.hash,
             set,
-            lists: cursors.collect(),
             walk: std::mem::take(&mut self.walk),
-            found: Vec::new(),
+            unread,
             positions,
-        })
+        }))
     }
 
     /// Resumes a suspended search.
@@ -387,7 +296,7 @@ impl Interest {
     /// Cancels a suspended search.
     pub fn cancel_search(&mut self, id: SearchId) {
         if let Some(search) = self.searches.remove(&id) {
-            for cursor in search.lists {
+            for cursor in search.unread.lists {
                 self.meter.charge(NODE_WORK);
                 self.lists.close_cursor(cursor);
             }
@@ -397,22 +306,23 @@ impl Interest {
 
     /// Advances a search by one step. Returns `false` if there is nothing left to do.
     fn search_some(&mut self, search: &mut Search, work_max: usize) -> bool {
-        if search.found.is_empty()
-            && let Some(mut cursor) = search.lists.pop()
+        if search.unread.ids.is_empty()
+            && let Some(mut cursor) = search.unread.lists.pop()
         {
             let some = self.lists.read(&mut cursor, SUBS_PER_STEP);
             if some.is_empty() {
                 self.lists.close_cursor(cursor);
                 return true;
             }
-            search.found.extend_from_slice(some);
-            search.lists.push(cursor);
+            search.unread.ids.extend_from_slice(some);
+            search.unread.lists.push(cursor);
         }
-        if !search.found.is_empty() {
-            let set = Arc::make_mut(&mut search.set);
+        if !search.unread.ids.is_empty() {
+            let set = Rc::make_mut(&mut search.set);
             let some = search
-                .found
-                .drain(search.found.len().saturating_sub(SUBS_PER_STEP)..);
+                .unread
+                .ids
+                .drain(search.unread.ids.len().saturating_sub(SUBS_PER_STEP)..);
             count_steps(some.len());
             self.meter.charge(some.len() * VISIT_WORK);
             for id in some {
@@ -427,17 +337,7 @@ impl Interest {
         if !search.walk.is_unfinished() {
             return false;
         }
-        let push = |list: SubList| {
-            let members = self.lists.members(&list);
-            let len = members.len();
-            if len > SUBS_PER_STEP {
-                search.lists.extend(self.lists.open_cursor(list));
-            } else {
-                search.found.extend_from_slice(members);
-            }
-            // They are charged when they are added to the result.
-            len.min(SUBS_PER_STEP)
-        };
+        let push = |list: SubList| search.unread.push(list, &mut self.lists);
         self.trie.continue_walk(
             &self.hashes,
             &search.subject,
@@ -453,18 +353,24 @@ impl Interest {
     fn finish_search(&mut self, mut search: Search) -> MatchHint {
         self.trie.release_nodes();
         let meter = &mut self.meter;
-        let set = Arc::make_mut(&mut search.set);
+        let set = Rc::make_mut(&mut search.set);
         let (hash, account) = (search.hash, set.account());
         set.hash = hash;
         set.set_literal_shards(self.remotes.literal(hash), meter);
+        // Removals during the search have not updated them.
+        set.update_shards(meter);
         self.cache.set_last(search.set);
         self.cache.built(fold(hash), &self.change_log);
         let slot = match self.cache.find(fold(hash), account, &search.subject) {
             Some(slot) => self.cache.replace(slot, meter),
             // A search that was suspended is always worth a replacement.
-            None => self
-                .cache
-                .admit(hash, REPLACEMENT_WORK, &self.hashes, meter),
+            None => match self
+                .admission
+                .decide(hash, REPLACEMENT_WORK, self.cache.len())
+            {
+                Some(verdict) => self.cache.keep_last(verdict, &self.hashes, meter),
+                None => SLOT_LAST,
+            },
         };
         MatchHint { slot }
     }

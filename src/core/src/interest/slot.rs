@@ -2,7 +2,7 @@
 //!
 //! This module handles a single result. The `cache` module decides which results are stored.
 
-use std::sync::Arc;
+use std::rc::Rc;
 
 use super::change_log::{ChangeLog, Fingerprints};
 use super::match_set::{MatchSet, Receiver};
@@ -33,7 +33,7 @@ const COPIED_BYTES_MAX: usize = 256 * 1024;
 pub(super) struct Slot {
     /// Cached match result, shared with ongoing deliveries. These deliveries keep the old result
     /// when the slot changes.
-    pub(super) set: Arc<MatchSet>,
+    pub(super) set: Rc<MatchSet>,
     /// Number of wildcard subscription changes already applied to this result, or [`STALE`].
     pub(super) applied_changes: u64,
     pub(super) hash: u32,
@@ -47,7 +47,7 @@ pub(super) struct Slot {
 impl Slot {
     pub(super) fn new() -> Self {
         Self {
-            set: Arc::default(),
+            set: Rc::default(),
             applied_changes: STALE,
             hash: 0,
             fingerprints: Fingerprints::default(),
@@ -145,14 +145,14 @@ impl Slot {
 ///
 /// Returns `None` if it is too large to clone and must be rebuilt incrementally.
 pub(super) fn writable<'a>(
-    set: &'a mut Arc<MatchSet>,
+    set: &'a mut Rc<MatchSet>,
     meter: &mut Meter,
 ) -> Option<&'a mut MatchSet> {
-    if Arc::strong_count(set) > 1 {
+    if Rc::strong_count(set) > 1 {
         if set.bytes() > COPIED_BYTES_MAX {
             return None;
         }
         meter.charge(set.bytes());
     }
-    Some(Arc::make_mut(set))
+    Some(Rc::make_mut(set))
 }

@@ -14,6 +14,7 @@
 //! ```
 
 use hashbrown::HashTable;
+use hashbrown::hash_table::IterHash;
 
 /// Table entry that stores its own hash, so that the table can grow without reading other memory.
 pub(super) trait Hashed {
@@ -101,6 +102,13 @@ impl<T> SplitTable<T> {
     #[inline]
     pub(super) fn find(&self, hash: u64, is_match: impl FnMut(&T) -> bool) -> Option<&T> {
         self.parts[self.part(hash)].find(hash, is_match)
+    }
+
+    /// Returns the entries that have this hash, and rarely another one. A loop over them is inlined,
+    /// while [`find`](Self::find) calls its argument through a pointer.
+    #[inline(always)]
+    pub(super) fn candidates(&self, hash: u64) -> IterHash<'_, T> {
+        self.parts[self.part(hash)].iter_hash(hash)
     }
 
     /// Returns a mutable reference to the table entry that has this hash and satisfies `is_match`.

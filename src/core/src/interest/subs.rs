@@ -5,6 +5,7 @@
 use std::ops::{Index, IndexMut};
 
 use super::arena::Arena;
+use crate::bytes::bytes_equal;
 
 /// Index of a connection on its shard (thread).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -118,10 +119,13 @@ impl Sub {
     /// Returns whether the subscription has exactly this account and subject.
     #[inline]
     pub(super) fn has_subject(&self, account: AccountId, subject: &[u8]) -> bool {
-        self.account == account && self.subject() == subject
+        self.account == account
+            && self.subject_len as usize == subject.len()
+            && bytes_equal(subject, self.subject())
     }
 
     /// Returns the client-assigned subscription ID (sid).
+    #[inline(always)]
     pub fn sid(&self) -> &[u8] {
         &self.text[self.subject_len as usize..][..self.sid_bytes() as usize]
     }
@@ -133,6 +137,13 @@ impl Sub {
     /// Returns whether the subscription has a permission filter.
     pub(super) fn is_filtered(&self) -> bool {
         self.sid_len & FILTERED_BIT != 0
+    }
+
+    /// Returns whether the subscription has neither a queue group nor a permission filter.
+    #[inline]
+    pub(super) fn is_plain(&self) -> bool {
+        // With a filter, the sum exceeds every length.
+        self.subject_len as usize + (self.sid_len & !SHARD_BIT) as usize == self.text.len()
     }
 
     pub(super) fn set_filtered(&mut self, is_filtered: bool) {

@@ -388,7 +388,61 @@ fn subjects_published_once_are_not_cached() {
         "{:?}",
         table.interest.stats()
     );
+    // The cache has stepped aside, and returns with its first hit.
+    assert!((0..200).any(|_| table.is_cache_hit("foo")));
     assert!(table.is_cache_hit("foo"));
+}
+
+#[test]
+fn simple_results_fill_only_a_part_of_the_cache() {
+    let mut table = TestTable::new();
+    table.sub("site.>", None, "1");
+    for n in 0..100 {
+        table.sub("wide.7", None, &format!("w{n}"));
+    }
+    for n in 0..30_000 {
+        assert_eq!(table.publish(&format!("site.{}", n % 3000)), "1");
+    }
+    assert!(table.interest.stats().cache_entries <= 512);
+    // A subject with many receivers is cached while the cache steps aside for the others.
+    table.publish_until_cached("wide.7");
+    table.interest.check_invariants();
+}
+
+#[test]
+fn subjects_of_one_pattern_share_their_result() {
+    let mut table = TestTable::new();
+    let ids: Vec<_> = (0..1000)
+        .map(|n| table.sub("jobs.*.resize", Some("q"), &n.to_string()))
+        .collect();
+    let work_of = |table: &mut TestTable, members: usize| {
+        let works = (0..10).map(|n| {
+            let receivers = table.publish(&format!("jobs.{members}{n}.resize"));
+            assert_eq!(receivers.split(',').count(), members);
+            table.interest.take_work()
+        });
+        works.skip(2).max()
+    };
+    assert!(work_of(&mut table, 1000) < Some(3000));
+    table.unsub(ids[5]);
+    assert!(work_of(&mut table, 999) < Some(3000));
+}
+
+#[test]
+fn held_result_keeps_its_subject() {
+    let mut table = TestTable::new();
+    for sid in ["1", "2", "3"] {
+        table.sub("a.*", None, sid);
+    }
+    let held = ["a.1", "a.2", "a.3", "a.4", "a.5"].map(|subject| {
+        let (interest, hint) = (&mut table.interest, &mut table.hint);
+        let found = interest.match_subject(AccountId::DEFAULT, subject.as_bytes(), hint);
+        (subject, interest.hold(found))
+    });
+    for (subject, held) in held {
+        assert_eq!(held.set().subject(), subject.as_bytes());
+        table.interest.release(held);
+    }
 }
 
 #[test]
@@ -477,6 +531,7 @@ fn cache_is_bounded() {
         sets_max: 10,
         bytes_max: 20_000,
         changes_max: 8,
+        ..CacheLimits::default()
     };
     let mut table = TestTable::with_limits(limits);
     for n in 0..100 {

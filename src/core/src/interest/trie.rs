@@ -269,6 +269,7 @@ impl Trie {
     ///
     /// Charges `meter` for each node visited and for the work that `found` reports. The search
     /// stops early once `meter` reaches `work_max`; see [`WalkBuffers::is_unfinished`].
+    #[inline(always)]
     pub(super) fn walk(
         &self,
         hashes: &Hashes,
@@ -279,12 +280,13 @@ impl Trie {
         found: impl FnMut(SubList) -> usize,
     ) {
         walk.pending.clear();
-        let Some(root) = self
-            .root(hashes, account)
-            .filter(|&root| !self.nodes[root].is_empty())
-        else {
+        let Some(root) = self.root(hashes, account) else {
             return;
         };
+        let node = &self.nodes[root];
+        if node.is_empty() {
+            return;
+        }
         walk.spans.clear();
         walk.work_max = work_max;
         let visit = Visit {
@@ -292,7 +294,7 @@ impl Trie {
             depth: 0,
             start: 0,
         };
-        self.walk_from(visit, hashes, subject, walk, meter, found);
+        self.walk_from((visit, node), hashes, subject, walk, meter, found);
     }
 
     /// Resumes a trie search that stopped early. Takes the same arguments as [`walk`](Self::walk).
@@ -307,25 +309,27 @@ impl Trie {
     ) {
         walk.work_max = work_max;
         if let Some(start) = walk.pending.pop() {
+            let start = (start, &self.nodes[start.node]);
             self.walk_from(start, hashes, subject, walk, meter, found);
         }
     }
 
     /// Searches the trie, starting with `visit`.
     #[inline(always)]
-    fn walk_from(
-        &self,
-        mut visit: Visit,
+    fn walk_from<'a>(
+        &'a self,
+        (mut visit, mut node): (Visit, &'a Node),
         hashes: &Hashes,
         subject: &[u8],
         walk: &mut WalkBuffers,
         meter: &mut Meter,
         mut found: impl FnMut(SubList) -> usize,
     ) {
-        let mut node = &self.nodes[visit.node];
+        // The work since the last branch stays in a register.
+        let mut work = 0;
         loop {
             count_steps(1);
-            meter.charge(NODE_WORK);
+            work += NODE_WORK;
             let has_token = visit.start <= subject.len();
             let list = if has_token {
                 node.full_wildcard
@@ -333,7 +337,7 @@ impl Trie {
                 node.exact
             };
             if !list.is_none() {
-                meter.charge(found(list));
+                work += found(list);
             }
             // The rest of the subject is only read if a pattern goes on.
             if has_token && (node.children != 0 || node.star_child != NIL) {
@@ -341,7 +345,7 @@ impl Trie {
                     self.push_matching_series(visit, hashes, subject, walk, meter);
                 } else {
                     let token = TokenKey::at(subject, visit.start);
-                    meter.charge(token.text.len());
+                    work += token.text.len();
                     let literal = self.literal_child(hashes, (visit.node, node), token);
                     visit = Visit {
                         node: node.star_child,
@@ -361,6 +365,7 @@ impl Trie {
                     }
                 }
             }
+            meter.charge(std::mem::take(&mut work));
             match walk.next_pending(meter) {
                 Some(next) => (visit, node) = (next, &self.nodes[next.node]),
                 None => return,
@@ -413,6 +418,9 @@ impl Trie {
 
     /// Returns the child of `parent` whose first token is the literal `token`, with its ID. An only
     /// child is found without a hash.
+    ///
+    /// # Cost
+    /// Constant on average, because the hash is keyed.
     #[inline(always)]
     fn literal_child(
         &self,
@@ -424,19 +432,14 @@ impl Trie {
             let only = (parent.children == 1).then(|| &self.nodes[parent.child_ids])?;
             return only.token.is(token).then_some((parent.child_ids, only));
         }
-        let (hash, mut found) = (hashes.child(at, token), None);
-        self.children.find(
-            spread(hash),
-            #[inline(always)]
-            |child| {
-                child.hash == hash && {
-                    let node = &self.nodes[child.node];
-                    found = Some((child.node, node));
-                    node.parent == at && node.token.is(token)
-                }
-            },
-        )?;
-        found
+        let hash = hashes.child(at, token);
+        for child in self.children.candidates(spread(hash)) {
+            let node = &self.nodes[child.node];
+            if node.parent == at && node.token.is(token) {
+                return Some((child.node, node));
+            }
+        }
+        None
     }
 
     fn find_or_add_child(&mut self, hashes: &Hashes, parent: u32, key: TokenKey<'_>) -> u32 {

@@ -4,6 +4,7 @@
 //! This module does not depend on sockets or subscriptions. It is step 2 (parse) in the path of a
 //! PUB, see ARCHITECTURE.md.
 
+mod canonical;
 pub mod connect;
 pub mod encode;
 pub mod error;
@@ -14,9 +15,10 @@ mod parser;
 pub mod route;
 mod run;
 
+pub use canonical::{parse_publish, parse_repeat};
 pub use error::{ParseError, ProtocolError};
 pub use op::{Headers, Op, Publish};
-pub use parser::{ParseLimits, Parsed, Repeat, parse, parse_publish, parse_repeat};
+pub use parser::{ParseLimits, Parsed, parse};
 pub use run::{Run, count_repeats};
 
 #[cfg(test)]

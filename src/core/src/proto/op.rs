@@ -37,7 +37,7 @@ pub enum Op<'a> {
 }
 
 /// Message published by a client.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Publish<'a> {
     /// Subject of the message. It has not been validated, and wildcards have no special meaning.
     pub subject: &'a [u8],

@@ -385,46 +385,72 @@ proptest! {
         prop_assert_eq!(&transcript_split(&bytes, &LIMITS), &whole);
     }
 
-    /// Checks that the fast and general parsers agree, using a lowercase verb to force the general
-    /// one.
+    /// The fast parsers accept every canonical message, and agree with the general parser about
+    /// everything that they accept.
     #[test]
-    fn canonical_and_general_path_agree(line in any_line()) {
-        prop_assume!(line.starts_with(b"PUB"));
-        let mut slow = line.clone();
-        slow[0] = b'p';
-        prop_assert_eq!(transcript(&line, &LIMITS), transcript(&slow, &LIMITS));
-        prop_assert_eq!(parse_publish(&slow, &LIMITS), None);
-        let (fast, slow) = (parse(&line, &LIMITS), parse(&slow, &LIMITS));
-        if let (Ok(Parsed::Op(Op::Publish(f), _)), Ok(Parsed::Op(Op::Publish(s), _))) = (fast, slow) {
-            prop_assert_eq!(f, s);
+    fn fast_and_general_parser_agree((line, is_canonical) in almost_canonical(&["PUB", "HPUB"], "")) {
+        let general = super::line::parse_general(&line, &LIMITS);
+        let fast = parse_publish(&line, &LIMITS);
+        prop_assert!(fast.is_some() || !is_canonical || general.is_err());
+        if let Some((publish, len)) = fast {
+            prop_assert_eq!(general, Ok(Parsed::Op(Op::Publish(publish), len)));
+        }
+        for (subject, has_headers) in [(&b"a"[..], false), (b"a", true), (b"1", false)] {
+            let is_repeat = |(publish, _): &(Publish<'_>, usize)| {
+                publish.subject == subject && publish.headers.is_some() == has_headers
+            };
+            let repeat = parse_repeat(&line, subject, has_headers, &LIMITS);
+            prop_assert_eq!(repeat, fast.filter(is_repeat));
         }
     }
+}
 
-    /// Tests that [`parse_publish`] and [`parse_repeat`] give the same result as [`parse`] for
-    /// every line that they accept.
-    #[test]
-    fn fast_parsers_agree_with_parse(line in any_line(), reply in "[0-9a]{0,3}", size in "[0-9]{1,10}") {
-        let lines = [line, format!("PUB a {reply} {size}\r\nxyz\r\n").into_bytes(), format!("PUB a {size}\r\nx\r\n").into_bytes()];
-        for line in lines {
-            if let Some((publish, len)) = parse_publish(&line, &LIMITS) {
-                prop_assert_eq!(parse(&line, &LIMITS), Ok(Parsed::Op(Op::Publish(publish), len)));
-            }
-            for subject in [&b"a"[..], b"b", b"a.b", b"*"] {
-                let Some(repeat) = parse_repeat(&line, subject, &LIMITS) else { continue };
-                let Ok(Parsed::Op(Op::Publish(p), len)) = parse(&line, &LIMITS) else {
-                    panic!("not a publish: {line:?}");
-                };
-                prop_assert_eq!((len, p.subject, p.reply), (repeat.len, subject, repeat.reply));
-                prop_assert_eq!((p.tail, p.body.len()), (Some(repeat.tail), repeat.body_len));
-            }
+/// Returns a message with one of two `verbs`, the second of which has headers, and whether it is
+/// unchanged. Otherwise one byte of it is replaced, or its end is missing. `words` is a pattern for
+/// further words before the sizes.
+pub(super) fn almost_canonical(
+    verbs: &'static [&'static str; 2],
+    words: &'static str,
+) -> impl Strategy<Value = (Vec<u8>, bool)> {
+    let subjects = "(a|1|[a-c.1é]{1,30}) ([a1]{1,12} )?";
+    let sizes = (0..=120_usize, 0..=7_usize, prop::option::of(0..=120_usize));
+    let byte = prop::sample::select(&b" \t\r\n/09:a+|\xb0\xff\0"[..]);
+    let change = prop::option::of((0..50_usize, prop::option::weighted(0.9, byte)));
+    let parts = (subjects, words, sizes, change, "(PING\r\n)?");
+    parts.prop_map(|(subjects, words, (size, digits, headers), change, next)| {
+        let verb = verbs[usize::from(headers.is_some())];
+        let headers = headers.map(|len| format!("{len} ")).unwrap_or_default();
+        let body = "x".repeat(size);
+        let text = format!("{verb} {subjects}{words}{headers}{size:0digits$}\r\n{body}\r\n{next}");
+        let mut bytes = text.into_bytes();
+        match change.map(|(at, byte)| (at % bytes.len(), byte)) {
+            Some((at, Some(byte))) => bytes[at] = byte,
+            Some((at, None)) => bytes.truncate(at),
+            None => {}
         }
+        (bytes, change.is_none())
+    })
+}
+
+#[test]
+fn sizes_of_each_length_are_read() {
+    let limits = ParseLimits {
+        payload_bytes_max: -1,
+        ..LIMITS
+    };
+    for size in [0, 9, 10, 987, 6543, 21_098, 765_432, 1_098_765, 10_000_000] {
+        let op = format!("PUB a {size}\r\n{}\r\n", "x".repeat(size));
+        let fast = parse_publish(op.as_bytes(), &limits).map(|(publish, _)| publish.body.len());
+        assert_eq!(fast, Some(size).filter(|_| size < 10_000_000));
+        let parsed = parse(op.as_bytes(), &limits);
+        assert!(matches!(parsed, Ok(Parsed::Op(_, len)) if len == op.len()));
     }
 }
 
 #[test]
 fn repeats() {
     let repeat = |line: &'static [u8]| {
-        parse_repeat(line, b"a", &LIMITS).map(|r| (r.reply, r.body_len, r.len))
+        parse_repeat(line, b"a", false, &LIMITS).map(|(it, len)| (it.reply, it.body.len(), len))
     };
     assert_eq!(repeat(b"PUB a 2\r\nhi\r\nPUB"), Some((None, 2, 13)));
     assert_eq!(

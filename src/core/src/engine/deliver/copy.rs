@@ -3,18 +3,17 @@
 //! Only a large message allocates memory here. A match result holds the start of each receiver's
 //! protocol line. A copy consists of this *prefix* and the tail of the message.
 
+use super::Reach;
 use super::groups::{Among, Member, choose_member};
-use super::{Feed, Reach};
 use crate::client::ChunkPool;
 use crate::engine::Mutant;
 use crate::engine::connections::{Connection, Connections};
 use crate::engine::context::Context;
-use crate::engine::parts::Parts;
 use crate::engine::peers::{Envelope, GroupList, Requests};
 use crate::engine::refs::ConnRef;
 use crate::engine::schedule::policy::early_flush_bytes;
 use crate::engine::schedule::prices::TRACE_WORK;
-use crate::interest::{ConnKey, Group, MatchRef, MatchSet, StillReceives, SubId, Subs, Target};
+use crate::interest::{ConnKey, Group, MatchSet, StillReceives, SubId, Subs, Target};
 use crate::meter::{
     CHOICE_WORK, DELIVERY_WORK, Meter, NODE_WORK, REMOVAL_WORK, SKIP_WORK, count_steps,
 };
@@ -136,78 +135,6 @@ pub(crate) struct Fanout<'a> {
     has_effects: bool,
     copies: u64,
     payload_bytes: u64,
-}
-
-/// Delivers a message and its series for as long as they have exactly one receiver, and their
-/// copies have no consequence. Returns `false` if it has stopped in front of `message`.
-#[inline(always)]
-pub(super) fn copy_to_only_receiver<'a, F: Feed<'a>>(
-    parts: &mut Parts,
-    found: MatchRef,
-    message: &mut Envelope<'a>,
-    feed: &mut F,
-    has_series: bool,
-) -> bool {
-    let Parts {
-        cx,
-        connections,
-        interest,
-        ..
-    } = parts;
-    let (set, subs) = interest.matched(found);
-    let is_simple = F::REACH != Reach::OtherShards
-        && feed.wire().is_none()
-        && message.to_plain
-        && message.groups.is_empty()
-        && message.shared_body.is_none()
-        && !message.is_from_stream
-        && !message.is_special
-        && !connections.is_reloading();
-    let Some(target) = set.only_local_target().filter(|_| is_simple) else {
-        return false;
-    };
-    let (connection, output) = connections.with_output(target.conn);
-    let (sub, pending) = (&mut subs[target.sub], connection.outbox.pending_bytes());
-    if !connection.is_open()
-        || connection.is_watched()
-        || sub.max != 0
-        || connection.id() == message.origin.conn && message.origin.shard == cx.shard
-        || message.headers_len > 0 && !connection.client.headers
-    {
-        return false;
-    }
-    let prefix = &set.prefix(target)[usize::from(message.headers_len == 0)..];
-    let mut work_max = early_flush_bytes(&cx.config.limits).saturating_sub(pending);
-    let (mut copies, mut payload_bytes, mut work) = (0, 0, 0);
-    let is_done = loop {
-        let next = work + prefix.len() + message.tail.len() + DELIVERY_WORK;
-        if next >= work_max {
-            break false;
-        }
-        connection.outbox.push(output.pool(), prefix, message.tail);
-        (copies, payload_bytes, work) = (copies + 1, payload_bytes + message.body_len as u64, next);
-        feed.consume(message, 1);
-        if !has_series || !feed.next(message) {
-            break true;
-        }
-        if feed.may_have_run() {
-            break false;
-        }
-        work_max = work_max.min(cx.quota.left());
-    };
-    if copies > 0 {
-        sub.delivered += copies;
-        connection.traffic.out_msgs += copies;
-        connection.traffic.out_bytes += payload_bytes;
-        connection.last_activity = cx.now;
-        if output.mark_dirty(connection) {
-            work += output.pool().take_work();
-        }
-        cx.stats.out_msgs += copies;
-        cx.stats.out_bytes += payload_bytes;
-        cx.quota.charge(work);
-    }
-    is_done
 }
 
 impl<'a> Fanout<'a> {
@@ -642,8 +569,13 @@ fn push_encoded(
     let has_headers = message.headers_len > 0 && connection.client.headers;
     // Without its first letter, the start of an HMSG line is that of a MSG line.
     let (outbox, from, mut skipped) = (&mut connection.outbox, usize::from(!has_headers), 0);
-    if start.is_empty() && !message.is_from_stream && (has_headers || message.headers_len == 0) {
-        outbox.push(pool, &prefix[from..], message.tail);
+    if !message.is_from_stream && (has_headers || message.headers_len == 0) {
+        if start.is_empty() {
+            outbox.push(pool, &prefix[from..], message.tail);
+        } else {
+            outbox.push(pool, &start[from..], prefix);
+            outbox.push(pool, message.tail, &[]);
+        }
     } else {
         let words = message.line();
         let stream = words

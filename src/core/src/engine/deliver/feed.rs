@@ -3,6 +3,7 @@
 use super::Fanout;
 use crate::engine::peers::Envelope;
 use crate::engine::refs::Source;
+use crate::interest::ConnKey;
 use crate::proto::Run;
 
 /// Shards on which the messages of a feed are still to be delivered.
@@ -67,6 +68,10 @@ pub(crate) trait Feed<'a> {
 
 /// Receivers that are other servers. They get a message once for all of their subscriptions.
 pub(crate) trait Wire {
+    /// Returns what precedes the subject of a message for `route` that names no queue group. Returns
+    /// `None` if the subject and the tail are not the rest of it.
+    fn start_of_line(&self, route: ConnKey, has_headers: bool) -> Option<&'static [u8]>;
+
     /// Copies `message`, or the `run` that it begins, to the routes.
     fn copy(&mut self, fanout: &mut Fanout<'_>, message: &Envelope<'_>, run: Option<&Run<'_>>);
 }

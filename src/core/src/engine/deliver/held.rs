@@ -28,7 +28,7 @@ use crate::engine::refs::{ConnRef, Source};
 use crate::engine::schedule::policy::early_flush_bytes;
 use crate::engine::schedule::{Class, Job, Step};
 use crate::engine::{Edge, Mutant};
-use crate::interest::{HeldMatch, MatchRef, SearchId};
+use crate::interest::{HeldMatch, MatchRef, Receivers, SearchId};
 use crate::proto::Run;
 
 /// Most runs and searches of connections that are under way at once.
@@ -120,9 +120,10 @@ impl HeldDeliveries {
         &mut self,
         parts: &mut Parts,
         source: Source,
-        found: MatchRef,
+        found: Receivers,
     ) -> Result<(), Blocked> {
         if self.receiver_bytes > RECEIVER_BYTES_MAX
+            && let Receivers::Set(found) = found
             && parts.interest.matched(found).0.bytes() > LARGE_RESULT_BYTES
         {
             self.wait_for_place(parts, source);

@@ -7,10 +7,13 @@
 //!   pipeline.rs           pipeline.rs, groups.rs            copy.rs, runs.rs      settle.rs
 //! ```
 //!
+//! `direct.rs` has the short way for a message that needs only one copy, or only other shards.
+//!
 //! The pipeline does not predict whether a delivery is long. It starts on the stack with borrowed
 //! bytes, and moves to the heap only if its share of the turn ends (`held.rs`).
 
 mod copy;
+mod direct;
 mod feed;
 mod forward;
 mod groups;

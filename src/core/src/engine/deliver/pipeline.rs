@@ -1,6 +1,9 @@
 //! Finds the receivers of a message, and takes it through the stages of its delivery.
 
-use super::copy::{Ending, Fanout, copy_to_only_receiver};
+use std::borrow::BorrowMut;
+
+use super::copy::{Ending, Fanout};
+use super::direct::{copy_to_only_receiver, send_to_shards_only};
 use super::groups::{Among, Member, choose_member};
 use super::held::Stopped;
 use super::runs::{Allowance, Plan};
@@ -10,7 +13,7 @@ use crate::engine::parts::{Parts, send_batches};
 use crate::engine::peers::{Envelope, FullLane, Needs, Peers, Permit};
 use crate::engine::refs::Source;
 use crate::engine::{Edge, Mutant};
-use crate::interest::{AccountId, MatchRef};
+use crate::interest::{AccountId, Receivers};
 use crate::meter::CHOICE_WORK;
 use crate::proto::Run;
 use crate::shard_set::ShardSet;
@@ -51,7 +54,7 @@ impl Deliveries {
         source: Source,
         account: AccountId,
         subject: &[u8],
-    ) -> Result<MatchRef, Blocked> {
+    ) -> Result<Receivers, Blocked> {
         let hint = match source {
             Source::Conn(conn) => &mut parts.connections[conn.key()].hint,
             Source::Lane(from) => parts.peers.hint(from),
@@ -74,7 +77,7 @@ impl Deliveries {
         parts: &mut Parts,
         edge: &mut impl Edge,
         source: Source,
-        found: MatchRef,
+        found: Receivers,
     ) -> Result<(), Blocked> {
         let needs = Needs {
             message: parts.interest.shards(found),
@@ -90,22 +93,26 @@ impl Deliveries {
     /// than copies.
     ///
     /// A client waits in front of a long run if too many of these are under way.
+    ///
+    /// A caller passes a message that it has built by value, so that it can stay in registers.
     #[inline(always)]
     pub(crate) fn deliver<'a, F: Feed<'a>>(
         &mut self,
         parts: &mut Parts,
         edge: &mut impl Edge,
-        found: MatchRef,
-        mut message: Envelope<'a>,
+        found: Receivers,
+        mut message: impl BorrowMut<Envelope<'a>>,
         feed: &mut F,
     ) -> Outcome {
-        // For a single message, this fast path needs neither a loop nor the feed in memory.
-        if !feed.has_series(&message)
-            && copy_to_only_receiver(parts, found, &mut message, feed, false)
+        // For a single message, these fast paths need neither a loop nor the feed in memory.
+        let single = message.borrow_mut();
+        if !feed.has_series(single)
+            && (copy_to_only_receiver(parts, found, single, feed, false)
+                || send_to_shards_only(parts, edge, found, single, feed))
         {
             return Outcome::Plain;
         }
-        self.deliver_series(parts, edge, found, message, feed)
+        self.deliver_series(parts, edge, found, { message }.borrow_mut(), feed)
     }
 
     #[inline(never)]
@@ -113,13 +120,16 @@ impl Deliveries {
         &mut self,
         parts: &mut Parts,
         edge: &mut impl Edge,
-        found: MatchRef,
-        mut message: Envelope<'a>,
+        found: Receivers,
+        message: &mut Envelope<'a>,
         feed: &mut F,
     ) -> Outcome {
-        if !feed.may_have_run() && copy_to_only_receiver(parts, found, &mut message, feed, true) {
+        if !feed.may_have_run() && copy_to_only_receiver(parts, found, message, feed, true) {
             return Outcome::Plain;
         }
+        let found = parts
+            .interest
+            .complete(found, message.account, message.subject);
         let Parts {
             cx,
             interest,
@@ -133,27 +143,22 @@ impl Deliveries {
         };
         let (set, subs) = interest.matched(found);
         let owners = (cx, &mut parts.connections, subs, &mut self.scratch);
-        let mut fanout = Fanout::new(owners, set, &message, F::REACH);
-        let stop = copy_series(&mut fanout, peers, edge, &mut message, feed, allowance);
+        let mut fanout = Fanout::new(owners, set, message, F::REACH);
+        let stop = copy_series(&mut fanout, peers, edge, message, feed, allowance);
         if F::REACH == Reach::AllShards && fanout.set.is_empty() {
             fanout.cx.stats.msgs_without_subscribers += feed.published();
         }
-        let is_plain = matches!(stop, Stop::AfterMessage) && !fanout.needs_settling(&message);
+        let is_plain = matches!(stop, Stop::AfterMessage) && !fanout.needs_settling(message);
         let (progress, scratch) = (fanout.finish(), &mut self.scratch);
         match stop {
             Stop::AfterMessage if is_plain => {}
-            Stop::AfterMessage => settle(
-                scratch,
-                parts,
-                edge,
-                &mut message,
-                &progress,
-                Ending::Finished,
-            ),
+            Stop::AfterMessage => {
+                settle(scratch, parts, edge, message, &progress, Ending::Finished)
+            }
             Stop::InMessage(run) => {
                 let stopped = Stopped {
                     found,
-                    message,
+                    message: *message,
                     run,
                     progress,
                 };
@@ -308,12 +313,12 @@ fn spread_with_choices(
     }
     for shard in shards.iter() {
         let chosen = &mut fanout.scratch.chosen[usize::from(shard)];
-        let copy = Envelope {
-            to_plain: plain_shards.contains(shard),
-            groups: chosen.groups(),
-            ..*message
-        };
-        let bytes = peers.push_message(shard, &copy);
+        let bytes = peers.push_copy(
+            shard,
+            message,
+            plain_shards.contains(shard),
+            chosen.groups(),
+        );
         chosen.clear();
         fanout.count_crossing(bytes, 1);
     }

@@ -2,7 +2,7 @@
 //! (rule K3).
 
 use crate::engine::connections::{CatchUp, Wait};
-use crate::engine::deliver::{Feed, Outcome, Reach, Wire};
+use crate::engine::deliver::{Deliveries, Feed, Outcome, Reach, Wire};
 use crate::engine::output::flush_large;
 use crate::engine::parts::{Parts, apply_interest};
 use crate::engine::peers::{Envelope, Notice, Reader, Record};
@@ -11,7 +11,7 @@ use crate::engine::routes::Routes;
 use crate::engine::schedule::policy::{BATCHES_PER_TURN, QUIET_BYTES_MAX};
 use crate::engine::schedule::{Class, Share};
 use crate::engine::{Edge, Engine, Lane, Mutant, TurnPart};
-use crate::interest::ConnKey;
+use crate::interest::{ConnKey, PRELOADED_SUBJECTS};
 use crate::proto::{Op, Run};
 
 /// Batch that stands at a message.
@@ -19,8 +19,6 @@ struct Records<'a, 'b> {
     from: u16,
     reader: &'b mut Reader<'a>,
     routes: Option<&'b mut Routes>,
-    /// Whether the first message of the series is [plain](Envelope::is_plain).
-    is_plain: bool,
     /// Number of consumed messages.
     messages: u64,
 }
@@ -34,7 +32,7 @@ impl<'a> Feed<'a> for Records<'a, '_> {
 
     #[inline(always)]
     fn has_series(&self, _: &Envelope<'a>) -> bool {
-        self.reader.has_repeats()
+        self.reader.has_series()
     }
 
     #[inline(always)]
@@ -55,10 +53,7 @@ impl<'a> Feed<'a> for Records<'a, '_> {
 
     #[inline(always)]
     fn next(&mut self, message: &mut Envelope<'a>) -> bool {
-        // Repeats are plain, whatever the message before them was.
-        let next = self.is_plain.then(|| self.reader.read_repeat()).flatten();
-        next.map(|next| (message.tail, message.body_len) = next)
-            .is_some()
+        self.reader.read_next(message)
     }
 
     #[inline(always)]
@@ -167,29 +162,24 @@ impl Engine {
             from,
             reader,
             routes,
-            is_plain: false,
             messages: 0,
         };
-        while let Some(record) = feed.reader.read() {
-            let message = match record {
-                Record::Message(message) => message,
-                Record::Notice(notice) => {
-                    handle_notice(parts, from, notice);
-                    continue;
-                }
-                Record::Unanswered(report) => {
-                    deliveries.handle_unanswered(parts, edge, &report);
-                    if parts.cx.quota.is_spent(edge) {
-                        break;
-                    } else {
+        let needs_preload = parts.interest.needs_preload();
+        let mut preloaded = if needs_preload { 0 } else { u64::MAX };
+        let mut message = feed.reader.placeholder();
+        loop {
+            if !feed.reader.read(&mut message) {
+                match feed.reader.read_other() {
+                    Some(record) if handle_other(deliveries, parts, edge, from, &record) => {
                         continue;
                     }
+                    _ => break,
                 }
-                Record::Client(change) => {
-                    parts.interest.apply_client_change(change);
-                    continue;
-                }
-            };
+            }
+            if feed.messages >= preloaded {
+                preloaded = feed.messages + PRELOADED_SUBJECTS as u64;
+                parts.interest.preload(feed.reader.subjects());
+            }
             if message.forwarded.is_some() {
                 // The shard that has forwarded the message has also announced that its members
                 // left.
@@ -204,8 +194,7 @@ impl Engine {
                 feed.reader.unread();
                 break;
             };
-            feed.is_plain = message.is_plain();
-            let outcome = deliveries.deliver(parts, edge, found, message, &mut feed);
+            let outcome = deliveries.deliver(parts, edge, found, &mut message, &mut feed);
             parts.cx.charge_interest(&mut parts.interest);
             flush_large(parts, edge);
             if outcome != Outcome::Plain && parts.peers.is_blocked(from)
@@ -312,7 +301,26 @@ impl Engine {
     }
 }
 
+/// Handles a record that is no message. Returns `false` if it has used up the share.
 #[inline(never)]
+fn handle_other(
+    deliveries: &mut Deliveries,
+    parts: &mut Parts,
+    edge: &mut impl Edge,
+    from: u16,
+    record: &Record<'_>,
+) -> bool {
+    match *record {
+        Record::Notice(notice) => handle_notice(parts, from, notice),
+        Record::Client(change) => parts.interest.apply_client_change(change),
+        Record::Unanswered(report) => {
+            deliveries.handle_unanswered(parts, edge, &report);
+            return !parts.cx.quota.is_spent(edge);
+        }
+    }
+    true
+}
+
 fn handle_notice(parts: &mut Parts, from: u16, notice: Notice) {
     let Parts {
         cx,

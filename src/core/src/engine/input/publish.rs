@@ -10,9 +10,9 @@ use crate::engine::peers::{Envelope, Permit};
 use crate::engine::refs::{ConnRef, Origin, Source};
 use crate::engine::schedule::prices::{QUOTED_BYTE_WORK, TRACE_WORK};
 use crate::engine::{Edge, Level, Mutant};
-use crate::interest::{ConnKey, MatchRef};
+use crate::interest::{ConnKey, Receivers};
 use crate::proto::{
-    self, ParseLimits, Parsed, ProtocolError, Publish, Run, count_repeats, parse_repeat,
+    self, Headers, ParseLimits, Parsed, ProtocolError, Publish, Run, count_repeats, parse_repeat,
 };
 use crate::quote::Printable;
 use crate::subject;
@@ -24,7 +24,7 @@ const TRACED_BYTES_MAX: usize = 64 * 1024;
 /// Parsed publish of a client.
 #[derive(Clone, Copy)]
 pub(super) struct Operation<'a> {
-    pub(super) publish: &'a Publish<'a>,
+    pub(super) publish: Publish<'a>,
     /// Length of the operation in bytes.
     pub(super) len: usize,
     /// Input from the start of the operation on.
@@ -52,7 +52,7 @@ pub(super) fn handle_publish(
     if publish.reply.is_some_and(subject::is_reserved_reply)
         || !publisher.is_watched() && !publisher.may_publish(publish.subject, cx.now)
     {
-        refuse(parts, key, publish);
+        refuse(parts, key, &{ publish });
         return Handled::Done(len);
     }
     let is_special = publisher.client.verbose
@@ -82,7 +82,7 @@ pub(super) fn handle_publish(
     parts.connections[key].count_received(
         &mut parts.cx,
         publish.subject,
-        feed.messages,
+        feed.messages.into(),
         feed.body_bytes,
     );
     parts.cx.charge_interest(&mut parts.interest);
@@ -90,6 +90,19 @@ pub(super) fn handle_publish(
         Outcome::Plain => Handled::Plain(input.len() - feed.input.len()),
         Outcome::Settled => Handled::Done(input.len() - feed.input.len()),
     }
+}
+
+/// Prepares the CPU cache for matching the messages at the start of `input`. Returns their length in
+/// bytes.
+#[inline(never)]
+pub(super) fn preload(parts: &Parts, key: ConnKey, input: &[u8], limits: &ParseLimits) -> usize {
+    let (account, mut rest) = (parts.connections[key].account(), input);
+    parts.interest.preload(std::iter::from_fn(|| {
+        let (publish, len) = proto::parse_publish(rest, limits)?;
+        rest = &rest[len..];
+        Some((account, publish.subject))
+    }));
+    input.len() - rest.len()
 }
 
 /// Input of a client that stands at a publish.
@@ -106,8 +119,9 @@ struct Publishes<'a> {
     has_reply: bool,
     /// Permit of a message that has a reply subject.
     permit: Permit,
-    /// Number of consumed messages, and the bytes of their headers and payloads.
-    messages: u64,
+    /// Number of consumed messages, and the bytes of their headers and payloads. With equal types,
+    /// one instruction would read both, which must wait until all earlier writes are done.
+    messages: u32,
     body_bytes: u64,
 }
 
@@ -172,8 +186,38 @@ impl<'a> Publishes<'a> {
         message.request = None;
     }
 
-    /// Moves to the next message if its line is that of `message`. With headers, a series consists
-    /// of such messages.
+    /// Moves to the next message if it has the subject of `message`. Either all messages of a series
+    /// have headers, or none.
+    #[inline(always)]
+    fn next_repeat(&mut self, message: &mut Envelope<'a>, has_headers: bool) -> bool {
+        let next = parse_repeat(self.input, message.subject, has_headers, self.limits);
+        let Some((
+            next @ Publish {
+                tail: Some(tail), ..
+            },
+            len,
+        )) = next
+        else {
+            return false;
+        };
+        if has_headers {
+            match next.headers {
+                Some(Headers { len: len @ 1.., .. }) => message.headers_len = len,
+                _ => return false,
+            }
+        }
+        self.op = &self.input[..len];
+        (message.tail, message.body_len) = (tail, next.body.len());
+        self.set_reply(message, next.reply.is_some());
+        true
+    }
+
+    #[inline(never)]
+    fn next_with_headers(&mut self, message: &mut Envelope<'a>) -> bool {
+        self.next_repeat(message, true)
+    }
+
+    /// Moves to the next message if its line is that of `message`.
     #[inline]
     fn next_equal(&mut self, message: &mut Envelope<'a>) -> bool {
         let is_equal = self.count_equal(message, self.input, 1) == 1;
@@ -237,31 +281,25 @@ impl<'a> Feed<'a> for Publishes<'a> {
     #[inline(always)]
     fn consume(&mut self, message: &Envelope<'a>, count: usize) {
         self.input = &self.input[self.op.len() * count..];
-        self.messages += count as u64;
+        self.messages += count as u32;
         self.body_bytes += (message.body_len * count) as u64;
     }
 
     fn published(&self) -> u64 {
-        self.messages
+        self.messages.into()
     }
 
     #[inline(always)]
     fn next(&mut self, message: &mut Envelope<'a>) -> bool {
-        if message.headers_len > 0 {
-            return self.next_equal(message);
+        match message.headers_len {
+            0 => self.next_repeat(message, false),
+            _ => self.next_with_headers(message),
         }
-        let Some(next) = parse_repeat(self.input, message.subject, self.limits) else {
-            return false;
-        };
-        self.op = &self.input[..next.len];
-        (message.tail, message.body_len) = (next.tail, next.body_len);
-        self.set_reply(message, next.reply.is_some());
-        true
     }
 
     #[inline(always)]
     fn next_after_run(&mut self, message: &mut Envelope<'a>) -> bool {
-        self.next_equal(message) || message.headers_len == 0 && self.next(message)
+        self.next_equal(message) || self.next(message)
     }
 }
 
@@ -273,11 +311,11 @@ fn handle_special(
     parts: &mut Parts,
     edge: &mut impl Edge,
     key: ConnKey,
-    found: MatchRef,
+    found: Receivers,
     op: Operation<'_>,
 ) {
     // No series follows.
-    let (publish, input) = (op.publish, &op.input[..op.len]);
+    let (publish, input) = (&op.publish, &op.input[..op.len]);
     let (publisher, now) = (&mut parts.connections[key], parts.cx.now);
     if publisher.is_watched() && !publisher.may_publish(publish.subject, now) {
         return refuse(parts, key, publish);
@@ -338,7 +376,7 @@ fn handle_special(
 
 /// Sends `+OK` now if the publisher receives its own message, which must follow it. Returns `false`
 /// for other publishers, whose `+OK` confirms the end of the delivery.
-fn confirm_early(parts: &mut Parts, key: ConnKey, found: MatchRef) -> bool {
+fn confirm_early(parts: &mut Parts, key: ConnKey, found: Receivers) -> bool {
     let publisher = &parts.connections[key];
     let is_receiver = publisher.client.echo
         && !publisher.subs.is_empty()

@@ -287,12 +287,17 @@ impl Engine {
     ) -> (usize, Handled) {
         let (mut at, mut handled) = (0, Handled::Plain(0));
         let (mut limits, mut may_publish) = self.parser_state(key);
+        let needs_preload = self.parts.interest.needs_preload();
+        let mut preloaded = if needs_preload { 0 } else { usize::MAX };
         while at < input.len() {
             let rest = &input[at..];
+            if at >= preloaded {
+                preloaded = at + publish::preload(&self.parts, key, rest, &limits);
+            }
             handled =
                 if may_publish && let Some((publish, len)) = proto::parse_publish(rest, &limits) {
                     let op = Operation {
-                        publish: &publish,
+                        publish,
                         len,
                         input: rest,
                         limits: &limits,
@@ -359,7 +364,7 @@ impl Engine {
             }
             Ok(Parsed::Op(Op::Publish(publish), len)) => {
                 let op = Operation {
-                    publish: &publish,
+                    publish,
                     len,
                     input,
                     limits,
@@ -399,6 +404,13 @@ impl Engine {
         key: ConnKey,
         input: &[u8],
     ) -> Handled {
+        if let Some(routes) = &mut self.routes {
+            match routes.relay(&mut self.deliveries, &mut self.parts, edge, key, input) {
+                Ok(0) => {}
+                Ok(len) => return Handled::Done(len),
+                Err(blocked) => return Handled::Blocked(blocked),
+            }
+        }
         let parsed = self
             .routes
             .as_mut()

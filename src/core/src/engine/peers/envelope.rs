@@ -159,9 +159,11 @@ impl<'a> Envelope<'a> {
     }
 
     /// Splits the protocol line into its words.
+    #[inline]
     pub(crate) fn line(&self) -> Line<'a> {
         let line = &self.tail[..self.line_len()];
-        let mut blanks = memchr::memrchr_iter(b' ', line);
+        // The sizes are too short for `memrchr`.
+        let mut blanks = (0..line.len()).rev().filter(|&at| line[at] == b' ');
         let last = blanks.next();
         let before_sizes = if self.headers_len > 0 {
             blanks.next()

@@ -1,8 +1,9 @@
 //! The batches that are being collected for the other shards.
 
-use super::envelope::Envelope;
+use super::envelope::{Envelope, Groups};
 use super::records;
-use crate::engine::refs::ConnRef;
+use crate::bytes::bytes_equal;
+use crate::engine::refs::{ConnRef, Origin};
 use crate::engine::{Batch, Edge, Lane};
 use crate::interest::AccountId;
 use crate::proto::Run;
@@ -68,9 +69,13 @@ impl OpenBatch {
         self.padding < before
     }
 
-    #[inline]
+    #[inline(always)]
     fn has_subject(&self, subject: &[u8]) -> bool {
-        self.content.bytes[self.subject_at..self.subject_at + self.subject_len] == *subject
+        self.subject_len == subject.len()
+            && bytes_equal(
+                subject,
+                &self.content.bytes[self.subject_at..][..subject.len()],
+            )
     }
 
     /// Returns whether the last message has the publisher and the subject of `message`.
@@ -81,7 +86,33 @@ impl OpenBatch {
     }
 
     #[inline(never)]
-    fn push_message(&mut self, message: &Envelope<'_>) {
+    fn push_copy(&mut self, message: &Envelope<'_>, to_plain: bool, groups: Groups<'_>) {
+        self.push(&Envelope {
+            to_plain,
+            groups,
+            ..*message
+        });
+    }
+
+    /// Appends a plain message. The compiler leaves out what only other messages need.
+    #[inline(never)]
+    fn push_plain(
+        &mut self,
+        (conn, account): (ConnRef, AccountId),
+        subject: &[u8],
+        tail: &[u8],
+        body_len: usize,
+    ) {
+        if self.publisher == Some((conn, account)) && self.has_subject(subject) {
+            return records::push_repeat(&mut self.content.bytes, tail, body_len);
+        }
+        // The lane tells the shard.
+        let origin = Origin { shard: 0, conn };
+        self.push(&Envelope::plain(account, origin, subject, tail, body_len));
+    }
+
+    #[inline(always)]
+    fn push(&mut self, message: &Envelope<'_>) {
         let (conn, account) = (message.origin.conn, message.account);
         if message.forwarded.is_some() {
             self.publisher = None;
@@ -151,10 +182,22 @@ impl Outbound {
     /// Appends any message, and returns the number of new bytes.
     #[inline]
     pub(super) fn push_message(&mut self, to: u16, message: &Envelope<'_>) -> usize {
+        self.push_copy(to, message, message.to_plain, message.groups)
+    }
+
+    /// Like [`push_message`](Self::push_message), for a copy that has other receivers.
+    #[inline]
+    pub(super) fn push_copy(
+        &mut self,
+        to: u16,
+        message: &Envelope<'_>,
+        to_plain: bool,
+        groups: Groups<'_>,
+    ) -> usize {
         if message.shared_body.is_some() {
             self.full.insert(to);
         }
-        self.append(to, |batch| batch.push_message(message))
+        self.append(to, |batch| batch.push_copy(message, to_plain, groups))
     }
 
     /// Appends a [plain](Envelope::is_plain) message, and returns the number of new bytes. If
@@ -164,11 +207,14 @@ impl Outbound {
         self.append(
             to,
             #[inline(always)]
-            |batch| match is_repeat || batch.is_continued_by(message) {
+            |batch| match is_repeat {
                 true => {
                     records::push_repeat(&mut batch.content.bytes, message.tail, message.body_len)
                 }
-                false => batch.push_message(message),
+                false => {
+                    let publisher = (message.origin.conn, message.account);
+                    batch.push_plain(publisher, message.subject, message.tail, message.body_len)
+                }
             },
         )
     }
@@ -178,7 +224,7 @@ impl Outbound {
         self.append(to, |batch| {
             let is_continued = batch.is_continued_by(first);
             if !is_continued {
-                batch.push_message(first);
+                batch.push_copy(first, true, Groups::default());
             }
             if let Some(rest) = run.skip(usize::from(!is_continued)) {
                 records::push_run(&mut batch.content.bytes, &rest);

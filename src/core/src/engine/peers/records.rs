@@ -56,10 +56,9 @@ const WANTS_NO_RESPONDERS: u8 = 32;
 const GROUPS: u8 = 64;
 const NO_REPLY_PERMIT: u8 = 128;
 
-/// Record in a batch.
+/// Record in a batch that is no message.
 #[derive(Debug)]
 pub(crate) enum Record<'a> {
-    Message(Envelope<'a>),
     Notice(Notice),
     Unanswered(Unanswered<'a>),
     /// A client's subscription has begun or ended. Only the shard that owns the routes gets this.
@@ -163,7 +162,7 @@ pub(super) fn push_run(out: &mut Vec<u8>, run: &Run<'_>) {
 }
 
 /// Appends a message. Its subject is left out if `is_same_subject` is set.
-#[inline]
+#[inline(always)]
 pub(super) fn push_message(batch: &mut Batch, message: &Envelope<'_>, is_same_subject: bool) {
     debug_assert_ne!(
         message.permit,
@@ -210,7 +209,9 @@ pub(super) fn push_message(batch: &mut Batch, message: &Envelope<'_>, is_same_su
     if has_groups {
         out.extend_from_slice(&RequestId::encode(message.request).to_le_bytes());
         push_len(out, message.groups.iter().len());
-        out.extend_from_slice(message.groups.bytes);
+        for hash in message.groups.iter() {
+            out.extend_from_slice(&hash.to_le_bytes());
+        }
     }
     out.extend_from_slice(subject);
     out.extend_from_slice(message.tail);
@@ -250,7 +251,7 @@ impl Position {
 }
 
 /// Reads the records of a batch.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Reader<'a> {
     batch: &'a Batch,
     rest: &'a [u8],
@@ -261,6 +262,8 @@ pub(crate) struct Reader<'a> {
     account: AccountId,
     /// Messages of the last record that are not consumed yet, if it was a run.
     run: Option<Run<'a>>,
+    /// Flags of the last message.
+    flags: u8,
 }
 
 impl<'a> Reader<'a> {
@@ -276,6 +279,7 @@ impl<'a> Reader<'a> {
             origin: position.origin,
             account: position.account,
             run: Run::new(tails, tail_len, tail_len, body_len, count),
+            flags: 0,
         }
     }
 
@@ -293,26 +297,53 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the next record, or `None` at the end of the batch. For a run, this is its first
-    /// message that was not [consumed](Self::consume).
+    /// Replaces `message` with the next one. For a run, this is its first message that was not
+    /// [consumed](Self::consume). Returns `false` at another kind of record, and at the end.
     ///
     /// # Panics
     /// If the batch is malformed, which only a fault of the sending shard can cause.
     #[inline(always)]
-    pub(crate) fn read(&mut self) -> Option<Record<'a>> {
+    pub(crate) fn read(&mut self, message: &mut Envelope<'a>) -> bool {
         if self.rest.first() == Some(&PUBLISHER) && self.run.is_none() {
             self.read_publisher().expect("a valid publisher");
         }
         self.before = self.rest;
-        if let Some((tail, body_len)) = self.read_repeat() {
-            let message = Envelope::plain(self.account, self.origin, self.subject, tail, body_len);
-            return Some(Record::Message(message));
+        match self.rest.first().filter(|_| self.run.is_none()) {
+            Some(&MESSAGE) => self.read_message(message).expect("a valid message"),
+            Some(&SHARED) => self.read_shared(message).expect("a valid message"),
+            _ => {
+                let Some((tail, body_len)) = self.read_repeat() else {
+                    return false;
+                };
+                *message = Envelope::plain(self.account, self.origin, self.subject, tail, body_len);
+                self.flags = TO_PLAIN;
+            }
         }
-        let record = match *self.rest.first()? {
-            MESSAGE => self.read_message().map(Record::Message),
-            kind => self.read_other(kind),
-        };
+        true
+    }
+
+    /// Returns the next record, which must not be a message, or `None` at the end of the batch.
+    #[inline]
+    pub(crate) fn read_other(&mut self) -> Option<Record<'a>> {
+        let record = self.decode_other(*self.rest.first()?);
         Some(record.expect("a valid record"))
+    }
+
+    /// Returns the accounts and subjects of the messages that follow, up to another kind of record.
+    /// A run counts as one message.
+    pub(crate) fn subjects(&self) -> impl Iterator<Item = (AccountId, &'a [u8])> + use<'a> {
+        let (mut reader, mut message) = (self.clone(), self.placeholder());
+        std::iter::from_fn(move || {
+            reader.run = None;
+            let has_next = reader.read(&mut message);
+            has_next.then_some((message.account, message.subject))
+        })
+    }
+
+    /// Returns a message for [`read`](Self::read) to replace.
+    #[inline]
+    pub(crate) fn placeholder(&self) -> Envelope<'a> {
+        Envelope::plain(self.account, self.origin, &[], &[], 0)
     }
 
     /// Lets [`read`](Self::read) return its last message again.
@@ -338,13 +369,45 @@ impl<'a> Reader<'a> {
 
     /// Returns whether more messages with the publisher and the subject of the last one follow.
     #[inline]
-    pub(crate) fn has_repeats(&self) -> bool {
-        self.run.is_some() || matches!(self.rest.first(), Some(&(REPEAT | RUN)))
+    pub(crate) fn has_series(&self) -> bool {
+        self.run.is_some()
+            || match self.rest {
+                [MESSAGE, flags, ..] => flags & SAME_SUBJECT != 0,
+                rest => matches!(rest.first(), Some(&(REPEAT | RUN))),
+            }
+    }
+
+    /// Replaces `message`, which was read last, with the next one if both have the same publisher
+    /// and subject, and their receivers get them in the same form.
+    #[inline(always)]
+    pub(crate) fn read_next(&mut self, message: &mut Envelope<'a>) -> bool {
+        if self.flags & !(SAME_SUBJECT | NO_ECHO) != TO_PLAIN {
+            return self.read_similar(message);
+        }
+        let next = self.read_repeat();
+        next.map(|next| (message.tail, message.body_len) = next)
+            .is_some()
+    }
+
+    /// Like [`read_next`](Self::read_next), after a message that is not plain.
+    #[inline(never)]
+    fn read_similar(&mut self, message: &mut Envelope<'a>) -> bool {
+        let form = |m: &Envelope<'_>| (m.is_from_stream, m.headers_len > 0, m.groups.is_empty());
+        let (rest, last) = (self.rest, form(message));
+        if self.flags & FORWARDED != 0 || !rest.starts_with(&[MESSAGE, self.flags | SAME_SUBJECT]) {
+            return false;
+        }
+        let mut next = self.placeholder();
+        match self.read_message(&mut next) {
+            Some(()) if form(&next) == last => *message = next,
+            _ => self.rest = rest,
+        }
+        self.rest.len() < rest.len()
     }
 
     /// Reads the tail and the body length of the next message, if it is a repeat or part of a run.
     #[inline(always)]
-    pub(crate) fn read_repeat(&mut self) -> Option<(&'a [u8], usize)> {
+    fn read_repeat(&mut self) -> Option<(&'a [u8], usize)> {
         if self.run.is_none() {
             match self.rest.split_first_chunk::<9>()? {
                 ([REPEAT, lens @ ..], rest) => {
@@ -384,14 +447,15 @@ impl<'a> Reader<'a> {
     }
 
     #[inline(always)]
-    fn read_message(&mut self) -> Option<Envelope<'a>> {
+    fn read_message(&mut self, message: &mut Envelope<'a>) -> Option<()> {
         let bytes = &mut self.rest;
         let head: [u8; 14] = take_array(bytes)?;
         let len_at = |at: usize| {
             u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]) as usize
         };
         let has = |flag: u8| head[1] & flag != 0;
-        let mut message = Envelope {
+        self.flags = head[1];
+        *message = Envelope {
             to_plain: has(TO_PLAIN),
             is_no_echo: has(NO_ECHO),
             wants_no_responders: has(WANTS_NO_RESPONDERS),
@@ -424,24 +488,26 @@ impl<'a> Reader<'a> {
             self.subject = take(bytes, len_at(2))?;
         }
         (message.subject, message.tail) = (self.subject, take(bytes, len_at(6))?);
-        Some(message)
+        Some(())
     }
 
     #[inline(never)]
-    fn read_other(&mut self, kind: u8) -> Option<Record<'a>> {
+    fn read_shared(&mut self, message: &mut Envelope<'a>) -> Option<()> {
+        take(&mut self.rest, 1)?;
+        let body = self.batch.bodies.get(take_len(&mut self.rest)?)?;
+        self.read_message(message)?;
+        // Like a forwarded message, it has no series.
+        (message.shared_body, self.flags) = (Some(body), FORWARDED);
+        Some(())
+    }
+
+    #[inline(never)]
+    fn decode_other(&mut self, kind: u8) -> Option<Record<'a>> {
         if let client_changes::STARTED | client_changes::ENDED = kind {
             return ClientChange::read(&mut self.rest).map(Record::Client);
         }
         self.rest = &self.rest[1..];
         match kind {
-            SHARED => {
-                let shared_body = Some(self.batch.bodies.get(take_len(&mut self.rest)?)?);
-                let message = self.read_message()?;
-                Some(Record::Message(Envelope {
-                    shared_body,
-                    ..message
-                }))
-            }
             UNANSWERED => Unanswered::read(&mut self.rest).map(Record::Unanswered),
             NOTICE => Notice::read(&mut self.rest).map(Record::Notice),
             _ => None,
@@ -495,10 +561,9 @@ mod tests {
     }
 
     fn read_message<'a>(reader: &mut Reader<'a>) -> Envelope<'a> {
-        match reader.read() {
-            Some(Record::Message(message)) => message,
-            other => panic!("{other:?}"),
-        }
+        let mut message = reader.placeholder();
+        assert!(reader.read(&mut message));
+        message
     }
 
     #[test]
@@ -547,13 +612,55 @@ mod tests {
                 format!("{sent:?}")
             );
         }
-        assert!(reader.read().is_none() && reader.position().is_end_of(&batch));
+        assert!(reader.read_other().is_none() && reader.position().is_end_of(&batch));
         assert_eq!(first.line().reply, Some(&b"reply"[..]));
         let line = second.line();
         assert_eq!(
             (line.reply, line.sizes, line.size_text),
             (None, &b"2 3\r\n"[..], &b"3"[..])
         );
+    }
+
+    #[test]
+    fn series_ends_where_the_form_of_its_messages_changes() {
+        let mut list = GroupList::default();
+        list.push(7);
+        let plain = Envelope::plain(AccountId(5), origin(1, 4), b"a", b"1\r\nx\r\n", 1);
+        let request = Envelope {
+            request: RequestId::decode(9),
+            ..plain
+        };
+        let queued = Envelope {
+            groups: list.groups(),
+            ..request
+        };
+        let with_headers = Envelope {
+            headers_len: 1,
+            ..plain
+        };
+        let from_stream = Envelope {
+            is_from_stream: true,
+            ..with_headers
+        };
+        let forwarded = Envelope {
+            forwarded: Some(Forwarded::default()),
+            ..queued
+        };
+        let forms = [request, queued, with_headers, from_stream, forwarded];
+        for (a, first) in forms.iter().enumerate() {
+            for (b, second) in forms.iter().enumerate() {
+                let mut batch = Batch::default();
+                push_publisher(&mut batch.bytes, plain.origin.conn, plain.account);
+                push_message(&mut batch, first, false);
+                push_message(&mut batch, second, true);
+                let mut reader = Reader::new(&batch, &Position::start(1));
+                let mut message = read_message(&mut reader);
+                let is_series = reader.read_next(&mut message);
+                assert_eq!(is_series, a == b && first.forwarded.is_none(), "{a} {b}");
+                assert!(is_series || reader.read(&mut message));
+                assert_eq!(format!("{message:?}"), format!("{second:?}"));
+            }
+        }
     }
 
     #[test]
@@ -596,10 +703,10 @@ mod tests {
             .iter()
             .for_each(|notice| notice.write(&mut batch.bytes));
         let mut reader = Reader::new(&batch, &Position::start(1));
-        assert!(matches!(reader.read(), Some(Record::Unanswered(read)) if read == report));
+        assert!(matches!(reader.read_other(), Some(Record::Unanswered(read)) if read == report));
         for notice in notices {
-            assert!(matches!(reader.read(), Some(Record::Notice(read)) if read == notice));
+            assert!(matches!(reader.read_other(), Some(Record::Notice(read)) if read == notice));
         }
-        assert!(reader.read().is_none());
+        assert!(reader.read_other().is_none());
     }
 }

@@ -1,5 +1,6 @@
 //! Sends messages, notices and interest changes to the other shards (rules K2 and K4).
 
+use super::envelope::Groups;
 use super::outbound::BUFFER_BYTES_MAX;
 use super::{Envelope, Peers, Unanswered};
 use crate::engine::context::Context;
@@ -26,6 +27,18 @@ impl Peers {
     #[inline]
     pub(crate) fn push_message(&mut self, to: u16, message: &Envelope<'_>) -> usize {
         self.outbound.push_message(to, message)
+    }
+
+    /// Like [`push_message`](Self::push_message), for a copy that has other receivers.
+    #[inline]
+    pub(crate) fn push_copy(
+        &mut self,
+        to: u16,
+        message: &Envelope<'_>,
+        to_plain: bool,
+        groups: Groups<'_>,
+    ) -> usize {
+        self.outbound.push_copy(to, message, to_plain, groups)
     }
 
     /// Like [`push_message`](Self::push_message), for a [plain](Envelope::is_plain) message. If

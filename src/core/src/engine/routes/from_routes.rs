@@ -3,13 +3,13 @@
 
 use super::Routes;
 use crate::engine::context::Context;
-use crate::engine::deliver::{Blocked, Deliveries, Feed, Reach};
+use crate::engine::deliver::{Blocked, Deliveries, Feed, Outcome, Reach};
 use crate::engine::parts::Parts;
 use crate::engine::peers::{Envelope, GroupList, RequestId};
 use crate::engine::refs::{Origin, Source};
 use crate::engine::schedule::prices::QUOTED_BYTE_WORK;
 use crate::engine::{Edge, Level};
-use crate::interest::{ConnKey, MatchRef};
+use crate::interest::{ConnKey, MatchRef, Receivers};
 use crate::meter::CHOICE_WORK;
 use crate::proto::encode::push_decimal;
 use crate::proto::route::{GLOBAL_ACCOUNT, Recipients, RoutedMessage, split_stream_reply};
@@ -17,6 +17,9 @@ use crate::quote::Quoted;
 
 /// Prefix of queue subscription ids in the gnatsd 1.x route protocol.
 const QUEUE_SID_PREFIX: &[u8] = b"QRSID:";
+
+/// Largest capacity in bytes of the buffer for a tail that is kept for the next message.
+const LINE_BYTES_KEPT: usize = 256 * 1024;
 
 /// Message of a route. It has no series, because each line names its own receivers.
 struct Routed(Source);
@@ -32,6 +35,7 @@ impl<'a> Feed<'a> for Routed {
 impl Routes {
     /// Delivers a message from another server to the clients of this one. `op` is the whole
     /// operation.
+    #[inline(always)]
     pub(super) fn handle_message(
         &mut self,
         deliveries: &mut Deliveries,
@@ -40,7 +44,7 @@ impl Routes {
         key: ConnKey,
         routed: &RoutedMessage<'_>,
         op: &[u8],
-    ) -> Result<(), Blocked> {
+    ) -> Result<Outcome, Blocked> {
         let (conn, account) = (
             parts.connections[key].id(),
             parts.connections[key].account(),
@@ -55,22 +59,21 @@ impl Routes {
             routed.body.len() as u64,
         );
         parts.cx.charge_interest(&mut parts.interest);
-        if has_line_break(parts, key, routed) || !may_import(&parts.cx, routed) {
-            return Ok(());
+        if !may_import(&parts.cx, routed) {
+            return Ok(Outcome::Plain);
         }
         let Some(to_plain) = find_groups(parts, found, routed, &mut self.groups) else {
-            return Ok(());
+            return Ok(Outcome::Plain);
         };
         let (shards, buffers) = (parts.interest.shards(found), parts.connections.input());
         let is_shared = op.len() >= parts.cx.config.limits.large_message_bytes
             && buffers.is_worth_sharing(op, shards, &parts.cx.config.limits);
         let shared_body =
             is_shared.then(|| buffers.share_body(&mut parts.cx, op, routed.body.len()));
-        let mut encoded = Vec::new();
         let tail = match routed.tail.filter(|_| routed.headers_len != Some(0)) {
             Some(tail) if is_shared => &tail[..tail.len() - routed.body.len() - 2],
             Some(tail) => tail,
-            None => encode_tail(&mut encoded, routed, is_shared),
+            None => encode_tail(&mut self.line, routed, is_shared),
         };
         let origin = Origin {
             shard: parts.cx.shard,
@@ -88,40 +91,55 @@ impl Routes {
             message.request = RequestId::decode(via.request);
             self.passing.restore(&mut message, via);
         }
-        deliveries.deliver(parts, edge, found, message, &mut Routed(Source::Conn(conn)));
-        Ok(())
+        let outcome =
+            deliveries.deliver(parts, edge, found, message, &mut Routed(Source::Conn(conn)));
+        if self.line.capacity() > LINE_BYTES_KEPT {
+            self.line = Vec::new();
+        }
+        Ok(outcome)
     }
 }
 
 /// Encodes the tail of a message whose line has more than that. The body is left out if it is
 /// shared.
 fn encode_tail<'a>(out: &'a mut Vec<u8>, routed: &RoutedMessage<'_>, is_shared: bool) -> &'a [u8] {
-    let mut sizes = Vec::new();
-    if let Some(len @ 1..) = routed.headers_len {
-        push_decimal(&mut sizes, len);
-        sizes.push(b' ');
+    out.clear();
+    if let Some(reply) = routed.reply {
+        out.extend_from_slice(reply);
+        out.push(b' ');
     }
-    push_decimal(&mut sizes, routed.body.len());
-    Envelope::write_tail(
-        out,
-        [routed.reply, None],
-        &sizes,
-        (!is_shared).then_some(routed.body),
-    )
+    if let Some(len @ 1..) = routed.headers_len {
+        push_decimal(out, len);
+        out.push(b' ');
+    }
+    push_decimal(out, routed.body.len());
+    out.extend_from_slice(b"\r\n");
+    if !is_shared {
+        out.extend_from_slice(routed.body);
+        out.extend_from_slice(b"\r\n");
+    }
+    out
 }
 
 /// Replaces `groups` with the queue groups that get a message, and returns whether the other
 /// subscriptions get it, too. Returns `None` if it is for nobody.
+#[inline(always)]
 fn find_groups(
     parts: &mut Parts,
-    found: MatchRef,
+    found: Receivers,
     routed: &RoutedMessage<'_>,
     groups: &mut GroupList,
 ) -> Option<bool> {
     groups.clear();
+    // Other receivers have no queue groups, like the default result.
+    let found = match found {
+        Receivers::Set(found) => found,
+        _ => MatchRef::default(),
+    };
     let is_passed_on = routed.via.is_some_and(|via| via.forwards > 0);
     match routed.recipients {
         Recipients::Interest { account, .. } if account != GLOBAL_ACCOUNT => return None,
+        Recipients::Interest { queues, .. } if queues.is_empty() => {}
         Recipients::Interest { queues, .. } => {
             let (set, _) = parts.interest.matched(found);
             for group in queues.iter().filter_map(|queue| set.group_named(queue)) {
@@ -155,22 +173,29 @@ fn find_groups(
 
 /// Returns whether a message must be dropped, because clients could read other subjects in its
 /// protocol line. A nats-server lets its clients publish such messages.
-fn has_line_break(parts: &mut Parts, key: ConnKey, routed: &RoutedMessage<'_>) -> bool {
-    for subject in [routed.subject, routed.reply.unwrap_or_default()] {
-        if subject.contains(&b'\r') {
-            let text = format_args!(
-                "Ignoring a message with invalid subject {}",
-                Quoted(subject)
-            );
-            parts
-                .cx
-                .log
-                .add(Level::Warn, &parts.connections[key].peer, text);
-            parts.cx.quota.charge(subject.len() * QUOTED_BYTE_WORK);
-            return true;
-        }
-    }
-    false
+pub(super) fn has_line_break(routed: &RoutedMessage<'_>) -> bool {
+    invalid_subject(routed).is_some()
+}
+
+fn invalid_subject<'a>(routed: &RoutedMessage<'a>) -> Option<&'a [u8]> {
+    let subjects = [routed.subject, routed.reply.unwrap_or_default()];
+    subjects
+        .into_iter()
+        .find(|subject| subject.contains(&b'\r'))
+}
+
+/// Counts and logs a message that [has a line break](has_line_break).
+#[cold]
+pub(super) fn ignore_message(parts: &mut Parts, key: ConnKey, routed: &RoutedMessage<'_>) {
+    let (cx, connection) = (&mut parts.cx, &mut parts.connections[key]);
+    let subject = invalid_subject(routed).unwrap_or_default();
+    let text = format_args!(
+        "Ignoring a message with invalid subject {}",
+        Quoted(subject)
+    );
+    cx.log.add(Level::Warn, &connection.peer, text);
+    cx.quota.charge(subject.len() * QUOTED_BYTE_WORK);
+    connection.count_received(cx, routed.subject, 1, routed.body.len() as u64);
 }
 
 /// Returns whether the permissions of routes allow a message from another server.

@@ -1,15 +1,18 @@
 //! Handles the operations of other servers.
 
 use super::Routes;
+use super::from_routes::{has_line_break, ignore_message};
 use super::interest::{add_interest, announce_interest, remove_interest, set_weight};
 use super::session::Stage;
 use crate::client::CloseReason;
-use crate::engine::deliver::{Blocked, Deliveries};
+use crate::engine::deliver::{Blocked, Deliveries, Outcome};
 use crate::engine::parts::Parts;
 use crate::engine::peers::FullLane;
 use crate::engine::{Edge, Level, Limits};
 use crate::interest::ConnKey;
-use crate::proto::route::{ParsedRoute, RouteLimits, RouteOp, parse_pinned, parse_route};
+use crate::proto::route::{
+    ParsedRoute, RouteLimits, RouteOp, parse_pinned, parse_route, parse_routed,
+};
 use crate::proto::{ParseError, ProtocolError, encode};
 use crate::quote::Printable;
 
@@ -43,6 +46,38 @@ fn route_limits(limits: &Limits) -> RouteLimits {
 }
 
 impl Routes {
+    /// Delivers the canonical messages at the start of the input of a route, until one has a
+    /// consequence or the share ends. Returns their length in bytes.
+    ///
+    /// # Errors
+    /// Returns what the first message must wait for.
+    #[inline(never)]
+    pub(crate) fn relay(
+        &mut self,
+        deliveries: &mut Deliveries,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        input: &[u8],
+    ) -> Result<usize, Blocked> {
+        let session = self.session(key);
+        session.last_input = parts.cx.now;
+        if session.stage != Stage::Registered || session.is_pinned || parts.cx.config.trace {
+            return Ok(0);
+        }
+        let (limits, mut at) = (route_limits(&parts.cx.config.limits), 0);
+        while let Some((routed, len)) = parse_routed(&input[at..], &limits) {
+            let op = &input[at..at + len];
+            match self.handle_message(deliveries, parts, edge, key, &routed, op) {
+                Ok(Outcome::Plain) if !parts.cx.quota.is_spent(edge) => at += len,
+                Ok(_) => return Ok(at + len),
+                Err(blocked) if at == 0 => return Err(blocked),
+                Err(_) => break,
+            }
+        }
+        Ok(at)
+    }
+
     /// Parses the operation at the start of the input of a route.
     pub(crate) fn parse<'a>(
         &mut self,
@@ -110,8 +145,11 @@ impl Routes {
                 let text = ProtocolError::AuthorizationViolation.wire_text();
                 connections.end_with_error(cx, key, text, CloseReason::ProtocolViolation);
             }
+            RouteOp::Message(ref routed) if has_line_break(routed) => {
+                ignore_message(parts, key, routed)
+            }
             RouteOp::Message(ref routed) => {
-                self.handle_message(deliveries, parts, edge, key, routed, bytes)?
+                self.handle_message(deliveries, parts, edge, key, routed, bytes)?;
             }
             _ => self.change_interest(parts, edge, key, op)?,
         }

@@ -85,7 +85,7 @@ pub(crate) struct Routes {
     passing: Passing,
     /// Reusable list of the remote subscriptions that receive the current message.
     receivers: Vec<Receiver>,
-    /// Reusable buffer for building a protocol line prefix.
+    /// Reusable buffer for the start of a protocol line, or for the tail of a message.
     line: Vec<u8>,
     /// Reusable list of the queue groups that a message of another server names.
     groups: GroupList,

@@ -9,9 +9,9 @@ use super::Routes;
 use super::passing::via_of;
 use crate::engine::deliver::{Fanout, Wire};
 use crate::engine::peers::Envelope;
-use crate::interest::{Group, Target};
+use crate::interest::{ConnKey, Group, Target};
 use crate::proto::Run;
-use crate::proto::route::{Dialect, GLOBAL_ACCOUNT, write};
+use crate::proto::route::{Dialect, write};
 
 /// Subscription on another server that receives the current message.
 #[derive(Clone, Copy, Debug)]
@@ -21,6 +21,13 @@ pub(super) struct Receiver {
 }
 
 impl Wire for Routes {
+    fn start_of_line(&self, route: ConnKey, has_headers: bool) -> Option<&'static [u8]> {
+        let session = self.sessions.get(&route.0)?;
+        let is_unchanged =
+            session.progress.dialect() == Dialect::Two && (session.has_headers || !has_headers);
+        is_unchanged.then_some(write::message_start(has_headers))
+    }
+
     /// # Cost
     /// Each copy is charged by the fan-out.
     fn copy(&mut self, fanout: &mut Fanout<'_>, message: &Envelope<'_>, run: Option<&Run<'_>>) {
@@ -102,6 +109,7 @@ impl Routes {
     ///
     /// # Cost
     /// Each copy is charged by the fan-out.
+    #[inline(always)]
     fn send(&mut self, fanout: &mut Fanout<'_>, message: &Envelope<'_>) {
         let (set, line) = (fanout.set, &mut self.line);
         for receivers in self
@@ -129,14 +137,10 @@ impl Routes {
             {
                 write::via(line, via);
             }
-            let verb: &[u8] = if message.headers_len > 0 && session.has_headers {
-                b"HMSG "
-            } else {
-                b"RMSG "
-            };
-            for part in [verb, GLOBAL_ACCOUNT, b" ", message.subject, b" "] {
-                line.extend_from_slice(part);
-            }
+            let has_headers = message.headers_len > 0 && session.has_headers;
+            line.extend_from_slice(write::message_start(has_headers));
+            line.extend_from_slice(message.subject);
+            line.push(b' ');
             append(fanout, first, line, message, receivers, session.has_headers);
         }
     }
@@ -147,7 +151,7 @@ impl Routes {
 ///
 /// # Cost
 /// Linear in the appended bytes, which the fan-out charges.
-#[inline]
+#[inline(always)]
 fn append(
     fanout: &mut Fanout<'_>,
     target: &Target,

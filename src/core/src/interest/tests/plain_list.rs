@@ -148,21 +148,42 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     vec(step, 1..160)
 }
 
+/// Returns steps in which many subjects match the same few patterns, with rare changes.
+fn floods() -> impl Strategy<Value = Vec<Step>> {
+    let pattern = "(a|b|\\*)\\.(a|\\*|\\*|>|>)";
+    let subject = "[ab]\\.([a-e]|x{120,130})";
+    let queue = prop_oneof![2 => Just(None), 1 => Just(Some("q"))];
+    let denied = prop::option::weighted(0.1, "a\\.[a-e]");
+    let step = prop_oneof![
+        1 => prop::sample::select(&ACCOUNTS[..]).prop_map(Step::Account),
+        12 => (0..CONNS, pattern, queue, 0..12_u8, denied)
+            .prop_map(|(conn, subject, queue, sid, denied)| Step::Sub { conn, subject, queue, sid, denied }),
+        3 => (0..CONNS, 0..12_u8).prop_map(|(conn, sid)| Step::Unsub { conn, sid }),
+        80 => (0..CONNS, subject).prop_map(|(conn, subject)| Step::Publish { conn, subject }),
+        4 => (subject, 0..2000_usize).prop_map(|(subject, work_max)| Step::Search { subject, work_max }),
+        4 => (0..1000_usize).prop_map(|work_max| Step::Continue { work_max }),
+    ];
+    vec(step, 1..200)
+}
+
 fn limits() -> impl Strategy<Value = CacheLimits> {
     prop_oneof![
         Just(CacheLimits::default()),
         Just(CacheLimits {
             sets_max: 3,
+            simple_sets_max: 3,
             bytes_max: 900,
             changes_max: 3
         }),
         Just(CacheLimits {
             sets_max: 6,
+            simple_sets_max: 0,
             bytes_max: 1 << 20,
             changes_max: 1
         }),
         Just(CacheLimits {
             sets_max: 0,
+            simple_sets_max: 0,
             bytes_max: 0,
             changes_max: 0
         }),
@@ -333,7 +354,12 @@ impl TestTable {
             .interest
             .match_within(self.account, subject.as_bytes(), hint, work_max)
         {
-            Ok(result) => self.check_receivers(self.account, subject, result),
+            Ok(receivers) => {
+                let result = self
+                    .interest
+                    .complete(receivers, self.account, subject.as_bytes());
+                self.check_receivers(self.account, subject, result);
+            }
             Err(id) => self.searches.push((id, self.account, subject.to_owned())),
         }
     }
@@ -361,7 +387,8 @@ impl TestTable {
         let mut got = Vec::new();
         let meter = &mut Meter::default();
         for target in set.plain.walk(meter) {
-            got.push((None, target.sub, target.conn, set.prefix(target).to_vec()));
+            let prefix = [set.start_before(target), set.prefix(target)].concat();
+            got.push((None, target.sub, target.conn, prefix));
         }
         let mut names = Vec::new();
         for group in set.groups.walk(meter) {
@@ -404,7 +431,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: gnatsd_tiers::cases(3000), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn agrees_with_a_plain_list(seed: u64, collide: bool, limits in limits(), steps in steps()) {
+    fn agrees_with_a_plain_list(seed: u64, collide: bool, limits in limits(), steps in prop_oneof![3 => steps(), 1 => floods()]) {
         let mut test = TestTable::new(seed, limits);
         if collide {
             test.interest.hashes.make_accounts_collide();

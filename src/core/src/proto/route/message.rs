@@ -2,8 +2,9 @@
 
 use std::ops::Range;
 
-use super::words::{Words, number};
+use super::words::{Words, is_blank, number};
 use super::{ParsedRoute, RouteLimits, RouteOp};
+use crate::proto::canonical::{Sizes, split_word};
 use crate::proto::error::ParseError;
 use crate::proto::line::is_canonical;
 use crate::proto::parser::unknown_operation;
@@ -85,8 +86,8 @@ pub struct Queues<'a>(&'a [u8]);
 impl<'a> Queues<'a> {
     /// Iterates over the queue group names.
     pub fn iter(self) -> impl Iterator<Item = &'a [u8]> {
-        let mut words = Words::new(self.0);
-        std::iter::from_fn(move || words.next())
+        let names = self.0.split(|&byte| is_blank(byte));
+        names.filter(|name| !name.is_empty())
     }
 
     /// Returns `true` if the list contains no queue groups.
@@ -121,6 +122,61 @@ impl Form {
             (_, true) => "processRoutedMsgArgs Bad or Missing Size",
         }
     }
+}
+
+/// Fast path for a complete `RMSG` or `HMSG` with a canonical line. Returns the message and the
+/// length of the operation in bytes, or `None` if the input needs [`parse_route`](super::parse_route).
+///
+/// Its words contain no control characters.
+#[inline(always)]
+pub fn parse_routed<'a>(buf: &'a [u8], limits: &RouteLimits) -> Option<(RoutedMessage<'a>, usize)> {
+    let (arguments, has_headers) = match buf.strip_prefix(b"RMSG ") {
+        Some(arguments) => (arguments, false),
+        None => (buf.strip_prefix(b"HMSG ")?, true),
+    };
+    let (account, rest) = split_word(arguments)?;
+    let (subject, tail) = split_word(rest)?;
+    let (reply, queues, sizes) = match Sizes::parse(tail, has_headers) {
+        Some(sizes) => (None, Queues::default(), sizes),
+        None => split_receivers(tail, has_headers)?,
+    };
+    let line_len = buf.len() - sizes.rest.len();
+    let is_within = line_len <= limits.line_bytes_max && sizes.size <= limits.message_bytes_max;
+    let body = sizes.body().filter(|_| is_within)?;
+    let len = line_len + body.len() + 2;
+    let message = RoutedMessage {
+        subject,
+        recipients: Recipients::Interest { account, queues },
+        reply,
+        headers_len: sizes.headers.map(|headers| headers.len),
+        body,
+        tail: buf
+            .get(buf.len() - tail.len()..len)
+            .filter(|_| queues.is_empty()),
+        via: None,
+    };
+    Some((message, len))
+}
+
+/// Parses `<reply>`, `+ <reply> <queue>` or `| <queue>`, and the sizes after them.
+#[inline(always)]
+fn split_receivers(
+    input: &[u8],
+    has_headers: bool,
+) -> Option<(Option<&[u8]>, Queues<'_>, Sizes<'_>)> {
+    let (reply, rest) = match split_word(input)? {
+        (b"+", rest) => split_word(rest).map(|(reply, rest)| (Some(reply), rest))?,
+        (b"|", rest) => (None, rest),
+        (reply, rest) => {
+            return Some((
+                Some(reply),
+                Queues::default(),
+                Sizes::parse(rest, has_headers)?,
+            ));
+        }
+    };
+    let (queue, rest) = split_word(rest)?;
+    Some((reply, Queues(queue), Sizes::parse(rest, has_headers)?))
 }
 
 /// Parses the routed message at the start of `buf`. `line` spans its control line from just after

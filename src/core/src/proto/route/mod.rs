@@ -23,7 +23,7 @@ mod words;
 pub mod write;
 
 pub use info::{Dialect, RouteConnect, RouteInfo, SubjectLists};
-pub use message::{Queues, Recipients, RoutedMessage, Via, split_stream_reply};
+pub use message::{Queues, Recipients, RoutedMessage, Via, parse_routed, split_stream_reply};
 pub use pinned::parse_pinned;
 
 use super::error::ParseError;

@@ -312,3 +312,26 @@ fn connect_line() {
     assert!(!format!("{connect:?}").contains("p\\\""));
     assert_eq!((read.name, read.cluster), (connect.name, connect.cluster));
 }
+
+proptest::proptest! {
+    #[test]
+    fn fast_and_general_parser_agree(
+        (op, _) in crate::proto::tests::almost_canonical(&["RMSG $G", "HMSG $G"], "(([+|] )?([q1]{1,9} ){1,2})?"),
+    ) {
+        if let Some((message, len)) = parse_routed(&op, &LIMITS) {
+            let expected = ParsedRoute::Op(RouteOp::Message(message), len);
+            proptest::prop_assert_eq!(parse_route(&op, &LIMITS), Ok(expected));
+        }
+    }
+}
+
+#[test]
+fn usual_messages_take_the_fast_path() {
+    for words in ["a", "a re", "a | q", "a + re q"] {
+        for (verb, sizes) in [("RMSG", "2"), ("HMSG", "1 2")] {
+            let op = format!("{verb} $G {words} {sizes}\r\nhi\r\n");
+            let len = parse_routed(op.as_bytes(), &LIMITS).map(|(_, len)| len);
+            assert_eq!(len, Some(op.len()), "{op}");
+        }
+    }
+}

@@ -21,6 +21,16 @@ pub fn interest(out: &mut Vec<u8>, subject: &[u8], queue: &[u8], weight: u32) {
     out.extend_from_slice(b"\r\n");
 }
 
+/// Returns what precedes the subject in a message for a [`Dialect::Two`](super::Dialect::Two) peer.
+#[inline]
+pub fn message_start(has_headers: bool) -> &'static [u8] {
+    if has_headers {
+        b"HMSG $G "
+    } else {
+        b"RMSG $G "
+    }
+}
+
 /// Appends the start of a `VIA` operation, which `RMSG` or `HMSG` must follow.
 pub fn via(out: &mut Vec<u8>, via: Via) {
     out.extend_from_slice(b"VIA ");

@@ -1,0 +1,144 @@
+//! Delivers a message directly if nothing must be chosen, counted down or settled. Most messages
+//! have one receiver, or only receivers on other shards.
+
+use super::{Feed, Reach};
+use crate::engine::Edge;
+use crate::engine::parts::{Parts, send_batches};
+use crate::engine::peers::{Envelope, Permit};
+use crate::engine::schedule::policy::early_flush_bytes;
+use crate::interest::Receivers;
+use crate::meter::DELIVERY_WORK;
+
+/// Delivers a message and its series for as long as they have exactly one receiver, and their
+/// copies have no consequence. Returns `false` if it has stopped in front of `message`.
+#[inline(always)]
+pub(super) fn copy_to_only_receiver<'a, F: Feed<'a>>(
+    parts: &mut Parts,
+    receivers: Receivers,
+    message: &mut Envelope<'a>,
+    feed: &mut F,
+    has_series: bool,
+) -> bool {
+    let Parts {
+        cx,
+        connections,
+        interest,
+        ..
+    } = parts;
+    let is_simple = F::REACH != Reach::OtherShards
+        && message.to_plain
+        && message.groups.is_empty()
+        && message.shared_body.is_none()
+        && !message.is_from_stream
+        && !message.is_special
+        && !connections.is_reloading();
+    let Some(sub) = interest.only_receiver(receivers).filter(|_| is_simple) else {
+        return false;
+    };
+    let (connection, output) = connections.with_output(sub.conn());
+    if !connection.is_open()
+        || connection.is_watched()
+        || sub.max != 0
+        || connection.id() == message.origin.conn && message.origin.shard == cx.shard
+    {
+        return false;
+    }
+    let (start, sid): (&[u8], &[u8]) = match feed.wire() {
+        None if message.headers_len == 0 => (b"MSG ", sub.sid()),
+        None if connection.client.headers => (b"HMSG ", sub.sid()),
+        Some(wire) if message.request.is_none() && message.forwarded.is_none() => {
+            match wire.start_of_line(sub.conn(), message.headers_len > 0) {
+                Some(start) => (start, &[]),
+                None => return false,
+            }
+        }
+        _ => return false,
+    };
+    let each = start.len() + message.subject.len() + sid.len() + DELIVERY_WORK;
+    let pending = connection.outbox.pending_bytes();
+    let mut work_max = early_flush_bytes(&cx.config.limits).saturating_sub(pending);
+    let (mut copies, mut payload_bytes, mut work) = (0, 0, 0);
+    let is_done = loop {
+        let next = work + each + message.tail.len();
+        if next >= work_max {
+            break false;
+        }
+        let (subject, tail) = (message.subject, message.tail);
+        connection
+            .outbox
+            .push_message(output.pool(), start, subject, sid, tail);
+        (copies, payload_bytes, work) = (copies + 1, payload_bytes + message.body_len as u64, next);
+        feed.consume(message, 1);
+        if !has_series || !feed.next(message) {
+            break true;
+        }
+        if feed.may_have_run() {
+            break false;
+        }
+        work_max = work_max.min(cx.quota.left());
+    };
+    if copies > 0 {
+        sub.delivered += copies;
+        connection.traffic.out_msgs += copies;
+        connection.traffic.out_bytes += payload_bytes;
+        connection.last_activity = cx.now;
+        if output.mark_dirty(connection) {
+            work += output.pool().take_work();
+        }
+        cx.stats.out_msgs += copies;
+        cx.stats.out_bytes += payload_bytes;
+        cx.quota.charge(work);
+    }
+    is_done
+}
+
+/// Delivers a message that has no receiver on this shard and no queue group. Returns whether it
+/// has.
+///
+/// # Cost
+/// Each copy is charged.
+#[inline(always)]
+pub(super) fn send_to_shards_only<'a, F: Feed<'a>>(
+    parts: &mut Parts,
+    edge: &mut impl Edge,
+    receivers: Receivers,
+    message: &Envelope<'a>,
+    feed: &mut F,
+) -> bool {
+    let (has_here, shards) = (
+        F::REACH == Reach::AllShards,
+        parts.interest.shards(receivers),
+    );
+    let is_elsewhere = match receivers {
+        Receivers::Set(found) => {
+            let (set, _) = parts.interest.matched(found);
+            set.groups.is_empty() && (set.plain.is_empty() || !has_here)
+        }
+        Receivers::One(_) => !has_here,
+        Receivers::Shards(_) => true,
+    };
+    let is_simple = F::REACH != Reach::ThisShard
+        && is_elsewhere
+        && message.to_plain
+        && !message.is_special
+        && message.permit != Permit::Unchecked
+        && (!message.wants_no_responders || shards.iter().count() == 1);
+    if !is_simple {
+        return false;
+    }
+    for shard in shards.iter() {
+        let bytes = match message.is_plain() {
+            true => parts.peers.push_plain(shard, message, false),
+            // The copy lets the message stay in registers on the other paths.
+            false => parts.peers.push_message(shard, &{ *message }),
+        };
+        parts.cx.quota.charge(bytes);
+        parts.cx.stats.crossed_out += 1;
+    }
+    parts.cx.stats.msgs_without_subscribers += u64::from(has_here && shards.is_empty());
+    feed.consume(message, 1);
+    if parts.peers.has_full_batch() {
+        send_batches(parts, edge);
+    }
+    true
+}
