@@ -223,7 +223,7 @@ impl Server {
     fn known(&mut self, shard: u16, account: AccountId, subject: &str) -> RemoteView {
         let Shard { table, hint, .. } = &mut self.0[usize::from(shard)];
         let found = table.match_subject(account, subject.as_bytes(), hint);
-        let shards = table.shards(found);
+        let shards = table.shards(crate::interest::Receivers::Set(found));
         let (set, subs) = table.matched(found);
         let mut view = RemoteView::new();
         for other in set.plain_shards().iter() {
