@@ -64,6 +64,10 @@ class Server:
             self.stop()
             raise
 
+    def keep_ports(self) -> None:
+        """Makes the next starts use the free ports that the server has now."""
+        self.command[-4:] = ["-p", str(self.port), "-m", str(self.http_port)]
+
     def is_ready(self) -> bool:
         """Returns whether both ports are open. Reads free ports from the log."""
         if not self.has_free_ports:

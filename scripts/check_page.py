@@ -1,0 +1,336 @@
+"""Checks of the monitoring page in Chromium, which scripts/check-page runs. Each check has its own server."""
+
+import contextlib
+import re
+import signal
+import sys
+from collections.abc import Iterator
+
+from browser import TIMEOUT_MS, chromium, watch
+from installs import npm_packages
+from playwright.sync_api import Browser, Locator, Page, Response, expect
+from sample_clients import HOSTILE_NAMES, Client, Stream, Traffic, authorization, flood
+from sample_servers import cluster, configured, wait_for
+from server_process import Server
+
+# Limit for the files of the page in bytes.
+SIZE_MAX = 150_000
+# Limit for the time from the first request until the page shows traffic, in seconds.
+FIRST_FIGURES_TIME_MAX = 3
+# Length in bytes at which the server cuts the texts of clients in /statez.
+TEXT_BYTES_MAX = 256
+# Widths and heights of windows.
+DESKTOP, PHONE, WALL = (1440, 900), (360, 740), (3840, 2160)
+# Configuration with which a client that does not read stays connected until 32 MB are pending.
+PATIENT = "max_pending: 32MB, write_deadline: 10m\n"
+
+# Waits for a rate above 0 in the first chart, and returns the seconds since the browser has asked for the page.
+TIME_OF_FIRST_TRAFFIC = f"""async () => {{
+    const hasTraffic = () => /[1-9]/.test(document.querySelector(".chart dd").textContent);
+    while (!hasTraffic() && performance.now() < {TIMEOUT_MS}) await new Promise((go) => setTimeout(go, 20));
+    return performance.now() / 1000;
+}}"""
+
+# Expressions for the modules without elements, and their values.
+MODULE_CASES = {
+    "[0, 0.2, 999.4, 999.5, 9995, 12345, 99950, 999500].map(format.count)": (
+        ["0", "< 1", "999", "1.00 k", "10.0 k", "12.3 k", "100 k", "1.00 M"]
+    ),
+    "[0, 999, 1000, 1536, 2 ** 30].map(format.bytes)": ["0 B", "999 B", "0.98 KiB", "1.50 KiB", "1.00 GiB"],
+    "[-5, 59999, 60000, 3900e3, 90000e3].map(format.duration)": ["0s", "59s", "1m 00s", "1h 05m", "1d 01h"],
+    "['::1', '[::1]', 'a'].map((host) => format.address(host, 1))": ["[::1]:1", "[::1]:1", "a:1"],
+    "[1, 10, 11, 450, 8001].map((max) => chart.axisEnd(max, false))": [1, 10, 20, 600, 10000],
+    "[1024, 1025, 900 * 1024, 1020 * 1024].map((max) => chart.axisEnd(max, true))": [1024, 2048, 2**20, 2**20],
+    "[2, null, 10].sort(table.by((n) => n, true))": [10, 2, None],
+    "['a10', null, 'a9'].sort(table.by((text) => text))": ["a9", "a10", None],
+    "history.extended(undefined, { time: [], a: [] })": {"time": [], "a": []},
+    "history.extended({ time: [0, 1e3], a: [1, 2] }, { time: [6e5], a: [3] })": {"time": [1e3, 6e5], "a": [2, 3]},
+}
+
+
+@contextlib.contextmanager
+def opened(
+    browser: Browser, server: Server, path: str = "/", login: str = "", *, has_outage: bool = False
+) -> Iterator[Page]:
+    """Opens the page. After the block, it must have made no foreign request and have had no error.
+
+    With `has_outage`, requests may fail. Chromium itself reports each of them as an error.
+    """
+    origin = f"127.0.0.1:{server.http_port}"
+    with browser.new_context(viewport={"width": DESKTOP[0], "height": DESKTOP[1]}) as context:
+        page = context.new_page()
+        errors = watch(page)
+        page.on("dialog", lambda dialog: errors.append(f"a script has opened a dialog: {dialog.message}"))
+        urls: list[str] = []
+        page.on("request", lambda request: urls.append(request.url))
+        page.goto(f"http://{login}{origin}{path}")
+        expect(page.locator("#facts")).to_contain_text("gnatsd")
+        yield page
+        errors = [error for error in errors if not (has_outage and error.startswith("Failed to load resource"))]
+        assert not errors, errors
+        foreign = [url for url in urls if not url.replace(login, "").startswith(f"http://{origin}{path}")]
+        assert not foreign, foreign
+
+
+def rows(page: Page, table: str) -> Locator:
+    """Returns the rows of the table in the section with the id `table`."""
+    return page.locator(f"#{table} tbody tr")
+
+
+def titles(page: Page, table: str) -> Locator:
+    """Returns the names in the first column of a table."""
+    return rows(page, table).locator(".title")
+
+
+def rate_in(page: Page) -> Locator:
+    """Returns the figure for the received messages per second."""
+    return page.locator(".chart", has_text="Messages per second").locator("dd").first
+
+
+def assert_accessible(page: Page) -> None:
+    """Runs axe-core in light colours on a desktop, and in dark colours on a phone."""
+    if not page.evaluate("'axe' in window"):
+        page.evaluate((npm_packages("page", "axe-core@4.14.1") / "axe-core/axe.min.js").read_text(encoding="utf-8"))
+    for is_dark, (width, height) in [(True, PHONE), (False, DESKTOP)]:
+        page.emulate_media(color_scheme="dark" if is_dark else "light")
+        page.set_viewport_size({"width": width, "height": height})
+        # Without `preload`, axe-core fetches no style sheets, which is all that it would request.
+        found = page.evaluate("axe.run({ preload: false, resultTypes: ['violations'] }).then((r) => r.violations)")
+        assert not found, [(rule["id"], [node["html"] for node in rule["nodes"]][:3]) for rule in found]
+
+
+def assert_fits(page: Page) -> None:
+    """Expects that the page is never wider than its window, and that the rows of a table have one height."""
+    for width, height in [PHONE, WALL, DESKTOP]:
+        page.set_viewport_size({"width": width, "height": height})
+        is_narrow = "document.documentElement.scrollWidth <= innerWidth"
+        wait_for(f"a page that fits {width} pixels", lambda: page.evaluate(is_narrow))  # noqa: B023 (called at once)
+        heights = rows(page, "connections").evaluate_all("(rows) => rows.map((row) => row.offsetHeight)")
+        assert max(heights) - min(heights) <= 1, heights
+
+
+def is_shown_as(name: str, text: str) -> bool:
+    """Returns whether `text` is what a table must show for the name of a client."""
+    if len(name.encode()) > TEXT_BYTES_MAX:
+        return text.endswith("…") and len(text) > TEXT_BYTES_MAX // 4 and name.startswith(text[:-1])
+    return text == (escaped(name) if name.strip() else f'"{name}"')
+
+
+def escaped(name: str) -> str:
+    """Returns a name with escapes for the control characters in HOSTILE_NAMES."""
+    return re.sub("[\0-\x1f\x7f\u2028\u202e\u2066]", lambda found: f"\\u{ord(found[0]):04x}", name)
+
+
+def empty_server_explains_how_to_connect(browser: Browser, program: str) -> None:
+    with configured(program) as server, opened(browser, server) as page:
+        expect(page.locator("#state")).to_have_text("Healthy")
+        expect(page.locator("#welcome pre")).to_contain_text(f"nats -s {server.url} sub")
+        expect(page.locator("#subjects")).to_contain_text("sample_subjects")
+        assert_accessible(page)
+        for link in page.locator("footer a").all():
+            assert page.request.get(link.evaluate("(link) => link.href")).ok, link.inner_text()
+        with Client(server, "first"):
+            expect(page.locator("#welcome")).to_be_hidden()
+
+
+def files_are_small_and_modules_compute(browser: Browser, program: str) -> None:
+    with configured(program) as server, opened(browser, server) as page:
+        answers: list[Response] = []
+        page.on("response", lambda answer: answers.append(answer))
+        page.reload()
+        size = sum(len(answer.body()) for answer in list(answers) if "statez" not in answer.url)
+        assert 50_000 < size <= SIZE_MAX, size
+        print(f"    the page has {size} bytes")
+        names = ["format", "chart", "table", "history"]
+        imports = "".join(f"const {name} = await import('./page/{name}.js');" for name in names)
+        for expression, value in MODULE_CASES.items():
+            result = page.evaluate(f"async () => {{ {imports} return {expression}; }}")
+            assert result == value, f"{expression} is {result}"
+
+
+def traffic_appears_soon_and_can_be_sorted_and_paused(browser: Browser, program: str) -> None:
+    with configured(program, f"sample_subjects: true\n{authorization(['shop', 'audit'])}") as server:
+        much, little = Client(server, "much", "shop"), Client(server, "little", "shop")
+        streams = [Stream(much, "orders", 5000), Stream(little, "x", 50)]
+        with Traffic(streams, [Client(server, "archive", "audit").subscribe("x")]), opened(browser, server) as page:
+            seconds = page.evaluate(TIME_OF_FIRST_TRAFFIC)
+            assert seconds <= FIRST_FIGURES_TIME_MAX, seconds
+            print(f"    traffic appears after {seconds:.1f} s")
+            expect(titles(page, "subjects").first).to_have_text("orders")
+            expect(titles(page, "users")).to_have_text(["shop", "audit"])
+            expect(titles(page, "connections").first).to_have_text("much")
+            expect(rows(page, "shards")).to_have_count(2)
+            for order in [["archive", "little", "much"], ["much", "little", "archive"]]:
+                page.locator("#connections").get_by_role("button", name="Client", exact=True).click()
+                expect(titles(page, "connections")).to_have_text(order)
+            page.get_by_role("button", name="Pause").click()
+            expect(page.locator("#state")).to_have_text("Paused")
+            plot = page.locator(".chart .u-over").first
+            plot.hover(position={"x": plot.evaluate("(plot) => plot.clientWidth") - 2, "y": 10})
+            expect(page.locator(".chart .head p")).to_have_text([re.compile(r"at \d\d:\d\d:\d\d")] * 6)
+            page.get_by_role("button", name="Resume").click()
+            expect(page.locator("#state")).to_have_text("Healthy")
+            titles(page, "users").get_by_text("audit").click()
+            expect(titles(page, "connections")).to_have_text(["archive"])
+
+
+def slow_consumer_is_marked(browser: Browser, program: str) -> None:
+    with (
+        configured(program, PATIENT) as server,
+        Client(server, "idle"),
+        Client(server, "stuck").subscribe("bulk"),
+        opened(browser, server) as page,
+    ):
+        flood(server, "bulk", 24)
+        expect(page.locator("#connections .marked .title")).to_have_text(["stuck"])
+        expect(rows(page, "connections").first.locator(".badge")).to_have_text("slow")
+        expect(page.locator("#causes")).to_contain_text("stuck")
+        flood(server, "bulk", 48)
+        expect(page.locator("#closed .marked")).to_contain_text(re.compile("stuck.*Slow Consumer"))
+        expect(page.locator("#state")).to_have_text("Degraded")
+        assert_accessible(page)
+        titles(page, "closed").first.click()
+        expect(page.locator("#detail-note")).to_have_text("Closed: Slow Consumer (Pending Bytes)")
+
+
+def keyboard_finds_a_connection_by_name(browser: Browser, program: str) -> None:
+    with configured(program) as server, contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(Client(server, f"worker-{number}.")) for number in range(300)]
+        page = stack.enter_context(opened(browser, server))
+        expect(page.locator("#connections .head")).to_contain_text("300 open")
+        # Only the search of the server can find a connection that the page does not list.
+        page.locator("#connections .more").click()
+        listed = titles(page, "connections").all_text_contents()
+        number = next(number for number in range(150, 300) if f"worker-{number}." not in listed)
+        clients[number].subscribe("orders.>")
+        page.keyboard.type(f"/WORKER-{number}.")
+        found = titles(page, "connections")
+        expect(found).to_have_text([f"worker-{number}."])
+        for _ in range(20):
+            if not found.evaluate("(button) => button === document.activeElement"):
+                page.keyboard.press("Tab")
+        page.keyboard.press("Enter")
+        expect(page.locator("#detail-facts dd").first).to_have_text(f"worker-{number}.")
+        expect(page.locator("#detail-facts div", has_text="Type").locator("dd")).to_have_text("nats")
+        expect(titles(page, "detail-subscriptions")).to_have_text(["orders.>"])
+        assert_accessible(page)
+        page.keyboard.press("Escape")
+        expect(found).to_be_focused()
+        page.fill("#search", "nobody")
+        expect(page.locator("#connections .empty")).to_have_text("Nothing matches the search.")
+
+
+def hostile_names_stay_text(browser: Browser, program: str) -> None:
+    assert len(set(HOSTILE_NAMES)) == 50
+    subjects = [name for name in HOSTILE_NAMES if re.fullmatch(r"[^\s\0.*]+", name)]
+    text = f"max_control_line: 16384, sample_subjects: true\n{authorization(HOSTILE_NAMES)}"
+    with configured(program, text) as server, opened(browser, server) as page:
+
+        def expect_names(table: str, names: list[str]) -> None:
+            page.locator(f"#{table} .more").click()
+            expect(rows(page, table)).to_have_count(len(names))
+            texts = titles(page, table).all_text_contents()
+            missing = [name for name in names if not any(is_shown_as(name, text) for text in texts)]
+            assert not missing, f"{table} lacks {missing} in {texts}"
+
+        clients = {name: Client(server, name, name) for name in HOSTILE_NAMES}
+        streams = [Stream(clients[subject], subject, 1000, size=1) for subject in subjects]
+        with Traffic(streams, list(clients.values())):
+            for table, names in [("connections", HOSTILE_NAMES), ("users", HOSTILE_NAMES), ("subjects", subjects)]:
+                expect_names(table, names)
+            assert_fits(page)
+            for name in ["a&search=b#c+d", "<i>long</i> " * 200]:
+                page.fill("#search", name[:50])
+                expect(rows(page, "connections")).to_have_count(1)
+                titles(page, "connections").click()
+                expect(page.locator("#detail-facts dd").first).to_have_js_property("textContent", name)
+                assert page.evaluate("detail.scrollWidth <= detail.clientWidth")
+                page.keyboard.press("Escape")
+            page.fill("#search", "")
+        expect_names("closed", HOSTILE_NAMES)
+        tags = page.locator("td *").evaluate_all("(nodes) => nodes.map((node) => node.localName)")
+        assert set(tags) == {"div", "span", "button"}, set(tags)
+        assert_accessible(page)
+
+
+def page_survives_a_restart(browser: Browser, program: str) -> None:
+    with configured(program) as server, Client(server, "before"), opened(browser, server, has_outage=True) as page:
+        titles(page, "connections").click()
+        expect(page.locator("#detail-facts")).to_contain_text("before")
+        server.keep_ports()
+        server.stop()
+        expect(page.locator("#state")).to_have_text("Lost")
+        expect(page).to_have_title(re.compile("^Lost"))
+        server.start()
+        with Traffic([Stream(Client(server, "after"), "orders", 1000)], []):
+            expect(page.locator("#state")).to_have_text("Healthy")
+            expect(page.locator("#detail")).to_be_hidden()
+            expect(titles(page, "connections")).to_have_text(["after"])
+            expect(rate_in(page)).to_have_text(re.compile("[1-9]"))
+        server.stop()
+        expect(page.locator("#state")).to_have_text("Lost")
+        assert_accessible(page)
+
+
+def failed_polls_have_their_own_states(browser: Browser, program: str) -> None:
+    with configured(program) as server, opened(browser, server, has_outage=True) as page:
+        status = 200
+        page.route("**/statez*", lambda route: route.fulfill(status=status) if status != 200 else route.continue_())
+        for next_status, word in [(503, "Stalled"), (502, "Lost"), (200, "Healthy"), (401, "Locked")]:
+            status = next_status
+            expect(page.locator("#state")).to_have_text(word)
+
+
+def state_names_its_causes(browser: Browser, program: str) -> None:
+    text = "lame_duck_duration: 10m, lame_duck_grace_period: 5m"
+    with cluster(program, 2, text) as (peer, server), Client(server, "last"), opened(browser, server) as page:
+        expect(titles(page, "routes")).to_have_text(["east-1"])
+        expect(page.locator("#state")).to_have_text("Healthy")
+        address = peer.route_url().removeprefix("nats://")
+        peer.stop()
+        expect(page.locator("#state")).to_have_text("Degraded")
+        expect(page.locator("#causes")).to_contain_text(address)
+        expect(page.locator("#routes .marked")).to_contain_text(f"{address}down")
+        server.reload("max_payload: plenty")
+        expect(page.locator("#causes")).to_contain_text(re.compile("reload", re.IGNORECASE))
+        server.process.send_signal(signal.SIGUSR2)
+        expect(page.locator("#state")).to_have_text("Draining")
+
+
+def page_works_with_a_base_path_and_a_login(browser: Browser, program: str) -> None:
+    text = 'http_base_path: "/bus/east", http_authorization { user: ops, password: secret }'
+    with (
+        configured(program, text) as server,
+        Client(server, "inside"),
+        opened(browser, server, "/bus/east", "ops:secret@") as page,
+    ):
+        titles(page, "connections").click()
+        expect(page.locator("#detail-facts")).to_contain_text("inside")
+
+
+CHECKS = [
+    empty_server_explains_how_to_connect,
+    files_are_small_and_modules_compute,
+    traffic_appears_soon_and_can_be_sorted_and_paused,
+    slow_consumer_is_marked,
+    keyboard_finds_a_connection_by_name,
+    hostile_names_stay_text,
+    page_survives_a_restart,
+    failed_polls_have_their_own_states,
+    state_names_its_causes,
+    page_works_with_a_base_path_and_a_login,
+]
+
+
+def main(program: str, word: str = "") -> None:
+    """Runs the checks with `word` in their name."""
+    checks = [check for check in CHECKS if word in check.__name__] or sys.exit(f"no check has {word} in its name")
+    expect.set_options(timeout=TIMEOUT_MS)
+    with chromium() as browser:
+        for check in checks:
+            check(browser, program)
+            print(f"ok  {check.__name__.replace('_', ' ')}", flush=True)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
