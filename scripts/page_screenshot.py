@@ -42,7 +42,7 @@ def main() -> None:
     parser.add_argument("file", metavar="PNG")
     options = parser.parse_args()
     text = f"sample_subjects: true, write_deadline: 1h\n{authorization(['shop', 'billing', 'market'])}"
-    with cluster(options.program, 3, text) as servers, contextlib.ExitStack() as stack:
+    with cluster(options.program, 3, text, shards=4) as servers, contextlib.ExitStack() as stack:
         streams = [
             Stream(Client(servers[at], name, user), subject, rate, size)
             for at, name, user, subject, rate, size in PUBLISHERS
@@ -54,7 +54,7 @@ def main() -> None:
             with Client(servers[0], "cron-job", "shop"):
                 time.sleep(2)
         stack.enter_context(Client(servers[0], "audit-archive", "billing")).subscribe("orders.*")
-        page = stack.enter_context(chromium()).new_page(viewport={"width": 1440, "height": 960})
+        page = stack.enter_context(chromium()).new_page(viewport={"width": 1440, "height": 950})
         page.goto(f"http://127.0.0.1:{servers[0].http_port}/")
         page.locator("#connections .marked").wait_for()
         page.screenshot(path=options.file)

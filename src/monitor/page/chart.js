@@ -1,4 +1,7 @@
-// One chart of the history, with its current values as text. uplot.js defines `uPlot`.
+// One chart of the history, with its current values as text.
+//
+// uplot.js defines `uPlot`. It and uplot.css are dist/uPlot.iife.min.js and dist/uPlot.min.css of
+// the npm package uplot 1.6.32, unchanged.
 
 import { element, setTerms, setText } from "./dom.js";
 import { UNKNOWN, clock } from "./format.js";
@@ -96,7 +99,7 @@ export class Chart {
       width,
       height,
       ms: 1,
-      padding: [rem() / 2, 2, 0, 0],
+      padding: [rem() / 2, 2, isLarge ? 0 : 1, 0],
       legend: { show: false },
       cursor: { y: false, drag: { x: false }, points: { size: rem() / 2 }, sync: { key: "all" } },
       scales: { x: { range: timeRange }, y: { range: valueRange } },
@@ -119,8 +122,12 @@ export class Chart {
       space: 6 * rem(),
       incrs: TIME_STEPS,
       grid: { show: false },
-      values: (_, marks, _axis, _space, step) =>
-        marks.map((mark) => clock(mark).slice(0, step < 60_000 ? 8 : 5)),
+      values: (plot, marks, _axis, _space, step) => {
+        // The edge of the canvas would cut a label that is too near.
+        const end = plot.bbox.width / devicePixelRatio - 2 * rem();
+        const fits = (mark) => plot.valToPos(mark, "x") < end;
+        return marks.map((mark) => (fits(mark) ? clock(mark).slice(0, step < 60_000 ? 8 : 5) : ""));
+      },
     };
     const value = {
       size: (isBinary ? 4 : 3.2) * rem(),

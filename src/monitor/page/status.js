@@ -1,7 +1,7 @@
 // The top of the page: which server this is, its state in one word, and the causes.
 
 import { byId, element, printable, setTerms, setText } from "./dom.js";
-import { clock, count, counted, duration, percent } from "./format.js";
+import { address, clock, count, counted, duration, percent } from "./format.js";
 
 /** Word and colour of each state. The server reports the first three, and the page the others. */
 const STATES = {
@@ -41,14 +41,16 @@ const NAME_LENGTH_MAX = 40;
 /** Shows the state that the server reports in `snapshot`. */
 export function showStatus(snapshot) {
   const { server, totals, now } = snapshot;
+  // Without `server_name`, the name is the random id. The address tells an operator more.
+  const isNamed = server.name !== server.id;
   const facts = [
     `gnatsd ${server.version}`,
     server.cluster && `cluster ${server.cluster}`,
-    `port ${server.port}`,
+    isNamed ? `port ${server.port}` : `id ${server.id}`,
     ...server.tags,
     `up ${duration(now - server.start)}`,
   ];
-  setText(byId("name"), server.name);
+  setText(byId("name"), isNamed ? server.name : address(location.hostname, server.port));
   setText(byId("facts"), facts.filter(Boolean).join(" · "));
   const troubles = TROUBLES.map(([term, key]) => [term, count(totals[key])]);
   for (const value of setTerms(byId("troubles"), troubles)) {
