@@ -408,3 +408,17 @@ fn unknown_and_unclean_paths() {
         "{text}"
     );
 }
+
+#[test]
+fn open_pages_share_one_sample() {
+    let (addr, fake) = serve(FakeShards {
+        conns: (1..=3).map(conn).collect(),
+        ..FakeShards::default()
+    });
+    let start = std::time::Instant::now();
+    for _ in 0..20 {
+        assert_eq!(cids(&page(addr, "/statez")), [1, 2, 3]);
+    }
+    let allowed = 1 + start.elapsed().as_millis() / 900;
+    assert!(fake.surveys.load(SeqCst) as u128 <= allowed);
+}

@@ -1,8 +1,48 @@
 //! Monitoring pages of the real server.
 
-use serde_json::json;
+mod access;
+mod counters;
+mod fields;
+mod state;
 
-use crate::support::{Server, both_drivers};
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::support::{Server, TIMEOUT, both_drivers, wait_until};
+
+/// Returns the value of each series in `/metrics`, without the prefix and the label of the server.
+fn metrics(server: &Server) -> BTreeMap<String, f64> {
+    let text = server.http("/metrics").text();
+    let series = text.lines().filter(|line| !line.starts_with('#'));
+    let series = series.map(|line| {
+        let (name, rest) = line.split_once("{server_id=\"").expect(line);
+        let (labels, value) = rest.split_once('"').unwrap().1.rsplit_once("} ").unwrap();
+        let name = name.split_once('_').unwrap().1;
+        let key = match labels.strip_prefix(',') {
+            Some(labels) => format!("{name}{{{labels}}}"),
+            None => name.to_owned(),
+        };
+        (key, value.parse().expect(line))
+    });
+    series.collect()
+}
+
+/// Waits until `/statez` satisfies `is_wanted`, and returns it.
+#[track_caller]
+fn wait_state(server: &Server, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    let mut page = Value::Null;
+    wait_until(TIMEOUT, what, || {
+        page = server.http("/statez").json();
+        is_wanted(&page)
+    });
+    page
+}
+
+/// Returns the JSON of a CONNECT with the password `p`.
+fn login_as(user: &str, name: &str) -> String {
+    json!({"verbose": false, "user": user, "pass": "p", "name": name}).to_string()
+}
 
 both_drivers! {
     /// Every endpoint that the netdata collector reads must work, because it gives up if any of

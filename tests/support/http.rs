@@ -50,7 +50,14 @@ impl Response {
 /// Panics if there is no complete response within [`TIMEOUT`].
 #[track_caller]
 pub(crate) fn get(address: SocketAddr, path: &str) -> Response {
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    get_with(address, path, "")
+}
+
+/// Like [`get`], with more header `fields`. Each of them ends with CR LF.
+#[track_caller]
+pub(crate) fn get_with(address: SocketAddr, path: &str, fields: &str) -> Response {
+    let request =
+        format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n{fields}Connection: close\r\n\r\n");
     let answer = exchange(address, request.as_bytes());
     parse(&answer).unwrap_or_else(|| {
         panic!(

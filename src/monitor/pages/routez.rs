@@ -85,6 +85,8 @@ struct RouteInfo {
     subscriptions_list: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     subscriptions_list_detail: Vec<SubInfo>,
+    /// Always `off`, because this server does not compress routes.
+    compression: &'static str,
     /// Number of connections to the member. The other fields describe the one with the messages.
     connections: usize,
 }
@@ -117,6 +119,7 @@ impl RouteInfo {
             subscriptions: connection.subscriptions,
             subscriptions_list: subjects.filter(|_| has_subjects).collect(),
             subscriptions_list_detail: Vec::new(),
+            compression: "off",
             connections: route.connection_count,
         }
     }

@@ -73,15 +73,6 @@ impl Subs {
 }
 
 /// Content of the `/subsz` page.
-#[derive(Serialize)]
-struct SubszPage<'a> {
-    server_id: &'a str,
-    now: String,
-    #[serde(flatten)]
-    content: Subsz,
-}
-
-/// Statistics of the subscriptions, and perhaps their list.
 #[derive(Debug, Serialize)]
 pub(super) struct Subsz {
     num_subscriptions: u64,
@@ -127,11 +118,7 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
     if parameters.subs {
         page.details = details(shards, &parameters)?;
     }
-    request.json(&SubszPage {
-        content: page,
-        server_id: &request.config.info.server_id,
-        now: request.now(),
-    })
+    request.json(&page)
 }
 
 impl Subsz {
@@ -338,13 +325,12 @@ mod tests {
             "/subsz?subs=1&offset=3",
         ] {
             let (_, _, body) = get(addr, path);
-            assert_eq!(keys(&body)[..2], ["server_id", "now"]);
-            assert_eq!(keys(&body)[2..], figures, "{path}");
+            assert_eq!(keys(&body), figures, "{path}");
             assert!(body.contains("\"avg_fanout\": 0\n}"), "{body}");
         }
         let (_, _, body) = get(addr, "/subsz?subs=1&limit=2");
         assert_eq!(
-            keys(&body)[10..],
+            keys(&body)[8..],
             ["total", "offset", "limit", "subscriptions_list"]
         );
         let want = "  \"total\": 2,\n  \"offset\": 0,\n  \"limit\": 2,\n  \"subscriptions_list\": [\n    {\n      \
