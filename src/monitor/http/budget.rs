@@ -89,7 +89,7 @@ impl Drop for Reservation {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         *reserved = reserved.saturating_sub(self.bytes);
-        self.budget.freed.notify_one();
+        self.budget.freed.notify_all();
     }
 }
 

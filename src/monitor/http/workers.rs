@@ -27,6 +27,9 @@ const JOBS_WAITING_MAX: usize = 2 * CONNECTIONS_MAX;
 /// Time in the queue after which a page is refused. Pages wait so long if a shard does not respond,
 /// and each of them would wait for it again.
 const QUEUED_TIME_MAX: Duration = Duration::from_secs(5);
+/// Size above which any page counts towards the memory for lists, in bytes. `/metrics` can exceed
+/// it with many users.
+const SMALL_BYTES_MAX: usize = 256 * 1024;
 
 /// Body of the response if too many requests for lists are in progress.
 pub(super) const TOO_MANY_LISTS: &str = "too many lists are being read, try again or set a limit\n";
@@ -62,11 +65,12 @@ impl Workers {
     pub(super) fn start(site: &Arc<dyn Site>, events: &EventSender) -> io::Result<Self> {
         let (jobs, any_jobs) = bounded(JOBS_WAITING_MAX);
         let (lists, list_jobs) = bounded(LISTS_WAITING_MAX);
+        let budget = Arc::default();
         let worker = || Worker {
             site: Arc::clone(site),
             events: events.clone(),
             jobs: any_jobs.clone(),
-            budget: Arc::default(),
+            budget: Arc::clone(&budget),
             scratch: None,
         };
         let (first, second) = (worker(), worker());
@@ -146,13 +150,11 @@ impl Worker {
             return unavailable(SHARD_UNAVAILABLE_BODY);
         }
         let bytes = self.site.response(request).encode(format);
-        match effort {
-            Effort::List => self
-                .budget
-                .admit(bytes)
-                .unwrap_or_else(|| unavailable(TOO_MANY_LISTS)),
-            Effort::None | Effort::Query => bytes.into(),
+        if effort != Effort::List && bytes.len() <= SMALL_BYTES_MAX {
+            return bytes.into();
         }
+        let admitted = self.budget.admit(bytes);
+        admitted.unwrap_or_else(|| unavailable(TOO_MANY_LISTS))
     }
 }
 

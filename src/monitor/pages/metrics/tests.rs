@@ -9,6 +9,7 @@ use super::*;
 use crate::monitor::pages::figures::field;
 use crate::monitor::query::Query;
 use crate::monitor::tests::{FakeShards, get, pages, reported, serve};
+use crate::shard::control::ShardReport;
 
 /// Returns the value of each series, without the prefix and the label of the server. Checks that
 /// each one is unique and follows the header of its metric.
@@ -149,4 +150,44 @@ fn series_of_users_are_limited_and_none_falls() {
         2504.0
     );
     assert_eq!(after[r#"user_in_msgs_total{user="a\"} 1\nb\\"}"#], 1.0);
+}
+
+#[test]
+fn manual_names_every_series_and_their_number() {
+    let manual = include_str!("../../../../configs/monitoring.md");
+    let series = |shards: u16| {
+        let report = |shard| ShardReport {
+            shard,
+            ..ShardReport::default()
+        };
+        let fake = FakeShards {
+            stats: (0..shards).map(report).collect(),
+            owners: vec![user("u", 1)].into(),
+            ..FakeShards::default()
+        };
+        scrape(serve(fake).0)
+    };
+    let (one, two) = (series(1), series(2));
+    for key in one.keys() {
+        let name = key.split('{').next().unwrap();
+        let family = format!("`{}_*`", name.split('_').next().unwrap());
+        let is_named = manual.contains(&format!("`{name}`")) || manual.contains(&family);
+        assert!(
+            is_named || name.starts_with("shard_turn_seconds_"),
+            "{name}"
+        );
+    }
+    let per_shard = two.len() - one.len();
+    assert!(
+        manual.contains(&format!(
+            "200 series for the server, {per_shard} for each shard"
+        )),
+        "{per_shard}"
+    );
+    // A cluster, TLS, WebSocket and requests for further pages add up to 35 series.
+    assert!(
+        one.len() - per_shard - OWNER_SERIES.len() + 35 <= 200,
+        "{}",
+        one.len()
+    );
 }

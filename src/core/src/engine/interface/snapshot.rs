@@ -59,7 +59,7 @@ pub struct ShardStats {
     pub msgs_without_subscribers: u64,
     /// Number of publishes that permissions have refused.
     pub denied_publishes: u64,
-    /// Number of subscriptions that permissions have refused or removed.
+    /// Number of subscriptions that permissions have refused.
     pub denied_subscriptions: u64,
     /// Number of connections that have ended, for each reason in [`CloseReason::ALL`].
     pub closes: [u64; CloseReason::ALL.len()],
