@@ -6,6 +6,7 @@
 //! - [`run`] starts the server, handles signals and stops the server.
 //! - [`listen`] accepts client connections, and [`shard`] serves them.
 //! - [`auth`] checks the credentials of clients, and [`tls`] encrypts their connections.
+//!   [`websocket`] has the handshake and the frames of WebSocket clients.
 //! - [`monitor`] serves the monitoring port, and [`logging`] writes the log. [`http`] parses
 //!   requests and encodes responses.
 //! - [`files`] reads and writes the files that an operator names. [`scheduling`] finds out whether
@@ -16,8 +17,8 @@
 //! A module imports only modules that stand to its right in the following list of layers:
 //!
 //! ```text
-//!   main > run > monitor > shard > config, listen, logging > auth > tls > files, http,
-//!   scheduling, system_memory > text, published
+//!   main > run > monitor > shard > config, listen, logging > auth, websocket > tls > files,
+//!   http, scheduling, system_memory > text, published
 //! ```
 //!
 //! The protocol, the interest table and message delivery are in the package `gnatsd-core`, which
@@ -40,3 +41,4 @@ pub mod shard;
 pub mod system_memory;
 pub mod text;
 pub mod tls;
+pub mod websocket;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use gnatsd_core::auth::Secret;
+use gnatsd_core::client::Transport;
 use gnatsd_core::permissions::Rules;
 
 use super::verifier::fingerprint;
@@ -57,6 +58,27 @@ impl Authorization {
             || !self.user.is_empty() && self.password.is_empty() && self.token.is_empty()
     }
 
+    /// Returns the settings for the port of `transport`, without the users who cannot log in there.
+    ///
+    /// These are users with other connection types, and users without a password whom the port
+    /// neither identifies by a certificate nor has as its `no_auth_user`. Their names alone would
+    /// otherwise be enough. If the `no_auth_user` is left out, clients need credentials.
+    pub fn for_port(&self, transport: Transport, maps_certificates: bool) -> Authorization {
+        let mut port = self.clone();
+        if let Some(users) = &mut port.users {
+            let is_anonymous = |user: &UserEntry| self.no_auth_user.as_ref() == Some(&user.name);
+            let was_listed = users.iter().any(is_anonymous);
+            users.retain(|user| {
+                let has_proof =
+                    user.nkey.is_some() || !user.password.is_empty() || maps_certificates;
+                user.may_use(transport) && (has_proof || is_anonymous(user))
+            });
+            port.no_auth_user
+                .take_if(|_| was_listed && !users.iter().any(is_anonymous));
+        }
+        port
+    }
+
     /// Replaces all plaintext passwords and tokens with fingerprints. A fingerprint is enough to
     /// detect a change on reload, but cannot be used to log in.
     pub fn forget_secrets(&mut self) {
@@ -87,4 +109,13 @@ pub struct UserEntry {
     pub nkey: Option<[u8; 32]>,
     /// Permissions of the user, including `default_permissions`. `None` means no restrictions.
     pub permissions: Option<Rules>,
+    /// Only transport that the user may use. `None` allows both.
+    pub transport: Option<Transport>,
+}
+
+impl UserEntry {
+    /// Returns whether the connection types of the user include `transport`.
+    pub fn may_use(&self, transport: Transport) -> bool {
+        self.transport.is_none_or(|only| only == transport)
+    }
 }

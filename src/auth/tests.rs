@@ -50,6 +50,7 @@ fn entry(name: &str, password: &str) -> UserEntry {
     UserEntry {
         name: name.to_owned(),
         password: Secret::new(password),
+        transport: None,
         nkey: None,
         permissions: None,
     }

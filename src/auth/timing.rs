@@ -102,6 +102,7 @@ fn authenticator(users: bool) -> Authenticator {
             vec![UserEntry {
                 name: TEXT.to_owned(),
                 password: Secret::new(TEXT),
+                transport: None,
                 nkey: None,
                 permissions: None,
             }]

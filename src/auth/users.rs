@@ -86,6 +86,7 @@ impl Users {
             password: password.clone(),
             nkey: None,
             permissions: None,
+            transport: None,
         };
         Users::new(&[entry], maps_certificates, digester)
     }

@@ -80,9 +80,11 @@ impl Changes {
             empty_files: _,
             max_connections,
             authorization,
-            tls,
-            allow_non_tls,
             cluster,
+            // These are compared by `compare_transports`.
+            tls: _,
+            allow_non_tls: _,
+            websocket: _,
         } = new;
         self.value("host", &old.host, host);
         self.value("port", &old.port, port);
@@ -107,8 +109,13 @@ impl Changes {
         self.path("ports_file_dir", old_dir, dir);
         self.compare_lame_duck(old, new);
         self.compare_logs(old, new);
-        self.compare_tls(old.tls.as_ref(), tls.as_ref());
-        self.value("allow_non_tls", &old.allow_non_tls, allow_non_tls);
+        self.compare_transports(old, new);
+    }
+
+    fn compare_transports(&mut self, old: &Options, new: &Options) {
+        self.compare_tls(old.tls.as_ref(), new.tls.as_ref());
+        self.value("allow_non_tls", &old.allow_non_tls, &new.allow_non_tls);
+        self.secret("websocket", &old.websocket, &new.websocket);
     }
 
     /// Refuses the changes of top-level options that need a restart.

@@ -33,6 +33,8 @@ pub(super) struct Draft {
     pub(super) cluster: ClusterDraft,
     /// Digest of the file. Empty without a file.
     pub(super) digest: String,
+    /// Source position of the `websocket` block, if it has a port.
+    pub(super) websocket_position: Option<Position>,
     /// Source positions of the top-level options.
     pub(super) positions: Positions,
 }

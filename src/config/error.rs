@@ -8,8 +8,10 @@ use std::fmt;
 use gnatsd_core::conf::{ConfError, DurationError, Position, Problem};
 use gnatsd_core::engine::SHARDS_MAX;
 pub use security::{LoginError, PermissionError, TlsError};
+pub use websocket::WebSocketError;
 
 mod security;
+mod websocket;
 
 /// Error in a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -113,6 +115,8 @@ pub enum Reason {
     Tls(TlsError),
     /// The cluster settings are invalid.
     Cluster(ClusterError),
+    /// The WebSocket settings are invalid.
+    WebSocket(WebSocketError),
 }
 
 impl Reason {
@@ -212,6 +216,7 @@ impl fmt::Display for Reason {
             Reason::Permission(error) => error.fmt(f),
             Reason::Tls(error) => error.fmt(f),
             Reason::Cluster(error) => error.fmt(f),
+            Reason::WebSocket(error) => error.fmt(f),
         }
     }
 }

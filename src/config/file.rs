@@ -13,7 +13,7 @@ use super::draft::Draft;
 use super::entries::{self, Unknown};
 use super::error::{ConfigError, Reason};
 use super::findings::Findings;
-use super::options::logins;
+use super::options::{logins, websocket};
 use super::table::TOP_LEVEL;
 use crate::files;
 
@@ -87,6 +87,8 @@ pub(super) fn apply(map: &Map) -> Result<(Draft, Findings), Vec<ConfigError>> {
     if findings.errors.is_empty() {
         findings.errors.extend(check_payload_limit(&draft));
         findings.errors.extend(logins::check_anonymous(&draft));
+        findings.errors.extend(websocket::check_logins(&draft));
+        logins::warn_of_users_without_port(&draft, &mut findings);
     }
     findings.errors.extend(logins::check_passwords(&draft));
     if findings.errors.is_empty() {

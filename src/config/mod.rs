@@ -42,14 +42,16 @@ mod url;
 mod values;
 
 pub use changes::changes;
-pub use error::{ClusterError, ConfigError, LoginError, PermissionError, Reason, TlsError};
+pub use error::{
+    ClusterError, ConfigError, LoginError, PermissionError, Reason, TlsError, WebSocketError,
+};
 pub use flags::{flag_error, secret_values};
 pub use load::{ConfigSource, Outcome, load, program_name};
-pub use prepare::Prepared;
+pub use prepare::{Prepared, PreparedWebSocket};
 pub use settings::{
     Advertise, Authorization, CONNECTIONS_MAX_DEFAULT, ClusterOptions, HOST_DEFAULT,
     HandshakeFirst, MonitoringOptions, Options, PORT_DEFAULT, PORT_RANDOM, Pin, TlsOptions,
-    UserEntry, VERSION,
+    UserEntry, VERSION, WebSocketOptions,
 };
 pub use url::Url;
 

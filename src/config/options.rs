@@ -14,3 +14,4 @@ pub(super) mod permissions;
 pub(super) mod runtime;
 pub(super) mod services;
 pub(super) mod tls;
+pub(super) mod websocket;

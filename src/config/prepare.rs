@@ -7,7 +7,9 @@
 
 use std::sync::Arc;
 
-use super::settings::{ClusterOptions, Options, TlsOptions};
+use gnatsd_core::client::Transport;
+
+use super::settings::{ClusterOptions, Options, TlsOptions, WebSocketOptions};
 use crate::auth::{Authenticator, Authorization, RouteNames};
 use crate::system_memory;
 use crate::text::{SyslogAddress, log_error_line};
@@ -37,8 +39,41 @@ pub struct Prepared {
     pub monitor_authenticator: Option<Arc<Authenticator>>,
     /// Digest of the configuration file. Empty without a file.
     pub digest: String,
+    /// Certificates and logins of the WebSocket port, or `None` if there is no such port.
+    pub websocket: Option<PreparedWebSocket>,
     /// Warnings to log when the server starts, one line each.
     pub warnings: Vec<String>,
+}
+
+/// Certificates and logins of the WebSocket port.
+#[derive(Clone, Debug)]
+pub struct PreparedWebSocket {
+    /// TLS configuration of the port. `None` means that TLS is disabled.
+    pub tls: Option<TlsServer>,
+    /// Authenticator for the clients of the port.
+    pub authenticator: Arc<Authenticator>,
+}
+
+impl PreparedWebSocket {
+    /// Loads the certificates and builds the authenticator. `server` are the logins of the server.
+    fn new(
+        port: &mut WebSocketOptions,
+        server: &Authorization,
+        warnings: &mut Vec<String>,
+    ) -> Result<Self, String> {
+        let (maps, logins) = (port.maps_certificates(), port.logins(server));
+        port.authorization.forget_secrets();
+        let tls = port.tls.as_ref().map(load_tls).transpose()?;
+        if let (Some(options), Some(tls)) = (&port.tls, &tls) {
+            let texts = client_tls_warnings(&logins, options, tls);
+            warnings.extend(texts.iter().map(|text| options.located(text)));
+        }
+        let authenticator = Authenticator::new(&logins.for_port(Transport::WebSocket, maps), maps)?;
+        Ok(PreparedWebSocket {
+            tls,
+            authenticator: Arc::new(authenticator),
+        })
+    }
 }
 
 impl Prepared {
@@ -82,8 +117,13 @@ impl Prepared {
             let address = SyslogAddress::parse(address);
             address.map_err(|e| errors.push(log_error_line(&e))).ok()
         });
-        let maps_certificates = tls.is_some_and(|tls| tls.verify_and_map);
-        let authenticator = Authenticator::new(&options.authorization, maps_certificates);
+        let maps = tls.is_some_and(|tls| tls.verify_and_map);
+        let authenticator =
+            Authenticator::new(&options.authorization.for_port(Transport::Tcp, maps), maps);
+        let websocket = options.websocket.as_mut().and_then(|port| {
+            let prepared = PreparedWebSocket::new(port, &options.authorization, &mut warnings);
+            prepared.map_err(|error| errors.push(error)).ok()
+        });
         let route_authenticator = options.cluster.as_ref().and_then(|cluster| {
             let authenticator = route_authenticator(cluster);
             authenticator.map_err(|error| errors.push(error)).ok()
@@ -102,6 +142,7 @@ impl Prepared {
                 route_authenticator: route_authenticator.map(Arc::new),
                 monitor_authenticator,
                 digest: String::new(),
+                websocket,
                 warnings,
             }),
             Ok(_) => Err(errors),
@@ -168,6 +209,11 @@ impl Prepared {
                 watch.add(&monitor_tls_options(tls), server);
             }
         }
+        if let (Some(options), Some(port)) = (&self.options.websocket, &self.websocket)
+            && let (Some(tls), Some(server)) = (&options.tls, &port.tls)
+        {
+            watch.add(tls, server);
+        }
         let cluster = self.options.cluster.as_ref();
         if let (Some(tls), Some(routes)) = (cluster.and_then(|c| c.tls.as_ref()), &self.route_tls) {
             watch.add_routes(tls, routes);
@@ -213,26 +259,36 @@ pub(super) fn conflicts(options: &Options) -> Vec<String> {
 
 /// Returns warnings about the TLS settings for clients.
 fn tls_warnings(options: &Options, tls: &TlsOptions, server: &TlsServer) -> Vec<String> {
-    let mut warnings = server.warnings().to_vec();
+    let mut warnings = client_tls_warnings(&options.authorization, tls, server);
     if options.allow_non_tls && tls.verify {
         warnings.push("Clients without TLS need no certificate, because of 'allow_non_tls'".into());
     }
+    if tls.verify && options.https_port != 0 {
+        let text = "The monitoring port asks for no certificate: 'verify', 'verify_and_map' and \
+                    'pinned_certs' apply only to clients";
+        warnings.push(text.into());
+    }
+    warnings
+}
+
+/// Returns the warnings about TLS that apply to the TCP port and to the WebSocket port alike.
+fn client_tls_warnings(
+    logins: &Authorization,
+    tls: &TlsOptions,
+    server: &TlsServer,
+) -> Vec<String> {
+    let mut warnings = server.warnings().to_vec();
     if tls.verify && tls.ca_file.is_none() {
         let text = "Clients are verified with the authorities of the system, because there is no 'ca_file'";
         warnings.push(text.into());
     }
-    if tls.verify_and_map && !options.authorization.can_map_certificates() {
+    if tls.verify_and_map && !logins.can_map_certificates() {
         let text = "'verify_and_map' only verifies certificates, because there is no list of 'users' to map \
                     them to";
         warnings.push(text.into());
     }
     if !tls.pinned_certs.is_empty() && !tls.verify {
         let text = "No client can connect with TLS, because 'pinned_certs' needs 'verify'";
-        warnings.push(text.into());
-    }
-    if tls.verify && options.https_port != 0 {
-        let text = "The monitoring port asks for no certificate: 'verify', 'verify_and_map' and \
-                    'pinned_certs' apply only to clients";
         warnings.push(text.into());
     }
     warnings

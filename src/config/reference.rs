@@ -15,7 +15,7 @@ use super::flag::{Flag, with_dashes};
 use super::flags;
 use super::options::{
     cluster, commands, limits, listen, logging, logins, monitor, permissions, runtime, services,
-    tls,
+    tls, websocket,
 };
 use super::settings::Options;
 use super::test_support::{Expected, Test, errors, read_options, resolve, resolve_line, warnings};
@@ -122,6 +122,8 @@ fn tables() -> Vec<Table> {
             note: "",
             ..table("Clusters: `cluster`", "cluster", cluster::BLOCK)
         },
+        table("WebSocket", "", websocket::OPTIONS),
+        table("WebSocket: `websocket`", "websocket", websocket::BLOCK),
         table("Other services", "", services::OPTIONS),
         table("Commands", "", commands::OPTIONS),
     ]
@@ -342,7 +344,8 @@ fn check_page(path: &str, expected: &str) {
 fn reloadable_options() -> String {
     let tables = tables();
     let mut text = String::new();
-    for table in tables {
+    // The tests generate the `websocket` block as a whole.
+    for table in tables.iter().filter(|table| table.path != "websocket") {
         let rows = table.rows.iter().filter(|row| !row.keys.is_empty());
         for row in rows.filter(|row| row.support == Support::Works && row.change != Change::Restart)
         {
@@ -545,6 +548,7 @@ fn defaults_are_those_of_the_options() {
     for table in tables() {
         let wrap = |text: &str| match table.path {
             "tls" | "authorization" => format!("{} {{ {text} }}", table.path),
+            "websocket" => format!("websocket {{ port: 1, no_tls: true, {text} }}"),
             _ => text.to_owned(),
         };
         let rows = table.rows.iter().filter(|row| !row.default.is_empty());

@@ -5,6 +5,7 @@
 mod advertise;
 mod cluster;
 pub(super) mod monitoring;
+mod websocket;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,6 +18,7 @@ pub use crate::tls::{HandshakeFirst, TlsOptions};
 pub use advertise::Advertise;
 pub use cluster::ClusterOptions;
 pub use monitoring::MonitoringOptions;
+pub use websocket::WebSocketOptions;
 
 /// Version of the server, as sent in INFO.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -145,6 +147,8 @@ with_defaults! {
         pub tls: Option<TlsOptions>,
         /// Whether to accept plaintext clients even when TLS is enabled.
         pub allow_non_tls: bool,
+        /// Port for WebSocket clients, or `None` if there is none.
+        pub websocket: Option<WebSocketOptions>,
         /// Cluster settings, or `None` for a standalone server.
         pub cluster: Option<ClusterOptions>,
     }

@@ -6,7 +6,7 @@ use super::draft::Draft;
 use super::findings::Findings;
 use super::flag::{Flag, GivenFlag};
 use super::options::{
-    cluster, commands, limits, listen, logging, logins, monitor, runtime, services, tls,
+    cluster, commands, limits, listen, logging, logins, monitor, runtime, services, tls, websocket,
 };
 
 /// Top-level configuration options, grouped by topic.
@@ -19,6 +19,7 @@ pub(super) const TOP_LEVEL: &[&[Opt<Draft>]] = &[
     limits::OPTIONS,
     runtime::OPTIONS,
     cluster::OPTIONS,
+    websocket::OPTIONS,
     services::OPTIONS,
     commands::OPTIONS,
 ];

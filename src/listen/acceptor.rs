@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use gnatsd_core::client::Transport;
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
@@ -35,6 +36,8 @@ pub struct Accepted {
     pub cid: u64,
     /// Address of the client. An IPv4-mapped IPv6 address is converted to IPv4.
     pub peer: SocketAddr,
+    /// Transport of the port that the client has connected to.
+    pub transport: Transport,
     /// Whether the connection must be refused because the server is at its connection limit.
     pub is_refused: bool,
 }
@@ -52,6 +55,8 @@ impl ConnectionIds {
 
 /// Accepts client connections and hands each to the shard with the fewest connections.
 pub struct Acceptor {
+    /// Transport of the port.
+    pub transport: Transport,
     /// Per-shard connection counts and the server-wide connection limit.
     pub counts: Arc<OpenCounts>,
     /// Callback that hands a connection to the shard with the given index.
@@ -133,17 +138,14 @@ impl Acceptor {
             log::error!("{peer} - cannot prepare connection: {}", error_text(&e));
             return;
         }
-        let is_refused = self.counts.is_full();
-        let shard = self.counts.least_loaded();
-        if !is_refused && let Some(count) = self.counts.shards.get(shard) {
-            count.fetch_add(1, Ordering::Relaxed);
-        }
+        let (shard, is_admitted) = self.counts.admit();
         let cid = self.ids.next();
         let accepted = Accepted {
             stream,
             cid,
             peer,
-            is_refused,
+            transport: self.transport,
+            is_refused: !is_admitted,
         };
         (self.send_to_shard)(shard, accepted);
     }

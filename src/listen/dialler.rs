@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use gnatsd_core::quote::Printable;
 
+use gnatsd_core::client::Transport;
+
 use super::acceptor::{Accepted, ConnectionIds, prepare};
 use crate::text::error_text;
 
@@ -37,6 +39,7 @@ pub fn connect(address: SocketAddr, ids: &ConnectionIds) -> Result<Accepted, Str
             stream,
             cid: ids.next(),
             peer: address,
+            transport: Transport::Tcp,
             is_refused: false,
         }),
         Err(e) if e.kind() == io::ErrorKind::TimedOut => {

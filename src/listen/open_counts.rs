@@ -1,6 +1,7 @@
 //! Numbers of open client connections, which the acceptor and the shards keep together, and their
 //! limit.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Per-shard counts of open connections. The acceptor increments them, and the shards decrement
@@ -10,6 +11,8 @@ pub struct OpenCounts {
     pub(super) shards: Vec<AtomicUsize>,
     /// Maximum number of open connections across all shards.
     max: AtomicUsize,
+    /// Held while a connection is admitted, so that two acceptors cannot both take the last place.
+    admission: Mutex<()>,
 }
 
 impl OpenCounts {
@@ -18,6 +21,7 @@ impl OpenCounts {
         OpenCounts {
             shards: (0..shards).map(|_| AtomicUsize::new(0)).collect(),
             max: AtomicUsize::new(usize::MAX),
+            admission: Mutex::new(()),
         }
     }
 
@@ -25,6 +29,17 @@ impl OpenCounts {
     pub fn set_max(&self, max: i64) {
         let max = usize::try_from(max).unwrap_or(usize::MAX);
         self.max.store(max, Ordering::Relaxed);
+    }
+
+    /// Chooses the shard for a new connection, and counts the connection unless the limit has been
+    /// reached. Returns the shard, and whether the connection was counted.
+    pub(super) fn admit(&self) -> (usize, bool) {
+        let _admission = self.admission.lock();
+        let (shard, is_admitted) = (self.least_loaded(), !self.is_full());
+        if is_admitted && let Some(count) = self.shards.get(shard) {
+            count.fetch_add(1, Ordering::Relaxed);
+        }
+        (shard, is_admitted)
     }
 
     /// Returns whether the connection limit has been reached.

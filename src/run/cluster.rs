@@ -4,19 +4,20 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, never, unbounded};
+use gnatsd_core::client::Transport;
 use gnatsd_core::engine::ClusterConfig;
 use gnatsd_core::permissions::{AccessLists, Permissions, Rules};
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::proto::route::RouteInfo;
-use gnatsd_core::route::{Address, MeshConfig, RouteUrl};
+use gnatsd_core::route::{Address, ClientUrls, MeshConfig, RouteUrl};
 use gnatsd_shards::Handle;
 use log::{error, info};
 
 use super::Server;
 use super::interfaces::interface_addresses;
-use crate::config::{ClusterOptions, Options};
+use super::websocket::WebSocketPort;
+use crate::config::{Advertise, ClusterOptions, Options};
 use crate::listen::{Acceptor, BoundSocket, ConnectionIds, OpenCounts};
-use crate::monitor::ActiveConfig;
 use crate::shard::control::Control;
 use crate::shard::routes::{ClusterChange, RouteServices};
 use crate::shard::{ShardConfig, roll_out};
@@ -76,6 +77,7 @@ impl RoutePort {
         info!("Listening for route connections on {address}");
         let to = shard.clone();
         let acceptor = Acceptor {
+            transport: Transport::Tcp,
             counts: Arc::new(OpenCounts::new(1)),
             send_to_shard: Box::new(move |_, accepted| {
                 // Sending fails only if the shard has ended, and then the process ends, too.
@@ -112,7 +114,7 @@ pub(super) struct OtherServers {
     /// Name of the cluster, which may be adopted from a peer. Empty if there is none.
     cluster_name: String,
     /// Latest client URLs of the cluster peers, or `None` if no peer has joined yet.
-    client_urls: Option<Vec<String>>,
+    client_urls: Option<ClientUrls>,
 }
 
 impl OtherServers {
@@ -135,12 +137,11 @@ impl Server {
             ClusterChange::Name(name) => self.other_servers.cluster_name = name,
         }
         let config = self.with_other_servers((*self.config).clone());
-        if config.engine.info != self.config.engine.info {
+        let differs =
+            |transport| config.engine.info_for(transport) != self.config.engine.info_for(transport);
+        if differs(Transport::Tcp) || differs(Transport::WebSocket) {
             self.config = Arc::new(config);
-            self.monitor.config.replace(ActiveConfig {
-                info: self.config.engine.info.clone(),
-                ..(*self.monitor.config.read()).clone()
-            });
+            self.monitor.set_info(&self.config.engine);
             drop(roll_out(self.runtime.handles(), &self.config));
         }
     }
@@ -156,19 +157,23 @@ impl Server {
             config = config.with_cluster_name(&self.other_servers.cluster_name);
         }
         match self.all_client_urls() {
-            Some(urls) => config.with_connect_urls(urls),
+            Some(urls) => config.with_connect_urls(&urls),
             None => config,
         }
     }
 
     /// Returns the URLs to advertise to clients: the local server's first, then its peers'. Returns
     /// `None` if no peer has joined yet or `no_advertise` is set.
-    fn all_client_urls(&self) -> Option<Vec<String>> {
+    fn all_client_urls(&self) -> Option<ClientUrls> {
         let cluster = self.options.cluster.as_ref();
         let is_hidden = cluster.is_none_or(|cluster| cluster.no_advertise);
         let others = self.other_servers.client_urls.as_ref();
         let others = others.filter(|_| !is_hidden)?;
-        Some([&self.own_client_urls[..], others].concat())
+        let all = |transport| [self.own_client_urls.of(transport), others.of(transport)].concat();
+        Some(ClientUrls {
+            tcp: all(Transport::Tcp),
+            websocket: all(Transport::WebSocket),
+        })
     }
 }
 
@@ -189,7 +194,7 @@ pub(super) fn cluster_config(
     cluster: &ClusterOptions,
     (port, client_port): (u16, u16),
     client: &ServerInfo,
-    client_urls: &[String],
+    client_urls: &ClientUrls,
 ) -> ClusterConfig {
     let mesh = mesh_config(options, cluster, port, client_port);
     let (host, port, ip) = match &cluster.advertise {
@@ -219,7 +224,8 @@ pub(super) fn cluster_config(
             ip,
             cluster: cluster.name.clone().unwrap_or_default(),
             cluster_dynamic: cluster.name.is_none(),
-            connect_urls: client_urls.to_vec(),
+            connect_urls: client_urls.tcp.clone(),
+            ws_connect_urls: client_urls.websocket.clone(),
             route_pool_size: cluster.pool_size.into(),
             bilingual: true,
             via: true,
@@ -289,19 +295,33 @@ fn route_url(url: &crate::config::Url) -> RouteUrl {
 }
 
 /// Returns the local server's `host:port` addresses, which cluster peers advertise to their
-/// clients.
+/// clients. `port` is the port for TCP clients. There are none without a cluster.
 pub(super) fn own_client_urls(
     options: &Options,
-    cluster: &ClusterOptions,
     port: u16,
-) -> Vec<String> {
-    if cluster.no_advertise {
-        return Vec::new();
+    websocket: Option<&WebSocketPort>,
+) -> ClientUrls {
+    if options
+        .cluster
+        .as_ref()
+        .is_none_or(|cluster| cluster.no_advertise)
+    {
+        return ClientUrls::default();
     }
-    if let Some(advertise) = &options.client_advertise {
+    let websocket = options.websocket.as_ref().zip(websocket);
+    ClientUrls {
+        tcp: listener_urls(options.client_advertise.as_ref(), &options.host, port),
+        websocket: websocket.map_or_else(Vec::new, |(options, port)| {
+            listener_urls(options.advertise.as_ref(), &options.host, port.port())
+        }),
+    }
+}
+
+/// Returns the addresses at which clients can reach a listener.
+fn listener_urls(advertise: Option<&Advertise>, host: &str, port: u16) -> Vec<String> {
+    if let Some(advertise) = advertise {
         return vec![host_port(&advertise.host, advertise.port.unwrap_or(port))];
     }
-    let host = options.host.as_str();
     let is_any = host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
     if !is_any && !host.is_empty() {
         return vec![host_port(host, port)];

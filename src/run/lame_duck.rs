@@ -16,7 +16,7 @@ use log::info;
 use socket2::SockRef;
 
 use super::Server;
-use crate::monitor::ActiveConfig;
+use super::websocket::WebSocketPort;
 use crate::shard::control::Control;
 use crate::shard::roll_out;
 
@@ -83,16 +83,13 @@ impl Server {
             .notify("STOPPING=1\nSTATUS=Lame duck mode, closing all clients");
         // This fails only if the socket is already shut down.
         let _ = SockRef::from(&self.listener).shutdown(Shutdown::Both);
+        self.websocket.iter().for_each(WebSocketPort::close);
         // A configuration that is being read must not replace the options below.
         self.reloads.cancel();
-        let own_urls = std::mem::take(&mut self.own_client_urls).len();
-        self.config = Arc::new(self.config.for_lame_duck(own_urls));
+        let own_urls = std::mem::take(&mut self.own_client_urls);
+        self.config = Arc::new(self.config.for_lame_duck(&own_urls));
         drop(roll_out(self.runtime.handles(), &self.config));
-        let monitored = self.monitor.config.read();
-        self.monitor.config.replace(ActiveConfig {
-            info: self.config.engine.info.clone(),
-            ..(*monitored).clone()
-        });
+        self.monitor.set_info(&self.config.engine);
         let total = self.options.lame_duck_duration;
         let (grace, drain_time) = match self.counts.total() {
             0 => (Duration::ZERO, None),

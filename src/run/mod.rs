@@ -1,5 +1,6 @@
 //! Starts, runs and stops the server: its log, signals, ports and shards.
 
+mod acceptors;
 mod arguments;
 mod cluster;
 mod interfaces;
@@ -18,26 +19,29 @@ pub mod signal_command;
 mod signals;
 mod stop;
 mod surplus;
+mod websocket;
 
 use std::net::TcpListener;
 use std::sync::Arc;
 
 use ::log::{debug, error, info, warn};
 use crossbeam_channel::{Receiver, select};
+use gnatsd_core::client::Transport;
 use gnatsd_core::client::outbox::BACKLOG_CHUNK_BYTES;
+use gnatsd_core::route::ClientUrls;
 use gnatsd_core::time::Time;
 use gnatsd_shards::{Handle, Runtime};
 
 use crate::config::{self, ConfigSource, Options, Prepared};
-use crate::listen::{Acceptor, BoundSocket, ConnectionIds, OpenCounts};
+use crate::listen::{BoundSocket, OpenCounts};
 use crate::logging::{Destination, FATAL, Log, LogOptions};
-use crate::monitor::ActiveConfig;
 use crate::shard::ShardConfig;
 use crate::shard::clock::Clock;
 use crate::shard::control::Control;
 use crate::shard::logins::LoginService;
 use crate::text::{SyslogAddress, error_text, host_port, log_error_line};
 use crate::tls::WatchThread;
+use acceptors::Acceptors;
 use cluster::{OtherServers, RoutePort};
 use lame_duck::LameDuck;
 use monitoring::{Monitor, active_config, log_monitoring_port, open_monitoring_port};
@@ -49,6 +53,7 @@ use reload::Reloads;
 use shards::{ShardCounts, random_id, start_shards};
 pub use signals::EarlySignals;
 use signals::Signal;
+use websocket::WebSocketPort;
 
 /// Runs the server until a signal or an error stops it, and returns the process exit code.
 ///
@@ -128,9 +133,10 @@ struct Server {
     /// Other servers in the cluster.
     other_servers: OtherServers,
     /// Addresses at which clients can reach this server.
-    own_client_urls: Vec<String>,
+    own_client_urls: ClientUrls,
     listener: Arc<TcpListener>,
-    ids: Arc<ConnectionIds>,
+    websocket: Option<WebSocketPort>,
+    acceptors: Acceptors,
     ports_file: Option<PortsFile>,
     /// Thread that watches the configured TLS certificates for changes and expiry.
     certificates: Option<WatchThread>,
@@ -154,12 +160,13 @@ impl Server {
         log_open_files_limit(options);
         let monitoring_port = open_monitoring_port(options, None)?;
         log_monitoring_port(options, monitoring_port.as_ref());
-        let address = host_port(&options.host, options.port);
-        let bound = BoundSocket::bind(&options.host, options.port.into())
-            .map_err(|e| format!("Error listening on port: {address}, {e:?}"))?;
+        let bound = bind_client_port(options)?;
         let port = bound.port();
-        let config = ShardConfig::new(prepared, &random_id(), port);
-        let (config, route_port) = prepare_routes(prepared, config, port)?;
+        let websocket = WebSocketPort::open(options, None)?;
+        let own_client_urls = cluster::own_client_urls(options, port, websocket.as_ref());
+        let config = ShardConfig::new(prepared, &random_id(), port)
+            .with_websocket(prepared, websocket.as_ref().map(WebSocketPort::port));
+        let (config, route_port) = prepare_routes(prepared, config, port, &own_client_urls)?;
         let config = Arc::new(config);
         let info = &config.engine.info;
 
@@ -170,31 +177,28 @@ impl Server {
         let runtime = start_shards(options, shards, &config, &clock, &counts, &logins)?;
         logins.set_shards(runtime.handles());
         log_shards(&runtime, shards.total());
-        let active = ActiveConfig {
-            route_port: route_port.as_ref().map(RoutePort::port),
-            ..active_config(prepared, info, Time::ZERO)
-        };
+        let mut active = active_config(prepared, info, Time::ZERO);
+        active.route_port = route_port.as_ref().map(RoutePort::port);
         let mut monitor = Monitor::new(active, &clock, runtime.handles());
+        monitor.set_websocket(websocket.as_ref(), prepared, &config.engine);
         monitor.set_port(monitoring_port)?;
         log_server_id(&info.server_id);
-        let listener = bound
-            .listen()
-            .map_err(|e| format!("Error listening on port: {address}, \"{}\"", error_text(&e)))?;
-        let listener = Arc::new(listener);
+        let listener = listen_for_clients(bound, options)?;
         write_process_id(options)?;
         log_client_port(&host_port(&options.host, port), &config);
-        let ids = Arc::new(ConnectionIds::default());
-        accept_clients(&listener, &counts, runtime.handles(), &ids)?;
+        let acceptors = Acceptors::new(&counts, runtime.handles());
+        acceptors.start(&listener, Transport::Tcp)?;
+        acceptors.start_websocket(websocket.as_ref(), options)?;
         let routes = route_port.as_ref().map(RoutePort::address);
-        let open_ports = OpenPorts::new(&listener, monitor.address(), routes);
+        let open_ports = OpenPorts::new(&listener, websocket.as_ref(), monitor.address(), routes);
         let ports_file = PortsFile::write(options, info, &open_ports);
         info!("Server is ready");
         let other_servers = match (route_port, runtime.handles().last()) {
-            (Some(port), Some(shard)) => port.start(shard, &ids, &info.cluster)?,
+            (Some(port), Some(shard)) => port.start(shard, acceptors.ids(), &info.cluster)?,
             _ => OtherServers::none(),
         };
         Ok(Server {
-            own_client_urls: own_client_urls(prepared, port),
+            own_client_urls,
             reloads,
             options: Arc::clone(options),
             config,
@@ -207,7 +211,8 @@ impl Server {
             runtime,
             signals,
             listener,
-            ids,
+            websocket,
+            acceptors,
             ports_file,
             lame_duck: LameDuck::new(),
             service_manager: ServiceManager::from_env(),
@@ -307,6 +312,19 @@ fn write_process_id(options: &Options) -> Result<(), String> {
     options.pid_file.as_deref().map_or(Ok(()), write_pid_file)
 }
 
+/// Binds the port for TCP clients. They cannot connect before [`listen_for_clients`].
+fn bind_client_port(options: &Options) -> Result<BoundSocket, String> {
+    let address = host_port(&options.host, options.port);
+    BoundSocket::bind(&options.host, options.port.into())
+        .map_err(|e| format!("Error listening on port: {address}, {e:?}"))
+}
+
+fn listen_for_clients(bound: BoundSocket, options: &Options) -> Result<Arc<TcpListener>, String> {
+    let address = host_port(&options.host, options.port);
+    let refuse = |e| format!("Error listening on port: {address}, \"{}\"", error_text(&e));
+    bound.listen().map(Arc::new).map_err(refuse)
+}
+
 fn log_start(warnings: &[String]) {
     info!("Starting nats-server version {}", config::VERSION);
     debug!("Rust build version {}", env!("CARGO_PKG_RUST_VERSION"));
@@ -351,52 +369,14 @@ fn prepare_routes(
     prepared: &Prepared,
     config: ShardConfig,
     port: u16,
+    urls: &ClientUrls,
 ) -> Result<(ShardConfig, Option<RoutePort>), String> {
     let Some(cluster) = &prepared.options.cluster else {
         return Ok((config, None));
     };
     let route_port = RoutePort::open(cluster)?;
-    let urls = own_client_urls(prepared, port);
     let ports = (route_port.port(), port);
-    let routes = cluster::cluster_config(
-        &prepared.options,
-        cluster,
-        ports,
-        &config.engine.info,
-        &urls,
-    );
+    let routes =
+        cluster::cluster_config(&prepared.options, cluster, ports, &config.engine.info, urls);
     Ok((config.with_routes(routes, prepared), Some(route_port)))
-}
-
-/// Returns the client URLs that this server advertises to the other servers in its cluster.
-fn own_client_urls(prepared: &Prepared, port: u16) -> Vec<String> {
-    let options = &prepared.options;
-    let cluster = options.cluster.as_ref();
-    cluster.map_or_else(Vec::new, |cluster| {
-        cluster::own_client_urls(options, cluster, port)
-    })
-}
-
-/// Starts the thread that accepts client connections and distributes them to the shards.
-fn accept_clients(
-    listener: &Arc<TcpListener>,
-    counts: &Arc<OpenCounts>,
-    shards: &[Handle<Control>],
-    ids: &Arc<ConnectionIds>,
-) -> Result<(), String> {
-    let shards = shards.to_vec();
-    let acceptor = Acceptor {
-        counts: Arc::clone(counts),
-        send_to_shard: Box::new(move |shard, accepted| {
-            // Sending fails only if the shard has ended, and then the process ends, too.
-            if let Some(shard) = shards.get(shard) {
-                let _ = shard.send(Control::Open(accepted));
-            }
-        }),
-        ids: Arc::clone(ids),
-    };
-    acceptor
-        .spawn(Arc::clone(listener))
-        .map_err(|e| format!("cannot start the acceptor: {e}"))?;
-    Ok(())
 }

@@ -3,6 +3,8 @@
 use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::sync::Arc;
 
+use gnatsd_core::client::Transport;
+use gnatsd_core::engine::EngineConfig;
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::time::Time;
 use gnatsd_shards::Handle;
@@ -10,9 +12,10 @@ use log::info;
 use socket2::SockRef;
 
 use super::shards::closed_max;
+use super::websocket::WebSocketPort;
 use crate::config::{Options, Prepared};
 use crate::listen::listen_in_place_of;
-use crate::monitor::{self, ActiveConfig};
+use crate::monitor::{self, ActiveConfig, ActiveWebSocket};
 use crate::published::Published;
 use crate::shard::clock::Clock;
 use crate::shard::control::Control;
@@ -56,6 +59,36 @@ impl Monitor {
             // Sending fails only if the server is stopping.
             let _ = shard.send(Control::KeepClosed(closed_max(all, at, self.shards.len())));
         }
+    }
+
+    /// Sets the WebSocket port after the start or a reload.
+    pub(super) fn set_websocket(
+        &self,
+        port: Option<&WebSocketPort>,
+        prepared: &Prepared,
+        engine: &EngineConfig,
+    ) {
+        let websocket = port
+            .zip(prepared.websocket.as_ref())
+            .map(|(port, prepared)| ActiveWebSocket {
+                port: port.port(),
+                connect_urls: engine.info_for(Transport::WebSocket).connect_urls.clone(),
+                tls: prepared.tls.clone(),
+            });
+        self.config.replace(ActiveConfig {
+            websocket,
+            ..(*self.config.read()).clone()
+        });
+    }
+
+    /// Takes over the INFO for clients after it has changed without a reload.
+    pub(super) fn set_info(&self, engine: &EngineConfig) {
+        let mut active = (*self.config.read()).clone();
+        active.info = engine.info.clone();
+        if let Some(websocket) = &mut active.websocket {
+            websocket.connect_urls = engine.info_for(Transport::WebSocket).connect_urls.clone();
+        }
+        self.config.replace(active);
     }
 
     /// Records that a reload has failed, so that the old configuration is still in use.

@@ -12,6 +12,7 @@ use log::error;
 use serde::Serialize;
 
 use super::interfaces::interface_addresses;
+use super::websocket::WebSocketPort;
 use crate::config::{self, ClusterOptions, Options};
 use crate::files;
 use crate::text::error_text;
@@ -30,12 +31,16 @@ struct Ports {
     /// URLs that accept route connections from cluster peers.
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<Vec<String>>,
+    /// URLs that accept WebSocket clients.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    websocket: Option<Vec<String>>,
 }
 
 /// Ports that the server listens on.
 #[derive(Debug)]
 pub(super) struct OpenPorts<'a> {
     clients: &'a TcpListener,
+    websocket: Option<SocketAddr>,
     monitoring: Option<SocketAddr>,
     /// Listen address for route connections from cluster peers.
     routes: Option<SocketAddr>,
@@ -44,11 +49,13 @@ pub(super) struct OpenPorts<'a> {
 impl<'a> OpenPorts<'a> {
     pub(super) fn new(
         clients: &'a TcpListener,
+        websocket: Option<&WebSocketPort>,
         monitoring: Option<SocketAddr>,
         routes: Option<SocketAddr>,
     ) -> Self {
         OpenPorts {
             clients,
+            websocket: websocket.map(WebSocketPort::address),
             monitoring,
             routes,
         }
@@ -93,6 +100,8 @@ impl PortsFile {
                     .monitoring
                     .map(|at| urls(monitoring_scheme, at, &interfaces)),
                 cluster: open.routes.map(|at| urls(route_scheme, at, &interfaces)),
+                websocket: (open.websocket.zip(options.websocket.as_ref()))
+                    .map(|(at, port)| urls(port.scheme(), at, &interfaces)),
             };
             files::create(&path, FILE_MODE)?.write_all(&serde_json::to_vec(&ports)?)
         };

@@ -11,17 +11,16 @@ use std::time::{Duration, Instant};
 use std::{env, mem, thread};
 
 use crossbeam_channel::{Receiver, after, bounded, never};
+use gnatsd_core::client::Transport;
 use log::{error, info, warn};
 use socket2::SockRef;
 
-use super::cluster::cluster_config;
+use super::cluster::{cluster_config, own_client_urls};
 use super::monitoring::{has_same_port, log_monitoring_port, open_monitoring_port};
 use super::pid_file::{remove_pid_file, write_pid_file};
 use super::ports_file::{OpenPorts, PortsFile};
-use super::{
-    Server, accept_clients, log_client_port, log_options, own_client_urls, surplus,
-    watch_certificates,
-};
+use super::websocket::{WebSocketPort, has_same_websocket_port};
+use super::{Server, log_client_port, log_options, surplus, watch_certificates};
 use crate::config::{self, ConfigSource, Options, Prepared};
 use crate::listen::listen_in_place_of;
 use crate::logging::{Log, PreparedLog};
@@ -41,6 +40,8 @@ pub(super) struct Reloads {
     pub(super) is_running: bool,
     /// Whether a reload has replaced the client listener and no thread is accepting on it yet.
     has_new_client_port: bool,
+    /// Like `has_new_client_port`, for the WebSocket port.
+    has_new_websocket_port: bool,
     /// Whether another reload was requested while the current one was in progress.
     is_requested_again: bool,
     /// Receives the new configuration once it has been loaded, or the errors if loading failed.
@@ -55,6 +56,7 @@ pub(super) struct Reloads {
 pub(super) struct InUse {
     options: Arc<Options>,
     client_port: Arc<TcpListener>,
+    websocket_port: Option<WebSocketPort>,
     monitoring_port: Option<Arc<TcpListener>>,
 }
 
@@ -67,6 +69,8 @@ pub(super) struct Reload {
     client_port: Option<TcpListener>,
     /// New monitoring listener. `None` keeps the current one, and `Some(None)` disables monitoring.
     monitoring_port: Option<Option<TcpListener>>,
+    /// New port for WebSocket clients. `None` keeps the current one, and `Some(None)` removes it.
+    websocket_port: Option<Option<WebSocketPort>>,
     /// Log line for each changed option.
     changes: Vec<String>,
 }
@@ -78,6 +82,7 @@ impl Reloads {
             log,
             is_running: false,
             has_new_client_port: false,
+            has_new_websocket_port: false,
             is_requested_again: false,
             prepared: never(),
             timeout: never(),
@@ -113,6 +118,7 @@ impl Reloads {
     pub(super) fn cancel(&mut self) {
         (self.prepared, self.timeout) = (never(), never());
         (self.is_requested_again, self.has_new_client_port) = (false, false);
+        self.has_new_websocket_port = false;
     }
 
     /// Marks the current reload as finished and starts the next one, if one is queued.
@@ -148,6 +154,10 @@ impl Reload {
             })
             .transpose()
             .map_err(|error| vec![error])?;
+        let websocket_port = (!has_same_websocket_port(current, options))
+            .then(|| WebSocketPort::open(options, in_use.websocket_port.as_ref()))
+            .transpose()
+            .map_err(|error| vec![error])?;
         if let Some(path) = &options.pid_file
             && current.pid_file.as_ref() != Some(path)
         {
@@ -157,6 +167,7 @@ impl Reload {
             prepared,
             log,
             client_port,
+            websocket_port,
             monitoring_port,
             changes,
         })
@@ -169,6 +180,7 @@ impl Server {
         InUse {
             options: Arc::clone(&self.options),
             client_port: Arc::clone(&self.listener),
+            websocket_port: self.websocket.clone(),
             monitoring_port: self.monitor.port.clone(),
         }
     }
@@ -213,10 +225,18 @@ impl Server {
         if let Some(listener) = reload.client_port {
             self.replace_client_port(listener);
         }
+        if let Some(port) = reload.websocket_port {
+            mem::replace(&mut self.websocket, port)
+                .iter()
+                .for_each(WebSocketPort::close);
+            self.reloads.has_new_websocket_port = true;
+        }
         self.counts.set_max(self.options.max_connections);
         self.config = Arc::new(self.replaced_config(prepared));
         self.monitor
             .reconfigure(prepared, &self.config.engine.info, self.clock.now());
+        self.monitor
+            .set_websocket(self.websocket.as_ref(), prepared, &self.config.engine);
         // The thread for the old configuration must end first.
         drop(self.certificates.take());
         self.certificates = watch_certificates(prepared, self.runtime.handles());
@@ -227,7 +247,12 @@ impl Server {
             }
         }
         let monitoring = self.monitor.address();
-        let open_ports = OpenPorts::new(&self.listener, monitoring, self.other_servers.own_address);
+        let open_ports = OpenPorts::new(
+            &self.listener,
+            self.websocket.as_ref(),
+            monitoring,
+            self.other_servers.own_address,
+        );
         let info = &self.config.engine.info;
         let ports_file = self.ports_file.take();
         self.ports_file = PortsFile::rewrite(ports_file, &self.options, info, &open_ports);
@@ -254,15 +279,17 @@ impl Server {
         // A more public address may come with stricter logins, so its clients must never be served
         // with the old options.
         if mem::take(&mut self.reloads.has_new_client_port) {
-            match accept_clients(
-                &self.listener,
-                &self.counts,
-                self.runtime.handles(),
-                &self.ids,
-            ) {
+            match self.acceptors.start(&self.listener, Transport::Tcp) {
                 Ok(()) => log_client_port(&host_port(&self.options.host, self.port), &self.config),
                 Err(error) => error!("{error}"),
             }
+        }
+        if mem::take(&mut self.reloads.has_new_websocket_port)
+            && let Err(error) = self
+                .acceptors
+                .start_websocket(self.websocket.as_ref(), &self.options)
+        {
+            error!("{error}");
         }
         info!("Reloaded server configuration");
         self.reloads.finish(self.in_use());
@@ -271,8 +298,10 @@ impl Server {
     /// Builds the new shard configuration for a reload, preserving the server's identity.
     fn replaced_config(&mut self, prepared: &Prepared) -> ShardConfig {
         let server_id = &self.config.engine.info.server_id;
-        let config = ShardConfig::new(prepared, server_id, self.port);
-        self.own_client_urls = own_client_urls(prepared, self.port);
+        let config = ShardConfig::new(prepared, server_id, self.port)
+            .with_websocket(prepared, self.websocket.as_ref().map(WebSocketPort::port));
+        self.own_client_urls =
+            own_client_urls(&prepared.options, self.port, self.websocket.as_ref());
         let cluster = prepared.options.cluster.as_ref();
         let config = match cluster.zip(self.monitor.config.read().route_port) {
             Some((cluster, port)) => {

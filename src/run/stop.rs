@@ -8,6 +8,7 @@ use gnatsd_core::engine::STOP_MAX;
 use log::info;
 use socket2::SockRef;
 
+use super::websocket::WebSocketPort;
 use super::{Server, remove_pid_file};
 use crate::shard::control::Control;
 
@@ -36,6 +37,7 @@ impl Server {
         drop(self.ports_file);
         // This fails only if the socket is already shut down.
         let _ = SockRef::from(&self.listener).shutdown(Shutdown::Both);
+        self.websocket.iter().for_each(WebSocketPort::close);
         for shard in self.runtime.handles() {
             let _ = shard.send(Control::Stop);
         }

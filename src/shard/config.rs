@@ -3,12 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gnatsd_core::engine::{ClusterConfig, EngineConfig};
+use gnatsd_core::client::Transport;
+use gnatsd_core::engine::{ClusterConfig, EngineConfig, WebSocketConfig};
 use gnatsd_core::proto::info::ServerInfo;
+use gnatsd_core::route::ClientUrls;
 
 use crate::auth::Authenticator;
-use crate::config::{self, Options, Prepared};
+use crate::config::{self, Advertise, Options, Prepared};
 use crate::tls::{HandshakeFirst, RouteTls, TlsServer};
+use crate::websocket::UpgradeRules;
 
 /// Shortest write deadline of a route, unless the `cluster` block sets one. As in nats-server.
 const ROUTE_WRITE_DEADLINE: Duration = Duration::from_secs(10);
@@ -21,14 +24,32 @@ const ROUTE_WRITE_DEADLINE: Duration = Duration::from_secs(10);
 pub struct ShardConfig {
     /// Configuration for each shard's engine.
     pub engine: Arc<EngineConfig>,
+    /// Logins and TLS of the port for TCP clients, or of that for routes.
+    tcp: PortConfig,
+    /// Port for WebSocket clients. `None` if there is none.
+    pub(super) websocket: Option<WebSocketPort>,
+    /// Configuration for the shard that owns the cluster routes. `None` if clustering is disabled.
+    routes: Option<Arc<ShardConfig>>,
+}
+
+/// Logins and TLS of one port.
+#[derive(Clone, Debug)]
+pub(super) struct PortConfig {
     /// Verifies client credentials.
     pub(super) authenticator: Arc<Authenticator>,
     /// Whether the names in a peer's certificate decide about its login.
     pub(super) maps_certificates: bool,
-    /// TLS settings for the shard's connections. `None` disables TLS.
+    /// TLS settings for the port's connections. `None` disables TLS.
     pub(super) tls: Option<ConnectionTls>,
-    /// Configuration for the shard that owns the cluster routes. `None` if clustering is disabled.
-    routes: Option<Arc<ShardConfig>>,
+}
+
+/// Settings of the port for WebSocket clients.
+#[derive(Clone, Debug)]
+pub(super) struct WebSocketPort {
+    pub(super) port: PortConfig,
+    pub(super) rules: UpgradeRules,
+    /// Time for TLS and the HTTP request together.
+    timeout: Duration,
 }
 
 /// TLS settings for client connections, or for routes to other servers.
@@ -86,10 +107,67 @@ impl ShardConfig {
                 traced_bytes_max: options.traced_bytes_max,
                 samples_subjects: options.monitoring.samples_subjects,
             }),
-            authenticator: Arc::clone(&prepared.authenticator),
-            maps_certificates: options.tls.as_ref().is_some_and(|tls| tls.verify_and_map),
-            tls,
+            tcp: PortConfig {
+                authenticator: Arc::clone(&prepared.authenticator),
+                maps_certificates: options.tls.as_ref().is_some_and(|tls| tls.verify_and_map),
+                tls,
+            },
+            websocket: None,
             routes: None,
+        }
+    }
+
+    /// Adds the configuration for WebSocket clients, who connect to `port`. Does nothing if there
+    /// is no such port.
+    pub fn with_websocket(self, prepared: &Prepared, port: Option<u16>) -> Self {
+        let (Some(options), Some(prepared), Some(port)) =
+            (&prepared.options.websocket, &prepared.websocket, port)
+        else {
+            return self;
+        };
+        let (tls, timeout) = (
+            prepared.tls.clone().zip(options.tls.as_ref()),
+            options.handshake_time(),
+        );
+        let auth = prepared.authenticator.rules();
+        let (host, port) = advertised(options.advertise.as_ref(), &options.host, port);
+        let info = ServerInfo {
+            host,
+            port,
+            auth_required: auth.is_required && auth.anonymous.is_none(),
+            tls_required: tls.is_some(),
+            tls_available: tls.is_some(),
+            tls_verify: tls.as_ref().is_some_and(|(_, tls)| tls.verify),
+            ..self.engine.info.clone()
+        };
+        let port = PortConfig {
+            authenticator: Arc::clone(&prepared.authenticator),
+            maps_certificates: options.maps_certificates(),
+            tls: tls.map(|(server, tls)| ConnectionTls {
+                server,
+                timeout,
+                handshake_first: HandshakeFirst::Yes,
+                is_optional: false,
+                rechecks: tls.recheck,
+                routes: None,
+            }),
+        };
+        let websocket = Some(WebSocketConfig {
+            info,
+            auth,
+            ping_interval: options.ping_interval,
+        });
+        ShardConfig {
+            engine: Arc::new(EngineConfig {
+                websocket,
+                ..(*self.engine).clone()
+            }),
+            websocket: Some(WebSocketPort {
+                port,
+                rules: options.upgrade.clone(),
+                timeout,
+            }),
+            ..self
         }
     }
 
@@ -112,21 +190,25 @@ impl ShardConfig {
         let engine = EngineConfig {
             limits,
             auth: authenticator.rules(),
+            websocket: None,
             cluster: Some(cluster),
             ..(*self.engine).clone()
         };
         let routes = ShardConfig {
             engine: Arc::new(engine),
-            authenticator: Arc::clone(authenticator),
-            maps_certificates: tls.as_ref().is_some_and(|(_, tls)| tls.uses_peer_names()),
-            tls: tls.map(|(routes, options)| ConnectionTls {
-                server: routes.server.clone(),
-                timeout: options.timeout,
-                handshake_first: HandshakeFirst::Yes,
-                is_optional: false,
-                rechecks: options.recheck,
-                routes: Some(routes),
-            }),
+            tcp: PortConfig {
+                authenticator: Arc::clone(authenticator),
+                maps_certificates: tls.as_ref().is_some_and(|(_, tls)| tls.uses_peer_names()),
+                tls: tls.map(|(routes, options)| ConnectionTls {
+                    server: routes.server.clone(),
+                    timeout: options.timeout,
+                    handshake_first: HandshakeFirst::Yes,
+                    is_optional: false,
+                    rechecks: options.recheck,
+                    routes: Some(routes),
+                }),
+            },
+            websocket: None,
             routes: None,
         };
         ShardConfig {
@@ -135,20 +217,23 @@ impl ShardConfig {
         }
     }
 
-    /// Returns a copy that advertises the given `connect_urls` to clients in INFO.
-    pub fn with_connect_urls(&self, connect_urls: Vec<String>) -> Self {
-        let mut engine = (*self.engine).clone();
-        engine.info.connect_urls = connect_urls;
-        ShardConfig {
-            engine: Arc::new(engine),
-            ..self.clone()
-        }
+    /// Returns a copy that advertises `urls` in INFO, to each client those of its transport.
+    pub fn with_connect_urls(&self, urls: &ClientUrls) -> Self {
+        self.with_info(|info, transport| info.connect_urls = urls.of(transport).to_vec())
     }
 
     /// Returns a copy that tells clients the given cluster name in INFO.
     pub fn with_cluster_name(&self, name: &str) -> Self {
+        self.with_info(|info, _| name.clone_into(&mut info.cluster))
+    }
+
+    /// Returns a copy in which `change` has changed the INFO of each transport.
+    fn with_info(&self, change: impl Fn(&mut ServerInfo, Transport)) -> Self {
         let mut engine = (*self.engine).clone();
-        name.clone_into(&mut engine.info.cluster);
+        change(&mut engine.info, Transport::Tcp);
+        if let Some(websocket) = &mut engine.websocket {
+            change(&mut websocket.info, Transport::WebSocket);
+        }
         ShardConfig {
             engine: Arc::new(engine),
             ..self.clone()
@@ -157,13 +242,14 @@ impl ShardConfig {
 
     /// Returns a copy that announces lame duck mode to clients and peers.
     ///
-    /// The first `own_urls` entries of `connect_urls` are the local server's addresses, and are
-    /// removed.
-    pub fn for_lame_duck(&self, own_urls: usize) -> Self {
-        let mut engine = (*self.engine).clone();
-        engine.info.ldm = true;
-        let urls = &mut engine.info.connect_urls;
-        urls.drain(..own_urls.min(urls.len()));
+    /// `own_urls` are the local server's addresses. They are the first entries of `connect_urls`,
+    /// and are removed.
+    pub fn for_lame_duck(&self, own_urls: &ClientUrls) -> Self {
+        let config = self.with_info(|info, transport| {
+            info.ldm = true;
+            let urls = &mut info.connect_urls;
+            urls.drain(..own_urls.of(transport).len().min(urls.len()));
+        });
         let routes = self.routes.as_ref().map(|routes| {
             let mut engine = (*routes.engine).clone();
             if let Some(cluster) = &mut engine.cluster {
@@ -174,11 +260,7 @@ impl ShardConfig {
                 ..(**routes).clone()
             })
         });
-        ShardConfig {
-            engine: Arc::new(engine),
-            routes,
-            ..self.clone()
-        }
+        ShardConfig { routes, ..config }
     }
 
     /// Returns the route configuration if `owns_routes` is set, and the client configuration
@@ -190,17 +272,44 @@ impl ShardConfig {
 
     /// Returns whether clients must complete a TLS handshake before they receive INFO.
     pub fn is_handshake_first(&self) -> bool {
-        let tls = self.tls.as_ref();
+        let tls = self.tcp.tls.as_ref();
         tls.is_some_and(|tls| tls.handshake_first == HandshakeFirst::Yes)
+    }
+
+    /// Returns the logins and TLS for a transport, or `None` if it has no port.
+    pub(super) fn port(&self, transport: Transport) -> Option<&PortConfig> {
+        match transport {
+            Transport::Tcp => Some(&self.tcp),
+            Transport::WebSocket => Some(&self.websocket.as_ref()?.port),
+        }
+    }
+
+    /// Returns the TLS settings for a transport, or `None` if its port has no TLS.
+    pub(super) fn tls(&self, transport: Transport) -> Option<&ConnectionTls> {
+        self.port(transport)?.tls.as_ref()
+    }
+
+    /// Returns the time for the whole handshake of a transport. It is zero if there is none.
+    pub(super) fn handshake_timeout(&self, transport: Transport) -> Duration {
+        let timeout = match transport {
+            Transport::Tcp => self.tcp.tls.as_ref().map(|tls| tls.timeout),
+            Transport::WebSocket => self.websocket.as_ref().map(|port| port.timeout),
+        };
+        timeout.unwrap_or_default()
+    }
+}
+
+/// Returns the host and the port for the INFO of a listener.
+fn advertised(advertise: Option<&Advertise>, host: &str, port: u16) -> (String, u16) {
+    match advertise {
+        Some(advertise) => (advertise.host.clone(), advertise.port.unwrap_or(port)),
+        None => (host.to_owned(), port),
     }
 }
 
 /// Builds the INFO fields that do not depend on authentication or TLS.
 fn server_info(options: &Options, server_id: &str, port: u16) -> ServerInfo {
-    let (host, port) = match &options.client_advertise {
-        Some(advertise) => (advertise.host.clone(), advertise.port.unwrap_or(port)),
-        None => (options.host.clone(), port),
-    };
+    let (host, port) = advertised(options.client_advertise.as_ref(), &options.host, port);
     let server_name = options.server_name.as_deref().unwrap_or(server_id);
     let cluster = options.cluster.as_ref();
     ServerInfo {

@@ -1,6 +1,7 @@
-//! TLS handshakes of new connections: their scheduling, their timeouts and how many run at once.
+//! Handshakes of new connections: their scheduling, their timeouts and how many run at once. A
+//! handshake consists of TLS, of the HTTP exchange that starts WebSocket, or of both.
 //!
-//! A handshake costs as much CPU time as a few thousand messages. Each turn therefore runs only a
+//! TLS costs as much CPU time as a few thousand messages. Each turn therefore runs only a
 //! few handshake steps, in the order in which clients have sent data, and the number of handshakes
 //! in progress is limited. Steps with slow keys run on other threads. If many clients connect at
 //! once, their handshakes take longer, and other connections are hardly affected. A client that
@@ -10,31 +11,37 @@
 //! Each handshake has one deadline, which the client cannot extend. Data that the client sent in
 //! time is still processed if this process was stopped or very busy when the deadline passed.
 
+mod exchange;
 mod hello;
 mod helpers;
 mod places;
+mod websocket;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{Read, Write};
 use std::mem;
-use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::net::{IpAddr, Shutdown, SocketAddr, TcpStream};
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use gnatsd_core::auth::Nonce;
+use gnatsd_core::client::Transport;
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::route::DialId;
 use gnatsd_shards::{Io, Token};
 
+use self::exchange::{Exchange, FailureLog};
 use self::hello::{HandshakeStream, Hello, HelloState, is_silent};
 use self::helpers::Prepared;
 pub(super) use self::helpers::{HandshakeHelpers, SlowStep};
 use self::places::{PlaceAction, Places};
-use super::config::{ConnectionTls, ShardConfig};
+use super::config::ShardConfig;
 use super::sockets::{Socket, Sockets, Stage};
+use super::stream::{Stream, Workspace};
 use crate::tls::{HandshakeFirst, Scratch, Session, Step};
+use crate::websocket::Refusal;
 
 /// Maximum number of TLS handshake steps per event loop turn. Together they take about 0.5 ms with
 /// ECDSA keys.
@@ -56,6 +63,9 @@ const FAILED_BYTES: usize = 4096;
 /// Minimum amount of memory, in bytes, that failed handshakes must free before it is returned to
 /// the system.
 const FREED_BYTES_MIN: usize = 8 * 1024 * 1024;
+/// Maximum number of WebSocket handshakes on a shard that only serve to tell a client that the
+/// server has too many connections. Further such clients are closed at once.
+const SURPLUS_MAX: usize = 256;
 /// Error message for a handshake timeout.
 const TIMED_OUT: &str = "i/o timeout";
 /// Error message for a client that sends non-TLS data instead of a handshake.
@@ -69,11 +79,14 @@ pub(super) struct Handshake {
     /// Configuration in effect when the handshake started.
     config: Arc<ShardConfig>,
     pub(super) peer: SocketAddr,
+    pub(super) transport: Transport,
+    /// Address for which a proxy claims to connect.
+    pub(super) forwarded_for: Option<IpAddr>,
     pub(super) nonce: Option<Nonce>,
     pub(super) start: Instant,
     /// Outbound connection attempt that produced this connection. `None` for inbound connections.
     pub(super) dial: Option<DialId>,
-    /// Whether INFO has been sent in plaintext.
+    /// Whether INFO has been sent, in plaintext before TLS or with the response of WebSocket.
     pub(super) is_greeted: bool,
     /// Whether the handshake is queued in [`Handshakes::ready`] or waiting for a concurrency slot.
     is_ready: bool,
@@ -96,9 +109,11 @@ pub(super) struct Handshake {
     start_error: Option<String>,
     /// TLS session. For inbound connections, this is `None` until the first TLS record arrives.
     session: Option<Box<Session>>,
+    /// HTTP exchange of a WebSocket client. It starts after TLS, and takes over its session.
+    exchange: Option<Exchange>,
 }
 
-/// Finished handshake. Its socket is already in [`Stage::Tls`] or [`Stage::Clear`].
+/// Finished handshake. Its socket is already in [`Stage::Layered`] or [`Stage::Clear`].
 #[derive(Debug)]
 pub(super) struct FinishedHandshake {
     pub(super) token: Token,
@@ -107,14 +122,13 @@ pub(super) struct FinishedHandshake {
     pub(super) result: Result<(), String>,
 }
 
-/// TLS handshakes in progress on one shard.
+/// Handshakes in progress on one shard.
 #[derive(Debug, Default)]
 pub(super) struct Handshakes {
     /// Handshakes that can continue, oldest first.
     ready: VecDeque<Token>,
-    /// Deadline, token and connection id of each handshake. Sorted, because all handshakes have the
-    /// same timeout.
-    deadlines: VecDeque<(Instant, Token, u64)>,
+    /// Token of each handshake, by its deadline and connection id.
+    deadlines: BTreeMap<(Instant, u64), Token>,
     /// End of the grace period for each overdue handshake, with its token and connection id. Sorted
     /// by time.
     final_deadlines: VecDeque<(Instant, Token, u64)>,
@@ -126,14 +140,25 @@ pub(super) struct Handshakes {
     steps_away: usize,
     /// Number of connections whose handshake has not finished.
     count: usize,
+    /// Number of those connections that are on the WebSocket port.
+    websocket_count: usize,
+    /// Number of those connections that exceed the limit of connections.
+    surplus_count: usize,
+    failures: FailureLog,
     /// Memory freed by failed handshakes since it was last returned to the system, in bytes.
     freed: usize,
 }
 
 impl Handshakes {
-    /// Returns the number of connections that have not been handed to the engine yet.
-    pub(super) fn len(&self) -> usize {
-        self.count
+    /// Returns the number of TCP clients that have not been handed to the engine yet. What connects
+    /// to the WebSocket port counts as a client only after its handshake.
+    pub(super) fn client_count(&self) -> usize {
+        self.count - self.websocket_count
+    }
+
+    /// Returns whether a further client beyond the limit of connections may have a handshake.
+    pub(super) fn admits_surplus(&self) -> bool {
+        self.surplus_count < SURPLUS_MAX
     }
 
     /// Frees unused memory and returns `true` if no handshake is in progress.
@@ -143,6 +168,7 @@ impl Handshakes {
             *self = Handshakes {
                 freed: self.freed,
                 steps_away: self.steps_away,
+                failures: self.failures,
                 ..Handshakes::default()
             };
         }
@@ -150,25 +176,31 @@ impl Handshakes {
     }
 
     /// Registers the handshake of a new connection. The caller stores the returned state in
-    /// [`Stage::Handshake`]. `tls` is the TLS configuration in `config`.
+    /// [`Stage::Handshake`].
     pub(super) fn begin(
         &mut self,
         config: &Arc<ShardConfig>,
-        tls: &ConnectionTls,
+        transport: Transport,
         socket: &Socket,
         peer: SocketAddr,
         nonce: Option<Nonce>,
         now: Instant,
     ) -> Handshake {
         let (token, cid) = (socket.token, socket.cid);
+        let tls = config.tls(transport);
         self.count += 1;
-        self.deadlines.push_back((now + tls.timeout, token, cid));
-        if let HandshakeFirst::After(wait) = tls.handshake_first {
+        self.websocket_count += usize::from(transport == Transport::WebSocket);
+        self.surplus_count += usize::from(!socket.is_counted);
+        self.deadlines
+            .insert((now + config.handshake_timeout(transport), cid), token);
+        if let Some(HandshakeFirst::After(wait)) = tls.map(|tls| tls.handshake_first) {
             self.info_deadlines.push_back((now + wait, token, cid));
         }
         Handshake {
             config: Arc::clone(config),
             peer,
+            transport,
+            forwarded_for: None,
             nonce,
             start: now,
             dial: None,
@@ -178,11 +210,12 @@ impl Handshakes {
             is_late: false,
             last_transfer: now,
             has_place: false,
-            is_slow: tls.routes.is_none() && tls.server.is_slow(),
+            is_slow: tls.is_some_and(|tls| tls.routes.is_none() && tls.server.is_slow()),
             is_away: false,
             hello: Hello::default(),
             start_error: None,
             session: None,
+            exchange: tls.is_none().then(|| Exchange::new(None)),
         }
     }
 
@@ -244,12 +277,12 @@ impl Handshakes {
         now: Instant,
         done: &mut Vec<FinishedHandshake>,
     ) {
-        while let Some(&(at, token, cid)) = self.deadlines.front() {
+        while let Some((&(at, cid), &token)) = self.deadlines.first_key_value() {
             let handshake = find(sockets, token, cid);
             if handshake.is_some() && at > now {
                 break;
             }
-            self.deadlines.pop_front();
+            self.deadlines.pop_first();
             let Some(handshake) = handshake else { continue };
             if now.duration_since(at) < LATE_MIN {
                 let result = handshake.timeout_result();
@@ -278,13 +311,32 @@ impl Handshakes {
         if handshake.is_away {
             return None;
         }
+        if handshake.exchange.is_none() {
+            let transport = handshake.transport;
+            match self.step_tls(io, sockets, token, (&stream, cid))? {
+                Ok(()) if transport == Transport::WebSocket => self.begin_exchange(sockets, token),
+                result => return Some(result),
+            }
+        }
+        self.step_exchange(io, sockets, token, (&stream, cid))
+    }
+
+    /// Runs one step of a TLS handshake. The return value is the same as for [`step`](Self::step).
+    fn step_tls(
+        &mut self,
+        io: &mut impl Io,
+        sockets: &mut Sockets,
+        token: Token,
+        (mut stream, cid): (&TcpStream, u64),
+    ) -> Option<Result<(), String>> {
+        let handshake = handshake_at(sockets, token.index())?;
         let config = Arc::clone(&handshake.config);
-        let tls = config.tls.as_ref()?;
+        let tls = config.tls(handshake.transport)?;
         if let Some(text) = handshake.start_error.take() {
             return Some(Err(text));
         }
         if handshake.session.is_none() {
-            match handshake.hello.poll(&stream) {
+            match handshake.hello.poll(stream) {
                 HelloState::NoData if handshake.is_late => {
                     return Some(handshake.timeout_result());
                 }
@@ -311,10 +363,14 @@ impl Handshakes {
                 }
                 HelloState::Closed => return Some(Err("EOF".to_owned())),
                 HelloState::Clear if tls.is_optional => return Some(Ok(())),
+                HelloState::Clear if handshake.transport == Transport::WebSocket => {
+                    self.refuse(io, sockets, token, (stream, cid), &Refusal::without_tls());
+                    return None;
+                }
                 HelloState::Clear => {
                     // Closing a socket with unread data resets the connection, so read the data
                     // first.
-                    let _ = (&*stream).read(&mut [0; 4096]);
+                    let _ = stream.read(&mut [0; 4096]);
                     return Some(Err(NOT_TLS.to_owned()));
                 }
             }
@@ -324,7 +380,7 @@ impl Handshakes {
         {
             return result;
         }
-        step_here(io, sockets, token, &stream)
+        step_here(io, sockets, token, stream)
     }
 
     /// Offloads the next handshake step to a helper thread if it may be slow.
@@ -404,12 +460,22 @@ impl Handshakes {
             }
         };
         self.count = self.count.saturating_sub(1);
-        let session = handshake.session.take();
+        self.surplus_count -= usize::from(!socket.is_counted);
+        if handshake.transport == Transport::WebSocket {
+            self.websocket_count -= 1;
+            if let Err(text) = &result {
+                self.log_failure(&handshake, text);
+            }
+        }
+        let (session, exchange) = (handshake.session.take(), handshake.exchange.take());
         if result.is_err() {
+            self.freed += exchange.map_or(0, |exchange| exchange.head_bytes());
             let session_bytes = session.as_ref().map(|s| s.buffered_bytes() + FAILED_BYTES);
             self.freed += handshake.hello.buffered_bytes() + session_bytes.unwrap_or(0);
-        } else if let Some(session) = session {
-            socket.stage = Stage::Tls(session);
+        } else if let Some(mut exchange) = exchange {
+            socket.stage = Stage::Layered(mem::take(exchange.stream_mut()));
+        } else if session.is_some() {
+            socket.stage = Stage::Layered(Stream::new(session));
         }
         if handshake.has_place {
             self.ready.extend(self.places.reassign(sockets));
@@ -465,9 +531,13 @@ impl Handshakes {
                 }
             }
         };
-        let lists = [&self.deadlines, &self.info_deadlines, &self.final_deadlines];
+        let lists = [&self.info_deadlines, &self.final_deadlines];
         let next = lists.into_iter().filter_map(VecDeque::front);
-        next.map(|&(at, ..)| at).chain(place_at).min()
+        let timeout = self.deadlines.keys().next().map(|&(at, _)| at);
+        next.map(|&(at, ..)| at)
+            .chain(timeout)
+            .chain(place_at)
+            .min()
     }
 }
 
@@ -491,14 +561,17 @@ impl Handshake {
         }
     }
 
-    /// Returns the server INFO as it was when the handshake started.
+    /// Returns the INFO that the client has received or will receive during the handshake.
     pub(super) fn info(&self) -> &ServerInfo {
-        &self.config.engine.info
+        self.config.engine.info_for(self.transport)
     }
 
     /// Returns the result of a handshake that has timed out.
     fn timeout_result(&self) -> Result<(), String> {
-        let is_optional = self.config.tls.as_ref().is_some_and(|tls| tls.is_optional);
+        let is_optional = self
+            .config
+            .tls(self.transport)
+            .is_some_and(|tls| tls.is_optional);
         // If TLS is optional, a client that has received INFO may stay silent for a while.
         if is_optional && !self.is_tls {
             Ok(())
@@ -565,10 +638,15 @@ fn handshake_at(sockets: &mut Sockets, at: usize) -> Option<&mut Handshake> {
 
 /// Returns the handshake for the socket at index `at`, along with the shared TLS scratch buffers.
 fn with_scratch(sockets: &mut Sockets, at: usize) -> Option<(&mut Handshake, &mut Scratch)> {
-    let (socket, scratch) = sockets.with_scratch(at)?;
+    with_workspace(sockets, at).map(|(handshake, workspace)| (handshake, &mut workspace.tls))
+}
+
+/// Returns the handshake for the socket at index `at`, along with the buffers of all layers.
+fn with_workspace(sockets: &mut Sockets, at: usize) -> Option<(&mut Handshake, &mut Workspace)> {
+    let (socket, workspace) = sockets.with_workspace(at)?;
     match &mut socket.stage {
-        Stage::Handshake(handshake) => Some((handshake, scratch)),
-        Stage::Clear | Stage::Tls(_) => None,
+        Stage::Handshake(handshake) => Some((handshake, workspace)),
+        Stage::Clear | Stage::Layered(_) => None,
     }
 }
 

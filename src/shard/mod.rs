@@ -1,5 +1,6 @@
 //! Connects the engine of a shard to its sockets and its event loop.
 
+mod batch;
 pub mod clock;
 mod config;
 pub mod control;
@@ -14,6 +15,7 @@ mod recheck;
 mod rollout;
 pub mod routes;
 mod sockets;
+mod stream;
 pub mod summary;
 mod turn_cause;
 
@@ -23,7 +25,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use gnatsd_core::client::CloseReason;
+use gnatsd_core::client::{CloseReason, Transport};
 use gnatsd_core::engine::snapshot::Encryption;
 use gnatsd_core::engine::{self, Batch, Engine, NewConnection};
 use gnatsd_core::route::Dial;
@@ -32,11 +34,11 @@ use gnatsd_shards::{Io, Next, Ready, Service, Token};
 
 use crate::auth::new_nonce;
 use crate::listen::{Accepted, OpenCounts};
-use crate::tls::HandshakeFirst;
+use crate::tls::{HandshakeFirst, Session};
 use clock::Clock;
 pub use config::ShardConfig;
 use control::{Control, LoginDecision, RouteReport, ShardReport};
-use handshakes::{FinishedHandshake, Handshakes};
+use handshakes::{FinishedHandshake, Handshake, Handshakes};
 use lanes::ShardLanes;
 use logins::LoginService;
 use long_turns::LongTurns;
@@ -109,8 +111,18 @@ impl ShardIo {
             stream,
             cid,
             peer,
+            transport,
             is_refused,
         } = accepted;
+        let config = Arc::clone(self.sockets.config.current());
+        let is_websocket = transport == Transport::WebSocket;
+        // A reload may have removed the port since the connection was accepted.
+        let port = config.port(transport);
+        let Some(port) =
+            port.filter(|_| !(is_websocket && is_refused) || self.handshakes.admits_surplus())
+        else {
+            return self.abandon(io, is_refused, dial, "no port");
+        };
         let stream = Rc::new(stream);
         let token = match io.attach(Rc::clone(&stream)) {
             Ok(token) => token,
@@ -119,37 +131,54 @@ impl ShardIo {
                 return self.abandon(io, is_refused, dial, &error.to_string());
             }
         };
-        let config = Arc::clone(self.sockets.config.current());
         // Clients only need a nonce if a user logs in with a signature.
-        let nonce = config.authenticator.wants_nonce().then(new_nonce);
-        let mut socket = Socket {
+        let nonce = port.authenticator.wants_nonce().then(new_nonce);
+        let socket = Socket {
             stream,
             token,
             cid,
             is_counted: !is_refused,
             stage: Stage::Clear,
         };
-        // A refused connection gets its error message without TLS, because a handshake would only
+        // A refused TCP client gets its error message without TLS, because a handshake would only
         // cost time.
-        let Some(tls) = config.tls.as_ref().filter(|_| !is_refused) else {
-            self.sockets.insert(socket);
-            let opening = NewConnection {
-                is_refused,
-                nonce,
-                dial: dial.map(|dial| dial.id),
-                ..NewConnection::new(cid, peer.ip(), peer.port())
-            };
-            self.open_in_engine(io, token, opening);
-            return;
+        if is_websocket || port.tls.is_some() && !is_refused {
+            let handshake =
+                self.handshakes
+                    .begin(&config, transport, &socket, peer, nonce, io.now());
+            return self.begin_handshake(io, socket, handshake, dial);
+        }
+        self.sockets.insert(socket);
+        let opening = NewConnection {
+            is_refused,
+            nonce,
+            dial: dial.map(|dial| dial.id),
+            ..NewConnection::new(cid, peer.ip(), peer.port())
         };
-        let is_route = tls.routes.is_some();
-        let name = PeerName::new(peer, cid, is_route);
+        self.open_in_engine(io, token, opening);
+    }
+
+    /// Stores a new connection with its handshake, and starts that.
+    fn begin_handshake(
+        &mut self,
+        io: &mut impl Io,
+        mut socket: Socket,
+        mut handshake: Handshake,
+        dial: Option<Dial>,
+    ) {
+        let (config, token) = (Arc::clone(self.sockets.config.current()), socket.token);
+        // A WebSocket client always speaks first, and the log names it only after its handshake.
+        let Some(tls) = config
+            .tls(Transport::Tcp)
+            .filter(|_| handshake.transport == Transport::Tcp)
+        else {
+            socket.stage = Stage::Handshake(Box::new(handshake));
+            self.sockets.insert(socket);
+            return io.arm_read(token);
+        };
+        let (is_route, is_dialled) = (tls.routes.is_some(), dial.is_some());
+        let name = PeerName::new(handshake.peer, socket.cid, is_route, Transport::Tcp);
         name.log_created();
-        let now = io.now();
-        let mut handshake = self
-            .handshakes
-            .begin(&config, tls, &socket, peer, nonce, now);
-        let is_dialled = dial.is_some();
         if let (Some(dial), Some(routes)) = (dial, &tls.routes) {
             handshake = handshake.dialled(dial.id, routes.connect(&dial.certificate_host));
         }
@@ -170,7 +199,7 @@ impl ShardIo {
         }
     }
 
-    /// Reports the failure of a new connection that could not be registered with the driver.
+    /// Reports the failure of a new connection that is closed before it is served.
     fn abandon(&mut self, io: &impl Io, is_refused: bool, dial: Option<Dial>, error: &str) {
         if let Some(dial) = dial {
             let now = self.clock.time_at(io.now());
@@ -200,6 +229,7 @@ impl ShardIo {
             return (false, None);
         }
         let start = Instant::now();
+        self.poll_config(io);
         let mut finished_handshakes = std::mem::take(&mut self.finished_handshakes);
         self.handshakes
             .run_steps(io, &mut self.sockets, &mut finished_handshakes);
@@ -227,36 +257,39 @@ impl ShardIo {
         };
         let config = self.sockets.config.current();
         let result = result.and_then(|()| recheck::check_new(socket, &handshake, config));
-        let (cid, peer) = (socket.cid, handshake.peer);
-        let name = PeerName::new(peer, cid, self.engine.is_cluster_shard());
-        let suite = match &socket.stage {
-            Stage::Tls(session) => session.suite_number(),
-            _ => None,
-        };
+        let (cid, peer, transport) = (socket.cid, handshake.peer, handshake.transport);
+        // A reload may have removed the port in this turn.
+        let result = result.and_then(|()| config.port(transport).map(drop).ok_or_else(String::new));
+        let name = PeerName::new(peer, cid, self.engine.is_cluster_shard(), transport);
+        let suite = socket.tls().and_then(Session::suite_number);
         let is_first = !handshake.is_greeted;
         let opening = NewConnection {
+            transport,
+            forwarded_for: handshake.forwarded_for,
+            is_refused: !socket.is_counted,
             encryption: suite.map(|suite| Encryption { suite, is_first }),
             nonce: handshake.nonce,
             is_greeted: handshake.is_greeted,
-            misses_info: handshake.is_greeted && handshake.info() != &config.engine.info,
-            is_logged: true,
+            misses_info: handshake.is_greeted
+                && handshake.info() != config.engine.info_for(transport),
+            is_logged: transport == Transport::Tcp,
             dial: handshake.dial,
             ..NewConnection::new(cid, peer.ip(), peer.port())
         };
         match result {
             Ok(()) => {
-                if let Stage::Tls(session) = &socket.stage {
+                if let Some(session) = socket.tls() {
                     name.debug("TLS handshake complete");
                     let (version, suite) = (session.version(), session.cipher());
                     name.debug(format_args!("TLS version {version}, cipher suite {suite}"));
-                    if session.has_unsent() {
-                        io.arm_write(token);
-                    }
                 }
+                self.sockets.flush_layers(io, token);
                 self.open_in_engine(io, token, opening);
                 // The session may already have received data behind the end of the handshake.
                 self.engine_ready.push(readable(token));
             }
+            // The handshakes have logged the reason.
+            Err(_) if transport == Transport::WebSocket => self.discard(io, token),
             Err(text) => {
                 name.log_tls_error(&text);
                 name.log_closed();
@@ -269,13 +302,18 @@ impl ShardIo {
                     let error = format!("{peer}: TLS handshake error: {text}");
                     self.engine.handle_failed_dial(dial, &error, time(now));
                 }
-                self.sockets.ended(key_of(token));
-                if let Some(socket) = self.sockets.remove(token.index()) {
-                    let _ = socket.stream.shutdown(Shutdown::Both);
-                }
-                io.detach(token);
+                self.discard(io, token);
             }
         }
+    }
+
+    /// Closes a connection that has not been handed to the engine.
+    fn discard(&mut self, io: &mut impl Io, token: Token) {
+        self.sockets.ended(key_of(token));
+        if let Some(socket) = self.sockets.remove(token.index()) {
+            let _ = socket.stream.shutdown(Shutdown::Both);
+        }
+        io.detach(token);
     }
 
     fn finish_login(&mut self, io: &mut impl Io, decision: LoginDecision) {
@@ -342,10 +380,10 @@ impl ShardIo {
         self.sockets.recheck.is_running()
     }
 
-    /// Dispatches socket readiness events to the TLS handshakes or the engine.
+    /// Dispatches socket readiness events to the handshakes or the engine.
     fn dispatch_ready(&mut self, io: &mut impl Io) {
         io.take_ready(&mut self.ready);
-        for token in self.sockets.tls_readable.drain(..) {
+        for token in self.sockets.readable.drain(..) {
             self.engine_ready.push(readable(token));
         }
         for ready in self.ready.drain(..) {
@@ -357,12 +395,8 @@ impl ShardIo {
                     self.handshakes.mark_ready(&mut self.sockets, ready.token);
                     continue;
                 }
-                Stage::Tls(_) if ready.writable => {
-                    if !self.sockets.flush_tls(ready.token.index()) {
-                        io.arm_write(ready.token);
-                    }
-                }
-                Stage::Tls(_) | Stage::Clear => {}
+                Stage::Layered(_) if ready.writable => self.sockets.flush_layers(io, ready.token),
+                Stage::Layered(_) | Stage::Clear => {}
             }
             self.engine_ready.push(engine::Ready {
                 key: key_of(ready.token),
@@ -379,8 +413,8 @@ impl ShardIo {
         let mut engine = self.engine.stats();
         if !self.engine.is_cluster_shard() {
             // Count connections in their handshake, too, because they have been accepted.
-            engine.connections += self.handshakes.len() as u64;
-            engine.connections_total += self.handshakes.len() as u64;
+            engine.connections += self.handshakes.client_count() as u64;
+            engine.connections_total += self.handshakes.client_count() as u64;
         }
         ShardReport {
             shard: self.engine.shard(),
@@ -496,9 +530,7 @@ impl Service for ShardIo {
         match next {
             engine::Next::Stop => Next::Stop,
             engine::Next::Again => Next::Again,
-            engine::Next::Park(_) if has_more || !self.sockets.tls_readable.is_empty() => {
-                Next::Again
-            }
+            engine::Next::Park(_) if has_more || !self.sockets.readable.is_empty() => Next::Again,
             engine::Next::Park(until) => {
                 let until = until.map(|time| self.clock.instant_at(time));
                 Next::Park(until.into_iter().chain(trim_at).chain(handshakes_at).min())
@@ -551,14 +583,16 @@ struct PeerName {
     cid: u64,
     /// Whether the peer is another server.
     is_route: bool,
+    transport: Transport,
 }
 
 impl PeerName {
-    fn new(peer: SocketAddr, cid: u64, is_route: bool) -> Self {
+    fn new(peer: SocketAddr, cid: u64, is_route: bool, transport: Transport) -> Self {
         PeerName {
             peer,
             cid,
             is_route,
+            transport,
         }
     }
 
@@ -588,7 +622,11 @@ impl PeerName {
 
 impl fmt::Display for PeerName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = if self.is_route { "rid" } else { "cid" };
+        let kind = match self.transport {
+            _ if self.is_route => "rid",
+            Transport::Tcp => "cid",
+            Transport::WebSocket => "wid",
+        };
         let (ip, port) = (self.peer.ip(), self.peer.port());
         write!(f, "{ip}:{port} - {kind}:{}", self.cid)
     }

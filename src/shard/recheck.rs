@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use gnatsd_core::client::Transport;
 use gnatsd_shards::Token;
 
 use super::PeerName;
@@ -24,8 +25,10 @@ const SOCKETS_PER_TURN: usize = 1024;
 pub(super) struct CertificateRecheck {
     /// Index of the next socket to check. `None` if there is nothing to do.
     next: Option<usize>,
-    /// Number of clients whose certificates are no longer trusted.
-    untrusted: usize,
+    /// Number of clients whose certificates are no longer trusted, and who are closed.
+    closed: usize,
+    /// Number of such clients who stay connected.
+    kept: usize,
 }
 
 impl CertificateRecheck {
@@ -39,22 +42,21 @@ impl CertificateRecheck {
     pub(super) fn start(&mut self) {
         *self = CertificateRecheck {
             next: Some(0),
-            untrusted: 0,
+            ..CertificateRecheck::default()
         };
     }
 
     /// Starts revalidating client certificates if the configuration change could affect them.
     pub(super) fn config_changed(&mut self, old: &ShardConfig, new: &ShardConfig) {
-        let Some(tls) = &new.tls else {
-            self.next = None;
-            return;
+        let needs_check = |transport| {
+            let (Some(tls), old) = (new.tls(transport), old.tls(transport)) else {
+                return false;
+            };
+            let is_replaced = |old: &ConnectionTls| !tls.server.is_same(&old.server);
+            old.is_none_or(|old| !tls.server.has_same_trust(&old.server))
+                || tls.rechecks && old.is_some_and(is_replaced)
         };
-        let is_replaced = |old: &ConnectionTls| !tls.server.is_same(&old.server);
-        let has_other_trust = old
-            .tls
-            .as_ref()
-            .is_none_or(|old| !tls.server.has_same_trust(&old.server));
-        if has_other_trust || tls.rechecks && old.tls.as_ref().is_some_and(is_replaced) {
+        if needs_check(Transport::Tcp) || needs_check(Transport::WebSocket) {
             self.start();
         }
     }
@@ -64,8 +66,7 @@ impl CertificateRecheck {
     pub(super) fn run(sockets: &mut Sockets) -> Vec<Token> {
         let mut untrusted = Vec::new();
         let config = Arc::clone(sockets.config.current());
-        let (Some(first), Some(tls)) = (sockets.recheck.next, &config.tls) else {
-            sockets.recheck.next = None;
+        let Some(first) = sockets.recheck.next else {
             return untrusted;
         };
         let begin = Instant::now();
@@ -75,22 +76,33 @@ impl CertificateRecheck {
             let socket = sockets.find(next);
             next += 1;
             let Some(socket) = socket else { continue };
-            let result = match &socket.stage {
-                Stage::Tls(session) => tls.server.check_again(session),
-                Stage::Clear if tls.rechecks && !tls.is_optional => {
+            let Some(tls) = config.tls(socket.transport()) else {
+                continue;
+            };
+            let result = match (&socket.stage, socket.tls()) {
+                (Stage::Handshake(_), _) => continue,
+                (_, Some(session)) => tls.server.check_again(session),
+                (_, None) if tls.rechecks && !tls.is_optional => {
                     Err("the connection does not use TLS".to_owned())
                 }
-                Stage::Clear | Stage::Handshake(_) => continue,
+                (_, None) => continue,
             };
             if let Err(reason) = result {
                 if tls.rechecks {
                     if let Ok(peer) = socket.stream.peer_addr() {
-                        let name = PeerName::new(peer, socket.cid, tls.routes.is_some());
+                        let name = PeerName::new(
+                            peer,
+                            socket.cid,
+                            tls.routes.is_some(),
+                            socket.transport(),
+                        );
                         log::error!("{name} - Certificate is no longer trusted: {reason}");
                     }
                     untrusted.push(socket.token);
+                    sockets.recheck.closed += 1;
+                } else {
+                    sockets.recheck.kept += 1;
                 }
-                sockets.recheck.untrusted += 1;
             }
             if begin.elapsed() >= CHECKS_TIME {
                 break;
@@ -99,19 +111,20 @@ impl CertificateRecheck {
         if next < sockets.len() {
             sockets.recheck.next = Some(next);
         } else {
-            sockets.recheck.finish(tls.rechecks);
+            sockets.recheck.finish();
         }
         untrusted
     }
 
-    fn finish(&mut self, rechecks: bool) {
+    fn finish(&mut self) {
         self.next = None;
-        match (self.untrusted, rechecks) {
-            (0, _) => {}
-            (count, true) => log::warn!("Closed {count} client(s) with untrusted certificates"),
-            (count, false) => log::warn!(
+        if let count @ 1.. = self.closed {
+            log::warn!("Closed {count} client(s) with untrusted certificates");
+        }
+        if let count @ 1.. = self.kept {
+            log::warn!(
                 "{count} client(s) with certificates that are no longer trusted stay connected"
-            ),
+            );
         }
     }
 }
@@ -127,10 +140,8 @@ pub(super) fn check_new(
     handshake: &Handshake,
     config: &ShardConfig,
 ) -> Result<(), String> {
-    match (&socket.stage, &config.tls) {
-        (Stage::Tls(session), Some(tls)) if handshake.dial.is_none() => {
-            tls.server.check_new(session)
-        }
+    match (socket.tls(), config.tls(handshake.transport)) {
+        (Some(session), Some(tls)) if handshake.dial.is_none() => tls.server.check_new(session),
         _ => Ok(()),
     }
 }

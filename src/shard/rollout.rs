@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
+use gnatsd_core::client::Transport;
 use gnatsd_core::engine::EngineConfig;
 use gnatsd_shards::Handle;
 
@@ -68,9 +69,9 @@ impl Rollout {
 #[derive(Debug)]
 pub(super) struct LiveConfig {
     current: Arc<ShardConfig>,
-    /// Authenticator that was in use before the user list last changed. `None` once all connections
+    /// Configuration that was in use before the users last changed. `None` once all connections
     /// have been updated.
-    previous_users: Option<Arc<Authenticator>>,
+    previous_users: Option<Arc<ShardConfig>>,
     /// New options that some shards may not have received yet, oldest first.
     next: VecDeque<(Arc<ShardConfig>, Rollout)>,
     /// Whether this shard owns the routes to other servers.
@@ -98,8 +99,8 @@ impl LiveConfig {
 
     /// Returns the previous authenticator, if clients that logged in with it may not have been
     /// rechecked yet.
-    pub(super) fn previous_users(&self) -> Option<&Authenticator> {
-        self.previous_users.as_deref()
+    pub(super) fn previous_users(&self, transport: Transport) -> Option<&Authenticator> {
+        Some(&self.previous_users.as_ref()?.port(transport)?.authenticator)
     }
 
     /// Stores new options until all shards have received them.
@@ -125,8 +126,14 @@ impl LiveConfig {
         }
         let (config, rollout) = self.next.pop_front()?;
         let old = mem::replace(&mut self.current, config);
-        if !Arc::ptr_eq(&old.authenticator, &self.current.authenticator) {
-            self.previous_users = Some(Arc::clone(&old.authenticator));
+        // A reload replaces the authenticators of all ports together.
+        let users = |config: &ShardConfig| {
+            config
+                .port(Transport::Tcp)
+                .map(|port| Arc::as_ptr(&port.authenticator))
+        };
+        if users(&old) != users(&self.current) {
+            self.previous_users = Some(old);
         }
         self.unfinished.push(rollout);
         Some(Arc::clone(&self.current.engine))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::thread;
 
 use crossbeam_channel::Sender;
-use gnatsd_core::route::{Dial, Lookup};
+use gnatsd_core::route::{ClientUrls, Dial, Lookup};
 use gnatsd_shards::Handle;
 
 use super::control::Control;
@@ -14,7 +14,7 @@ use crate::listen::{self, ConnectionIds};
 #[derive(Debug)]
 pub enum ClusterChange {
     /// New client URLs of all other servers.
-    ClientUrls(Vec<String>),
+    ClientUrls(ClientUrls),
     /// New name of the cluster.
     Name(String),
 }

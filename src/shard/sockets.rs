@@ -1,14 +1,13 @@
-//! Client sockets of a shard, with and without TLS, and the engine's access to them.
+//! Client sockets of a shard, with and without layers such as TLS, and the engine's access to them.
 
-use std::io::{self, IoSlice};
-use std::mem;
+use std::io::IoSlice;
 use std::net::{Shutdown, TcpStream};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use gnatsd_core::auth::{Credentials, Login, Nonce, User};
-use gnatsd_core::client::CloseReason;
+use gnatsd_core::client::{CloseReason, Transport};
 use gnatsd_core::engine::{
     Batch, Edge, EngineConfig, Lane, Lanes, Level, LogLine, Received, Sent, Transmit,
 };
@@ -16,9 +15,9 @@ use gnatsd_core::interest::ConnKey;
 use gnatsd_core::route::{ClientUrls, Dial, Lookup};
 use gnatsd_shards::{Io, SocketWrite, Token};
 use rustix::io::Errno;
-use rustix::net::{RecvFlags, recv};
 
 use super::PeerName;
+use super::batch::{self, WriteBatch};
 use super::handshakes::Handshake;
 use super::lanes::ShardLanes;
 use super::logins::{LoginRequest, LoginService};
@@ -26,10 +25,12 @@ use super::memory::ClientMemory;
 use super::recheck::CertificateRecheck;
 use super::rollout::LiveConfig;
 use super::routes::{ClusterChange, RouteServices};
+use super::stream::{Stream, Workspace, read_socket, sent};
 use crate::auth::{Authenticator, Check};
 use crate::listen::OpenCounts;
 use crate::logging::wait_for_log;
-use crate::tls::{PeerNames, Scratch, Session};
+use crate::tls::{PeerNames, Session};
+use crate::websocket::{Sizes, WebSocket};
 
 /// All client sockets of a shard, indexed by their token.
 #[derive(Debug)]
@@ -44,16 +45,15 @@ pub(super) struct Sockets {
     pub(super) logins: Arc<LoginService>,
     /// Services for connecting to peer servers. `None` except on the shard that owns the routes.
     pub(super) route_services: Option<RouteServices>,
-    /// Scratch buffers shared by all of the shard's TLS sessions. They hold no data between calls.
-    pub(super) scratch: Scratch,
-    /// TLS connections with buffered plaintext or a pending EOF. They are readable even if their
-    /// sockets are empty.
-    pub(super) tls_readable: Vec<Token>,
-    /// Reusable allocation for the writes in [`SocketEdge::send_each`]. Empty between calls.
-    writes: Vec<SocketWrite<'static>>,
-    /// TLS processing cost not yet reported to the engine, expressed as an equivalent number of
-    /// copied bytes.
-    hidden_work: usize,
+    /// Buffers that the layers of all connections share.
+    pub(super) workspace: Workspace,
+    /// Connections whose layers hold input or its end. They are readable even if their sockets are
+    /// empty.
+    pub(super) readable: Vec<Token>,
+    pub(super) batch: WriteBatch,
+    /// Whether the last read may have left data in its socket, although it has returned less than
+    /// the engine asked for.
+    has_more_input: bool,
     pub(super) recheck: CertificateRecheck,
     /// Time since its start after which the current turn is late.
     pub(super) late_time: Duration,
@@ -74,12 +74,34 @@ pub(super) struct Socket {
 /// Protocol state of a connection.
 #[derive(Debug)]
 pub(super) enum Stage {
-    /// The connection uses the NATS protocol without TLS.
+    /// The connection uses the NATS protocol directly on its socket.
     Clear,
-    /// The TLS handshake is in progress, and the connection has not been handed to the engine yet.
+    /// The TLS or WebSocket handshake is in progress, and the connection has not been handed to the
+    /// engine yet.
     Handshake(Box<Handshake>),
-    /// The connection uses the NATS protocol over TLS.
-    Tls(Box<Session>),
+    /// The connection uses the NATS protocol over TLS, WebSocket or both.
+    Layered(Stream),
+}
+
+impl Socket {
+    /// Returns the layers of an established connection, if it has any.
+    #[inline]
+    pub(super) fn layers(&self) -> Option<&Stream> {
+        match &self.stage {
+            Stage::Layered(layers) => Some(layers),
+            Stage::Clear | Stage::Handshake(_) => None,
+        }
+    }
+
+    /// Returns the TLS session of an established connection, if it has one.
+    pub(super) fn tls(&self) -> Option<&Session> {
+        self.layers()?.tls()
+    }
+
+    /// Returns the transport of an established connection.
+    pub(super) fn transport(&self) -> Transport {
+        self.layers().map_or(Transport::Tcp, Stream::transport)
+    }
 }
 
 impl Sockets {
@@ -92,16 +114,16 @@ impl Sockets {
     ) -> Self {
         Sockets {
             slots: Vec::new(),
+            workspace: Workspace::new(Sizes::new(config.current().engine.limits.payload_bytes_max)),
             counts,
             memory,
             shard,
             config,
             logins,
             route_services: None,
-            scratch: Scratch::default(),
-            tls_readable: Vec::new(),
-            writes: Vec::new(),
-            hidden_work: 0,
+            readable: Vec::new(),
+            batch: WriteBatch::default(),
+            has_more_input: false,
             recheck: CertificateRecheck::default(),
             late_time: Duration::MAX,
         }
@@ -125,11 +147,17 @@ impl Sockets {
         self.slots.get(at)?.as_ref()
     }
 
-    /// Returns the socket for `key` if it is a plaintext connection.
+    /// Returns the socket for `key` if the connection has no layers.
     #[inline]
-    fn find_clear(&self, key: ConnKey) -> Option<&Socket> {
-        self.find(key.0 as usize)
-            .filter(|socket| matches!(socket.stage, Stage::Clear))
+    pub(super) fn find_clear(&self, key: ConnKey) -> Option<&TcpStream> {
+        let socket = self.find(key.0 as usize)?;
+        matches!(socket.stage, Stage::Clear).then_some(&socket.stream)
+    }
+
+    /// Returns the frames of a WebSocket connection without TLS.
+    #[inline]
+    pub(super) fn clear_websocket(&mut self, key: ConnKey) -> Option<&mut WebSocket> {
+        self.with_layers(key)?.layers.clear_websocket()
     }
 
     #[inline]
@@ -148,11 +176,27 @@ impl Sockets {
         socket
     }
 
-    /// Returns a socket together with the buffers that its TLS session needs.
+    /// Returns a socket together with the buffers that its layers need.
     #[inline]
-    pub(super) fn with_scratch(&mut self, at: usize) -> Option<(&mut Socket, &mut Scratch)> {
+    pub(super) fn with_workspace(&mut self, at: usize) -> Option<(&mut Socket, &mut Workspace)> {
         let socket = self.slots.get_mut(at)?.as_mut()?;
-        Some((socket, &mut self.scratch))
+        Some((socket, &mut self.workspace))
+    }
+
+    /// Returns all that a call of the layers of a connection needs, if it has layers.
+    #[inline]
+    fn with_layers(&mut self, key: ConnKey) -> Option<Layered<'_>> {
+        let (socket, workspace) = self.with_workspace(key.0 as usize)?;
+        let Stage::Layered(layers) = &mut socket.stage else {
+            return None;
+        };
+        Some(Layered {
+            layers,
+            socket: &socket.stream,
+            token: socket.token,
+            cid: socket.cid,
+            workspace,
+        })
     }
 
     /// Decrements the open connection count, if the ended connection was included in it.
@@ -162,22 +206,86 @@ impl Sockets {
         }
     }
 
-    /// Flushes a TLS session's buffered ciphertext to its socket.
-    ///
-    /// Returns `false` if some data is left. The caller must then wait until the socket is writable
-    /// again.
-    pub(super) fn flush_tls(&mut self, at: usize) -> bool {
-        let Some(socket) = self.find_mut(at) else {
-            return true;
-        };
-        match &mut socket.stage {
-            // The next read or write reports an error of the socket.
-            Stage::Tls(session) if session.has_unsent() => {
-                session.flush(&mut &*socket.stream).unwrap_or(true)
-            }
-            _ => true,
+    /// Writes the data that the layers of a connection hold, and waits for a writable socket if
+    /// some is left.
+    pub(super) fn flush_layers(&mut self, io: &mut impl Io, token: Token) {
+        if let Some(it) = self.with_layers(key_of(token))
+            && !it.layers.flush(it.socket, it.workspace)
+        {
+            io.arm_write(token);
         }
     }
+
+    #[inline(never)]
+    pub(super) fn send_through_layers(
+        &mut self,
+        io: &mut impl Io,
+        key: ConnKey,
+        slices: &[IoSlice<'_>],
+    ) -> Sent {
+        let Some(it) = self.with_layers(key) else {
+            return Sent::Failed;
+        };
+        let sent = it.layers.send(it.socket, slices, it.workspace);
+        if it.layers.has_unsent() {
+            io.arm_write(it.token);
+        }
+        sent
+    }
+
+    #[inline(never)]
+    fn receive_through_layers(
+        &mut self,
+        io: &mut impl Io,
+        key: ConnKey,
+        into: &mut [u8],
+    ) -> Received {
+        let Some(it) = self.with_layers(key) else {
+            return Received::Failed;
+        };
+        let arrival = it.layers.receive(it.socket, into, it.workspace);
+        // A layer may have answered something.
+        if it.layers.has_unsent() {
+            io.arm_write(it.token);
+        }
+        match arrival.received {
+            Received::Bytes(_) | Received::Blocked if it.layers.has_input() => {
+                let token = it.token;
+                self.readable.push(token);
+            }
+            Received::Failed | Received::Invalid => {
+                let name = |is_route| {
+                    Some(PeerName::new(
+                        it.socket.peer_addr().ok()?,
+                        it.cid,
+                        is_route,
+                        it.layers.transport(),
+                    ))
+                };
+                if let Some((violation, name)) =
+                    arrival.violation.and_then(|v| Some((v, name(false)?)))
+                {
+                    log::error!("{name} - read error: {violation}");
+                } else if let Some(text) = it.layers.tls().and_then(Session::refusal)
+                    && let Some(name) = name(true)
+                {
+                    name.log_tls_error(text);
+                }
+            }
+            _ => {}
+        }
+        self.has_more_input = arrival.has_more;
+        arrival.received
+    }
+}
+
+/// Connection with layers, and the buffers for them.
+struct Layered<'a> {
+    layers: &'a mut Stream,
+    socket: &'a TcpStream,
+    token: Token,
+    cid: u64,
+    workspace: &'a mut Workspace,
 }
 
 /// Returns the key that the engine uses for the connection with this token.
@@ -195,23 +303,6 @@ pub(super) fn write_log(line: &LogLine) {
         Level::Trace => log::Level::Trace,
     };
     log::log!(level, "{}", line.text);
-}
-
-/// Converts the result of a socket write to the engine's `Sent` type.
-#[inline]
-fn sent(result: &io::Result<usize>) -> Sent {
-    match result {
-        Ok(n) => Sent::Bytes(*n),
-        Err(e) if e.kind() == io::ErrorKind::WouldBlock => Sent::Blocked,
-        Err(_) => Sent::Failed,
-    }
-}
-
-/// Clears `writes` and reuses its allocation for a vector with a different lifetime.
-fn recycle<'a>(mut writes: Vec<SocketWrite<'_>>) -> Vec<SocketWrite<'a>> {
-    writes.clear();
-    // The standard library reuses the memory, because the types have the same size.
-    writes.into_iter().map_while(|_| None).collect()
 }
 
 /// Gives the engine access to its shard's sockets and inter-shard queues.
@@ -233,18 +324,19 @@ impl<I: Io> SocketEdge<'_, I> {
             return Login::Refused(Default::default());
         };
         let config = self.sockets.config.current();
-        let names = match &socket.stage {
-            Stage::Tls(session) if config.maps_certificates => session.peer_names(),
-            _ => None,
+        let Some(port) = config.port(socket.transport()) else {
+            return Login::Refused(Default::default());
         };
+        let session = socket.tls().filter(|_| port.maps_certificates);
+        let names = session.and_then(Session::peer_names);
         let request = LoginRequest {
             stream: &socket.stream,
             shard: self.sockets.shard,
             key,
             cid: socket.cid,
         };
-        let check = check(&config.authenticator, names.as_ref());
-        let timeout = config.engine.auth.timeout;
+        let check = check(&port.authenticator, names.as_ref());
+        let timeout = port.authenticator.rules().timeout;
         self.sockets.logins.finish(check, request, timeout)
     }
 
@@ -253,66 +345,14 @@ impl<I: Io> SocketEdge<'_, I> {
         self.sockets.find(key.0 as usize)
     }
 
-    /// Reads decrypted data until `into` is full or no more is available. The engine takes a partly
-    /// filled buffer to mean that the socket is empty.
-    fn receive_under_tls(&mut self, key: ConnKey, into: &mut [u8]) -> Received {
-        let tls_readable = &mut self.sockets.tls_readable;
-        let Some(Some(socket)) = self.sockets.slots.get_mut(key.0 as usize) else {
-            return Received::Failed;
-        };
-        let Stage::Tls(session) = &mut socket.stage else {
-            return Received::Blocked;
-        };
-        let scratch = &mut self.sockets.scratch;
-        let mut filled = 0;
-        let result = loop {
-            match session.receive(&mut &*socket.stream, &mut into[filled..], scratch) {
-                Ok(0) => break Received::Eof,
-                Ok(n) => filled += n,
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => break Received::Blocked,
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
-                Err(_) => {
-                    if let (Some(text), Ok(peer)) = (session.refusal(), socket.stream.peer_addr()) {
-                        PeerName::new(peer, socket.cid, true).log_tls_error(text);
-                    }
-                    break Received::Failed;
-                }
+    fn shut_down(&mut self, key: ConnKey, how: Shutdown) {
+        if let Some(socket) = self.sockets.find_mut(key.0 as usize) {
+            if let Stage::Layered(layers) = &mut socket.stage {
+                layers.close_tls(&socket.stream);
             }
-            if filled == into.len() || !session.has_plaintext() {
-                break Received::Bytes(filled);
-            }
-        };
-        self.sockets.hidden_work += session.take_work();
-        if filled == 0 {
-            return result;
+            // This fails only if the client has already closed the connection.
+            let _ = socket.stream.shutdown(how);
         }
-        // Report the connection as readable again, because its socket may stay silent. The next
-        // read returns the remaining data or the end of the stream.
-        if session.has_plaintext() || matches!(result, Received::Eof | Received::Failed) {
-            tls_readable.push(socket.token);
-        }
-        Received::Bytes(filled)
-    }
-
-    fn send_under_tls(&mut self, key: ConnKey, slices: &[IoSlice<'_>]) -> Sent {
-        let Some((socket, scratch)) = self.sockets.with_scratch(key.0 as usize) else {
-            return Sent::Failed;
-        };
-        let Stage::Tls(session) = &mut socket.stage else {
-            return Sent::Blocked;
-        };
-        let sent = loop {
-            match session.send(&mut &*socket.stream, slices, scratch) {
-                Ok(n) => break Sent::Bytes(n),
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => break Sent::Blocked,
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(_) => break Sent::Failed,
-            }
-        };
-        if session.has_unsent() {
-            self.io.arm_write(socket.token);
-        }
-        sent
     }
 }
 
@@ -356,70 +396,46 @@ impl<I: Io> Lanes for SocketEdge<'_, I> {
 impl<I: Io> Edge for SocketEdge<'_, I> {
     #[inline]
     fn receive(&mut self, key: ConnKey, into: &mut [u8]) -> Received {
-        let Some(socket) = self.socket(key) else {
-            return Received::Failed;
+        let Some(socket) = self.sockets.find_clear(key) else {
+            return self.sockets.receive_through_layers(self.io, key, into);
         };
-        if !matches!(socket.stage, Stage::Clear) {
-            return self.receive_under_tls(key, into);
-        }
-        loop {
-            // A direct system call avoids the checks of the C library for thread cancellation.
-            return match recv(&socket.stream, &mut *into, RecvFlags::empty()) {
-                Ok((0, _)) => Received::Eof,
-                Ok((n, _)) => Received::Bytes(n),
-                Err(Errno::AGAIN) => Received::Blocked,
-                Err(Errno::INTR) => continue,
-                Err(_) => Received::Failed,
-            };
+        let result = read_socket(socket, into);
+        self.sockets.has_more_input = false;
+        match result {
+            Ok(0) => Received::Eof,
+            Ok(n) => Received::Bytes(n),
+            Err(Errno::AGAIN) => Received::Blocked,
+            Err(_) => Received::Failed,
         }
     }
 
     #[inline]
+    fn has_more_input(&self) -> bool {
+        self.sockets.has_more_input
+    }
+
+    #[inline]
     fn send(&mut self, key: ConnKey, slices: &[IoSlice<'_>]) -> Sent {
-        let Some(socket) = self.socket(key) else {
-            return Sent::Failed;
+        let Some(socket) = self.sockets.find_clear(key) else {
+            return self.sockets.send_through_layers(self.io, key, slices);
         };
-        if !matches!(socket.stage, Stage::Clear) {
-            return self.send_under_tls(key, slices);
-        }
-        let mut write = SocketWrite::new(&socket.stream, slices);
+        let mut write = SocketWrite::new(socket, slices);
         write.execute();
         sent(&write.result)
     }
 
     fn send_each(&mut self, transmits: &mut [Transmit<'_>]) {
-        let mut writes = recycle(mem::take(&mut self.sockets.writes));
-        for transmit in &mut *transmits {
-            // TLS encrypts the data into its own buffers.
-            if self.sockets.find_clear(transmit.key).is_none() {
-                transmit.sent = self.send(transmit.key, transmit.slices);
-            }
-        }
-        let sockets = &*self.sockets;
-        writes.extend(transmits.iter().filter_map(|transmit| {
-            let socket = sockets.find_clear(transmit.key)?;
-            Some(SocketWrite::new(&socket.stream, transmit.slices))
-        }));
-        self.io.write_each(&mut writes);
-        let clear = transmits
-            .iter_mut()
-            .filter(|transmit| sockets.find_clear(transmit.key).is_some());
-        for (transmit, write) in clear.zip(&writes) {
-            transmit.sent = sent(&write.result);
-        }
-        self.sockets.writes = recycle(writes);
+        batch::send_each(self.io, self.sockets, transmits);
     }
 
     #[inline]
     fn take_read_overhead(&mut self) -> usize {
-        mem::take(&mut self.sockets.hidden_work)
+        self.sockets.workspace.take_work()
     }
 
     fn buffered_bytes_sent(&self, key: ConnKey) -> u64 {
-        match self.socket(key).map(|socket| &socket.stage) {
-            Some(Stage::Tls(session)) => session.sent_bytes(),
-            _ => 0,
-        }
+        let layers = self.socket(key).and_then(Socket::layers);
+        layers.map_or(0, Stream::sent_bytes)
     }
 
     #[inline]
@@ -431,7 +447,12 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
         let config = self.sockets.config.switch();
         let new = self.sockets.config.current();
         self.sockets.recheck.config_changed(&old, new);
+        self.sockets.workspace.sizes = Sizes::new(new.engine.limits.payload_bytes_max);
         config
+    }
+
+    fn take_cookies(&mut self, key: ConnKey) -> Option<Credentials> {
+        self.sockets.with_layers(key)?.layers.take_cookies()
     }
 
     fn log_in(&mut self, key: ConnKey, credentials: &Credentials, nonce: Option<&Nonce>) -> Login {
@@ -447,7 +468,8 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
         credentials: &Credentials,
         nonce: Option<&Nonce>,
     ) -> Login {
-        let previous = self.sockets.config.previous_users();
+        let transport = self.socket(key).map_or(Transport::Tcp, Socket::transport);
+        let previous = self.sockets.config.previous_users(transport);
         self.check_credentials(key, |authenticator, names| {
             authenticator.check_again(previous, user, credentials, nonce, names)
         })
@@ -469,11 +491,15 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
         self.sockets.ended(key);
     }
 
-    fn has_unsent(&self, key: ConnKey) -> bool {
-        match self.socket(key).map(|socket| &socket.stage) {
-            Some(Stage::Tls(session)) => session.has_unsent(),
-            _ => false,
+    fn end_output(&mut self, key: ConnKey, reason: CloseReason) {
+        if let Some(it) = self.sockets.with_layers(key) {
+            it.layers.end_output(it.socket, reason, it.workspace);
         }
+    }
+
+    fn has_unsent(&self, key: ConnKey) -> bool {
+        let layers = self.socket(key).and_then(Socket::layers);
+        layers.is_some_and(Stream::has_unsent)
     }
 
     fn unacknowledged_bytes(&self, key: ConnKey) -> usize {
@@ -484,26 +510,11 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
     }
 
     fn shutdown_write(&mut self, key: ConnKey) {
-        if let Some(socket) = self.sockets.find_mut(key.0 as usize) {
-            if let Stage::Tls(session) = &mut socket.stage {
-                session.close_notify(&mut &*socket.stream);
-            }
-            // This fails only if the client has already closed the connection.
-            let _ = socket.stream.shutdown(Shutdown::Write);
-        }
+        self.shut_down(key, Shutdown::Write);
     }
 
     fn cut(&mut self, key: ConnKey) {
-        if let Some(socket) = self.sockets.find_mut(key.0 as usize) {
-            // `close_notify` tells the client that it has received everything. Leave it out if data
-            // is unsent.
-            if let Stage::Tls(session) = &mut socket.stage
-                && !session.has_unsent()
-            {
-                session.close_notify(&mut &*socket.stream);
-            }
-            let _ = socket.stream.shutdown(Shutdown::Both);
-        }
+        self.shut_down(key, Shutdown::Both);
     }
 
     fn log(&mut self, lines: &mut Vec<LogLine>) {
@@ -535,7 +546,7 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
 
     fn announce_client_urls(&mut self, urls: &ClientUrls) {
         if let Some(services) = &self.sockets.route_services {
-            services.announce(ClusterChange::ClientUrls(urls.tcp.clone()));
+            services.announce(ClusterChange::ClientUrls(urls.clone()));
         }
     }
 

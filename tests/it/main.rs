@@ -18,3 +18,4 @@ mod slow;
 mod startup;
 mod stop;
 mod tidy;
+mod websocket;

@@ -35,6 +35,22 @@ fn lost_protections(old: &Options, new: &Options) -> Vec<&'static str> {
             old.monitoring.login.is_some() && new.monitoring.login.is_none(),
         ),
     ];
+    if let (Some(old), Some(new)) = (&old.websocket, &new.websocket) {
+        let (was, is) = (&old.upgrade, &new.upgrade);
+        let loses_origins = was.same_origin && !is.same_origin
+            || !was.allowed_origins.is_empty() && is.allowed_origins.is_empty();
+        losses.extend([
+            (
+                "the login of WebSocket clients",
+                loses_login(&old.authorization, &new.authorization),
+            ),
+            (
+                "TLS settings of WebSocket clients",
+                loses_tls(old.tls.as_ref(), new.tls.as_ref()),
+            ),
+            ("the allowed origins", loses_origins),
+        ]);
+    }
     // No reload can remove the whole cluster.
     if let (Some(old), Some(new)) = (&old.cluster, &new.cluster) {
         let loses_login = !old.user.is_empty() && new.user.is_empty()

@@ -1,6 +1,7 @@
 //! Logins while they are read from an `authorization` block and the flags.
 
 use gnatsd_core::auth::Secret;
+use gnatsd_core::client::Transport;
 use gnatsd_core::conf::Position;
 
 use super::permissions::Permissions;
@@ -27,6 +28,9 @@ pub(in crate::config) struct Logins {
     pub(in crate::config) default: Option<(Position, Option<Permissions>)>,
     /// Name and position of each user that has neither a password nor an nkey.
     pub(in crate::config) without_password: Vec<(String, Position)>,
+    /// Name and position of each user that may use only WebSocket, and the warning for a server
+    /// without that port.
+    pub(in crate::config) websocket_users: Vec<(String, Position, String)>,
 }
 
 impl Logins {
@@ -102,12 +106,19 @@ impl Logins {
         for user in std::mem::take(&mut self.users) {
             let kind = if user.nkey.is_some() { "nkey" } else { "user" };
             let owner = format!("{kind} {:?}", user.name);
+            let excluded = |why| {
+                format!(
+                    "{owner} cannot log in, as its connection types do not include STANDARD{why}"
+                )
+            };
             if !user.is_allowed {
-                let text = format!(
-                    "{owner} cannot log in, as its connection types do not include STANDARD"
-                );
-                findings.warn(&user.position, &text);
+                findings.warn(&user.position, &excluded(" or WEBSOCKET"));
                 continue;
+            }
+            if user.transport == Some(Transport::WebSocket) {
+                let warning = excluded(" and there is no websocket port");
+                self.websocket_users
+                    .push((user.name.clone(), user.position.clone(), warning));
             }
             let permissions = match &user.permissions {
                 Some(permissions) => {
@@ -131,6 +142,7 @@ impl Logins {
                 password: user.password,
                 nkey: user.nkey,
                 permissions: permissions.map(|permissions| permissions.rules.clone()),
+                transport: user.transport,
             });
         }
         if let Some(default) = default.filter(|_| is_default_used) {
@@ -151,6 +163,8 @@ pub(in crate::config) struct UserDraft {
     pub(in crate::config) permissions: Option<Permissions>,
     /// Whether the user may log in over a connection type that this server supports.
     pub(in crate::config) is_allowed: bool,
+    /// Only transport that the user may use. `None` allows both.
+    pub(in crate::config) transport: Option<Transport>,
 }
 
 /// Returns a warning if a bcrypt hash is malformed, or so expensive that it would also delay other

@@ -22,9 +22,9 @@ pub(in crate::config) enum Unknown {
     /// Policy for `users` entries: like [`Unknown::Warn`], but also fail if the value contains
     /// permissions.
     WarnInUser,
-    /// Policy for the `cluster` block: like [`Unknown::Warn`], but also fail if the value contains
-    /// credentials or TLS settings.
-    WarnInCluster,
+    /// Policy for blocks with a port, such as `cluster`: like [`Unknown::Warn`], but also fail if
+    /// the value contains credentials or TLS settings.
+    WarnInService,
     /// Policy for top-level keys: log a warning, or fail if the key or its value looks
     /// security-related.
     WarnAtTop,
@@ -186,7 +186,7 @@ impl Unknown {
     /// ignored.
     fn contained(self, entry: &Entry) -> Option<Reason> {
         let (inner, home) = match self {
-            Unknown::WarnAtTop | Unknown::WarnInCluster => {
+            Unknown::WarnAtTop | Unknown::WarnInService => {
                 find_inside(&entry.value.value, &SECURITY)
             }
             Unknown::WarnInUser => find_inside(&entry.value.value, &SUBJECTS),

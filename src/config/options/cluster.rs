@@ -40,7 +40,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             };
             entries::apply(
                 &[BLOCK],
-                Unknown::WarnInCluster,
+                Unknown::WarnInService,
                 map,
                 &mut draft.cluster.options,
                 findings,

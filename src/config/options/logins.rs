@@ -5,6 +5,7 @@
 use std::collections::HashSet;
 
 use gnatsd_core::auth::Secret;
+use gnatsd_core::client::Transport;
 use gnatsd_core::conf::{Entry, Located, Position, Value};
 
 use super::permissions;
@@ -362,15 +363,20 @@ pub(in crate::config) const USER: &[Opt<UserDraft>] = &[
     },
     Opt {
         keys: &["allowed_connection_types", "connection_types", "clients"],
-        about: "Kinds of connections that the user may use. Only STANDARD exists here, so users without it \
-                cannot log in.",
+        about: "Kinds of connections that the user may use. STANDARD and WEBSOCKET exist here, so users with \
+                neither cannot log in.",
         example: "[\"STANDARD\"]",
         change: Change::Live,
         is_unset: values::is_zero_value,
         effect: Effect::Read(|user, entry, findings| {
             let value = &entry.value;
             if let Some(types) = findings.take(&value.position, connection_types(&value.value)) {
-                user.is_allowed = types.is_empty() || types.iter().any(|name| name == "STANDARD");
+                let has = |kind: &str| types.is_empty() || types.iter().any(|name| name == kind);
+                (user.is_allowed, user.transport) = match (has("STANDARD"), has("WEBSOCKET")) {
+                    (true, false) => (true, Some(Transport::Tcp)),
+                    (false, true) => (true, Some(Transport::WebSocket)),
+                    (both, _) => (both, None),
+                };
             }
         }),
         #[cfg(test)]
@@ -391,6 +397,13 @@ pub(in crate::config) const USER: &[Opt<UserDraft>] = &[
             warns(
                 "authorization { users: [{user: a, password: b, clients: [WEBSOCKET]}] }",
                 "user \"a\" cannot log in, as its connection types do not include STANDARD",
+            ),
+            reads(
+                "ws { port: 1, no_tls: true }; authorization { users: [{user: a, password: b, clients: [websocket, MQTT]}] }",
+                |o| {
+                    let mut users = o.authorization.users.iter().flatten();
+                    users.any(|user| user.transport == Some(Transport::WebSocket))
+                },
             ),
             fails(
                 "authorization { users: [{user: a, password: b, clients: [TELNET]}] }",
@@ -489,6 +502,7 @@ fn read_user(value: &Located, findings: &mut Findings) -> Option<UserDraft> {
         nkey: None,
         permissions: None,
         is_allowed: true,
+        transport: None,
     };
     let before = findings.errors.len();
     entries::apply(&[USER], Unknown::WarnInUser, map, &mut user, findings);
@@ -514,20 +528,44 @@ fn read_user(value: &Located, findings: &mut Findings) -> Option<UserDraft> {
 
 /// Returns an error for each user who has no password but needs one. Source: gnatsd 1.2.0.
 ///
-/// No password is needed if certificates identify the users, or for the user in `no_auth_user`.
+/// No password is needed if certificates identify the users of a port, or for its `no_auth_user`.
+/// Such a user can log in only on that port.
 pub(in crate::config) fn check_passwords(draft: &Draft) -> Vec<ConfigError> {
-    let tls = draft.options.tls.as_ref();
-    if tls.is_some_and(|tls| tls.verify_and_map) {
+    let (tls, websocket) = (draft.options.tls.as_ref(), draft.options.websocket.as_ref());
+    if tls.is_some_and(|tls| tls.verify_and_map)
+        || websocket.is_some_and(|port| port.maps_certificates())
+    {
         return Vec::new();
     }
-    let anonymous = draft.no_auth_user.as_deref();
+    let anonymous = [
+        draft.no_auth_user.as_ref(),
+        websocket.and_then(|port| port.authorization.no_auth_user.as_ref()),
+    ];
+    let has_no_port = |name: &String| {
+        websocket.is_none()
+            && draft
+                .logins
+                .websocket_users
+                .iter()
+                .any(|(own, ..)| own == name)
+    };
     let missing = draft.logins.without_password.iter();
-    let missing = missing.filter(|(name, _)| !name.is_empty() && anonymous != Some(name));
+    let missing = missing.filter(|(name, _)| {
+        !name.is_empty() && !anonymous.contains(&Some(name)) && !has_no_port(name)
+    });
     let error = |(name, position): &(String, Position)| ConfigError {
         position: Some(position.clone()),
         reason: Reason::Login(LoginError::UserWithoutPassword(name.clone())),
     };
     missing.map(error).collect()
+}
+
+/// Warns about each user who may use only WebSocket, if there is no port for it.
+pub(in crate::config) fn warn_of_users_without_port(draft: &Draft, findings: &mut Findings) {
+    let users = draft.logins.websocket_users.iter();
+    for (_, position, warning) in users.filter(|_| draft.options.websocket.is_none()) {
+        findings.warn(position, warning);
+    }
 }
 
 /// Returns an error if the file sets a password, but neither the file nor the flags set a user

@@ -247,16 +247,6 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
     Opt {
-        keys: &["websocket", "ws"],
-        effect: Effect::Missing("clients cannot connect over WebSocket"),
-        #[cfg(test)]
-        tests: &[warns(
-            "websocket { port: 443 }",
-            "\"websocket\" is not supported: ",
-        )],
-        ..Opt::NEW
-    },
-    Opt {
         keys: &["mappings", "maps"],
         effect: Effect::Missing("messages keep the subjects that they were published to"),
         #[cfg(test)]

@@ -4,7 +4,7 @@
 /// 1.2.0 keys.
 ///
 /// Blocks for accounts and other unsupported features are omitted.
-pub(super) const KEYS: [(&str, &str); 8] = [
+pub(super) const KEYS: [(&str, &str); 9] = [
     (
         "",
         "listen client_advertise port server_name host net debug trace trace_verbose \
@@ -28,6 +28,13 @@ pub(super) const KEYS: [(&str, &str); 8] = [
         "name listen port host net authorization routes tls cluster_advertise advertise \
          no_advertise connect_retries connect_backoff permissions pool_size accounts compression \
          ping_interval ping_max write_deadline write_timeout",
+    ),
+    (
+        "websocket",
+        "listen port host net advertise no_tls tls same_origin allowed_origins allowed_origin \
+         allow_origins allow_origin origins origin handshake_timeout compress compression \
+         authorization authentication jwt_cookie user_cookie pass_cookie token_cookie \
+         no_auth_user headers ping_interval",
     ),
     (
         "authorization",

@@ -89,6 +89,7 @@ fn file(path: &str, entry: &str) -> String {
         Some((outer, inner)) => file(outer, &format!("{inner} {{\n{entry}\n}}")),
         None if path == "permissions" => user(&format!("permissions {{\n{entry}\n}}")),
         None if path == "cluster" => format!("cluster {{\n{entry}\nPORT: 1 }}"),
+        None if path == "websocket" => format!("websocket {{\n{entry}\nPORT: 1, NO_TLS: true }}"),
         None => format!("{path} {{\n{entry}\n}}"),
     }
 }

@@ -56,6 +56,7 @@ impl Client {
             stream,
             cid: shard as u64 + 1,
             peer,
+            transport: Default::default(),
             is_refused: false,
         };
         let handle = &runtime.handles()[shard];

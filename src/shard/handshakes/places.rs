@@ -1,10 +1,11 @@
-//! Limits how many TLS handshakes a shard runs at once.
+//! Limits how many TLS handshakes and large HTTP requests a shard handles at once.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use gnatsd_shards::Token;
 
+use super::exchange::Exchange;
 use super::{Handshake, Sockets, find};
 
 /// Number of concurrency slots for TLS handshakes on each shard. See [`Places`].
@@ -38,7 +39,8 @@ pub(super) enum PlaceAction {
     Wait(Option<Instant>),
     /// Let the handshake continue, but give its slot to a waiting one.
     Release,
-    /// Abort the handshake, because it is holding memory for an incomplete TLS message.
+    /// Abort the handshake, because it is holding memory for an incomplete TLS message or a large
+    /// HTTP request.
     Abort(Token),
 }
 
@@ -100,7 +102,8 @@ impl Places {
                 .session
                 .as_ref()
                 .is_some_and(|s| s.buffered_bytes() > 0);
-            if holds && !handshake.is_ready {
+            let holds_request = handshake.exchange.as_ref().is_some_and(Exchange::is_large);
+            if holds && !handshake.is_ready || holds_request {
                 return PlaceAction::Abort(token);
             }
             handshake.has_place = false;

@@ -31,7 +31,7 @@ fn few_files_can_reach_all_state() {
     let mut findings = Vec::new();
     for source in engine_sources() {
         let (code, name) = (code_of(&source), &source.path[FOLDER.len()..]);
-        if code.contains("impl Engine") && !FILES_WITH_ENGINE.contains(&name) {
+        if code.contains("impl Engine {") && !FILES_WITH_ENGINE.contains(&name) {
             findings.push(format!(
                 "{name}: give these methods to the owner of their state"
             ));

@@ -53,6 +53,7 @@ const HOMES: &[(&str, &[&str])] = &[
             "src/auth/",
             "src/config/digest.rs",
             "src/tls/",
+            "src/websocket/upgrade.rs",
             "perf/src/wire/tls/",
         ],
     ),
@@ -70,8 +71,15 @@ const HOMES: &[(&str, &[&str])] = &[
             "src/shard/",
         ],
     ),
-    ("data_encoding", &["src/auth/", "src/http/"]),
+    (
+        "data_encoding",
+        &["src/websocket/upgrade.rs", "src/auth/", "src/http/"],
+    ),
     ("env_logger", &["src/logging/"]),
+    (
+        "flate2",
+        &["src/websocket/deflate.rs", "perf/src/wire/websocket.rs"],
+    ),
     ("getrandom", &["src/auth/random.rs"]),
     ("glommio", &["shards/src/driver/executor.rs"]),
     (
@@ -256,7 +264,7 @@ fn circle(mut arrows: BTreeMap<String, BTreeSet<String>>) -> BTreeMap<String, BT
 }
 
 /// Folders in which the ban on import cycles also applies to individual files.
-const FOLDERS_WITHOUT_CIRCLES: [&str; 8] = [
+const FOLDERS_WITHOUT_CIRCLES: [&str; 9] = [
     "shards/src/",
     "src/config/",
     "src/core/src/client/",
@@ -265,6 +273,7 @@ const FOLDERS_WITHOUT_CIRCLES: [&str; 8] = [
     "src/core/src/route/",
     "src/listen/",
     "src/run/",
+    "src/websocket/",
 ];
 
 #[test]

@@ -68,6 +68,7 @@ fn a_list_of_users() {
     let user = |name: &str, password: &str, subject| UserEntry {
         name: name.to_owned(),
         password: Secret::new(password),
+        transport: None,
         nkey: None,
         permissions: of(subject),
     };

@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use crate::auth::Secret;
+use crate::client::Transport;
 
 /// Addresses at which clients can reach one or more servers, each as `host:port`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -12,6 +13,16 @@ pub struct ClientUrls {
     pub tcp: Vec<String>,
     /// Addresses of the ports for WebSocket clients.
     pub websocket: Vec<String>,
+}
+
+impl ClientUrls {
+    /// Returns the addresses for the clients of one transport.
+    pub fn of(&self, transport: Transport) -> &[String] {
+        match transport {
+            Transport::Tcp => &self.tcp,
+            Transport::WebSocket => &self.websocket,
+        }
+    }
 }
 
 /// Maximum length of a host name, in bytes.

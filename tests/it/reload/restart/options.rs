@@ -41,11 +41,19 @@ const SUBJECTS: Kind = Word(&[
     "[bar, inbox]",
 ]);
 
+/// Whole `websocket` blocks. The probes use only the TCP port, which these must not affect.
+const WEBSOCKET: Kind = Word(&[
+    "{ listen: \"127.0.0.1:-1\", no_tls: true }",
+    "{ listen: \"127.0.0.1:-1\", no_tls: true, authorization { token: web } }",
+    "false",
+]);
+
 /// Returns the kind of value that an option takes, given its block path, name and default.
 fn kind(path: &str, name: &str, default: &str) -> Option<Kind> {
     Some(match (path, name) {
         ("tls", "verify_cert_and_check_known_urls") => Word(&["false"]),
         ("tls", "handshake_first") => Word(&["true", "false", "auto"]),
+        ("", "websocket") => WEBSOCKET,
         // The daemon of this machine must not get the log of a test.
         ("", "syslog") => Word(&["true; remote_syslog: \"unix://@DIR@/syslog\""]),
         _ if ["true", "false"].contains(&default) => BOOL,
@@ -55,10 +63,8 @@ fn kind(path: &str, name: &str, default: &str) -> Option<Kind> {
         ("", "client_advertise") => Word(&["\"h:7\"", "nats.example.com", "\"[::1]:5\""]),
         ("", "http_port" | "https_port") => Word(&["-1"]),
         ("", "http" | "https") => Word(&["\"127.0.0.1:-1\"", "\"localhost:-1\"", "-1"]),
-        ("", "authorization" | "tls") | ("cluster", "tls") => Block(match name {
-            "tls" => "tls",
-            _ => "authorization",
-        }),
+        ("" | "cluster", "tls") => Block("tls"),
+        ("", "authorization") => Block("authorization"),
         ("", "no_auth_user") => Word(&USERS),
         ("", "log_file") => Word(&["\"@DIR@/a.log\"", "\"@DIR@/b.log\""]),
         ("", "log_size_limit") => Word(&["0", "1gb", "2gb"]),
@@ -89,7 +95,7 @@ fn kind(path: &str, name: &str, default: &str) -> Option<Kind> {
         ("authorization.users", "nkey") => Word(&["@NKEY@"]),
         (_, "permissions" | "default_permissions") => Block("permissions"),
         ("authorization.users", "allowed_connection_types") => {
-            Word(&["STANDARD", "[standard, MQTT]", "MQTT"])
+            Word(&["STANDARD", "[standard, MQTT]", "MQTT", "WEBSOCKET"])
         }
         ("permissions", "publish" | "subscribe") => Block("permissions.publish"),
         ("permissions.publish", "allow" | "deny") => SUBJECTS,

@@ -1,0 +1,8 @@
+//! Fuzz target for the frames of a client.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|input: &[u8]| {
+    gnatsd::websocket::fuzzing::frames(input);
+});
