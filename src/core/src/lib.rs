@@ -6,11 +6,12 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   engine > route > client, interest > proto > auth > permissions >
+//!   engine > route > client, interest > proto > auth > accounts > permissions >
 //!   allocation, close_reason, conf, meter, quote, rng, shard_set, subject, time > bytes
 //! ```
 #![forbid(unsafe_code)]
 
+pub mod accounts;
 mod allocation;
 pub mod auth;
 mod bytes;

@@ -5,21 +5,12 @@
 use std::ops::{Index, IndexMut};
 
 use super::arena::Arena;
+pub use crate::accounts::AccountId;
 use crate::bytes::bytes_equal;
 
 /// Index of a connection on its shard (thread).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConnKey(pub u32);
-
-/// Number of an account. Accounts have separate subjects: a message only reaches the subscriptions
-/// of the account in which it is published.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct AccountId(pub u32);
-
-impl AccountId {
-    /// Account of the clients that belong to no other account.
-    pub const DEFAULT: Self = Self(0);
-}
 
 /// Owner of a subscription record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,0 +1,85 @@
+//! One compiled account.
+
+use std::sync::Arc;
+
+use super::built_in::Role;
+use super::id::AccountId;
+use super::import::{ServiceImport, StreamImport};
+use super::index::PatternIndex;
+use super::mapping::Mapping;
+use super::seats::Seats;
+use super::spec::{AccountLimits, AccountSpec};
+
+/// Compiled account. A reload replaces it, but keeps its number and its [`Seats`].
+#[derive(Debug)]
+pub struct Account {
+    pub(super) id: AccountId,
+    pub(super) spec: AccountSpec,
+    pub(super) seats: Arc<Seats>,
+    pub(super) role: Role,
+    pub(super) answers_imports: bool,
+    pub(super) streams: Box<[Arc<StreamImport>]>,
+    pub(super) services: PatternIndex<Arc<ServiceImport>>,
+    pub(super) mappings: PatternIndex<Arc<Mapping>>,
+}
+
+impl Account {
+    /// Returns the number of the account.
+    pub fn id(&self) -> AccountId {
+        self.id
+    }
+
+    /// Returns the name, which is a valid subject without wildcards.
+    pub fn name(&self) -> &Arc<str> {
+        &self.spec.name
+    }
+
+    /// Returns the description from which the account was compiled.
+    pub fn spec(&self) -> &AccountSpec {
+        &self.spec
+    }
+
+    /// Returns the limits for the clients of the account.
+    pub fn limits(&self) -> &AccountLimits {
+        &self.spec.limits
+    }
+
+    /// Returns the count of the account's connections.
+    pub fn seats(&self) -> &Arc<Seats> {
+        &self.seats
+    }
+
+    /// Returns whether the account has mappings or configured service imports. Otherwise only
+    /// subjects that begin with `$` can be imported.
+    pub fn translates(&self) -> bool {
+        !self.mappings.is_empty() || !self.services.is_empty()
+    }
+
+    /// Returns whether some account imports a service from this one, as all do from the system
+    /// account.
+    pub fn answers_imports(&self) -> bool {
+        self.answers_imports
+    }
+
+    /// Returns the stream imports of the account.
+    pub fn streams(&self) -> &[Arc<StreamImport>] {
+        &self.streams
+    }
+
+    /// Applies the mapping with the most specific source, and appends the new subject. `random`
+    /// returns a number below its argument.
+    ///
+    /// Returns `false` and appends nothing if the message keeps its subject. This includes a
+    /// message whose new subject would be invalid. Returns `true` and appends nothing if the
+    /// weights of the mapping drop the message.
+    #[must_use]
+    pub fn map(
+        &self,
+        subject: &[u8],
+        random: impl FnMut(usize) -> usize,
+        out: &mut Vec<u8>,
+    ) -> bool {
+        let mapping = self.mappings.matching(subject).next();
+        mapping.is_some_and(|mapping| mapping.apply(subject, random, out))
+    }
+}

@@ -1,0 +1,116 @@
+//! Search for imports that form a cycle or too long a chain.
+//!
+//! The search follows a pattern from an import to those imports of the exporter that overlap with
+//! it. Each step narrows and translates the pattern, so accounts may import from each other as long
+//! as no subject returns.
+
+use std::collections::HashMap;
+
+use super::id::AccountId;
+use super::import::{ServiceImport, StreamImport};
+use super::index::PatternIndex;
+use super::pattern::intersection;
+
+/// Maximum number of service imports through which one request passes.
+pub const SERVICE_CHAIN_MAX: usize = 8;
+
+/// Maximum length of a chain of stream imports. No message follows such a chain, so the number only
+/// ends the search.
+const STREAM_CHAIN_MAX: usize = 256;
+
+/// Import as a step from the importing to the exporting account.
+pub(super) trait Link {
+    /// Maximum number of imports in a chain.
+    const CHAIN_MAX: usize;
+
+    fn local(&self) -> &[u8];
+
+    /// Returns the exporter and its pattern for the imported subjects that match `pattern`.
+    fn follow(&self, pattern: &[u8]) -> Option<(AccountId, Vec<u8>)>;
+}
+
+impl Link for StreamImport {
+    const CHAIN_MAX: usize = STREAM_CHAIN_MAX;
+
+    fn local(&self) -> &[u8] {
+        self.local_pattern()
+    }
+
+    fn follow(&self, pattern: &[u8]) -> Option<(AccountId, Vec<u8>)> {
+        Some((self.exporter, self.shadow(pattern)?))
+    }
+}
+
+impl Link for ServiceImport {
+    const CHAIN_MAX: usize = SERVICE_CHAIN_MAX;
+
+    fn local(&self) -> &[u8] {
+        self.local_pattern()
+    }
+
+    fn follow(&self, pattern: &[u8]) -> Option<(AccountId, Vec<u8>)> {
+        let (common, mut target) = (intersection(pattern, self.local())?, Vec::new());
+        // Only built-in imports use the name of the importer.
+        let is_valid = self.translate(&common, "", &mut target);
+        is_valid.then_some((self.exporter, target))
+    }
+}
+
+/// Search among the imports of one kind.
+pub(super) struct Chains<'a, L> {
+    /// Imports of each account, by its number.
+    imports: &'a [PatternIndex<&'a L>],
+    /// Length of the longest chain that begins with a pattern in an account.
+    lengths: HashMap<(AccountId, Vec<u8>), usize>,
+    /// Imports that lead to the present step.
+    path: Vec<&'a L>,
+}
+
+impl<'a, L: Link> Chains<'a, L> {
+    pub(super) fn new(imports: &'a [PatternIndex<&'a L>]) -> Self {
+        Chains {
+            imports,
+            lengths: HashMap::new(),
+            path: Vec::new(),
+        }
+    }
+
+    /// Checks the chains that begin with an import.
+    pub(super) fn check(&mut self, import: &'a L) -> Result<(), String> {
+        self.path.clear();
+        if self.longest(import, import.local()).is_some() {
+            return Ok(());
+        }
+        let mut steps: Vec<*const L> = self.path.iter().map(|&link| link as _).collect();
+        steps.sort_unstable();
+        Err(match steps.windows(2).any(|pair| pair[0] == pair[1]) {
+            true => "import forms a cycle".into(),
+            false => format!("import begins a chain of more than {}", L::CHAIN_MAX),
+        })
+    }
+
+    /// Returns the length of the longest chain that `pattern` takes through `import`. Returns
+    /// `None`, and keeps the path, if the whole chain is too long.
+    fn longest(&mut self, import: &'a L, pattern: &[u8]) -> Option<usize> {
+        let Some(next) = import.follow(pattern) else {
+            return Some(0);
+        };
+        self.path.push(import);
+        let room = L::CHAIN_MAX.checked_sub(self.path.len())?;
+        let mut length = 0;
+        if let Some(&known) = self.lengths.get(&next) {
+            length = known;
+        } else if !self.imports[next.0.index()].is_empty() {
+            let imports = self.imports;
+            for further in imports[next.0.index()].near(&next.1) {
+                length = length.max(self.longest(further, &next.1)?);
+            }
+            self.lengths.insert(next, length);
+        }
+        if length > room {
+            return None;
+        }
+        self.path.pop();
+        Some(length + 1)
+    }
+}

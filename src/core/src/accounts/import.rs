@@ -1,0 +1,153 @@
+//! Compiled imports, which translate subjects between two accounts.
+
+use std::time::Duration;
+
+use super::id::AccountId;
+use super::pattern::{intersection, is_clean, is_clean_literal};
+use super::spec::{
+    DEFAULT_RESPONSE_THRESHOLD, ExportSpec, ImportSpec, Latency, LocalSubject, ResponseType,
+};
+use super::transform::{Renaming, Transform};
+use crate::subject::has_wildcard;
+
+/// Import that gives the subscribers of an account the messages of another account.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StreamImport {
+    /// Account in which the messages are published.
+    pub exporter: AccountId,
+    renaming: Renaming,
+}
+
+impl StreamImport {
+    pub(super) fn new(spec: &ImportSpec, exporter: AccountId) -> Result<Self, String> {
+        let renaming = renaming(spec)?;
+        Ok(StreamImport { exporter, renaming })
+    }
+
+    /// Returns the pattern of the imported subjects in the importing account.
+    pub fn local_pattern(&self) -> &[u8] {
+        &self.renaming.local
+    }
+
+    /// Returns the *shadow* of a subscription: the pattern in the exporter's account that matches
+    /// exactly the messages that the subscription gets through this import. Returns `None` if it
+    /// gets none.
+    pub fn shadow(&self, local_pattern: &[u8]) -> Option<Vec<u8>> {
+        let common = intersection(local_pattern, &self.renaming.local)?;
+        let mut shadow = Vec::new();
+        let is_valid = self.renaming.to_exporter.rename(&common, &mut shadow);
+        is_valid.then_some(shadow)
+    }
+
+    /// Appends the local subject for a published subject that matches a shadow.
+    ///
+    /// Returns `false` and appends nothing if the result would be invalid, for example with an
+    /// empty token or a control character. Such a message is not imported.
+    #[must_use]
+    pub fn translate(&self, published: &[u8], out: &mut Vec<u8>) -> bool {
+        self.renaming.to_local.rename(published, out)
+    }
+}
+
+/// Import that passes the requests of an account to another account, and the responses back.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServiceImport {
+    /// Account that receives the requests.
+    pub exporter: AccountId,
+    /// Whether the exporter learns the details of the client that sends a request.
+    pub share: bool,
+    /// Number of responses for one request.
+    pub response: ResponseType,
+    /// Time for which a request waits for a response.
+    pub threshold: Duration,
+    /// Reports about the response times.
+    pub latency: Option<Latency>,
+    local: Box<[u8]>,
+    target: Target,
+}
+
+/// Subject of an imported request in the exporter's account.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Target {
+    /// The subject follows from the published subject.
+    Renamed(Transform),
+    /// The subject is the name of the importing account between these two texts.
+    AroundName(&'static str, &'static str),
+}
+
+impl ServiceImport {
+    pub(super) fn new(
+        spec: &ImportSpec,
+        exporter: AccountId,
+        export: &ExportSpec,
+    ) -> Result<Self, String> {
+        let (local, transform) = match &spec.local {
+            // Requests on many subjects may go to a single one.
+            LocalSubject::To(to)
+                if !has_wildcard(spec.subject.as_bytes())
+                    && has_wildcard(to.as_bytes())
+                    && is_clean(to.as_bytes()) =>
+            {
+                (to.as_bytes().into(), Transform::constant(&spec.subject))
+            }
+            _ => renaming(spec).map(|renaming| (renaming.local, renaming.to_exporter))?,
+        };
+        Ok(ServiceImport {
+            exporter,
+            share: spec.share,
+            response: export.response,
+            threshold: export.threshold.unwrap_or(DEFAULT_RESPONSE_THRESHOLD),
+            latency: export.latency.clone(),
+            local,
+            target: Target::Renamed(transform),
+        })
+    }
+
+    /// Returns an import from the system account, with one response and the client's details.
+    pub(super) fn built_in(system: AccountId, local: &str, target: Target) -> Self {
+        ServiceImport {
+            exporter: system,
+            share: true,
+            response: ResponseType::Singleton,
+            threshold: DEFAULT_RESPONSE_THRESHOLD,
+            latency: None,
+            local: local.as_bytes().into(),
+            target,
+        }
+    }
+
+    /// Returns the pattern of the requests in the importing account.
+    pub fn local_pattern(&self) -> &[u8] {
+        &self.local
+    }
+
+    /// Appends the exporter's subject for a request that matches the local pattern. `importer` is
+    /// the name of the importing account.
+    ///
+    /// Returns `false` and appends nothing if the result would be invalid, for example with an
+    /// empty token or a control character. Such a request is not imported.
+    #[must_use]
+    pub fn translate(&self, subject: &[u8], importer: &str, out: &mut Vec<u8>) -> bool {
+        match &self.target {
+            Target::Renamed(transform) => transform.rename(subject, out),
+            Target::AroundName(before, after) => {
+                for part in [before, importer, after] {
+                    out.extend_from_slice(part.as_bytes());
+                }
+                true
+            }
+        }
+    }
+}
+
+fn renaming(spec: &ImportSpec) -> Result<Renaming, String> {
+    if let LocalSubject::Prefix(prefix) = &spec.local
+        && !is_clean_literal(prefix.strip_suffix('.').unwrap_or(prefix).as_bytes())
+    {
+        return Err(format!("the prefix {prefix:?} is not a literal subject"));
+    }
+    let local = spec.local_subject();
+    let has_references = matches!(spec.local, LocalSubject::To(_));
+    Renaming::new(&spec.subject, &local, has_references)
+        .map_err(|reason| format!("invalid local subject {local:?}: {reason}"))
+}

@@ -1,0 +1,42 @@
+//! Accounts: separate subject spaces, and the imports and mappings that connect subjects.
+//!
+//! [`Accounts::compile`] checks an [`AccountsSpec`] and turns it into an immutable table, which all
+//! shards share. This module translates subjects. It does not depend on connections or messages.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `spec.rs` | accounts as the configuration describes them |
+//! | `table.rs`, `account.rs`, `seats.rs` | compiled accounts, and their counts of connections |
+//! | `compile.rs`, `exports.rs`, `chains.rs`, `error.rs` | compilation and its checks |
+//! | `import.rs`, `mapping.rs`, `built_in.rs` | imports and mappings |
+//! | `transform.rs`, `function.rs` | rewriting of one subject |
+//! | `pattern.rs`, `index.rs` | relations between patterns, and the search for patterns |
+
+mod account;
+mod built_in;
+mod chains;
+mod compile;
+mod error;
+mod exports;
+mod function;
+mod id;
+mod import;
+mod index;
+mod mapping;
+mod pattern;
+mod seats;
+mod spec;
+mod table;
+mod transform;
+
+pub use account::Account;
+pub use chains::SERVICE_CHAIN_MAX;
+pub use error::{AccountError, Part};
+pub use id::{AccountId, DEFAULT_ACCOUNT, DEFAULT_SYSTEM_ACCOUNT};
+pub use import::{ServiceImport, StreamImport};
+pub use seats::Seats;
+pub use spec::{
+    AccountLimits, AccountSpec, AccountsSpec, DEFAULT_RESPONSE_THRESHOLD, DestinationSpec,
+    ExportSpec, ImportSpec, Kind, Latency, LocalSubject, MappingSpec, ResponseType, Sampling,
+};
+pub use table::Accounts;

@@ -1,0 +1,122 @@
+//! Table of all compiled accounts.
+
+use std::sync::Arc;
+
+use super::account::Account;
+use super::built_in::BuiltInImports;
+use super::compile::compile;
+use super::error::AccountError;
+use super::id::{AccountId, DEFAULT_ACCOUNT, Names};
+use super::import::ServiceImport;
+use super::spec::AccountsSpec;
+use crate::rng::Rng;
+
+/// Immutable table of the accounts of a server.
+///
+/// The default has only `$G`, and no system account.
+#[derive(Debug)]
+pub struct Accounts {
+    /// Accounts by their numbers. `None` is an account that a reload has removed.
+    by_id: Vec<Option<Arc<Account>>>,
+    names: Names,
+    system: Option<(AccountId, BuiltInImports)>,
+    is_configured: bool,
+    reply_prefix: [u8; 11],
+}
+
+impl Default for Accounts {
+    fn default() -> Self {
+        Self::with_seed(0)
+    }
+}
+
+impl Accounts {
+    /// Returns a table with only `$G`. `seed` determines the [reply prefix](Self::reply_prefix), so
+    /// it must differ between the members of a cluster.
+    pub fn with_seed(seed: u64) -> Self {
+        const DIGITS: &[u8] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+        let (mut rng, mut reply_prefix) = (Rng::new(seed), *b"_R_.000000.");
+        reply_prefix[4..10].fill_with(|| DIGITS[rng.below(DIGITS.len())]);
+        Self::build(AccountsSpec::default(), Names::new(), reply_prefix)
+            .expect("an empty description has no mistakes")
+    }
+
+    /// Checks and compiles a description. The result keeps the numbers, the seats and the reply
+    /// prefix of `previous`.
+    ///
+    /// # Errors
+    ///
+    /// Returns all mistakes in the description, but only the first cycle of each kind of import.
+    pub fn compile(spec: AccountsSpec, previous: &Accounts) -> Result<Self, Vec<AccountError>> {
+        Self::build(spec, previous.names.clone(), previous.reply_prefix)
+    }
+
+    fn build(
+        spec: AccountsSpec,
+        mut names: Names,
+        reply_prefix: [u8; 11],
+    ) -> Result<Self, Vec<AccountError>> {
+        let is_configured = spec.accounts.iter().any(|a| *a.name != *DEFAULT_ACCOUNT);
+        let system = spec.system.clone();
+        let by_id = compile(spec, &mut names)?;
+        let system = system.and_then(|name| names.id(name.as_bytes()));
+        Ok(Accounts {
+            by_id,
+            names,
+            system: system.map(|id| (id, BuiltInImports::new(id))),
+            is_configured,
+            reply_prefix,
+        })
+    }
+
+    /// Returns the account with a number, unless a reload has removed it.
+    #[inline]
+    pub fn get(&self, id: AccountId) -> Option<&Arc<Account>> {
+        self.by_id.get(id.index())?.as_ref()
+    }
+
+    /// Returns the account with a name.
+    pub fn named(&self, name: &[u8]) -> Option<&Arc<Account>> {
+        self.get(self.names.id(name)?)
+    }
+
+    /// Returns the system account.
+    pub fn system(&self) -> Option<&Arc<Account>> {
+        self.get(self.system.as_ref()?.0)
+    }
+
+    /// Returns all accounts in the order of their numbers.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<Account>> {
+        self.by_id.iter().flatten()
+    }
+
+    /// Returns whether the configuration lists an account other than `$G`.
+    pub fn is_configured(&self) -> bool {
+        self.is_configured
+    }
+
+    /// Returns the start of the reply subjects of imported requests, such as `_R_.y3uaSt.`. It is
+    /// the same for the life of the process.
+    pub fn reply_prefix(&self) -> &[u8] {
+        &self.reply_prefix
+    }
+
+    /// Returns the configured and built-in service imports of an account that take a request. The
+    /// search does not allocate.
+    pub fn services<'a, 's>(
+        &'a self,
+        account: &'a Account,
+        subject: &'s [u8],
+    ) -> impl Iterator<Item = &'a Arc<ServiceImport>> + use<'a, 's> {
+        let system = self.system.as_ref().filter(|_| subject.starts_with(b"$"));
+        let built_in = system.and_then(|(_, imports)| imports.find(account.role, subject));
+        account.services.matching(subject).chain(built_in)
+    }
+
+    /// Returns the service imports that an account has from the system account without
+    /// configuration.
+    pub fn built_in_services(&self, account: &Account) -> &[Arc<ServiceImport>] {
+        let system = self.system.as_ref();
+        system.map_or(&[], |(_, imports)| imports.of(account.role))
+    }
+}

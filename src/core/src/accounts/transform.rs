@@ -1,0 +1,141 @@
+//! Rewriting of the subjects that match a pattern.
+
+use super::function::Function;
+use super::pattern::is_clean;
+use crate::subject::{TOKEN_SEPARATOR, tokens};
+
+/// Rule that rewrites the subjects that match a pattern, which is called its *source*.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Transform(Box<[Function]>);
+
+/// Pair of patterns whose subjects correspond one to one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Renaming {
+    /// Pattern in the importing account.
+    pub(super) local: Box<[u8]>,
+    /// Rewrites a subject of the exporter to that of the importer.
+    pub(super) to_local: Transform,
+    /// Rewrites a subject of the importer to that of the exporter.
+    pub(super) to_exporter: Transform,
+}
+
+impl Transform {
+    /// Parses the destination of a mapping. It may omit or repeat each `*` of the source.
+    pub(super) fn parse(source: &str, destination: &str) -> Result<Self, String> {
+        Self::build(source, destination, |token, stars| match token {
+            "*" => Err("a destination names a wildcard as $1 or {{wildcard(1)}}".into()),
+            _ => Function::parse(token, stars),
+        })
+    }
+
+    /// Returns the transform that writes `subject`, whatever is published.
+    pub(super) fn constant(subject: &str) -> Self {
+        Transform([Function::Literal(subject.as_bytes().into())].into())
+    }
+
+    /// Returns the transform that keeps every subject.
+    pub(super) fn identity() -> Self {
+        Transform([Function::Rest(0)].into())
+    }
+
+    /// Builds a transform. `parse` gets each token but `>`, and the positions of the source's `*`.
+    fn build(
+        source: &str,
+        destination: &str,
+        mut parse: impl FnMut(&str, &[usize]) -> Result<Function, String>,
+    ) -> Result<Self, String> {
+        let positions = |wanted| (0..).zip(source.split('.')).filter(move |t| t.1 == wanted);
+        let stars: Vec<usize> = positions("*").map(|(position, _)| position).collect();
+        let mut rest = positions(">").map(|(position, _)| position).next();
+        let mut functions = Vec::new();
+        for token in destination.split('.') {
+            if let Some(Function::Rest(_)) = functions.last() {
+                return Err("> must be the last token".into());
+            }
+            functions.push(match token {
+                ">" => Function::Rest(rest.take().ok_or(UNEQUAL_ENDS)?),
+                _ => parse(token, &stars)?,
+            });
+        }
+        match rest {
+            Some(_) => Err(UNEQUAL_ENDS.into()),
+            None => Ok(Transform(functions.into())),
+        }
+    }
+
+    /// Appends the new subject for a subject that matches the source. `random` returns a number
+    /// below its argument.
+    ///
+    /// Returns `false` and appends nothing if the result has an empty token, a blank, a control
+    /// character or a `>` before its end. Other wildcards pass, because the requests of JetStream
+    /// contain patterns.
+    pub(super) fn apply(
+        &self,
+        subject: &[u8],
+        mut random: impl FnMut(usize) -> usize,
+        out: &mut Vec<u8>,
+    ) -> bool {
+        let start = out.len();
+        for (index, function) in self.0.iter().enumerate() {
+            if index > 0 {
+                out.push(TOKEN_SEPARATOR);
+            }
+            function.write(subject, &mut random, out);
+        }
+        let is_valid = is_clean(&out[start..]);
+        if !is_valid {
+            out.truncate(start);
+        }
+        is_valid
+    }
+
+    /// Works like [`apply`](Self::apply) for the transform of an import, which is never random.
+    pub(super) fn rename(&self, subject: &[u8], out: &mut Vec<u8>) -> bool {
+        self.apply(subject, |_| 0, out)
+    }
+}
+
+const UNEQUAL_ENDS: &str = "either both subjects or none must end with >";
+
+impl Renaming {
+    /// Pairs the exporter's pattern with a local one, whose `*` stand for those of the exporter in
+    /// their order. With `has_references`, `$1` and `{{wildcard(1)}}` stand for the first one.
+    pub(super) fn new(exported: &str, local: &str, has_references: bool) -> Result<Self, String> {
+        let mut stars_seen = 0;
+        let to_local = Transform::build(exported, local, |token, stars| match token {
+            "*" => {
+                stars_seen += 1;
+                let position = stars.get(stars_seen - 1).ok_or("too many wildcards")?;
+                Ok(Function::Copy(*position))
+            }
+            _ if has_references => Function::parse(token, stars),
+            _ => Ok(Function::Literal(token.as_bytes().into())),
+        })?;
+        let literal = |token: &[u8]| Function::Literal(token.into());
+        let mut inverse: Vec<_> = tokens(exported.as_bytes()).map(literal).collect();
+        let mut pattern: Vec<&[u8]> = Vec::new();
+        for (position, function) in to_local.0.iter().enumerate() {
+            pattern.push(match function {
+                Function::Literal(text) => text,
+                Function::Rest(from) => {
+                    inverse[*from] = Function::Rest(position);
+                    b">"
+                }
+                Function::Copy(from) if inverse[*from] == literal(b"*") => {
+                    inverse[*from] = Function::Copy(position);
+                    b"*"
+                }
+                Function::Copy(_) => return Err("a wildcard is used twice".into()),
+                _ => return Err("an import can only use the function wildcard".into()),
+            });
+        }
+        if inverse.contains(&literal(b"*")) {
+            return Err("not using all of the token wildcards".into());
+        }
+        Ok(Renaming {
+            local: pattern.join(&TOKEN_SEPARATOR).into(),
+            to_exporter: Transform(inverse.into()),
+            to_local,
+        })
+    }
+}
