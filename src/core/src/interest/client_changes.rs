@@ -7,6 +7,8 @@
 
 use std::collections::VecDeque;
 
+use super::AccountId;
+
 /// Record type for a new subscription. Must not collide with the record types in
 /// `engine/peers/records.rs`, which share the same batches.
 pub(crate) const STARTED: u8 = 9;
@@ -18,6 +20,7 @@ pub(crate) const ENDED: u8 = 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClientChange<'a> {
     Started {
+        account: AccountId,
         cid: u64,
         sid: &'a [u8],
         subject: &'a [u8],
@@ -38,6 +41,7 @@ impl<'a> ClientChange<'a> {
     pub(crate) fn write(self, out: &mut Vec<u8>) {
         let (kind, cid, texts) = match self {
             ClientChange::Started {
+                account: _,
                 cid,
                 sid,
                 subject,
@@ -53,6 +57,9 @@ impl<'a> ClientChange<'a> {
         }
         for text in texts {
             out.extend_from_slice(text);
+        }
+        if let ClientChange::Started { account, .. } = self {
+            out.extend_from_slice(&account.0.to_le_bytes());
         }
     }
 
@@ -71,6 +78,7 @@ impl<'a> ClientChange<'a> {
         let [sid, subject, queue] = [take(lens[0])?, take(lens[1])?, take(lens[2])?];
         match kind {
             STARTED => Some(ClientChange::Started {
+                account: AccountId(u32::from_le_bytes(take(4)?.try_into().ok()?)),
                 cid,
                 sid,
                 subject,
@@ -98,8 +106,16 @@ pub(crate) struct ClientChanges {
 }
 
 impl ClientChanges {
-    pub(super) fn start(&mut self, cid: u64, sid: &[u8], subject: &[u8], queue: &[u8]) {
+    pub(super) fn start(
+        &mut self,
+        account: AccountId,
+        cid: u64,
+        sid: &[u8],
+        subject: &[u8],
+        queue: &[u8],
+    ) {
         let change = ClientChange::Started {
+            account,
             cid,
             sid,
             subject,

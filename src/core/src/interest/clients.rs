@@ -3,9 +3,12 @@
 //! Only the shard that owns the routes has this table. The other shards send it each subscription
 //! and its end (see [`ClientChange`]). Routes of both dialects are served:
 //!
-//! - [`Dialect::Two`]: one line for each subject and queue group, with the number of subscriptions.
-//!   Several changes of a subject in one turn are combined.
-//! - [`Dialect::One`]: one line for each subscription.
+//! - [`Dialect::Two`]: one line for each account, subject and queue group, with the number of
+//!   subscriptions. Several changes of a subject in one turn are combined.
+//! - [`Dialect::One`]: one line for each subscription of the default account.
+//!
+//! The methods that write lines for a route take a function `name`. It returns the word for an
+//! account in these lines, which may be empty, or `None` if the route does not carry the account.
 //!
 //! A new route first gets all existing entries, in the order of their indices and in small parts.
 //! The [`Progress`] of a route says which entries it knows. A change is only sent to routes that
@@ -14,6 +17,7 @@
 
 use std::sync::Arc;
 
+use super::AccountId;
 use super::arena::Arena;
 use super::client_changes::ClientChange;
 use super::hash::{Hashes, fold, spread};
@@ -21,9 +25,16 @@ use super::split_table::{Hashed, SplitTable};
 use crate::permissions::Permissions;
 use crate::proto::route::{Dialect, write};
 
-/// Aggregate of all client subscriptions that share a subject and queue group.
+/// Subject of the requests for information about a user. Only the server of that user answers, so
+/// the system account does not announce it.
+const USER_INFO_SUBJECT: &[u8] = b"$SYS.REQ.USER.*.INFO";
+/// Number of bytes that an entry counts as if a new route gets no line for it.
+const SKIPPED_ENTRY_BYTES: usize = 4;
+
+/// Aggregate of all client subscriptions that share an account, a subject and a queue group.
 #[derive(Debug, Default)]
 struct Subject {
+    account: AccountId,
     /// The subject immediately followed by the queue group name.
     text: Box<[u8]>,
     subject_len: u32,
@@ -45,6 +56,11 @@ impl Subject {
 
     fn is_queue(&self) -> bool {
         self.text.len() > self.subject_len as usize
+    }
+
+    /// Returns whether the subscriptions are announced in [`Dialect::One`], which has no accounts.
+    fn is_in_dialect_one(&self) -> bool {
+        !self.is_private && self.account == AccountId::DEFAULT
     }
 
     /// Returns the subscription count to announce to cluster peers, or 0 if the subject is hidden
@@ -88,14 +104,15 @@ impl Hashed for Key {
 #[derive(Debug, Default)]
 struct Lines {
     text: Vec<u8>,
-    /// For each line, the index of the table entry it describes and its end offset in `text`.
-    ends: Vec<(u32, usize)>,
+    /// For each line, the index of the table entry it describes, its account and its end offset in
+    /// `text`.
+    ends: Vec<(u32, AccountId, usize)>,
 }
 
 impl Lines {
-    fn push(&mut self, entry: u32, write: impl FnOnce(&mut Vec<u8>)) {
+    fn push(&mut self, entry: u32, account: AccountId, write: impl FnOnce(&mut Vec<u8>)) {
         write(&mut self.text);
-        self.ends.push((entry, self.text.len()));
+        self.ends.push((entry, account, self.text.len()));
     }
 
     fn clear(&mut self) {
@@ -106,23 +123,13 @@ impl Lines {
         self.ends.shrink_to(LINES_BYTES_KEPT / 16);
     }
 
-    /// Appends the buffered lines to `out`, skipping those for table entries at or above index
-    /// `known`.
-    ///
-    /// # Cost
-    /// Linear in the number of changes received in this event loop iteration.
-    fn copy_to(&self, known: u32, out: &mut Vec<u8>) {
-        if known == u32::MAX {
-            out.extend_from_slice(&self.text);
-            return;
-        }
+    /// Returns the lines for the table entries below the index `known`, with their accounts.
+    fn below(&self, known: u32) -> impl Iterator<Item = (AccountId, &[u8])> {
         let mut start = 0;
-        for &(entry, end) in &self.ends {
-            if entry < known {
-                out.extend_from_slice(&self.text[start..end]);
-            }
-            start = end;
-        }
+        self.ends.iter().filter_map(move |&(entry, account, end)| {
+            let line = &self.text[std::mem::replace(&mut start, end)..end];
+            (entry < known).then_some((account, line))
+        })
     }
 }
 
@@ -172,6 +179,7 @@ pub struct ClientSubscriptions {
     subscription_keys: SplitTable<Key>,
     /// Subjects whose number of subscriptions has changed since the last announcement.
     changed: Vec<u32>,
+    /// Lines of [`Dialect::Two`], without the names of their accounts.
     subject_lines: Lines,
     subscription_lines: Lines,
     /// Permissions that restrict which subscriptions are announced to cluster peers. `None` allows
@@ -180,6 +188,7 @@ pub struct ClientSubscriptions {
     /// Position of the ongoing recheck after a permission change, or `None` if no recheck is
     /// running.
     review: Option<Review>,
+    system_account: Option<AccountId>,
 }
 
 impl ClientSubscriptions {
@@ -198,6 +207,13 @@ impl ClientSubscriptions {
     pub fn set_import(&mut self, import: Option<Arc<Permissions>>) {
         self.import = import;
         self.review = Some(Review::Subject(0));
+    }
+
+    /// Sets the system account, whose requests for information about a user are not announced.
+    pub fn set_system_account(&mut self, account: Option<AccountId>) {
+        if std::mem::replace(&mut self.system_account, account) != account && !self.is_empty() {
+            self.review = Some(Review::Subject(0));
+        }
     }
 
     /// Returns whether changed permissions still have to be applied to some subscriptions.
@@ -234,7 +250,7 @@ impl ClientSubscriptions {
             return;
         }
         let (subject, queue) = self.subjects[at].parts();
-        let is_private = self.is_private(subject, queue);
+        let is_private = self.is_private(self.subjects[at].account, subject, queue);
         if self.subjects[at].is_private != is_private {
             self.subjects[at].is_private = is_private;
             self.mark_changed(at);
@@ -247,13 +263,13 @@ impl ClientSubscriptions {
         }
         let subscription = &mut self.subscriptions[at];
         let subject = &self.subjects[subscription.subject];
-        if subscription.is_announced != subject.is_private {
+        if subscription.is_announced == subject.is_in_dialect_one() {
             return;
         }
-        subscription.is_announced = !subject.is_private;
+        subscription.is_announced = subject.is_in_dialect_one();
         let Subscription { cid, ref sid, .. } = *subscription;
         let (name, queue) = subject.parts();
-        self.subscription_lines.push(at, |out| {
+        self.subscription_lines.push(at, AccountId::DEFAULT, |out| {
             if subject.is_private {
                 write::subscription_end(out, subject.is_queue(), cid, sid);
             } else {
@@ -262,11 +278,12 @@ impl ClientSubscriptions {
         });
     }
 
-    /// Returns whether the import permissions hide subscriptions to `subject` from cluster peers.
-    fn is_private(&self, subject: &[u8], queue: &[u8]) -> bool {
+    /// Returns whether subscriptions to `subject` are hidden from cluster peers.
+    fn is_private(&self, account: AccountId, subject: &[u8], queue: &[u8]) -> bool {
         let group = (!queue.is_empty()).then_some(queue);
         let import = self.import.as_ref();
         import.is_some_and(|import| !import.may_subscribe(subject, group))
+            || self.system_account == Some(account) && subject == USER_INFO_SUBJECT
     }
 
     /// Returns whether any subscription changes have not been announced to the routes yet.
@@ -295,23 +312,32 @@ impl ClientSubscriptions {
     pub(super) fn apply(&mut self, hashes: &Hashes, change: ClientChange<'_>) {
         match change {
             ClientChange::Started {
+                account,
                 cid,
                 sid,
                 subject,
                 queue,
-            } => self.add(hashes, cid, sid, subject, queue),
+            } => self.add(hashes, account, cid, sid, subject, queue),
             ClientChange::Ended { cid, sid } => self.remove(hashes, cid, sid),
         }
     }
 
-    fn add(&mut self, hashes: &Hashes, cid: u64, sid: &[u8], subject: &[u8], queue: &[u8]) {
+    fn add(
+        &mut self,
+        hashes: &Hashes,
+        account: AccountId,
+        cid: u64,
+        sid: &[u8],
+        subject: &[u8],
+        queue: &[u8],
+    ) {
         let hash = subscription_hash(hashes, cid, sid);
         if self.find(hash, cid, sid).is_some() {
             debug_assert!(false, "a subscription has started twice");
             return;
         }
-        let subject_at = self.count_subject(hashes, subject, queue);
-        let is_announced = !self.subjects[subject_at].is_private;
+        let subject_at = self.count_subject(hashes, account, subject, queue);
+        let is_announced = self.subjects[subject_at].is_in_dialect_one();
         let at = self.subscriptions.insert(Subscription {
             cid,
             sid: sid.into(),
@@ -320,24 +346,33 @@ impl ClientSubscriptions {
         });
         self.subscription_keys.insert(Key { hash, at });
         if is_announced {
-            self.subscription_lines
-                .push(at, |out| write::subscription(out, subject, queue, cid, sid));
+            self.subscription_lines.push(at, account, |out| {
+                write::subscription(out, subject, queue, cid, sid)
+            });
         }
     }
 
     /// Increments the subscription count for a subject and queue group, and returns the index of
     /// their entry.
-    fn count_subject(&mut self, hashes: &Hashes, subject: &[u8], queue: &[u8]) -> u32 {
-        let hash = fold(hashes.pair(subject, queue));
+    fn count_subject(
+        &mut self,
+        hashes: &Hashes,
+        account: AccountId,
+        subject: &[u8],
+        queue: &[u8],
+    ) -> u32 {
+        let hash = fold(hashes.pair(subject, queue)) ^ account.0.wrapping_mul(0x9e37_79b9);
         let subjects = &self.subjects;
         let found = self.subject_keys.find(spread(hash), |key| {
-            key.hash == hash && subjects[key.at].parts() == (subject, queue)
+            let entry = &subjects[key.at];
+            key.hash == hash && entry.account == account && entry.parts() == (subject, queue)
         });
         let at = match found {
             Some(key) => key.at,
             None => {
-                let is_private = self.is_private(subject, queue);
+                let is_private = self.is_private(account, subject, queue);
                 let at = self.subjects.insert(Subject {
+                    account,
                     is_private,
                     text: [subject, queue].concat().into(),
                     subject_len: subject.len() as u32,
@@ -367,7 +402,7 @@ impl ClientSubscriptions {
         let is_queue = subject.is_queue();
         self.mark_changed(subscription.subject);
         if subscription.is_announced {
-            self.subscription_lines.push(at, |out| {
+            self.subscription_lines.push(at, AccountId::DEFAULT, |out| {
                 write::subscription_end(out, is_queue, cid, sid);
             });
         }
@@ -404,8 +439,9 @@ impl ClientSubscriptions {
             if weight != subject.announced {
                 subject.announced = weight;
                 let (name, queue) = subject.parts();
-                self.subject_lines
-                    .push(at, |out| write::interest(out, name, queue, weight));
+                self.subject_lines.push(at, subject.account, |out| {
+                    write::interest(out, b"", name, queue, weight)
+                });
             }
             if subject.count == 0 {
                 let hash = subject.hash;
@@ -417,12 +453,45 @@ impl ClientSubscriptions {
 
     /// Appends the encoded subscription updates for one peer to `out`, skipping entries that its
     /// initial sync has not reached yet.
-    pub fn write_changes(&self, progress: Progress, out: &mut Vec<u8>) {
-        let lines = match progress.dialect {
-            Dialect::One => &self.subscription_lines,
-            Dialect::Two => &self.subject_lines,
-        };
-        lines.copy_to(progress.known, out);
+    ///
+    /// # Cost
+    /// Linear in the number of changes received in this event loop iteration.
+    pub fn write_changes<'a>(
+        &self,
+        progress: Progress,
+        name: impl Fn(AccountId) -> Option<&'a [u8]>,
+        out: &mut Vec<u8>,
+    ) {
+        if progress.dialect == Dialect::One {
+            let lines = self.subscription_lines.below(progress.known);
+            return lines.for_each(|(_, line)| out.extend_from_slice(line));
+        }
+        for (account, line) in self.subject_lines.below(progress.known) {
+            if let Some(account) = name(account) {
+                write::interest_in(out, account, line);
+            }
+        }
+    }
+
+    /// Appends the lines that end the interest of the accounts that `name` selects, for a peer of
+    /// [`Dialect::Two`] that has got all changes.
+    ///
+    /// # Cost
+    /// Linear in the size of the table.
+    pub fn write_ends<'a>(
+        &self,
+        progress: Progress,
+        name: impl Fn(AccountId) -> Option<&'a [u8]>,
+        out: &mut Vec<u8>,
+    ) {
+        let known = 0..self.subjects.end().min(progress.known);
+        for at in known.filter(|&at| self.subjects.contains(at)) {
+            let subject = &self.subjects[at];
+            if let Some(account) = name(subject.account).filter(|_| subject.announced > 0) {
+                let (text, queue) = subject.parts();
+                write::interest(out, account, text, queue, 0);
+            }
+        }
     }
 
     /// Discards the encoded subscription updates.
@@ -437,15 +506,21 @@ impl ClientSubscriptions {
     /// Pending changes must be encoded first.
     ///
     /// # Cost
-    /// Linear in `bytes_max`, plus the vacant or hidden entries skipped, which are not charged.
-    pub fn write_existing(&self, progress: &mut Progress, out: &mut Vec<u8>, bytes_max: usize) {
+    /// Linear in `bytes_max`.
+    pub fn write_existing<'a>(
+        &self,
+        progress: &mut Progress,
+        name: impl Fn(AccountId) -> Option<&'a [u8]>,
+        out: &mut Vec<u8>,
+        bytes_max: usize,
+    ) {
         let end = match progress.dialect {
             Dialect::One => self.subscriptions.end(),
             Dialect::Two => self.subjects.end(),
         };
-        let len_max = out.len() + bytes_max;
+        let mut len_max = out.len() + bytes_max;
         while progress.known < end && out.len() < len_max {
-            let at = progress.known;
+            let (at, len) = (progress.known, out.len());
             progress.known += 1;
             match progress.dialect {
                 Dialect::One if self.subscriptions.contains(at) => {
@@ -457,12 +532,15 @@ impl ClientSubscriptions {
                 }
                 Dialect::Two if self.subjects.contains(at) => {
                     let subject = &self.subjects[at];
-                    if !subject.is_private {
-                        let (name, queue) = subject.parts();
-                        write::interest(out, name, queue, subject.weight());
+                    if let Some(account) = name(subject.account).filter(|_| !subject.is_private) {
+                        let (text, queue) = subject.parts();
+                        write::interest(out, account, text, queue, subject.weight());
                     }
                 }
                 _ => {}
+            }
+            if out.len() == len {
+                len_max = len_max.saturating_sub(SKIPPED_ENTRY_BYTES);
             }
         }
         if progress.known >= end {
@@ -503,6 +581,11 @@ mod tests {
         table.apply(hashes, read);
     }
 
+    /// Returns the names of the accounts on a route that does not carry the third one.
+    fn name(account: AccountId) -> Option<&'static [u8]> {
+        [&b"$G"[..], b"A"].get(account.0 as usize).copied()
+    }
+
     /// A simulated peer's view of the announced subscriptions and their counts.
     #[derive(Default, PartialEq, Eq, Debug)]
     struct Known(BTreeMap<String, String>);
@@ -512,17 +595,18 @@ mod tests {
             for line in std::str::from_utf8(lines).unwrap().lines() {
                 let words: Vec<&str> = line.split(' ').collect();
                 match words[..] {
-                    ["RS+", _, subject] => self.0.insert(subject.into(), String::new()),
-                    ["RS+", _, subject, queue, weight] => {
-                        self.0.insert(format!("{subject} {queue}"), weight.into())
+                    ["RS+", account, subject] => {
+                        self.0.insert(format!("{account} {subject}"), String::new())
                     }
+                    ["RS+", account, subject, queue, weight] => self
+                        .0
+                        .insert(format!("{account} {subject} {queue}"), weight.into()),
                     ["SUB", subject, queue, sid] => {
                         let before = self.0.insert(sid.into(), format!("{subject} {queue}"));
                         assert_eq!(before, None, "{sid} was announced twice");
                         None
                     }
-                    ["RS-", _, subject] | ["UNSUB", subject] => self.0.remove(subject),
-                    ["RS-", _, subject, queue] => self.0.remove(&format!("{subject} {queue}")),
+                    ["RS-" | "UNSUB", ..] => self.0.remove(&words[1..].join(" ")),
                     _ => panic!("{line:?}"),
                 };
             }
@@ -533,6 +617,7 @@ mod tests {
     fn changes_are_announced_in_both_dialects() {
         let (mut table, hashes) = (ClientSubscriptions::default(), Hashes::new(1));
         let start = |sid, queue| ClientChange::Started {
+            account: AccountId::DEFAULT,
             cid: 7,
             sid,
             subject: b"a.*",
@@ -546,7 +631,7 @@ mod tests {
             let texts = [Dialect::One, Dialect::Two].map(|dialect| {
                 let known = u32::MAX;
                 let mut out = Vec::new();
-                table.write_changes(Progress { dialect, known }, &mut out);
+                table.write_changes(Progress { dialect, known }, name, &mut out);
                 String::from_utf8(out).unwrap()
             });
             table.clear_changes();
@@ -609,6 +694,7 @@ mod tests {
                 }
                 let subject = format!("s.{}", rng.below(30));
                 let change = ClientChange::Started {
+                    account: AccountId(cid as u32 % 3),
                     cid,
                     sid: sid.as_bytes(),
                     subject: subject.as_bytes(),
@@ -644,9 +730,9 @@ mod tests {
                 table.encode_changes();
                 for (progress, known) in &mut routes {
                     let mut lines = Vec::new();
-                    table.write_changes(*progress, &mut lines);
+                    table.write_changes(*progress, name, &mut lines);
                     if !progress.is_complete() && rng.below(3) == 0 {
-                        table.write_existing(progress, &mut lines, 60);
+                        table.write_existing(progress, name, &mut lines, 60);
                     }
                     known.read(&lines);
                 }
@@ -660,22 +746,28 @@ mod tests {
             table.encode_changes();
             for (progress, known) in &mut routes {
                 let mut lines = Vec::new();
-                table.write_changes(*progress, &mut lines);
+                table.write_changes(*progress, name, &mut lines);
                 known.read(&lines);
             }
             table.clear_changes();
             for (mut progress, mut known) in routes {
                 let mut lines = Vec::new();
-                table.write_existing(&mut progress, &mut lines, usize::MAX / 2);
+                table.write_existing(&mut progress, name, &mut lines, usize::MAX / 2);
                 known.read(&lines);
                 let mut expected = Known::default();
                 let mut lines = Vec::new();
                 let mut all = Progress::new(progress.dialect);
-                table.write_existing(&mut all, &mut lines, usize::MAX / 2);
+                table.write_existing(&mut all, name, &mut lines, usize::MAX / 2);
                 expected.read(&lines);
                 assert_eq!(known, expected, "seed {seed}, {:?}", progress.dialect);
                 if progress.dialect == Dialect::One {
-                    assert_eq!(known.0.len(), live.len());
+                    let in_default = live.iter().filter(|(cid, _)| cid % 3 == 0);
+                    assert_eq!(known.0.len(), in_default.count());
+                } else {
+                    let mut lines = Vec::new();
+                    table.write_ends(progress, name, &mut lines);
+                    known.read(&lines);
+                    assert_eq!(known, Known::default(), "seed {seed}");
                 }
             }
         }

@@ -14,7 +14,7 @@
 //! shared       5 | index u32 | message                         the body is beside the records
 //! unanswered   6 | origin | request u64 | lengths | subject | reply       nobody received it
 //! notice       7 | kind | value u64                            see `Notice`
-//! started      9 | cid u64 | lengths | sid | subject | queue   a client has a new subscription
+//! started      9 | cid u64 | lengths | sid | subject | queue | account u32     a new subscription
 //! ended       10 | cid u64 | lengths | sid                     a subscription has ended
 //! ```
 //!

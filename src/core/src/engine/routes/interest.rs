@@ -116,7 +116,7 @@ pub(super) fn set_weight(
     }
     let sid = |number: u32| {
         let mut sid = origin.to_vec();
-        write::interest(&mut sid, subject, queue, number + 1);
+        write::interest(&mut sid, account, subject, queue, number + 1);
         sid
     };
     // Without a queue group there is one subscription. A server may announce it repeatedly.

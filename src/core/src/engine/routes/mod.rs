@@ -41,8 +41,8 @@ use super::snapshot::{ConnSnapshot, RouteSnapshot};
 use super::{ClusterConfig, Edge, Level, Mutant};
 use crate::client::CloseReason;
 use crate::engine::connections::Farewell;
-use crate::interest::ConnKey;
-use crate::proto::route::RouteInfo;
+use crate::interest::{AccountId, ConnKey};
+use crate::proto::route::{GLOBAL_ACCOUNT, RouteInfo};
 use crate::route::{Address, ClientUrls, DownRoute, Mesh, Task};
 use crate::time::Time;
 use passing::Passing;
@@ -266,8 +266,9 @@ impl Routes {
                 continue;
             }
             let mut lines = Vec::new();
+            let name = |account| (account == AccountId::DEFAULT).then_some(GLOBAL_ACCOUNT);
             if !(cx.is_mutant(Mutant::LostInterest) && connection.is_blocked) {
-                clients.write_changes(session.progress, &mut lines);
+                clients.write_changes(session.progress, name, &mut lines);
             }
             // A repetition starts only when the other server gets all changes.
             let progress = match &mut session.progress {
@@ -277,7 +278,7 @@ impl Routes {
             if let Some(progress) = progress {
                 let pending = connection.outbox.pending_bytes() + lines.len();
                 if let room @ 1.. = ANNOUNCED_AHEAD_BYTES.saturating_sub(pending) {
-                    clients.write_existing(progress, &mut lines, room);
+                    clients.write_existing(progress, name, &mut lines, room);
                 }
                 if progress.is_complete() {
                     cx.log.add(

@@ -251,19 +251,19 @@ fn sent_lines() {
         String::from_utf8(out).unwrap()
     };
     assert_eq!(
-        written(&|o| write::interest(o, b"a", b"", 1)),
+        written(&|o| write::interest(o, b"$G", b"a", b"", 1)),
         "RS+ $G a\r\n"
     );
     assert_eq!(
-        written(&|o| write::interest(o, b"a", b"q", 3)),
+        written(&|o| write::interest(o, b"$G", b"a", b"q", 3)),
         "RS+ $G a q 3\r\n"
     );
     assert_eq!(
-        written(&|o| write::interest(o, b"a", b"", 0)),
+        written(&|o| write::interest(o, b"$G", b"a", b"", 0)),
         "RS- $G a\r\n"
     );
     assert_eq!(
-        written(&|o| write::interest(o, b"a", b"q", 0)),
+        written(&|o| write::interest(o, b"$G", b"a", b"q", 0)),
         "RS- $G a q\r\n"
     );
     assert_eq!(

@@ -1,15 +1,15 @@
 //! Lines that this server sends to other servers.
 
-use super::{GLOBAL_ACCOUNT, Via};
+use super::Via;
 use crate::proto::encode::push_decimal;
 
 /// Appends an `RS+` or `RS-` subscription update for a [`Dialect::Two`](super::Dialect::Two) peer.
 ///
 /// `weight` is the queue group's member count, or 1 for non-queue subscriptions. A weight of 0
-/// produces `RS-`, meaning that no subscribers remain.
-pub fn interest(out: &mut Vec<u8>, subject: &[u8], queue: &[u8], weight: u32) {
-    out.extend_from_slice(if weight == 0 { b"RS- " } else { b"RS+ " });
-    out.extend_from_slice(GLOBAL_ACCOUNT);
+/// produces `RS-`, meaning that no subscribers remain. `account` is empty on a pinned connection.
+pub fn interest(out: &mut Vec<u8>, account: &[u8], subject: &[u8], queue: &[u8], weight: u32) {
+    out.extend_from_slice(if weight == 0 { b"RS-" } else { b"RS+" });
+    push_account(out, account);
     push_word(out, subject);
     if !queue.is_empty() {
         push_word(out, queue);
@@ -19,6 +19,14 @@ pub fn interest(out: &mut Vec<u8>, subject: &[u8], queue: &[u8], weight: u32) {
         }
     }
     out.extend_from_slice(b"\r\n");
+}
+
+/// Appends `line`, which [`interest`] has written without an account, and names `account` in it.
+pub fn interest_in(out: &mut Vec<u8>, account: &[u8], line: &[u8]) {
+    let (verb, rest) = line.split_at(b"RS+".len());
+    out.extend_from_slice(verb);
+    push_account(out, account);
+    out.extend_from_slice(rest);
 }
 
 /// Returns what precedes the subject in a message for a [`Dialect::Two`](super::Dialect::Two) peer.
@@ -64,6 +72,12 @@ fn push_identifier(out: &mut Vec<u8>, is_queue: bool, cid: u64, sid: &[u8]) {
     out.push(b':');
     out.extend_from_slice(sid);
     out.extend_from_slice(b"\r\n");
+}
+
+fn push_account(out: &mut Vec<u8>, account: &[u8]) {
+    if !account.is_empty() {
+        push_word(out, account);
+    }
 }
 
 fn push_word(out: &mut Vec<u8>, word: &[u8]) {
