@@ -47,6 +47,7 @@ impl Authenticator {
         let user = User {
             name: name.into(),
             permissions: None,
+            account: None,
         };
         Authenticator {
             method: Method::Route(RouteLogin {

@@ -48,6 +48,7 @@ impl Users {
             let name: Box<str> = entry.name.as_str().into();
             let user = User {
                 name: name.clone(),
+                account: None,
                 permissions: entry
                     .permissions
                     .as_ref()

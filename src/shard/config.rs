@@ -106,6 +106,7 @@ impl ShardConfig {
                 trace: options.trace,
                 traced_bytes_max: options.traced_bytes_max,
                 samples_subjects: options.monitoring.samples_subjects,
+                accounts: Arc::default(),
             }),
             tcp: PortConfig {
                 authenticator: Arc::clone(&prepared.authenticator),

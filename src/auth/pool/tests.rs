@@ -71,6 +71,7 @@ fn granted(name: &str) -> Login {
     Login::Granted(Arc::new(User {
         name: name.into(),
         permissions: None,
+        account: None,
     }))
 }
 

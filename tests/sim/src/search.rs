@@ -75,6 +75,7 @@ impl Input {
                 anonymous: Some(Arc::new(User {
                     name: "anyone".into(),
                     permissions: Some(Arc::new(Permissions::new(rules))),
+                    account: None,
                 })),
             };
         }

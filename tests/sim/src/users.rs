@@ -43,6 +43,7 @@ pub(crate) fn all() -> [Arc<User>; 3] {
         Arc::new(User {
             name: name.into(),
             permissions: Some(Arc::new(Permissions::new(rules))),
+            account: None,
         })
     })
 }

@@ -72,6 +72,7 @@ impl TestServer {
         let user = User {
             name: "u".into(),
             permissions: Some(Arc::new(Permissions::new(rules))),
+            account: None,
         };
         TestServer::with_user(1, Some(Arc::new(user)))
     }

@@ -32,16 +32,19 @@ pub(super) struct BuiltInImports([Arc<ServiceImport>; 5]);
 
 impl BuiltInImports {
     pub(super) fn new(system: AccountId) -> Self {
-        let account = |request| Target::AroundName("$SYS.REQ.ACCOUNT.", request);
+        let import = |local, target| ServiceImport::built_in(system, local, target);
+        let ping = |local, request| {
+            import(local, Target::AroundName("$SYS.REQ.ACCOUNT.", request)).answered_by_all()
+        };
         let user = Target::AroundName("$SYS.REQ.USER.", ".INFO");
         let imports = [
-            ("$SYS.REQ.USER.INFO", user),
-            ("$SYS.REQ.ACCOUNT.PING.CONNZ", account(".CONNZ")),
-            ("$SYS.REQ.SERVER.PING.CONNZ", account(".CONNZ")),
-            ("$SYS.REQ.ACCOUNT.PING.STATZ", account(".STATZ")),
-            ("$JS.API.>", Target::Renamed(Transform::identity())),
+            import("$SYS.REQ.USER.INFO", user),
+            ping("$SYS.REQ.ACCOUNT.PING.CONNZ", ".CONNZ"),
+            ping("$SYS.REQ.SERVER.PING.CONNZ", ".CONNZ"),
+            ping("$SYS.REQ.ACCOUNT.PING.STATZ", ".STATZ"),
+            import("$JS.API.>", Target::Renamed(Transform::identity())),
         ];
-        Self(imports.map(|(local, to)| Arc::new(ServiceImport::built_in(system, local, to))))
+        Self(imports.map(Arc::new))
     }
 
     /// Returns the imports of the accounts with this role.

@@ -10,6 +10,10 @@ use super::spec::{
 use super::transform::{Renaming, Transform};
 use crate::subject::has_wildcard;
 
+/// Time for which a request waits for the responses of all members. It is short, because no
+/// response ends such a request.
+const ALL_MEMBERS_THRESHOLD: Duration = Duration::from_secs(10);
+
 /// Import that gives the subscribers of an account the messages of another account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamImport {
@@ -113,6 +117,15 @@ impl ServiceImport {
             latency: None,
             local: local.as_bytes().into(),
             target,
+        }
+    }
+
+    /// Lets every member of the cluster respond to a request.
+    pub(super) fn answered_by_all(self) -> Self {
+        ServiceImport {
+            response: ResponseType::Streamed,
+            threshold: ALL_MEMBERS_THRESHOLD,
+            ..self
         }
     }
 

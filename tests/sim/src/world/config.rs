@@ -102,6 +102,7 @@ fn current_permissions(history: &History) -> AuthRules {
         anonymous: Some(Arc::new(User {
             name: "anyone".into(),
             permissions: Some(Arc::new(permissions)),
+            account: None,
         })),
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::limits::Limits;
+use crate::accounts::Accounts;
 use crate::auth::{AuthRules, Secret};
 use crate::client::Transport;
 use crate::permissions::Permissions;
@@ -23,6 +24,8 @@ pub struct EngineConfig {
     pub info: ServerInfo,
     /// Authentication rules for clients.
     pub auth: AuthRules,
+    /// Accounts of the server.
+    pub accounts: Arc<Accounts>,
     /// Options that differ for WebSocket clients. `None` if the server has no port for them.
     pub websocket: Option<WebSocketConfig>,
     /// Options for the routes to other servers. `None` if the server is not in a cluster.

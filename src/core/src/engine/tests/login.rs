@@ -16,6 +16,7 @@ fn user(name: &str) -> Arc<User> {
     Arc::new(User {
         name: name.into(),
         permissions: None,
+        account: None,
     })
 }
 

@@ -281,6 +281,7 @@ fn log_in_result_of_admin() -> Login {
     Login::Granted(Arc::new(crate::auth::User {
         name: "admin".into(),
         permissions: None,
+        account: None,
     }))
 }
 

@@ -15,6 +15,7 @@ pub(super) fn user(rules: Rules) -> Login {
     Login::Granted(Arc::new(User {
         name: "u".into(),
         permissions: Some(Arc::new(Permissions::new(rules))),
+        account: None,
     }))
 }
 
@@ -42,6 +43,7 @@ pub(super) fn log_in(w: &mut TestShard, rules: Option<Rules>) -> ConnKey {
         None => Login::Granted(Arc::new(User {
             name: "admin".into(),
             permissions: None,
+            account: None,
         })),
     };
     w.connect_with("\"headers\":true,\"no_responders\":true")
