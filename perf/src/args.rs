@@ -16,6 +16,7 @@ use crate::demands::Demands;
 use crate::figure::Figure;
 use crate::loads::Load;
 use crate::scenario::Scenario;
+use crate::wire::websocket::Mode;
 use typed::{Cli, ShapeArgs};
 
 /// Overview of the commands, which `perf help` prints first.
@@ -122,6 +123,8 @@ pub(crate) struct Plan {
     pub(crate) load: Load,
     /// Whether the servers are started with TLS.
     pub(crate) requires_tls: bool,
+    /// Kind of WebSocket connections, if clients use them instead of TCP.
+    pub(crate) websocket: Option<Mode>,
     /// Number of permissions of the test user, whose cost is measured. `None` disables this
     /// measurement.
     pub(crate) policy: Option<usize>,
@@ -158,6 +161,7 @@ impl Plan {
     pub(crate) fn demands(&self) -> Demands {
         Demands {
             requires_tls: self.requires_tls,
+            websocket: self.websocket,
             ..Demands::default()
         }
     }

@@ -1,9 +1,9 @@
 //! Client requirements of a server (TLS, login and permissions), and the configuration that sets
 //! them.
 //!
-//! All servers get the same configuration. It only uses options that the first NATS releases
-//! already had. It is written to a temporary folder with a self-signed ECDSA P-256 certificate, see
-//! [`ConfigFiles`].
+//! All servers get the same configuration. Except for WebSocket, it only uses options that the
+//! first NATS releases already had. It is written to a temporary folder with a self-signed ECDSA
+//! P-256 certificate, see [`ConfigFiles`].
 
 use std::fmt::Write as _;
 use std::fs;
@@ -14,6 +14,7 @@ use tempfile::TempDir;
 
 use crate::Result;
 use crate::wire::target::Login;
+use crate::wire::websocket::Mode;
 
 /// Username configured on the servers under test.
 const USER: &str = "perf";
@@ -61,10 +62,12 @@ pub(crate) struct Demands {
     pub(crate) requires_tls: bool,
     /// Kind of user that clients must log in as.
     pub(crate) user: User,
+    /// Kind of WebSocket connections, if clients use them instead of TCP.
+    pub(crate) websocket: Option<Mode>,
 }
 
 impl Demands {
-    /// Returns whether the server requires TLS or a login. If so, it needs a configuration file.
+    /// Returns whether the server needs a configuration file for these demands.
     pub(crate) fn any(&self) -> bool {
         *self != Self::default()
     }
@@ -73,6 +76,7 @@ impl Demands {
     pub(crate) fn and(self, others: Self) -> Self {
         Self {
             requires_tls: self.requires_tls || others.requires_tls,
+            websocket: self.websocket.or(others.websocket),
             user: match self.user {
                 User::Anonymous => others.user,
                 user => user,
@@ -132,6 +136,7 @@ impl Demands {
         match self.any() {
             true => json!({
                 "tls": self.requires_tls,
+                "websocket": self.websocket.map(Mode::name),
                 "configuration": self.configuration(Path::new("")),
             }),
             false => Value::Null,
@@ -178,13 +183,21 @@ impl ConfigFiles {
     }
 
     /// Writes a server configuration file that enforces `demands` and returns its path. The file is
-    /// empty if there is nothing to enforce.
+    /// empty if there is nothing to enforce. `websocket_port` is used if clients need such a port.
     ///
     /// # Errors
     /// Returns an error if the file cannot be written.
-    pub(crate) fn configuration(&self, demands: &Demands) -> Result<PathBuf> {
+    pub(crate) fn configuration(&self, demands: &Demands, websocket_port: u16) -> Result<PathBuf> {
         let path = self.folder.path().join("server.conf");
-        fs::write(&path, demands.configuration(self.folder.path()))?;
+        let mut text = demands.configuration(self.folder.path());
+        if let Some(mode) = demands.websocket {
+            let compresses = mode == Mode::Deflate;
+            let _ = writeln!(
+                text,
+                "websocket {{\n  listen: \"127.0.0.1:{websocket_port}\"\n  no_tls: true\n  compression: {compresses}\n}}"
+            );
+        }
+        fs::write(&path, text)?;
         Ok(path)
     }
 }
@@ -194,7 +207,12 @@ mod tests {
     use super::*;
 
     fn text(requires_tls: bool, user: User) -> String {
-        Demands { requires_tls, user }.configuration(Path::new("/x"))
+        Demands {
+            requires_tls,
+            user,
+            websocket: None,
+        }
+        .configuration(Path::new("/x"))
     }
 
     #[test]
@@ -256,8 +274,10 @@ mod tests {
         let demands = Demands {
             requires_tls: true,
             user: User::Policy(7),
+            websocket: Some(Mode::Deflate),
         };
-        let text = fs::read_to_string(files.configuration(&demands).unwrap()).unwrap();
+        let text = fs::read_to_string(files.configuration(&demands, 81).unwrap()).unwrap();
+        assert!(text.contains("listen: \"127.0.0.1:81\"") && text.contains("compression: true"));
         for name in [CERTIFICATE, KEY] {
             let path = folder.join(name);
             assert!(text.contains(&path.display().to_string()));

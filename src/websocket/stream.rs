@@ -104,8 +104,9 @@ pub enum Input {
 pub struct WebSocket {
     decoder: Decoder,
     encoder: Encoder,
-    /// Frames whose payload did not fit into the caller's buffer.
+    /// Frames whose payload did not fit into the caller's buffer. The rest starts at `held_at`.
     held: Vec<u8>,
+    held_at: usize,
     /// Whether the inflater has filled the caller's buffer, and may have more output.
     has_output: bool,
     compresses: bool,
@@ -121,6 +122,7 @@ impl WebSocket {
             decoder: Decoder::new(features.masks, features.compresses),
             encoder,
             held: Vec::new(),
+            held_at: 0,
             has_output: false,
             compresses: features.compresses,
         }
@@ -149,7 +151,13 @@ impl WebSocket {
         }
         let (len, has_more) = if self.has_input() {
             let held = mem::take(&mut self.held);
-            (self.decode(&held, into, sizes, &mut buffers.decoding), true)
+            let (rest, len) =
+                self.decode(&held[self.held_at..], into, sizes, &mut buffers.decoding);
+            (self.held_at, self.held) = match rest.len() {
+                0 => (0, Vec::new()),
+                left => (held.len() - left, held),
+            };
+            (len, true)
         } else {
             let most = if self.compresses {
                 COMPRESSED_READ_BYTES_MAX
@@ -164,10 +172,9 @@ impl WebSocket {
                 Ok(len) => &buffers.frames[..len],
                 Err(input) => return Ok(input),
             };
-            (
-                self.decode(frames, into, sizes, &mut buffers.decoding),
-                frames.len() == asked,
-            )
+            let (rest, len) = self.decode(frames, into, sizes, &mut buffers.decoding);
+            self.held.extend_from_slice(rest);
+            (len, frames.len() == asked)
         };
         if let Some(payload) = self.decoder.take_ping() {
             self.encoder.queue_pong(payload);
@@ -182,23 +189,23 @@ impl WebSocket {
         })
     }
 
-    /// Decodes `frames`, keeps their rest, and returns the number of bytes written to `into`.
+    /// Decodes `frames`. Returns their rest, and the number of bytes written to `into`.
     #[inline]
-    fn decode(
+    fn decode<'a>(
         &mut self,
-        frames: &[u8],
+        frames: &'a [u8],
         into: &mut [u8],
         sizes: Sizes,
         shared: &mut Shared,
-    ) -> usize {
+    ) -> (&'a [u8], usize) {
         let (consumed, len) = self
             .decoder
             .decode(frames, into, sizes.message_bytes_max, shared);
-        if consumed < frames.len() && self.decoder.end().is_none() {
-            self.held = frames[consumed..].to_vec();
-        }
         self.has_output = len == into.len() && self.decoder.is_inflating();
-        len
+        match self.decoder.end() {
+            None => (&frames[consumed..], len),
+            Some(_) => (&[], len),
+        }
     }
 
     /// Returns whether [`receive`](Self::receive) has something to do even if the socket is silent.
@@ -273,7 +280,7 @@ impl WebSocket {
             _ => close::payload(close::code_of(reason), reason.text()),
         };
         self.encoder.queue_close(&payload);
-        self.held = Vec::new();
+        (self.held, self.held_at) = (Vec::new(), 0);
     }
 }
 

@@ -13,6 +13,7 @@ use crate::loads::{Load, Stop};
 use crate::scenario::{Scenario, Shape};
 use crate::sets::{self, Set};
 use crate::wire::target::{Login, Target};
+use crate::wire::websocket::Mode;
 
 /// Command line of `perf`. A first word that is not a subcommand is the name of a load shape.
 #[derive(Debug, Parser)]
@@ -83,6 +84,9 @@ pub(super) struct ShapeArgs {
     /// Address of the server. TLS is used if the server requires it.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:4222")]
     server: String,
+    /// Connect over WebSocket without TLS: plain, or deflate for compression.
+    #[arg(long, value_name = "MODE", value_parser = Mode::named)]
+    websocket: Option<Mode>,
     /// Payload size in bytes. For mixed it is the mean size.
     #[arg(long, value_name = "BYTES", default_value_t = 16)]
     size: usize,
@@ -152,6 +156,9 @@ struct CompareArgs {
     /// Start the servers with TLS and connect with TLS 1.3 (AES-128-GCM, P-256 key).
     #[arg(long)]
     tls: bool,
+    /// Start the servers with a WebSocket port and use it: plain, or deflate for compression.
+    #[arg(long, value_name = "MODE", value_parser = Mode::named, conflicts_with = "tls")]
+    websocket: Option<Mode>,
     /// Measure each server twice: with an unrestricted user, and with a user that has N publish and
     /// N subscribe permissions.
     #[arg(long, value_name = "N", value_parser = entries)]
@@ -232,6 +239,7 @@ impl ShapeArgs {
         let login = self.user.zip(self.pass);
         load.server = Target {
             login: login.map(|(user, password)| Login { user, password }),
+            websocket: self.websocket,
             ..self.server.into()
         };
         load.subject = self.subject;
@@ -329,6 +337,7 @@ impl CompareArgs {
             rounds: self.rounds.map_or(set.rounds, usize::from),
             load,
             requires_tls: self.tls,
+            websocket: self.websocket,
             policy: self.policy,
             server_cpus: self.server_cpu.unwrap_or_default(),
             client_cpu: self.client_cpu,

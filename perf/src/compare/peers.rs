@@ -307,7 +307,8 @@ impl Running {
         files: &ConfigFiles,
     ) -> Result<Self> {
         let (port, monitor) = (free_port()?, free_port()?);
-        let config = files.configuration(&demands)?;
+        let websocket_port = free_port()?;
+        let config = files.configuration(&demands, websocket_port)?;
         let substitutions = Substitutions {
             port,
             monitor,
@@ -328,11 +329,15 @@ impl Running {
                 address: format!("127.0.0.1:{port}"),
                 login: demands.login(),
                 requires_tls: demands.requires_tls,
+                websocket: demands.websocket,
             },
             monitor: format!("127.0.0.1:{monitor}"),
             version: String::new(),
         };
         running.wait_until_listening(peer)?;
+        if demands.websocket.is_some() {
+            running.target.address = format!("127.0.0.1:{websocket_port}");
+        }
         Ok(running)
     }
 

@@ -105,9 +105,13 @@ impl Record<'_> {
             0 => String::new(),
             count => format!(", {count} of {windows} windows disturbed by others"),
         };
-        let tls = if self.plan.requires_tls { ", TLS" } else { "" };
+        let transport = match self.plan.websocket {
+            Some(mode) => format!(", WebSocket ({})", mode.name()),
+            None if self.plan.requires_tls => ", TLS".to_owned(),
+            None => String::new(),
+        };
         format!(
-            "{}, {} rounds of {stretch} in {:.0} s, server on CPU {}, {client}{tls}{disturbed}",
+            "{}, {} rounds of {stretch} in {:.0} s, server on CPU {}, {client}{transport}{disturbed}",
             today(),
             self.rounds_done,
             self.elapsed.as_secs_f64(),
@@ -133,6 +137,7 @@ impl Record<'_> {
             "server_cpus": plan.server_cpus,
             "client_cpu": plan.client_cpu,
             "tls": plan.requires_tls,
+            "websocket": plan.websocket.map(|mode| mode.name()),
             "policy": plan.policy,
             "foreign_max": plan.foreign_max,
             "reference": self.reference(),

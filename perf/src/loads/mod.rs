@@ -139,6 +139,13 @@ pub(crate) fn run(scenario: &Scenario, load: &Load) -> Result<Outcome> {
     if load.is_verified {
         check_verifiable(scenario)?;
     }
+    let is_about_connecting = matches!(
+        scenario.shape,
+        Shape::Connect(_) | Shape::Handshakes(_) | Shape::Logins(_)
+    );
+    if is_about_connecting && load.server.websocket.is_some() {
+        return Err(format!("{} cannot use WebSocket", scenario.shape).into());
+    }
     let per_second = |count: usize| load.rate.unwrap_or(count as f64);
     match scenario.shape {
         Shape::RequestReply => request_reply::run(scenario, load),

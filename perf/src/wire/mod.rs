@@ -9,12 +9,14 @@
 //! | `verify` | check that no message was lost, duplicated or changed |
 //! | `target` | server address and login |
 //! | `tls` | TLS handshake and records |
+//! | `websocket` | WebSocket handshake and frames |
 
 pub(crate) mod lengths;
 pub(crate) mod scanner;
 pub(crate) mod target;
 pub(crate) mod tls;
 pub(crate) mod verify;
+pub(crate) mod websocket;
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -30,6 +32,7 @@ use crate::wire::lengths::MessageLengths;
 use crate::wire::scanner::{LINE_BYTES_MAX, Scanner};
 use crate::wire::target::Target;
 use crate::wire::tls::{Handshake, Session};
+use crate::wire::websocket::Frames;
 
 /// How long a connection may stall before the load test fails.
 pub(crate) const STALL_TIMEOUT: Timespec = Timespec {
@@ -53,6 +56,8 @@ pub(crate) struct Connection {
     stream: TcpStream,
     /// TLS session, if the server requires TLS.
     tls: Option<Box<Session>>,
+    /// Frames, if the transport is WebSocket. Such a connection has no TLS.
+    websocket: Option<Box<Frames>>,
     /// Counter for the received messages.
     pub(crate) scanner: Scanner,
     /// Whether the peer is the `perf floor` relay rather than a real NATS server.
@@ -70,7 +75,12 @@ impl Connection {
         let mut stream = dial(&server.address)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(Duration::from_secs(10)))?;
-        let info = read_line(&mut stream).map_err(|e| format!("{server}: no INFO: {e}"))?;
+        let greeted = match server.websocket {
+            Some(mode) => Frames::open(&mut stream, &server.address, mode)
+                .map(|(frames, info)| (Some(Box::new(frames)), info)),
+            None => read_line(&mut stream).map(|info| (None, info)),
+        };
+        let (websocket, info) = greeted.map_err(|e| format!("{server}: no INFO: {e}"))?;
         let tls = match server.starts_tls(&info)? {
             true => Some(Box::new(Handshake::run_blocking(&mut stream)?)),
             false => None,
@@ -80,6 +90,7 @@ impl Connection {
         let mut connection = Self {
             stream,
             tls,
+            websocket,
             scanner: Scanner::default(),
             is_floor,
         };
@@ -152,14 +163,15 @@ impl Connection {
     }
 
     /// Sends as much as possible without blocking and returns the number of bytes accepted. With
-    /// TLS, some of them may stay buffered until the next call.
+    /// TLS or WebSocket, some of them may stay buffered until the next call.
     ///
     /// # Errors
     /// Returns an error if the connection is closed.
     pub(crate) fn try_send(&mut self, bytes: &[u8]) -> Result<usize> {
-        let sent = match &mut self.tls {
-            Some(tls) => tls.send(&self.stream, bytes),
-            None => self.stream.write(bytes),
+        let sent = match (&mut self.tls, &mut self.websocket) {
+            (Some(tls), _) => tls.send(&self.stream, bytes),
+            (None, Some(frames)) => frames.send(&mut self.stream, bytes),
+            (None, None) => self.stream.write(bytes),
         };
         match sent {
             Ok(count) => Ok(count),
@@ -168,10 +180,14 @@ impl Connection {
         }
     }
 
-    /// Returns whether buffered TLS data is still waiting to be written. Calling
+    /// Returns whether buffered data is still waiting to be written. Calling
     /// [`Connection::try_send`] flushes it, even with an empty slice.
     pub(crate) fn has_unsent(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.has_unsent())
+            || self
+                .websocket
+                .as_ref()
+                .is_some_and(|frames| frames.has_unsent())
     }
 
     /// Waits for input, reads once, and counts the received messages.
@@ -206,13 +222,17 @@ impl Connection {
             return tls.receive(&self.stream, buffer, false, &mut self.scanner);
         }
         let count = self.read(buffer)?;
-        self.scanner.scan(&buffer[..count])
+        match &mut self.websocket {
+            Some(frames) => frames.take(&buffer[..count], &mut |bytes| self.scanner.scan(bytes)),
+            None => self.scanner.scan(&buffer[..count]),
+        }
     }
 
     /// Counts incoming messages without blocking, inspecting only the start of the next message.
     ///
     /// The kernel discards the input that follows without copying it. With TLS, the input is copied
-    /// but not decrypted. The count is the same as with [`Connection::receive`].
+    /// but not decrypted, and with WebSocket all of it is read. The count is the same as with
+    /// [`Connection::receive`].
     ///
     /// # Errors
     /// Returns an error if the connection is closed, or if the inspected input is not a message or
@@ -222,7 +242,8 @@ impl Connection {
             return tls.receive(&self.stream, buffer, true, &mut self.scanner);
         }
         let look = self.scanner.bytes_to_inspect();
-        let Some(look) = look.filter(|look| *look <= buffer.len()) else {
+        let Some(look) = look.filter(|look| *look <= buffer.len() && self.websocket.is_none())
+        else {
             return self.receive(buffer);
         };
         let count = self.read(&mut buffer[..look])?;

@@ -5,6 +5,7 @@ use std::fmt;
 use serde_json::json;
 
 use crate::Result;
+use crate::wire::websocket::Mode;
 
 /// Username and password for logging in to a server.
 #[derive(Clone, PartialEq, Eq)]
@@ -32,6 +33,8 @@ pub(crate) struct Target {
     pub(crate) login: Option<Login>,
     /// Whether to insist on TLS. If `false`, TLS is used only when the server requires it.
     pub(crate) requires_tls: bool,
+    /// Kind of WebSocket connections, if `address` is a WebSocket port.
+    pub(crate) websocket: Option<Mode>,
 }
 
 impl From<String> for Target {

@@ -34,7 +34,7 @@ pub(in crate::config) enum Unknown {
 
 /// Security options, each with the name of its block. The block name is empty for top-level
 /// options.
-const SECURITY: [(&str, &str); 23] = [
+const SECURITY: [(&str, &str); 28] = [
     ("authorization", ""),
     ("http_authorization", ""),
     ("no_auth_user", ""),
@@ -58,6 +58,11 @@ const SECURITY: [(&str, &str); 23] = [
     ("pinned_certs", "tls"),
     ("cipher_suites", "tls"),
     ("curve_preferences", "tls"),
+    ("allowed_origins", "websocket"),
+    ("same_origin", "websocket"),
+    ("user_cookie", "websocket"),
+    ("pass_cookie", "websocket"),
+    ("token_cookie", "websocket"),
 ];
 
 /// Subject permission options, each paired with its parent block. Kept separate from [`SECURITY`]

@@ -23,6 +23,8 @@ pub enum WebSocketError {
     },
     /// The `authorization` block has this key, which would have no effect there.
     LoginKey(String),
+    /// The block has this unknown key, whose name is about logins or origins.
+    UnknownLoginKey(String),
     /// The block has this kind of login, but the server has a list of users.
     BesideUsers(&'static str),
 }
@@ -42,6 +44,10 @@ impl fmt::Display for WebSocketError {
             WebSocketError::LoginKey(key) => write!(
                 f,
                 "websocket authorization has only user, password, token and timeout, not {key:?}"
+            ),
+            WebSocketError::UnknownLoginKey(key) => write!(
+                f,
+                "unknown field {key:?} in websocket; without its effect, the port could be open"
             ),
             WebSocketError::BesideUsers(kind) => write!(
                 f,

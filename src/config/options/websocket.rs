@@ -21,6 +21,12 @@ use crate::websocket::{Origin, check_field};
 /// Warning about a `websocket` block without a port.
 const NO_PORT: &str = "websocket has no port, so clients cannot connect over WebSocket";
 
+/// Parts of the names of keys that are meant to restrict who may connect.
+const LOGIN_WORDS: [&str; 12] = [
+    "account", "auth", "cookie", "cred", "jwt", "login", "nkey", "origin", "pass", "secret",
+    "token", "user",
+];
+
 /// Top-level option for WebSocket.
 pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[Opt {
     keys: &["websocket", "ws"],
@@ -32,6 +38,14 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[Opt {
     #[cfg(test)]
     tests: &[
         warns("websocket { no_tls: true }", NO_PORT),
+        warns(
+            "websocket { port: 80, no_tls: true, colour: red }",
+            "unknown field \"colour\"",
+        ),
+        fails(
+            "same_origin: true",
+            "1:1: unknown field \"same_origin\", did you mean \"same_origin\" in \"websocket\"?",
+        ),
         reads("ws { port: 80, no_tls: true }", |o| {
             o.websocket
                 .as_ref()
@@ -403,6 +417,15 @@ fn read_block(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
     // After an error, an option may still have its default value.
     if findings.errors.len() > errors {
         return;
+    }
+    for entry in map.iter().filter(|entry| !entry.is_variable) {
+        let key = entry.key.to_lowercase();
+        if block::option_name(&[BLOCK], &key).is_none()
+            && LOGIN_WORDS.iter().any(|word| key.contains(word))
+        {
+            let error = WebSocketError::UnknownLoginKey(entry.key.clone());
+            findings.refuse(&entry.key_position, Reason::WebSocket(error));
+        }
     }
     if websocket.port == 0 {
         return findings.warn(at, NO_PORT);

@@ -113,6 +113,8 @@ fn an_unknown_or_misplaced_key_about_logins_refuses_the_start() {
         "users: [{user: a, password: b}]",
         "security { password: p }",
         "allowed_orgins: [\"https://app.test\"]",
+        "auth_callout { issuer: x }",
+        "required_token: t",
         "verify: true",
         "jwt_cookie: j",
     ] {
