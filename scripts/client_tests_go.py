@@ -24,7 +24,6 @@ LEFT_OUT = {
                  "ListKeys|PublishAsync|Pull|PurgeStream|Stream(Config|Info|Lister|Name))",
     "accounts and JWT": "SystemAccount|RemoteAccount|AccountMaxConnections|AuthExpired|JWT|UserCredential|"
                         "^Test(ReconnectMissingCredentials|UserInfoHandler)$",
-    "websockets": "^TestW[Ss]|^TestPartialWriteReconnects$",
     "servers without headers": "^TestNoHeaderSupport$",
 }
 

@@ -31,7 +31,6 @@ LEFT_OUT = {
     "JetStream": "JetStream|JsCluster|KeyValue|ObjectStore|Simplification|PublishTests#testUtf8Subjects",
     "accounts and JWT": "JWT|Jwt|AuthTests#test(CloseOnReconnectWithSameError|ReconnectAfter|ReconnectWithAuth|"
                         "ThatAuthErrorIsCleared)|testForceReconnectWithAccount",
-    "websockets": "Websocket",
 }
 
 # Regular expression for the names of the tests that need a cluster.
