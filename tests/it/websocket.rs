@@ -5,6 +5,7 @@ mod client;
 mod cluster;
 mod delivery;
 mod logins;
+mod monitoring;
 mod reload;
 
 use std::net::SocketAddr;

@@ -331,11 +331,41 @@ fn cluster(page: &Varz<'_>) -> Value {
 
 /// Returns the `websocket` object, which is empty without a port for WebSocket clients.
 fn websocket(page: &Varz<'_>) -> Value {
-    let Some(port) = &page.request.config.websocket else {
+    let (Some(options), Some(port)) = (&page.options.websocket, &page.request.config.websocket)
+    else {
         return json!({});
     };
+    let advertise = options.advertise.as_ref().map(|to| match to.port {
+        Some(port) => host_port(&to.host, port),
+        None => to.host.clone(),
+    });
+    let origins = options.upgrade.allowed_origins.iter();
+    let origins: Vec<String> = origins.map(ToString::to_string).collect();
+    let hex = |key: &[u8; 32]| key.iter().map(|byte| format!("{byte:02x}")).collect();
+    let pinned = options.tls.iter().flat_map(|tls| &tls.pinned_certs);
+    let pinned: Vec<String> = pinned.map(hex).collect();
     let fields = [
+        ("host", options.host.as_str().into()),
         ("port", port.port.into()),
+        ("advertise", advertise.into()),
+        (
+            "no_auth_user",
+            options.authorization.no_auth_user.as_deref().into(),
+        ),
+        (
+            "handshake_timeout",
+            options.handshake_timeout.map(nanos).into(),
+        ),
+        (
+            "auth_timeout",
+            options.auth_timeout.map(|time| time.as_secs_f64()).into(),
+        ),
+        ("no_tls", if_true(options.no_tls)),
+        ("tls_map", if_true(options.maps_certificates())),
+        ("tls_pinned_certs", if_not_empty(&pinned)),
+        ("same_origin", if_true(options.upgrade.same_origin)),
+        ("allowed_origins", if_not_empty(&origins)),
+        ("compression", if_true(options.upgrade.compression)),
         ("tls_cert_not_after", certificate_end(port.tls.as_ref())),
     ];
     let fields = fields.into_iter().filter(|(_, value)| !value.is_null());
