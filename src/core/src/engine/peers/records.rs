@@ -45,6 +45,9 @@ const SHARED: u8 = 5;
 const UNANSWERED: u8 = 6;
 const NOTICE: u8 = 7;
 
+/// Length of the part of a message record that is always there, in bytes.
+const MESSAGE_HEAD_BYTES: usize = 14;
+
 const TO_PLAIN: u8 = 1;
 /// Flag of a message whose subject is left out, because it is that of the previous one.
 const SAME_SUBJECT: u8 = 2;
@@ -183,7 +186,7 @@ pub(super) fn push_message(batch: &mut Batch, message: &Envelope<'_>, is_same_su
     let headers = message.headers_len * 2 + usize::from(message.is_from_stream);
     let has_groups = !message.groups.is_empty() || message.request.is_some();
     let flag = |flag: u8, is_set: bool| flag * u8::from(is_set);
-    let mut head = [MESSAGE; 14];
+    let mut head = [MESSAGE; MESSAGE_HEAD_BYTES];
     head[1] = flag(TO_PLAIN, message.to_plain)
         | flag(SAME_SUBJECT, is_same_subject)
         | flag(HEADERS, headers > 0)
@@ -392,17 +395,25 @@ impl<'a> Reader<'a> {
     /// Like [`read_next`](Self::read_next), after a message that is not plain.
     #[inline(never)]
     fn read_similar(&mut self, message: &mut Envelope<'a>) -> bool {
-        let form = |m: &Envelope<'_>| (m.is_from_stream, m.headers_len > 0, m.groups.is_empty());
-        let (rest, last) = (self.rest, form(message));
-        if self.flags & FORWARDED != 0 || !rest.starts_with(&[MESSAGE, self.flags | SAME_SUBJECT]) {
-            return false;
+        let flags = self.flags | SAME_SUBJECT;
+        let is_similar = flags & FORWARDED == 0
+            && self.rest.starts_with(&[MESSAGE, flags])
+            && self.has_form_of(message) == Some(true);
+        is_similar && self.read_message(message).is_some()
+    }
+
+    /// Compares what the flags do not tell about the next message with `last`.
+    #[inline(always)]
+    fn has_form_of(&self, last: &Envelope<'_>) -> Option<bool> {
+        let bytes = &mut self.rest.get(MESSAGE_HEAD_BYTES..)?;
+        if self.flags & HEADERS != 0 && (take_len(bytes)? % 2 == 1 || last.is_from_stream) {
+            return Some(false);
         }
-        let mut next = self.placeholder();
-        match self.read_message(&mut next) {
-            Some(()) if form(&next) == last => *message = next,
-            _ => self.rest = rest,
+        if self.flags & GROUPS != 0 {
+            take_u64(bytes)?;
+            return Some((take_len(bytes)? == 0) == last.groups.is_empty());
         }
-        self.rest.len() < rest.len()
+        Some(true)
     }
 
     /// Reads the tail and the body length of the next message, if it is a repeat or part of a run.
@@ -449,7 +460,7 @@ impl<'a> Reader<'a> {
     #[inline(always)]
     fn read_message(&mut self, message: &mut Envelope<'a>) -> Option<()> {
         let bytes = &mut self.rest;
-        let head: [u8; 14] = take_array(bytes)?;
+        let head: [u8; MESSAGE_HEAD_BYTES] = take_array(bytes)?;
         let len_at = |at: usize| {
             u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]) as usize
         };
@@ -656,7 +667,8 @@ mod tests {
                 let mut reader = Reader::new(&batch, &Position::start(1));
                 let mut message = read_message(&mut reader);
                 let is_series = reader.read_next(&mut message);
-                assert_eq!(is_series, a == b && first.forwarded.is_none(), "{a} {b}");
+                let has_series = first.forwarded.is_none() && !first.is_from_stream;
+                assert_eq!(is_series, a == b && has_series, "{a} {b}");
                 assert!(is_series || reader.read(&mut message));
                 assert_eq!(format!("{message:?}"), format!("{second:?}"));
             }
