@@ -394,6 +394,11 @@ impl<I: Io> Lanes for SocketEdge<'_, I> {
 }
 
 impl<I: Io> Edge for SocketEdge<'_, I> {
+    fn timestamp(&self, age: std::time::Duration) -> String {
+        let now = jiff::Timestamp::now();
+        now.checked_sub(age).unwrap_or(now).to_string()
+    }
+
     #[inline]
     fn receive(&mut self, key: ConnKey, into: &mut [u8]) -> Received {
         let Some(socket) = self.sockets.find_clear(key) else {

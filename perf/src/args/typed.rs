@@ -132,7 +132,7 @@ pub(super) struct ShapeArgs {
 
 #[derive(Args, Debug)]
 struct CompareArgs {
-    /// Named set of scenarios and options: everyday, headline or waiting (at most 10 minutes), or quick (at
+    /// Named set of scenarios: everyday, headline or waiting (at most 10 minutes), or quick (at
     /// most 2).
     /// Other options override those of the set.
     #[arg(long, value_name = "NAME", value_parser = set, overrides_with = "set")]

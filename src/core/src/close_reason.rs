@@ -33,6 +33,10 @@ pub enum CloseReason {
     BadClientProtocol,
     /// The server has reached its maximum number of connections.
     MaxConnectionsExceeded,
+    /// The account of the client has as many connections as it may.
+    MaxAccountConnectionsExceeded,
+    /// A reload has lowered the account's limit below the client's number of subscriptions.
+    MaxSubscriptionsExceeded,
     /// The client announced a payload larger than `max_payload`.
     MaxPayloadExceeded,
     /// The client sent a protocol line longer than `max_control_line`.
@@ -51,7 +55,7 @@ pub enum CloseReason {
 
 impl CloseReason {
     /// Every `CloseReason` variant, in the order of their definition.
-    pub const ALL: [CloseReason; 21] = [
+    pub const ALL: [CloseReason; 23] = [
         CloseReason::ClientClosed,
         CloseReason::ReadError,
         CloseReason::WriteError,
@@ -66,6 +70,8 @@ impl CloseReason {
         CloseReason::StaleConnection,
         CloseReason::BadClientProtocol,
         CloseReason::MaxConnectionsExceeded,
+        CloseReason::MaxAccountConnectionsExceeded,
+        CloseReason::MaxSubscriptionsExceeded,
         CloseReason::MaxPayloadExceeded,
         CloseReason::MaxControlLineExceeded,
         CloseReason::HeadersNotSupported,
@@ -101,6 +107,8 @@ impl CloseReason {
             CloseReason::StaleConnection => "Stale Connection",
             CloseReason::BadClientProtocol => "Bad Client Protocol Version",
             CloseReason::MaxConnectionsExceeded => "Maximum Connections Exceeded",
+            CloseReason::MaxAccountConnectionsExceeded => "Maximum Account Connections Exceeded",
+            CloseReason::MaxSubscriptionsExceeded => "Maximum Subscriptions Exceeded",
             CloseReason::MaxPayloadExceeded => "Maximum Message Payload Exceeded",
             CloseReason::MaxControlLineExceeded => "Maximum Control Line Exceeded",
             CloseReason::HeadersNotSupported => "Message Header Violation",

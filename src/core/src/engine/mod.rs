@@ -17,6 +17,7 @@
 //! | `parts` | bundle of the owners above |
 //! | `output` | writes to sockets |
 //! | `deliver` | the delivery pipeline |
+//! | `imports` | mappings, and requests and replies between accounts |
 //! | `routes` | other servers |
 //! | `report` | state for monitoring and for the simulator |
 //! | `reload` | switch to new options |
@@ -30,6 +31,7 @@ mod connections;
 mod context;
 mod control;
 mod deliver;
+mod imports;
 mod input;
 mod interface;
 mod output;
@@ -65,6 +67,7 @@ use crate::time::Time;
 use connections::{Connections, Memory};
 use context::Context;
 use deliver::Deliveries;
+use imports::Imports;
 use parts::Parts;
 use peers::Peers;
 use report::{ClosedConnections, Ledger};
@@ -76,6 +79,7 @@ use stop::Stopping;
 pub struct Engine {
     parts: Parts,
     deliveries: Deliveries,
+    imports: Imports,
     /// Routes to other servers. `None` on shards that serve clients.
     routes: Option<Box<Routes>>,
     memory: Memory,
@@ -123,6 +127,7 @@ impl Engine {
                 peers: Peers::new(shard, shards, setup.cluster_shard),
             },
             deliveries: Deliveries::new(shard, shards, seed),
+            imports: Imports::new(seed ^ setup.hash_seed),
             memory: Memory::new(shards),
             closed: ClosedConnections::new(setup.closed_max),
             ledger: Ledger::default(),

@@ -194,7 +194,7 @@ impl Engine {
             || !cx.jobs.is_empty()
             || !connections.output().is_empty()
             || !peers.is_idle()
-            || connections.next_timer() <= cx.now
+            || connections.next_timer().min(self.imports.next_deadline()) <= cx.now
             || self.routes.as_ref().is_some_and(|routes| routes.has_work())
             || peers.request_room(cx, interest, edge);
         if has_work {
@@ -207,6 +207,7 @@ impl Engine {
         let deadline = connections
             .next_timer()
             .min(self.memory.next_check())
+            .min(self.imports.next_deadline())
             .min(dial.unwrap_or(Time::NEVER));
         Next::Park((deadline != Time::NEVER).then_some(deadline))
     }

@@ -93,6 +93,10 @@ impl Engine {
         if self.parts.connections.next_timer() <= self.parts.cx.now {
             self.run_each_timer(edge);
         }
+        if self.imports.next_deadline() <= self.parts.cx.now {
+            self.parts.cx.quota.begin(Share::Timers);
+            self.imports.expire(&mut self.parts, edge);
+        }
     }
 
     #[inline(never)]
@@ -144,6 +148,7 @@ impl Engine {
     fn finish_each_end(&mut self, edge: &mut impl Edge) {
         let Engine {
             parts,
+            imports,
             routes,
             closed,
             ledger,
@@ -173,6 +178,7 @@ impl Engine {
             let owner = owner_of(connection, routes.as_deref());
             ledger.close(connection, owner, reason.is_slow_consumer(), parts.cx.now);
             resume_publishers(parts, key);
+            drop(imports.resume(parts, key));
             parts
                 .connections
                 .start_removal(&mut parts.cx, &mut parts.interest, key);

@@ -271,15 +271,7 @@ impl Announced {
     ) {
         match InterestKey::new(hashes, account, subject, queue) {
             InterestKey::Literal(hash) => {
-                let fresh = || Literal {
-                    hash,
-                    count: 0,
-                    is_announced: false,
-                    is_pending: false,
-                };
-                let is_match = |literal: &Literal| literal.hash == hash;
-                let literal = self.literals.find_or_insert(hash, is_match, fresh);
-                literal.count += 1;
+                let literal = Self::count_literal(&mut self.literals, hash);
                 if !literal.is_announced {
                     literal.is_announced = true;
                     let has_subscribers = true;
@@ -290,11 +282,8 @@ impl Announced {
                 }
             }
             InterestKey::Text(subject, queue, hash) => {
-                let at = self
-                    .find(account, subject, queue, hash)
-                    .unwrap_or_else(|| self.insert(account, subject, queue, hash));
+                let at = self.count_text(account, subject, queue, hash);
                 let text = &mut self.texts[at];
-                text.count += 1;
                 if text.announced_weight == 0 {
                     let weight = text.weight();
                     text.announced_weight = weight;
@@ -310,6 +299,52 @@ impl Announced {
                 }
             }
         }
+    }
+
+    /// Like [`add`](Self::add), but the announcement waits for `encode_pending`.
+    pub(super) fn add_later(
+        &mut self,
+        hashes: &Hashes,
+        account: AccountId,
+        subject: &[u8],
+        queue: &[u8],
+    ) {
+        match InterestKey::new(hashes, account, subject, queue) {
+            InterestKey::Literal(hash) => {
+                let literal = Self::count_literal(&mut self.literals, hash);
+                if !literal.is_announced && !std::mem::replace(&mut literal.is_pending, true) {
+                    self.pending.push(PendingChange::Literal(hash));
+                }
+            }
+            InterestKey::Text(subject, queue, hash) => {
+                let at = self.count_text(account, subject, queue, hash);
+                if !std::mem::replace(&mut self.texts[at].is_pending, true) {
+                    self.pending.push(PendingChange::Text(at));
+                }
+            }
+        }
+    }
+
+    #[inline(always)]
+    fn count_literal(literals: &mut SplitTable<Literal>, hash: u64) -> &mut Literal {
+        let fresh = || Literal {
+            hash,
+            count: 0,
+            is_announced: false,
+            is_pending: false,
+        };
+        let literal = literals.find_or_insert(hash, |literal| literal.hash == hash, fresh);
+        literal.count += 1;
+        literal
+    }
+
+    #[inline]
+    fn count_text(&mut self, account: AccountId, subject: &[u8], queue: &[u8], hash: u32) -> u32 {
+        let at = self
+            .find(account, subject, queue, hash)
+            .unwrap_or_else(|| self.insert(account, subject, queue, hash));
+        self.texts[at].count += 1;
+        at
     }
 
     /// Records the removal of a subscription. The update for the other shards is deferred until
@@ -432,17 +467,16 @@ impl Announced {
             return;
         };
         literal.is_pending = false;
-        if literal.count > 0 {
-            return;
-        }
-        if literal.is_announced {
-            let has_subscribers = false;
+        let has_subscribers = literal.count > 0;
+        if std::mem::replace(&mut literal.is_announced, has_subscribers) != has_subscribers {
             self.outgoing.push(InterestChange::Literal {
                 hash,
                 has_subscribers,
             });
         }
-        self.literals.take(position);
+        if !has_subscribers {
+            self.literals.take(position);
+        }
     }
 
     fn encode_text(&mut self, at: u32) {
@@ -533,7 +567,7 @@ impl Announced {
                 InterestKey::Literal(hash) => {
                     let literal = self.literals.find(hash, |l| l.hash == hash);
                     assert!(
-                        literal.is_some_and(|l| l.count > 0 && l.is_announced),
+                        literal.is_some_and(|l| l.count > 0 && (l.is_announced || l.is_pending)),
                         "a wanted literal was not told"
                     );
                 }
@@ -543,7 +577,7 @@ impl Announced {
                         .expect("a pattern is counted");
                     let text = &self.texts[at];
                     assert!(
-                        text.count > 0 && text.announced_weight > 0,
+                        text.count > 0 && (text.announced_weight > 0 || text.is_pending),
                         "a wanted pattern was not told"
                     );
                 }

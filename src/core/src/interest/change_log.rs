@@ -6,13 +6,11 @@
 //! order when it is next used. Most changes are skipped after comparing a 32-bit fingerprint. A
 //! result that has missed more changes than the log holds is rebuilt.
 
-use std::sync::Arc;
-
+use super::filters::Filter;
 use super::hash::{Hashes, fold};
 use super::match_set::Receiver;
 use super::subs::{AccountId, Holder, SubId};
 use crate::meter::{Meter, comparison_work};
-use crate::permissions::DeliveryFilter;
 use crate::subject;
 
 /// Hashes of a published subject's one-token and two-token prefixes, used to rule out patterns
@@ -74,7 +72,7 @@ pub(super) struct WildcardChange {
     account: AccountId,
     subject_len: u32,
     sid_len: u32,
-    filter: Option<Arc<DeliveryFilter>>,
+    filter: Option<Filter>,
     text: Vec<u8>,
 }
 

@@ -11,6 +11,7 @@ use super::filters::Filters;
 use super::match_set::MatchSet;
 use super::sub_table::SubTable;
 use super::subs::{SubId, Subs};
+use crate::accounts::StreamImport;
 
 /// Snapshot of a message's receivers that stays valid until released. See
 /// [`Interest::hold`](super::Interest::hold).
@@ -40,12 +41,17 @@ pub struct StillReceives<'a> {
 }
 
 impl StillReceives<'_> {
+    /// Returns the import of the subscription `id`, if it is a shadow.
+    pub fn import(&self, subs: &Subs, id: SubId) -> Option<&StreamImport> {
+        self.filters.get(id, &subs[id])?.import.as_deref()
+    }
+
     /// Returns `false` if the subscription `id` has been removed, or is now denied the subject.
     #[inline]
     pub fn contains(&self, subs: &Subs, id: SubId) -> bool {
         let filter = || self.filters.get(id, &subs[id]);
         !self.removals.has_left(self.held, id)
-            && !filter().is_some_and(|f| f.denies(self.held.set.subject()))
+            && !filter().is_some_and(|f| f.apply(self.held.set.subject()).is_none())
     }
 }
 

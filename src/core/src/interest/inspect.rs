@@ -72,6 +72,11 @@ impl Interest {
         }
     }
 
+    /// Returns the number of [shadows](super::shadows), which are in the list of no connection.
+    pub(crate) fn shadow_count(&self) -> usize {
+        self.shadows.len()
+    }
+
     /// Returns up to `limit` subscriptions starting at index `from`, along with the start index of
     /// the next page, if any.
     ///
@@ -128,15 +133,20 @@ impl Interest {
         self.sids.check_invariants();
         self.remotes.check_invariants();
         assert_eq!(
-            self.sids.len() + self.remotes.len(),
+            self.sids.len() + self.remotes.len() + self.shadows.len(),
             self.subs.len(),
             "a sid for each subscription"
         );
         for (id, sub) in self.subs.iter().filter(|&(id, _)| self.is_own(id)) {
             assert_eq!(
                 self.find(sub.conn(), sub.sid()),
-                Some(id),
+                sub.parent().or(Some(id)),
                 "found by its sid"
+            );
+            assert!(
+                sub.parent()
+                    .is_none_or(|parent| self.shadows.of(parent).contains(&id)),
+                "{id:?} is unknown to its parent"
             );
             assert!(
                 sub.max == 0 || sub.delivered <= sub.max,

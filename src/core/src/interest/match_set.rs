@@ -8,9 +8,9 @@
 
 mod removal;
 
-use std::sync::Arc;
+use std::borrow::Cow;
 
-use super::filters::Filters;
+use super::filters::{Filter, Filters};
 use super::hash::{Hashes, fold, spread};
 use super::split_table::{Hashed, SplitTable};
 use super::subs::{AccountId, ConnKey, Holder, Sub, SubId, Subs};
@@ -19,7 +19,6 @@ use crate::meter::{
     CHOICE_WORK, DELIVERY_WORK, FILTER_WORK, GROUP_WORK, Meter, MeteredVec, RECEIVER_WORK,
     VISIT_WORK, count_steps,
 };
-use crate::permissions::DeliveryFilter;
 use crate::shard_set::ShardSet;
 
 /// Protocol verb for delivering a message with headers. Skipping the first byte gives `MSG `, the
@@ -166,8 +165,10 @@ pub struct MatchSet {
     /// Whether no prefix contains the subject, and `text` begins with room for any subject that is
     /// shorter than [`LONG_SUBJECT_BYTES`].
     is_common: bool,
-    /// Whether a permission filter was asked about the subject.
+    /// Whether a filter was asked about the subject.
     is_filtered: bool,
+    /// Whether the prefix of a receiver may have another subject.
+    has_imports: bool,
     /// Number of bytes in `text` that are no longer used.
     garbage: u32,
     /// Total number of subscriptions in all queue groups.
@@ -193,8 +194,7 @@ pub(super) struct Receiver<'a> {
     pub(super) sid: &'a [u8],
     /// Name of the queue group. Empty for a non-queue subscription.
     pub(super) queue: &'a [u8],
-    /// Filter that blocks messages the subscriber is not permitted to receive.
-    pub(super) filter: Option<&'a Arc<DeliveryFilter>>,
+    pub(super) filter: Option<&'a Filter>,
 }
 
 impl<'a> Receiver<'a> {
@@ -212,7 +212,8 @@ impl<'a> Receiver<'a> {
 
     /// Returns whether the permission filter withholds messages that are published to `subject`.
     pub(super) fn is_denied(&self, subject: &[u8]) -> bool {
-        self.filter.is_some_and(|filter| filter.denies(subject))
+        self.filter
+            .is_some_and(|filter| filter.apply(subject).is_none())
     }
 }
 
@@ -238,12 +239,12 @@ impl MatchSet {
     }
 
     /// Returns the message's receiver if there is exactly one and it is a local non-queue
-    /// subscription.
+    /// subscription that sees the published subject.
     #[inline]
     pub fn only_local_target(&self) -> Option<&Target> {
         let target = self.plain.only();
         let is_simple = self.groups.is_empty() && self.shards.is_empty();
-        target.filter(|_| is_simple && !self.has_short_prefixes)
+        target.filter(|_| is_simple && !self.has_imports)
     }
 
     /// Returns whether a connection can get a message for a queue group and also for another group
@@ -378,7 +379,10 @@ impl MatchSet {
     /// the subject is long or the result is common to several.
     #[inline]
     pub fn start_before(&self, target: &Target) -> &[u8] {
-        if target.prefix_len > self.subject_len && !self.is_common {
+        // A sid has no blank, so only a complete prefix goes on after the verb.
+        if !self.has_short_prefixes
+            || matches!(self.prefix(target).strip_prefix(VERB), Some([_, ..]))
+        {
             return &[];
         }
         self.text
@@ -491,7 +495,7 @@ impl MatchSet {
         self.subject_key = subject_key(account, subject);
         self.sid_len_max = 0;
         (self.has_short_prefixes, self.is_common, self.is_filtered) = (false, false, false);
-        self.garbage = 0;
+        (self.has_imports, self.garbage) = (false, 0);
         self.members = 0;
         self.literal_shards = ShardSet::NONE;
         self.remote_patterns.clear();
@@ -499,8 +503,8 @@ impl MatchSet {
         self.shards = ShardSet::NONE;
     }
 
-    /// Lets a result that has just begun serve other subjects, too. The subject must be shorter than
-    /// [`LONG_SUBJECT_BYTES`].
+    /// Lets a result that has just begun serve other subjects, too. The subject must be shorter
+    /// than [`LONG_SUBJECT_BYTES`].
     pub(super) fn make_common(&mut self) {
         self.text
             .resize(VERB.len() + LONG_SUBJECT_BYTES as usize, 0);
@@ -574,14 +578,10 @@ impl MatchSet {
                 return Some(self.groups[at].remote.len() - 1);
             }
         };
-        if let Some(filter) = receiver.filter {
-            self.is_filtered = true;
-            meter.charge(FILTER_WORK + self.subject_len as usize);
-            if filter.denies(self.subject()) {
-                return None;
-            }
-        }
-        let target = self.add_prefix(receiver, conn)?;
+        let target = match receiver.filter {
+            Some(filter) => self.add_filtered_prefix(receiver, conn, filter, meter)?,
+            None => self.add_prefix(receiver, conn)?,
+        };
         meter.charge(target.prefix_len as usize);
         let list = if queue.is_empty() {
             &mut self.plain
@@ -666,6 +666,41 @@ impl MatchSet {
         self.shards.insert(members.shard);
     }
 
+    /// Like [`add_prefix`](Self::add_prefix). Also returns `None` if `filter` withholds the subject.
+    #[inline(never)]
+    fn add_filtered_prefix(
+        &mut self,
+        receiver: &Receiver<'_>,
+        conn: ConnKey,
+        filter: &Filter,
+        meter: &mut Meter,
+    ) -> Option<Target> {
+        self.is_filtered = true;
+        meter.charge(FILTER_WORK + self.subject_len as usize);
+        let Cow::Owned(subject) = filter.apply(self.subject())? else {
+            return self.add_prefix(receiver, conn);
+        };
+        let parts = [VERB, &subject, b" ", receiver.sid, b" "];
+        let (start, len) = (
+            self.text.len(),
+            parts.iter().map(|part| part.len()).sum::<usize>(),
+        );
+        u32::try_from(start + len).ok()?;
+        parts
+            .iter()
+            .for_each(|part| self.text.extend_from_slice(part));
+        // The estimates of the work count a longer subject as a part of the sid.
+        let extra = subject.len().saturating_sub(self.subject_len as usize);
+        self.sid_len_max = self.sid_len_max.max((receiver.sid.len() + extra) as u32);
+        self.has_imports = true;
+        Some(Target {
+            sub: receiver.sub,
+            conn,
+            prefix_start: start as u32,
+            prefix_len: len as u32,
+        })
+    }
+
     /// Appends a receiver's protocol line prefix to the text buffer.
     ///
     /// Returns `None` if the buffer would exceed 4 GiB, in which case the receiver gets no
@@ -679,7 +714,6 @@ impl MatchSet {
         }
         let (is_plain, sid_len) = (receiver.queue.is_empty(), receiver.sid.len() as u32);
         self.sid_len_max = self.sid_len_max.max(sid_len);
-        // `start_before` recognizes a prefix without the subject by its length.
         let has_own_start = !self.is_common
             && (self.subject_len < LONG_SUBJECT_BYTES
                 || sid_len >= self.subject_len

@@ -104,8 +104,8 @@ impl<T> SplitTable<T> {
         self.parts[self.part(hash)].find(hash, is_match)
     }
 
-    /// Returns the entries that have this hash, and rarely another one. A loop over them is inlined,
-    /// while [`find`](Self::find) calls its argument through a pointer.
+    /// Returns the entries that have this hash, and rarely another one. A loop over them is
+    /// inlined, while [`find`](Self::find) calls its argument through a pointer.
     #[inline(always)]
     pub(super) fn candidates(&self, hash: u64) -> IterHash<'_, T> {
         self.parts[self.part(hash)].iter_hash(hash)

@@ -44,6 +44,8 @@ pub(super) const NOT_IN_TRIE: u32 = u32::MAX;
 const FILTERED_BIT: u32 = 1 << 31;
 /// Flag in `Sub::sid_len` marking a record mirrored from another shard.
 const SHARD_BIT: u32 = 1 << 30;
+/// Flag in `Sub::sid_len` marking a [shadow](super::shadows).
+const SHADOW_BIT: u32 = 1 << 29;
 
 /// A client subscription.
 ///
@@ -56,7 +58,8 @@ pub struct Sub {
     text: Box<[u8]>,
     /// Number of messages delivered since the subscription was created. Not reset by UNSUB.
     pub delivered: u64,
-    /// Number of deliveries after which the subscription ends. 0 means no limit.
+    /// Number of deliveries after which the subscription ends. 0 means no limit. A shadow stores
+    /// its [parent](Self::parent) here.
     pub max: u64,
     /// The owner's connection key, or its shard index if [`SHARD_BIT`] is set.
     ///
@@ -122,7 +125,7 @@ impl Sub {
     }
 
     fn sid_bytes(&self) -> u32 {
-        self.sid_len & !(FILTERED_BIT | SHARD_BIT)
+        self.sid_len & !(FILTERED_BIT | SHARD_BIT | SHADOW_BIT)
     }
 
     /// Returns whether the subscription has a permission filter.
@@ -141,9 +144,16 @@ impl Sub {
         self.sid_len = (self.sid_len & !FILTERED_BIT) | if is_filtered { FILTERED_BIT } else { 0 };
     }
 
-    /// Returns whether the subscription has received its maximum number of messages.
-    pub fn is_expired(&self) -> bool {
-        self.max != 0 && self.delivered >= self.max
+    /// Returns the client's subscription if this is its shadow in another account. That one has the
+    /// counter and the maximum of both. `max` of a shadow is never 0, so one test finds both cases.
+    #[inline]
+    pub fn parent(&self) -> Option<SubId> {
+        (self.sid_len & SHADOW_BIT != 0).then(|| SubId((self.max - 1) as u32))
+    }
+
+    pub(super) fn set_parent(&mut self, parent: SubId) {
+        self.sid_len |= SHADOW_BIT;
+        self.max = u64::from(parent.0) + 1;
     }
 
     /// Returns the name of the subscription's queue group, or `None` if it has none.
@@ -308,8 +318,8 @@ impl Subs {
         text.extend_from_slice(sid);
         text.extend_from_slice(queue);
         assert!(
-            text.len() < SHARD_BIT as usize,
-            "a control line is far below 1 GiB"
+            text.len() < SHADOW_BIT as usize,
+            "a control line is far below 512 MiB"
         );
         let (holder, max, kind_bit) = match holder {
             Holder::Conn(key) => (key.0, 0, 0),

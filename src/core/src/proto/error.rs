@@ -113,6 +113,8 @@ pub enum ProtocolError {
     InvalidClientProtocol,
     /// The server has reached its maximum number of connections.
     MaxConnections,
+    /// The account of the client has as many connections as it may.
+    MaxAccountConnections,
     /// The client has not responded to PING.
     StaleConnection,
     /// CONNECT enables `no_responders` without `headers`.
@@ -139,6 +141,7 @@ impl ProtocolError {
             }
             ProtocolError::InvalidClientProtocol => "Invalid Client Protocol",
             ProtocolError::MaxConnections => "Maximum Connections Exceeded",
+            ProtocolError::MaxAccountConnections => "maximum account active connections exceeded",
             ProtocolError::StaleConnection => "Stale Connection",
             ProtocolError::NoRespondersRequiresHeaders => "no responders requires headers support",
             ProtocolError::AuthorizationViolation => "Authorization Violation",

@@ -55,6 +55,21 @@ pub struct ServerInfo {
     /// Addresses of the servers in the cluster, in the form `host:port`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub connect_urls: Vec<String>,
+    /// Account of the client. It is only sent after the login, and if accounts are configured.
+    #[serde(flatten)]
+    pub account: Option<AccountInfo>,
+}
+
+/// Fields of INFO about the account of a client.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct AccountInfo {
+    /// Always `true`. It tells the client that the other fields are there.
+    pub connect_info: bool,
+    /// Name of the account.
+    pub remote_account: String,
+    /// Whether it is the system account.
+    #[serde(skip_serializing_if = "is_false")]
+    pub acc_is_sys: bool,
 }
 
 // serde passes the field by reference.
@@ -86,6 +101,7 @@ mod tests {
     #[test]
     fn line_has_the_fields_clients_read() {
         let mut info = ServerInfo {
+            account: None,
             server_id: "S".into(),
             server_name: "n\"m".into(),
             version: "2.0.0".into(),

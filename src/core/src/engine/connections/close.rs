@@ -89,6 +89,7 @@ impl Connections {
         if let Some(rights) = &mut connection.rights {
             rights.drop_permits();
         }
+        connection.leave_account();
         cx.stats.connections -= 1;
         cx.stats.websocket_connections -=
             u64::from(connection.peer.transport == Transport::WebSocket);

@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::input::HeldInput;
 use super::output::DirtyMark;
 use super::waits::Waits;
+use crate::accounts::Account;
 use crate::auth::{AuthRules, Nonce, User};
 use crate::client::{Client, CloseReason, Outbox, PingTimer, Transport};
 use crate::engine::NewConnection;
@@ -178,6 +179,10 @@ pub(crate) struct Connection {
     pub(crate) had_early_pong: bool,
     /// Whether INFO has changed since the client received it. It follows the first PONG.
     pub(super) misses_info: bool,
+    /// Whether the account has mappings or imports services.
+    pub(super) is_translated: bool,
+    /// Whether the message at the start of `input` has been delivered in some of its accounts.
+    pub(crate) has_journey: bool,
     pub(crate) hint: MatchHint,
     pub(super) account: AccountId,
     pub(super) gate: LoginGate,
@@ -210,12 +215,14 @@ pub(crate) struct Connection {
     pub(crate) peer: Peer,
     /// User that the client has logged in as. `None` without a login.
     pub(super) user: Option<Arc<User>>,
+    /// Account in which the client has a seat. `None` before the login, after the end, and for routes.
+    pub(super) home: Option<Arc<Account>>,
     /// Nonce sent in INFO, which the client signs to log in with an nkey.
     pub(super) nonce: Option<Box<Nonce>>,
     pub(crate) start: Time,
     pub(crate) ping: PingTimer,
-    /// Time of the connection's next timer, not counting the PING timer.
-    pub(super) timer_at: Option<Time>,
+    /// Time of the connection's next timer, not counting the PING timer, or [`Time::NEVER`].
+    pub(super) timer_at: Time,
 }
 
 // A connection fits into a block of 512 bytes, together with the header of the system's allocator.
@@ -259,6 +266,12 @@ impl Connection {
             catch_up: CatchUp::Behind,
             had_early_pong: false,
             misses_info: accepted.misses_info,
+            is_translated: cx
+                .config
+                .accounts
+                .get(AccountId::DEFAULT)
+                .is_some_and(|it| it.translates()),
+            has_journey: false,
             hint: MatchHint::default(),
             account: AccountId::DEFAULT,
             gate: LoginGate::Open,
@@ -285,10 +298,11 @@ impl Connection {
                 encryption: accepted.encryption,
             },
             user: None,
+            home: None,
             nonce: accepted.nonce.map(Box::new),
             start: now,
             ping: PingTimer::new(now, ping_interval(cx, accepted.transport)),
-            timer_at: None,
+            timer_at: Time::NEVER,
         }
     }
 

@@ -107,8 +107,7 @@ impl Connections {
         key: ConnKey,
     ) -> bool {
         if !self[key].auth(cx).is_required {
-            self.set_user(cx, interest, key, None);
-            return self.finish_connect(cx, key);
+            return self.set_user(cx, interest, key, None) && self.finish_connect(cx, key);
         }
         let login = self.check_credentials(cx, edge, key, None);
         if login == Login::Pending {
@@ -129,7 +128,7 @@ impl Connections {
         match self[key].gate {
             // The result of the first check came after the options had changed.
             LoginGate::Checking { .. } => return self.check_login(cx, interest, edge, key),
-            _ if !self[key].auth(cx).is_required => self.set_user(cx, interest, key, None),
+            _ if !self[key].auth(cx).is_required => drop(self.set_user(cx, interest, key, None)),
             LoginGate::AwaitingConnect { .. } => {}
             LoginGate::Open | LoginGate::CheckingAgain { .. } => {
                 match self.check_credentials(cx, edge, key, self[key].user.as_ref()) {
@@ -211,8 +210,7 @@ impl Connections {
         let refusal = match login {
             Login::Granted(user) => {
                 self[key].final_read = FinalRead::NotNeeded;
-                self.set_user(cx, interest, key, Some(user));
-                return true;
+                return self.set_user(cx, interest, key, Some(user));
             }
             Login::Refused(refusal) => refusal,
             // The result must be final now, so a second `Pending` counts as a refusal.
@@ -240,18 +238,30 @@ impl Connections {
         true
     }
 
-    /// Opens the gate of a connection, and gives it the permissions of `user`.
+    /// Opens the gate of a connection, and gives it the account and the permissions of `user`. Returns
+    /// `false` if the connection has been closed.
     fn set_user(
         &mut self,
         cx: &mut Context,
         interest: &mut Interest,
         key: ConnKey,
         user: Option<Arc<User>>,
-    ) {
+    ) -> bool {
         let permissions = user.as_ref().and_then(|user| user.permissions.clone());
+        let account = user.as_ref().and_then(|user| user.account.as_deref());
+        let has_other_imports = match cx.is_cluster_shard {
+            true => Some(false),
+            false => self.enter_account(cx, key, account),
+        };
+        let Some(has_other_imports) = has_other_imports else {
+            return false;
+        };
         let connection = &mut self[key];
         (connection.gate, connection.user) = (LoginGate::Open, user);
-        self.set_permissions(cx, interest, key, permissions);
+        if self.set_permissions(cx, key, permissions) | has_other_imports {
+            self.review(cx, interest, key);
+        }
+        true
     }
 
     /// Closes a connection whose login was refused. `who` ends the line in the log.

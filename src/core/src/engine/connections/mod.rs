@@ -4,6 +4,7 @@
 //! only marked, and stays in the table until the turn finishes the end. A key therefore stays valid
 //! during an operation, and the table can be indexed with it.
 
+mod account;
 mod close;
 mod connection;
 mod deadlines;
@@ -240,7 +241,7 @@ impl Connections {
             assert_eq!(c.dirty.is_set(), dirty.contains(&c.id), "{:?}", c.id);
         }
         let sum = |of: fn(&Connection) -> usize| self.iter_from(0).map(of).sum::<usize>();
-        let subscriptions = interest.stats().subscriptions;
+        let subscriptions = interest.stats().subscriptions - interest.shadow_count() as u64;
         assert_eq!(sum(|c| c.subs.len()) as u64, subscriptions, "subscriptions");
         assert_eq!(
             sum(|c| c.is_open().into()) as u64,

@@ -1,5 +1,6 @@
 //! Memory of the outboxes, and the queues of the connections that have data to write.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::mem;
 
@@ -13,6 +14,7 @@ use crate::engine::schedule::policy::early_flush_bytes;
 use crate::engine::schedule::prices::FLUSH_WORK;
 use crate::interest::ConnKey;
 use crate::proto::encode;
+use crate::proto::info::AccountInfo;
 use crate::quote::Printable;
 
 /// Whether a connection is queued for the writes at the end of the turn, which it can be only once.
@@ -198,11 +200,19 @@ impl Connections {
     }
 
     pub(crate) fn send_info(&mut self, cx: &mut Context, key: ConnKey) {
-        let Connection { peer, nonce, .. } = &self[key];
-        let line = cx
-            .config
-            .info_for(peer.transport)
-            .line(peer.cid, peer.ip, nonce.as_deref());
+        let (connection, accounts) = (&self[key], &cx.config.accounts);
+        let Connection { peer, nonce, .. } = connection;
+        let mut info = Cow::Borrowed(cx.config.info_for(peer.transport));
+        if let Some(account) = connection.home().filter(|_| accounts.is_configured()) {
+            let info = info.to_mut();
+            info.max_payload = connection.payload_bytes_max(&cx.config.limits);
+            info.account = Some(AccountInfo {
+                connect_info: true,
+                remote_account: account.name().to_string(),
+                acc_is_sys: accounts.system().is_some_and(|it| it.id() == account.id()),
+            });
+        }
+        let line = info.line(peer.cid, peer.ip, nonce.as_deref());
         self.send(cx, key, &line);
     }
 

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use super::{Connection, Connections, Wait};
+use crate::accounts::StreamImport;
 use crate::engine::Level;
 use crate::engine::context::Context;
 use crate::engine::refs::ConnRef;
@@ -97,11 +98,29 @@ impl Connection {
     }
 
     /// Returns whether `sub` may get a message for `subject`, although the check against new
-    /// permissions may not have reached it yet.
-    pub(crate) fn may_still_receive(&self, cx: &mut Context, sub: &Sub, subject: &[u8]) -> bool {
-        !self.waits_for(Wait::Review)
-            || subscription_filter(cx, self, sub.subject(), sub.queue())
-                .is_some_and(|filter| filter.is_none_or(|filter| !filter.denies(subject)))
+    /// permissions and imports may not have reached it yet. `import` is that of its shadow, if the
+    /// message is from another account.
+    pub(crate) fn may_still_receive(
+        &self,
+        cx: &mut Context,
+        sub: &Sub,
+        import: Option<&StreamImport>,
+        subject: &[u8],
+    ) -> bool {
+        if !self.waits_for(Wait::Review) {
+            return true;
+        }
+        let (mut local, mut subject) = (Vec::new(), subject);
+        if let Some(import) = import {
+            cx.quota.charge(self.streams().len() * STEP_WORK);
+            let is_kept = self.streams().iter().any(|other| **other == *import);
+            if !is_kept || !import.translate(subject, &mut local) {
+                return false;
+            }
+            subject = &local;
+        }
+        subscription_filter(cx, self, sub.subject(), sub.queue())
+            .is_some_and(|filter| filter.is_none_or(|filter| !filter.denies(subject)))
     }
 }
 
@@ -179,21 +198,20 @@ impl Connections {
         cx.log.add(Level::Error, &self[key].peer, text);
     }
 
-    /// Replaces the permissions of a connection, and checks its subscriptions against them.
+    /// Replaces the permissions of a connection. Returns whether they have changed.
     pub(super) fn set_permissions(
         &mut self,
-        cx: &mut Context,
-        interest: &mut Interest,
+        cx: &Context,
         key: ConnKey,
         permissions: Option<Arc<Permissions>>,
-    ) {
+    ) -> bool {
         let connection = self.table.at(key);
         let present = connection
             .rights
             .as_ref()
             .map(|rights| rights.permissions());
         if present.map(Arc::as_ptr) == permissions.as_ref().map(Arc::as_ptr) {
-            return;
+            return false;
         }
         let has_permits = permissions
             .as_ref()
@@ -207,6 +225,12 @@ impl Connections {
             ))
         };
         connection.rights = permissions.map(checker);
+        true
+    }
+
+    /// Checks the subscriptions of a connection against its permissions and its imports.
+    pub(super) fn review(&mut self, cx: &mut Context, interest: &mut Interest, key: ConnKey) {
+        let connection = self.table.at(key);
         let (conn, count) = (connection.id, connection.subs.len());
         if connection.waits_for(Wait::Review) {
             // The unfinished check starts again.
@@ -265,6 +289,7 @@ impl Connections {
             match verdict {
                 Some(filter) => {
                     interest.set_filter(id, filter);
+                    self[key].update_shadows(interest, id, false);
                     interest.rotate(&mut self[key].subs);
                 }
                 None => self.revoke(cx, interest, key, id),

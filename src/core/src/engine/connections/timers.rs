@@ -36,7 +36,7 @@ impl Connection {
     /// Returns the time of the connection's next timer, not counting the PING timer.
     #[cfg(test)]
     pub(crate) fn timer_at(&self) -> Option<Time> {
-        self.timer_at
+        Some(self.timer_at).filter(|&at| at != Time::NEVER)
     }
 
     /// Returns whether the socket has been read since a timeout.
@@ -78,8 +78,8 @@ impl Connections {
     /// Sets a connection's timer to `at`, unless it expires earlier.
     pub(crate) fn schedule_timer(&mut self, key: ConnKey, at: Time) {
         let connection = self.table.at(key);
-        if connection.timer_at.is_none_or(|asked| at < asked) {
-            connection.timer_at = Some(at);
+        if at < connection.timer_at {
+            connection.timer_at = at;
             self.timers.push(at, connection.id);
         }
     }
@@ -114,7 +114,10 @@ impl Connections {
         }
         let (at, conn) = self.timers.pop_due(cx.now)?;
         let connection = self.table.find_mut(conn)?;
-        connection.timer_at.take_if(|asked| *asked == at)?;
+        if connection.timer_at != at {
+            return None;
+        }
+        connection.timer_at = Time::NEVER;
         let key = conn.key();
         match connection.state {
             ConnectionState::Open => {
@@ -147,7 +150,7 @@ impl Connections {
         }
         if self.timers.len() > many {
             self.timers
-                .retain(|at, conn| table.find(conn).is_some_and(|c| c.timer_at == Some(at)));
+                .retain(|at, conn| table.find(conn).is_some_and(|c| c.timer_at == at));
         }
     }
 

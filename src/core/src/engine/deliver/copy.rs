@@ -13,7 +13,7 @@ use crate::engine::peers::{Envelope, GroupList, Requests};
 use crate::engine::refs::ConnRef;
 use crate::engine::schedule::policy::early_flush_bytes;
 use crate::engine::schedule::prices::TRACE_WORK;
-use crate::interest::{ConnKey, Group, MatchSet, StillReceives, SubId, Subs, Target};
+use crate::interest::{ConnKey, Group, MatchSet, StillReceives, Sub, SubId, Subs, Target};
 use crate::meter::{
     CHOICE_WORK, DELIVERY_WORK, Meter, NODE_WORK, REMOVAL_WORK, SKIP_WORK, count_steps,
 };
@@ -375,7 +375,9 @@ impl<'a> Fanout<'a> {
             self.progress.outdated = Some(target.conn);
             return false;
         }
-        connection.may_still_receive(self.cx, &self.subs[target.sub], self.set.subject())
+        let id = self.subs[target.sub].parent().unwrap_or(target.sub);
+        let import = guard.import(self.subs, target.sub);
+        connection.may_still_receive(self.cx, &self.subs[id], import, self.set.subject())
     }
 
     /// Copies a message to one receiver. Returns `false` if that cannot receive it.
@@ -439,19 +441,23 @@ impl<'a> Fanout<'a> {
             return false;
         }
         let sub = &mut self.subs[target.sub];
-        if sub.max != 0 {
-            count = count.min(sub.max.saturating_sub(sub.delivered));
+        if sub.max == 0 {
+            sub.delivered += count;
+        } else {
+            let (id, expired) = (
+                sub.parent().unwrap_or(target.sub),
+                &mut self.scratch.expired,
+            );
+            let work;
+            (count, work) = count_towards_max(&mut self.subs[id], count);
             if count == 0 {
                 return false;
             }
-            if sub.delivered + count == sub.max {
-                // The step must leave time for the removal, which visits each token of a pattern.
-                let work = REMOVAL_WORK + sub.subject().len() * NODE_WORK / 2;
-                self.scratch.expired.push(target.sub);
+            if work > 0 {
+                expired.push(id);
                 (self.has_effects, self.stop_at) = (true, self.stop_at.saturating_sub(work));
             }
         }
-        sub.delivered += count;
         let payload_bytes =
             push(connection, output.pool(), self.scratch, count as usize) as u64 * count;
         connection.traffic.out_msgs += count;
@@ -549,6 +555,19 @@ impl<'a> Fanout<'a> {
             });
         self.progress
     }
+}
+
+/// Counts up to `count` messages for a subscription that may have a maximum. Returns their number,
+/// and the work of its removal if it has just got its last one.
+#[inline]
+fn count_towards_max(sub: &mut Sub, mut count: u64) -> (u64, usize) {
+    if sub.max != 0 {
+        count = count.min(sub.max.saturating_sub(sub.delivered));
+    }
+    sub.delivered += count;
+    // The step must leave time for the removal, which visits each token of a pattern.
+    let work = REMOVAL_WORK + sub.subject().len() * NODE_WORK / 2;
+    (count, if sub.delivered == sub.max { work } else { 0 })
 }
 
 /// Appends a message that is not [verbatim](Envelope::is_verbatim), or whose prefix has two parts,

@@ -3,10 +3,11 @@
 
 use super::{Feed, Reach};
 use crate::engine::Edge;
+use crate::engine::connections::Connection;
 use crate::engine::parts::{Parts, send_batches};
 use crate::engine::peers::{Envelope, Permit};
 use crate::engine::schedule::policy::early_flush_bytes;
-use crate::interest::Receivers;
+use crate::interest::{Receivers, Sub};
 use crate::meter::DELIVERY_WORK;
 
 /// Delivers a message and its series for as long as they have exactly one receiver, and their
@@ -19,12 +20,7 @@ pub(super) fn copy_to_only_receiver<'a, F: Feed<'a>>(
     feed: &mut F,
     has_series: bool,
 ) -> bool {
-    let Parts {
-        cx,
-        connections,
-        interest,
-        ..
-    } = parts;
+    let (cx, connections, interest) = (&mut parts.cx, &mut parts.connections, &mut parts.interest);
     let is_simple = F::REACH != Reach::OtherShards
         && message.to_plain
         && message.groups.is_empty()
@@ -43,16 +39,8 @@ pub(super) fn copy_to_only_receiver<'a, F: Feed<'a>>(
     {
         return false;
     }
-    let (start, sid): (&[u8], &[u8]) = match feed.wire() {
-        None if message.headers_len == 0 => (b"MSG ", sub.sid()),
-        None if connection.client.headers => (b"HMSG ", sub.sid()),
-        Some(wire) if message.request.is_none() && message.forwarded.is_none() => {
-            match wire.start_of_line(sub.conn(), message.headers_len > 0) {
-                Some(start) => (start, &[]),
-                None => return false,
-            }
-        }
-        _ => return false,
+    let Some((start, sid)) = line_parts(feed, message, connection, sub) else {
+        return false;
     };
     let each = start.len() + message.subject.len() + sid.len() + DELIVERY_WORK;
     let pending = connection.outbox.pending_bytes();
@@ -90,6 +78,26 @@ pub(super) fn copy_to_only_receiver<'a, F: Feed<'a>>(
         cx.quota.charge(work);
     }
     is_done
+}
+
+/// Returns what stands before and after the subject in the line for `sub`. Returns `None` if the rest
+/// is not the tail of the message.
+#[inline(always)]
+fn line_parts<'a, 'b>(
+    feed: &mut impl Feed<'a>,
+    message: &Envelope<'a>,
+    connection: &Connection,
+    sub: &'b Sub,
+) -> Option<(&'static [u8], &'b [u8])> {
+    match feed.wire() {
+        None if message.headers_len == 0 => Some((b"MSG ", sub.sid())),
+        None if connection.client.headers => Some((b"HMSG ", sub.sid())),
+        Some(wire) if message.request.is_none() && message.forwarded.is_none() => Some((
+            wire.start_of_line(sub.conn(), message.headers_len > 0)?,
+            &[],
+        )),
+        _ => None,
+    }
 }
 
 /// Delivers a message that has no receiver on this shard and no queue group. Returns whether it

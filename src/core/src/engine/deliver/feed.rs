@@ -68,8 +68,8 @@ pub(crate) trait Feed<'a> {
 
 /// Receivers that are other servers. They get a message once for all of their subscriptions.
 pub(crate) trait Wire {
-    /// Returns what precedes the subject of a message for `route` that names no queue group. Returns
-    /// `None` if the subject and the tail are not the rest of it.
+    /// Returns what precedes the subject of a message for `route` that names no queue group.
+    /// Returns `None` if the subject and the tail are not the rest of it.
     fn start_of_line(&self, route: ConnKey, has_headers: bool) -> Option<&'static [u8]>;
 
     /// Copies `message`, or the `run` that it begins, to the routes.

@@ -366,10 +366,13 @@ fn choose_shards(fanout: &mut Fanout<'_>, message: &Envelope<'_>, reach: Reach) 
 /// group: it must not receive the message, or the message must not grant it or anybody a reply
 /// permit.
 fn matters_on_return(fanout: &Fanout<'_>, peers: &Peers, message: &Envelope<'_>) -> bool {
-    peers.route_shard(fanout.cx).is_some() && {
-        let publisher = &fanout.connections[message.origin.conn.key()];
-        message.is_no_echo
-            || message.permit == Permit::Denied
-            || publisher.is_watched() && publisher.has_permissions()
-    }
+    peers.route_shard(fanout.cx).is_some()
+        && fanout
+            .connections
+            .find(message.origin.conn)
+            .is_some_and(|publisher| {
+                message.is_no_echo
+                    || message.permit == Permit::Denied
+                    || publisher.is_watched() && publisher.has_permissions()
+            })
 }

@@ -3,6 +3,7 @@
 
 use crate::engine::connections::{CatchUp, Wait};
 use crate::engine::deliver::{Deliveries, Feed, Outcome, Reach, Wire};
+use crate::engine::imports::Imports;
 use crate::engine::output::flush_large;
 use crate::engine::parts::{Parts, apply_interest};
 use crate::engine::peers::{Envelope, Notice, Reader, Record};
@@ -154,6 +155,7 @@ impl Engine {
         let Engine {
             parts,
             deliveries,
+            imports,
             routes,
             ..
         } = self;
@@ -169,11 +171,9 @@ impl Engine {
         let mut message = feed.reader.placeholder();
         loop {
             if !feed.reader.read(&mut message) {
-                match feed.reader.read_other() {
-                    Some(record) if handle_other(deliveries, parts, edge, from, &record) => {
-                        continue;
-                    }
-                    _ => break,
+                match handle_other((imports, deliveries), parts, edge, from, feed.reader) {
+                    true => continue,
+                    false => break,
                 }
             }
             if feed.messages >= preloaded {
@@ -301,21 +301,37 @@ impl Engine {
     }
 }
 
-/// Handles a record that is no message. Returns `false` if it has used up the share.
+/// Handles the next record, which is not for the subscribers of this shard. Returns `false` if the
+/// batch or the share has ended, or if the lane must wait for a job.
 #[inline(never)]
 fn handle_other(
-    deliveries: &mut Deliveries,
+    (imports, deliveries): (&mut Imports, &mut Deliveries),
     parts: &mut Parts,
     edge: &mut impl Edge,
     from: u16,
-    record: &Record<'_>,
+    reader: &mut Reader<'_>,
 ) -> bool {
-    match *record {
-        Record::Notice(notice) => handle_notice(parts, from, notice),
-        Record::Client(change) => parts.interest.apply_client_change(change),
-        Record::Unanswered(report) => {
+    match reader.read_other() {
+        None => return false,
+        Some(Record::Notice(notice)) => handle_notice(parts, from, notice),
+        Some(Record::Client(change)) => parts.interest.apply_client_change(change),
+        Some(Record::Unanswered(report)) => {
             deliveries.handle_unanswered(parts, edge, &report);
             return !parts.cx.quota.is_spent(edge);
+        }
+        Some(Record::Detour(detour, message)) => {
+            // The reply may have been caused by a subscription on a third shard.
+            apply_interest(parts, edge);
+            if imports
+                .handle_detour(deliveries, parts, edge, from, (detour, &message))
+                .is_err()
+            {
+                reader.unread();
+                return false;
+            }
+            parts.cx.stats.crossed_in += 1;
+            flush_large(parts, edge);
+            return !parts.peers.is_blocked(from) && !parts.cx.quota.is_spent(edge);
         }
     }
     true

@@ -4,6 +4,7 @@ mod lanes;
 mod operations;
 mod publish;
 mod read;
+mod translated;
 
 use super::deliver::Blocked;
 

@@ -9,7 +9,7 @@ use crate::engine::parts::Parts;
 use crate::engine::peers::{FullLane, Needs};
 use crate::engine::schedule::prices::SUBSCRIPTION_WORK;
 use crate::engine::{Edge, Level, Limits, Mutant};
-use crate::interest::{ConnKey, ConnSubs};
+use crate::interest::{ConnKey, Inserted};
 use crate::proto::{Op, ProtocolError, connect};
 use crate::quote::Printable;
 use crate::subject::tokens;
@@ -73,11 +73,14 @@ fn trace(cx: &mut Context, connection: &Connection, text: fmt::Arguments<'_>) {
     }
 }
 
-/// Returns the error for a client that may not add a subscription to `subs`.
+/// Returns the error for a client that may not add a subscription.
 #[inline]
-fn limit_error(limits: &Limits, subs: &ConnSubs) -> Option<ProtocolError> {
+fn limit_error(limits: &Limits, connection: &Connection) -> Option<ProtocolError> {
+    let subs = &connection.subs;
     let is_reached = |held, max| max > 0 && held >= max;
-    if is_reached(subs.len(), limits.subscriptions_max) {
+    if is_reached(subs.len(), limits.subscriptions_max)
+        || !connection.may_have_subscriptions(subs.len() + 1)
+    {
         Some(ProtocolError::MaxSubscriptions)
     } else {
         is_reached(subs.memory_bytes(), limits.subscription_bytes_max)
@@ -101,9 +104,9 @@ fn subscribe(
     } = parts;
     cx.quota.charge(SUBSCRIPTION_WORK);
     let connection = &mut connections[key];
-    let account = connection.account();
+    let (account, has_imports) = (connection.account(), !connection.streams().is_empty());
     let needs = Needs {
-        announcement: interest.needs_announcement(account, subject, queue),
+        announcement: has_imports || interest.needs_announcement(account, subject, queue),
         subscription: true,
         ..Needs::default()
     };
@@ -128,7 +131,7 @@ fn subscribe(
         connections.refuse_too_many_tokens(cx, key, subject, sid);
         return Ok(());
     }
-    if let Some(error) = limit_error(&cx.config.limits, &connection.subs) {
+    if let Some(error) = limit_error(&cx.config.limits, connection) {
         cx.log.add(
             Level::Error,
             &connection.peer,
@@ -147,6 +150,10 @@ fn subscribe(
         sid,
         filter,
     ) {
+        Ok(Inserted::New(id)) if has_imports => {
+            connection.update_shadows(interest, id, true);
+            connections.confirm(cx, key);
+        }
         Ok(_) => connections.confirm(cx, key),
         Err(_) => connections.send_error(cx, key, ProtocolError::InvalidSubject.wire_text()),
     }

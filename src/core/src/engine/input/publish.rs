@@ -92,8 +92,8 @@ pub(super) fn handle_publish(
     }
 }
 
-/// Prepares the CPU cache for matching the messages at the start of `input`. Returns their length in
-/// bytes.
+/// Prepares the CPU cache for matching the messages at the start of `input`. Returns their length
+/// in bytes.
 #[inline(never)]
 pub(super) fn preload(parts: &Parts, key: ConnKey, input: &[u8], limits: &ParseLimits) -> usize {
     let (account, mut rest) = (parts.connections[key].account(), input);
@@ -186,8 +186,8 @@ impl<'a> Publishes<'a> {
         message.request = None;
     }
 
-    /// Moves to the next message if it has the subject of `message`. Either all messages of a series
-    /// have headers, or none.
+    /// Moves to the next message if it has the subject of `message`. Either all messages of a
+    /// series have headers, or none.
     #[inline(always)]
     fn next_repeat(&mut self, message: &mut Envelope<'a>, has_headers: bool) -> bool {
         let next = parse_repeat(self.input, message.subject, has_headers, self.limits);
@@ -314,13 +314,26 @@ fn handle_special(
     found: Receivers,
     op: Operation<'_>,
 ) {
-    // No series follows.
-    let (publish, input) = (&op.publish, &op.input[..op.len]);
-    let (publisher, now) = (&mut parts.connections[key], parts.cx.now);
-    if publisher.is_watched() && !publisher.may_publish(publish.subject, now) {
-        return refuse(parts, key, publish);
+    let publisher = &mut parts.connections[key];
+    if publisher.is_watched() && !publisher.may_publish(op.publish.subject, parts.cx.now) {
+        return refuse(parts, key, &op.publish);
     }
-    inspect(parts, key, publish);
+    inspect(parts, key, &op.publish);
+    deliver_special(deliveries, parts, edge, key, found, (op, true));
+}
+
+/// Delivers one admitted publish. Its client is only told that nobody has received it if that
+/// `may_be_reported`.
+pub(super) fn deliver_special(
+    deliveries: &mut Deliveries,
+    parts: &mut Parts,
+    edge: &mut impl Edge,
+    key: ConnKey,
+    found: Receivers,
+    (op, may_be_reported): (Operation<'_>, bool),
+) {
+    // No series follows.
+    let (publish, input, now) = (&op.publish, &op.input[..op.len], parts.cx.now);
     let wants_ok = parts.connections[key].client.verbose && !confirm_early(parts, key, found);
     let Parts {
         cx,
@@ -354,6 +367,7 @@ fn handle_special(
     let message = Envelope {
         shared_body: shared_body.as_ref(),
         wants_ok,
+        wants_no_responders: message.wants_no_responders && may_be_reported,
         is_special: wants_ok || publisher.is_throttled(now),
         ..message
     };
@@ -391,7 +405,7 @@ fn confirm_early(parts: &mut Parts, key: ConnKey, found: Receivers) -> bool {
 /// Refuses a publish with a forbidden subject or a reserved reply subject. As in nats-server, the
 /// subject is reported first.
 #[cold]
-fn refuse(parts: &mut Parts, key: ConnKey, publish: &Publish<'_>) {
+pub(super) fn refuse(parts: &mut Parts, key: ConnKey, publish: &Publish<'_>) {
     let reserved = publish
         .reply
         .filter(|reply| subject::is_reserved_reply(reply));
@@ -424,7 +438,7 @@ pub(super) fn refuse_invalid(parts: &mut Parts, key: ConnKey, publish: &Publish<
 }
 
 /// Logs a publish if its client is traced, and checks its subject if the client is pedantic.
-fn inspect(parts: &mut Parts, key: ConnKey, publish: &Publish<'_>) {
+pub(super) fn inspect(parts: &mut Parts, key: ConnKey, publish: &Publish<'_>) {
     if parts.connections[key].is_traced() {
         trace(&mut parts.cx, &parts.connections[key], publish);
     }

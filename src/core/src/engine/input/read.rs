@@ -2,11 +2,13 @@
 //! path of a PUB.
 
 use super::publish::{Operation, handle_publish};
+use super::translated::handle_translated;
 use super::{Handled, operations, publish};
 use crate::client::CloseReason;
 use crate::client::outbox::MESSAGE_BUFFER_BYTES_MAX;
 use crate::engine::connections::{CatchUp, Farewell, PARTIAL_INPUT_COPIED_BYTES_MAX, Wait};
 use crate::engine::deliver::Blocked;
+use crate::engine::imports;
 use crate::engine::output::flush_large;
 use crate::engine::parts::{Parts, apply_interest};
 use crate::engine::schedule::prices::{OPERATION_BYTE_WORK, READ_WORK, RECEIVED_BYTES_PER_WORK};
@@ -294,18 +296,20 @@ impl Engine {
             if at >= preloaded {
                 preloaded = at + publish::preload(&self.parts, key, rest, &limits);
             }
-            handled =
-                if may_publish && let Some((publish, len)) = proto::parse_publish(rest, &limits) {
-                    let op = Operation {
-                        publish,
-                        len,
-                        input: rest,
-                        limits: &limits,
-                    };
-                    handle_publish(&mut self.deliveries, &mut self.parts, edge, key, op)
-                } else {
-                    self.handle_general(edge, key, rest, at, &limits)
+            handled = if may_publish
+                && let Some((publish, len)) = proto::parse_publish(rest, &limits)
+                && !imports::is_special(publish.subject)
+            {
+                let op = Operation {
+                    publish,
+                    len,
+                    input: rest,
+                    limits: &limits,
                 };
+                handle_publish(&mut self.deliveries, &mut self.parts, edge, key, op)
+            } else {
+                self.handle_general(edge, key, rest, at, &limits)
+            };
             let (Handled::Plain(len) | Handled::Done(len)) = handled else {
                 break;
             };
@@ -324,16 +328,19 @@ impl Engine {
     }
 
     /// Returns the limits for the parser, and whether the connection is a client that has logged
-    /// in. A CONNECT can change both.
+    /// in and whose messages stay as they are. A CONNECT can change both.
     #[inline]
     fn parser_state(&self, key: ConnKey) -> (ParseLimits, bool) {
         let (cx, connection) = (&self.parts.cx, &self.parts.connections[key]);
         let limits = ParseLimits {
             control_line_bytes_max: cx.config.limits.control_line_bytes_max,
-            payload_bytes_max: cx.config.limits.payload_bytes_max,
+            payload_bytes_max: connection.payload_bytes_max(&cx.config.limits),
             headers: connection.client.headers,
         };
-        (limits, connection.has_login() & !cx.is_cluster_shard)
+        (
+            limits,
+            connection.has_login() & !cx.is_cluster_shard & !connection.is_translated(),
+        )
     }
 
     /// Handles any operation at the start of `input`, which follows `offset` handled bytes.
@@ -369,7 +376,13 @@ impl Engine {
                     input,
                     limits,
                 };
-                handle_publish(&mut self.deliveries, parts, edge, key, op)
+                let owners = (&mut self.imports, &mut self.deliveries);
+                let may_be_translated =
+                    parts.connections[key].is_translated() || imports::is_special(publish.subject);
+                match may_be_translated.then(|| handle_translated(owners, parts, edge, key, op)) {
+                    Some(Some(handled)) => handled,
+                    _ => handle_publish(&mut self.deliveries, parts, edge, key, op),
+                }
             }
             Ok(Parsed::Op(op, len)) => {
                 if !self.catch_up_before(edge, key, &op, len == input.len()) {

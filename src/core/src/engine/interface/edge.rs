@@ -5,6 +5,7 @@
 
 use std::io::IoSlice;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::config::EngineConfig;
 use super::lanes::Lanes;
@@ -144,6 +145,11 @@ pub trait Edge: Lanes {
     fn arm_read(&mut self, key: ConnKey);
     /// Requests a one-shot notification when the connection becomes writable.
     fn arm_write(&mut self, key: ConnKey);
+    /// Returns the date and the time of day that it was `age` ago, in the form of RFC 3339.
+    fn timestamp(&self, age: Duration) -> String {
+        let _ = age;
+        "1970-01-01T00:00:00Z".to_owned()
+    }
     /// Reports that a connection has ended. Its socket may still be used to send pending data.
     fn ended(&mut self, key: ConnKey, reason: CloseReason);
     /// Reports that [`Self::send`] has accepted the last data of a connection that has ended for

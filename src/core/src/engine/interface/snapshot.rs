@@ -57,6 +57,8 @@ pub struct ShardStats {
     pub refused_subscriptions: u64,
     /// Number of messages from clients for which no subscription was known.
     pub msgs_without_subscribers: u64,
+    /// Number of imported requests that were forgotten before their reply, because there were too many.
+    pub dropped_requests: u64,
     /// Number of publishes that permissions have refused.
     pub denied_publishes: u64,
     /// Number of subscriptions that permissions have refused.

@@ -1,8 +1,8 @@
 //! Records that wait until a lane has room.
 //!
-//! A shard always receives what the others send, even if it has no room to pass a message on. Two
-//! kinds of records can therefore be left over: forwarded messages for queue groups, and reports
-//! about requests that nobody received. They wait here and are never dropped. When their lane has
+//! A shard always receives what the others send, even if it has no room to pass a message on. Three
+//! kinds of records can therefore be left over: forwarded messages for queue groups, replies for
+//! another account, and reports about requests that nobody received. They wait here and are never dropped. When their lane has
 //! room, the shard receives them from itself and decides again, because members may have moved.
 //!
 //! Their memory is limited on the side of the publishers. If too much is waiting, the shard tells

@@ -57,7 +57,7 @@ pub(crate) use envelope::{Envelope, FORWARDS_MAX, Forwarded, GroupList, Groups, 
 use inbox::Inbox;
 use notices::Notices;
 use outbound::Outbound;
-pub(crate) use records::{Notice, Reader, Record, Unanswered};
+pub(crate) use records::{Detour, Notice, Reader, Record, Unanswered};
 pub(crate) use requests::{Recent, RequestId, Requests};
 pub(crate) use room::{FullLane, Needs};
 use rounds::Rounds;

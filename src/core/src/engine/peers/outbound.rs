@@ -1,7 +1,7 @@
 //! The batches that are being collected for the other shards.
 
 use super::envelope::{Envelope, Groups};
-use super::records;
+use super::records::{self, Detour};
 use crate::bytes::bytes_equal;
 use crate::engine::refs::{ConnRef, Origin};
 use crate::engine::{Batch, Edge, Lane};
@@ -229,6 +229,16 @@ impl Outbound {
             if let Some(rest) = run.skip(usize::from(!is_continued)) {
                 records::push_run(&mut batch.content.bytes, &rest);
             }
+        })
+    }
+
+    /// Appends the reply to an imported request, and returns the number of new bytes.
+    pub(super) fn push_reply(&mut self, to: u16, message: &Envelope<'_>) -> usize {
+        if message.shared_body.is_some() {
+            self.full.insert(to);
+        }
+        self.append(to, |batch| {
+            records::push_detour(&mut batch.content, Detour::Reply, message)
         })
     }
 

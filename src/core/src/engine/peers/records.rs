@@ -14,6 +14,7 @@
 //! shared       5 | index u32 | message                         the body is beside the records
 //! unanswered   6 | origin | request u64 | lengths | subject | reply       nobody received it
 //! notice       7 | kind | value u64                            see `Notice`
+//! detour       8 | kind | message or shared                    see `Detour`; always as forwarded
 //! started      9 | cid u64 | lengths | sid | subject | queue | account u32     a new subscription
 //! ended       10 | cid u64 | lengths | sid                     a subscription has ended
 //! ```
@@ -44,6 +45,7 @@ const RUN: u8 = 4;
 const SHARED: u8 = 5;
 const UNANSWERED: u8 = 6;
 const NOTICE: u8 = 7;
+const DETOUR: u8 = 8;
 
 /// Length of the part of a message record that is always there, in bytes.
 const MESSAGE_HEAD_BYTES: usize = 14;
@@ -59,13 +61,23 @@ const WANTS_NO_RESPONDERS: u8 = 32;
 const GROUPS: u8 = 64;
 const NO_REPLY_PERMIT: u8 = 128;
 
-/// Record in a batch that is no message.
+/// Record in a batch that is not for the subscribers of the receiving shard.
 #[derive(Debug)]
 pub(crate) enum Record<'a> {
     Notice(Notice),
     Unanswered(Unanswered<'a>),
     /// A client's subscription has begun or ended. Only the shard that owns the routes gets this.
     Client(ClientChange<'a>),
+    Detour(Detour, Envelope<'a>),
+}
+
+/// What a shard must do with a message whose receivers are not known yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Detour {
+    /// The message answers an imported request of this shard, and belongs into another account.
+    Reply,
+    /// The shard must publish the message for all shards.
+    Publish,
 }
 
 /// What one shard tells another about its state.
@@ -165,6 +177,9 @@ pub(super) fn push_run(out: &mut Vec<u8>, run: &Run<'_>) {
 }
 
 /// Appends a message. Its subject is left out if `is_same_subject` is set.
+///
+/// # Cost
+/// Linear in the appended bytes, which the caller charges.
 #[inline(always)]
 pub(super) fn push_message(batch: &mut Batch, message: &Envelope<'_>, is_same_subject: bool) {
     debug_assert_ne!(
@@ -218,6 +233,22 @@ pub(super) fn push_message(batch: &mut Batch, message: &Envelope<'_>, is_same_su
     }
     out.extend_from_slice(subject);
     out.extend_from_slice(message.tail);
+}
+
+/// Appends a message that takes a detour. It neither uses nor changes the publisher and the subject
+/// that other records refer to.
+#[inline(never)]
+pub(super) fn push_detour(batch: &mut Batch, detour: Detour, message: &Envelope<'_>) {
+    batch.bytes.extend_from_slice(&[DETOUR, detour as u8]);
+    let forwarded = Some(Forwarded::default());
+    push_message(
+        batch,
+        &Envelope {
+            forwarded,
+            ..*message
+        },
+        false,
+    );
 }
 
 /// Place in a batch at which reading continues in a later turn.
@@ -349,7 +380,7 @@ impl<'a> Reader<'a> {
         Envelope::plain(self.account, self.origin, &[], &[], 0)
     }
 
-    /// Lets [`read`](Self::read) return its last message again.
+    /// Goes back to the start of the message or the other record that was read last.
     pub(crate) fn unread(&mut self) {
         if self.run.is_none() {
             self.rest = self.before;
@@ -519,6 +550,17 @@ impl<'a> Reader<'a> {
         }
         self.rest = &self.rest[1..];
         match kind {
+            DETOUR => {
+                let [kind] = take_array(&mut self.rest)?;
+                let (subject, mut message) = (self.subject, self.placeholder());
+                match *self.rest.first()? {
+                    SHARED => self.read_shared(&mut message)?,
+                    _ => self.read_message(&mut message)?,
+                }
+                (self.subject, message.forwarded) = (subject, None);
+                let detour = [Detour::Reply, Detour::Publish].get(usize::from(kind))?;
+                Some(Record::Detour(*detour, message))
+            }
             UNANSWERED => Unanswered::read(&mut self.rest).map(Record::Unanswered),
             NOTICE => Notice::read(&mut self.rest).map(Record::Notice),
             _ => None,

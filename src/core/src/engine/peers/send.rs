@@ -2,7 +2,7 @@
 
 use super::envelope::Groups;
 use super::outbound::BUFFER_BYTES_MAX;
-use super::{Envelope, Peers, Unanswered};
+use super::{Detour, Envelope, Peers, Unanswered};
 use crate::engine::context::Context;
 use crate::engine::refs::Origin;
 use crate::engine::{Batch, Edge, Lane, Mutant};
@@ -71,6 +71,45 @@ impl Peers {
             self.delay(cx, to, record);
         }
         // A delayed message counts as sent from this shard to itself.
+        cx.stats.crossed_out += 1;
+    }
+
+    /// Sends the reply to an imported request to the shard `to` of the requester. The caller must
+    /// have [reserved](Self::reserve) room.
+    pub(crate) fn push_reply(&mut self, cx: &mut Context, to: u16, message: &Envelope<'_>) {
+        cx.quota.charge(self.outbound.push_reply(to, message));
+        cx.stats.crossed_out += 1;
+    }
+
+    /// Returns one of `shards` that a message must wait for if nothing was reserved for it. Unless
+    /// the message `was_delayed`, it must also not overtake the delayed ones.
+    ///
+    /// # Cost
+    /// Linear in the number of shards.
+    pub(crate) fn find_full(
+        &self,
+        edge: &mut impl Edge,
+        shards: ShardSet,
+        was_delayed: bool,
+    ) -> Option<u16> {
+        shards.iter().find(|&shard| {
+            !was_delayed && self.delayed.shards().contains(shard)
+                || !self.outbound.has_room(edge, shard)
+        })
+    }
+
+    /// Lets this shard receive a message from itself when the lane to shard `to` has room, or soon
+    /// if that is its own number.
+    pub(crate) fn postpone(
+        &mut self,
+        cx: &mut Context,
+        to: u16,
+        detour: Detour,
+        message: &Envelope<'_>,
+    ) {
+        let mut record = Batch::default();
+        super::records::push_detour(&mut record, detour, message);
+        self.delay(cx, to, record);
         cx.stats.crossed_out += 1;
     }
 
@@ -245,6 +284,9 @@ impl Peers {
     /// full. Otherwise the client's next request could overtake the subscription for its reply.
     ///
     /// [`reserve`](Self::reserve) has found room for the batch, and has added all earlier changes.
+    ///
+    /// # Cost
+    /// Linear in the size of the subscription and its shadows, which are charged.
     #[inline]
     pub(crate) fn add_new_subscription(
         &mut self,
@@ -254,10 +296,12 @@ impl Peers {
     ) {
         if let Some(shard) = self.cluster_shard
             && !(cx.is_mutant(Mutant::OvertakenInbox) && self.outbound.full().contains(shard))
-            && let Some(record) = interest.client_changes().and_then(ClientChanges::take)
         {
-            self.outbound
-                .push_records(shard, |out| out.extend_from_slice(&record));
+            // Its shadows can need further records.
+            while let Some(records) = interest.client_changes().and_then(ClientChanges::take) {
+                self.outbound
+                    .push_records(shard, |out| out.extend_from_slice(&records));
+            }
             if self.outbound.full().contains(shard) {
                 self.send(cx, interest, edge);
             }

@@ -262,7 +262,7 @@ impl Engine {
                 queue: sub.queue().map(Into::into),
                 sid: sub.sid().into(),
                 msgs: sub.delivered,
-                max: sub.max,
+                max: sub.parent().map_or(sub.max, |_| 0),
                 cid: connections[sub.conn()].peer.cid,
             });
         Page {

@@ -44,3 +44,5 @@ pub(crate) const STEP_WORK: usize = 512;
 pub(crate) fn direct_work(len: usize) -> usize {
     2 * 1024 + len / DIRECT_BYTES_PER_WORK
 }
+/// Passing a request or its reply to another account, without the copies.
+pub(crate) const IMPORT_WORK: usize = 512;

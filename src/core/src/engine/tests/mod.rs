@@ -3,6 +3,7 @@
 //! A test sends bytes as a client and compares what the client receives. [`test_shard`] runs the
 //! engine until it is idle, and then checks that no work was left undone.
 
+mod accounts;
 mod announced;
 mod budgets;
 mod conversations;

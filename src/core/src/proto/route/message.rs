@@ -125,7 +125,7 @@ impl Form {
 }
 
 /// Fast path for a complete `RMSG` or `HMSG` with a canonical line. Returns the message and the
-/// length of the operation in bytes, or `None` if the input needs [`parse_route`](super::parse_route).
+/// length of the operation in bytes, or `None` if the input needs the general parser.
 ///
 /// Its words contain no control characters.
 #[inline(always)]

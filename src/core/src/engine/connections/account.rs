@@ -1,0 +1,133 @@
+//! The account of a client: its seat there, the limits, and the shadows of its subscriptions.
+
+use std::sync::Arc;
+
+use super::{Connection, Connections, Farewell};
+use crate::accounts::{Account, AccountId, StreamImport};
+use crate::client::CloseReason;
+use crate::engine::context::Context;
+use crate::engine::{Level, Limits};
+use crate::interest::{ConnKey, Interest, SubId};
+use crate::proto::ProtocolError;
+use crate::quote::Quoted;
+
+impl Connection {
+    /// Returns the account in which the client has logged in, as the options had it then.
+    #[inline]
+    pub(crate) fn home(&self) -> Option<&Arc<Account>> {
+        self.home.as_ref()
+    }
+
+    /// Returns whether any message of the client may be mapped, or go to another account.
+    #[inline]
+    pub(crate) fn is_translated(&self) -> bool {
+        self.is_translated | self.has_journey
+    }
+
+    /// Returns the streams that the client's account imports.
+    #[inline]
+    pub(crate) fn streams(&self) -> &[Arc<StreamImport>] {
+        self.home().map_or(&[], |account| account.streams())
+    }
+
+    /// Returns the largest payload that the client may publish. A negative value means no limit.
+    #[inline]
+    pub(crate) fn payload_bytes_max(&self, limits: &Limits) -> i64 {
+        if self.account == AccountId::DEFAULT {
+            return limits.payload_bytes_max;
+        }
+        let own = self.home().and_then(|it| it.limits().payload_bytes_max);
+        match (
+            own.and_then(|own| i64::try_from(own).ok()),
+            limits.payload_bytes_max,
+        ) {
+            (Some(own), all) if all < 0 || own < all => own,
+            (_, all) => all,
+        }
+    }
+
+    /// Returns whether the account allows the client `count` subscriptions.
+    #[inline]
+    pub(crate) fn may_have_subscriptions(&self, count: usize) -> bool {
+        let max = self.home().and_then(|it| it.limits().subscriptions_max);
+        max.is_none_or(|max| count <= max)
+    }
+
+    /// Gives the subscription `id` the shadows for the imports of the client's account.
+    #[inline]
+    pub(crate) fn update_shadows(&mut self, interest: &mut Interest, id: SubId, is_urgent: bool) {
+        let imports = self.home.as_ref().map_or(&[][..], |it| it.streams());
+        interest.set_imports(&mut self.subs, id, imports, is_urgent);
+    }
+
+    /// Frees the seat of a client that has ended.
+    pub(super) fn leave_account(&mut self) {
+        if let Some(account) = self.home.take() {
+            account.seats().release();
+        }
+    }
+}
+
+impl Connections {
+    /// Moves a client into the account `name`, or applies the current options of that account.
+    /// Returns whether its imports have changed, or `None` if it has been closed.
+    pub(super) fn enter_account(
+        &mut self,
+        cx: &mut Context,
+        key: ConnKey,
+        name: Option<&str>,
+    ) -> Option<bool> {
+        let (accounts, connection) = (&cx.config.accounts, self.table.at(key));
+        let account = match name {
+            Some(name) => accounts.named(name.as_bytes()),
+            None => accounts.get(AccountId::DEFAULT),
+        };
+        // Subscriptions and requests that are under way belong to the old account.
+        let is_bound = connection.client.is_connected || !connection.subs.is_empty();
+        let Some(account) = account
+            .filter(|it| it.id() == connection.account || !is_bound)
+            .cloned()
+        else {
+            let name = Quoted(name.unwrap_or("$G").as_bytes());
+            let text = format_args!("Authorization Error - cannot move to Account {name}");
+            cx.log.add(Level::Error, &connection.peer, text);
+            self.end(
+                cx,
+                key,
+                CloseReason::AuthenticationFailure,
+                Farewell::Linger,
+            );
+            return None;
+        };
+        let (seats, max) = (account.seats(), account.limits().connections_max);
+        let is_new = connection.home().is_none_or(|old| old.id() != account.id());
+        let has_seat = if is_new {
+            connection.leave_account();
+            seats.take(max)
+        } else {
+            // A lower limit closes as many clients as it must. Only its change does, because the
+            // count of the other servers can be late.
+            let has_changed = connection
+                .home()
+                .is_some_and(|old| old.limits().connections_max != max);
+            let is_surplus = has_changed && max.is_some_and(|max| seats.release_above(max));
+            connection.home.take_if(|_| is_surplus);
+            !is_surplus
+        };
+        if !has_seat {
+            let text = ProtocolError::MaxAccountConnections.wire_text();
+            self.refuse(cx, key, text, CloseReason::MaxAccountConnectionsExceeded);
+            return None;
+        }
+        let has_other_imports = connection.streams() != account.streams();
+        connection.misses_info |= is_new && accounts.is_configured();
+        (connection.account, connection.is_translated) = (account.id(), account.translates());
+        connection.home = Some(account);
+        if !connection.may_have_subscriptions(connection.subs.len()) {
+            let text = ProtocolError::MaxSubscriptions.wire_text();
+            self.refuse(cx, key, text, CloseReason::MaxSubscriptionsExceeded);
+            return None;
+        }
+        Some(has_other_imports)
+    }
+}

@@ -1,0 +1,264 @@
+//! Imported requests that wait for their reply, and the reply subjects that name them.
+//!
+//! A reply subject is `_R_.<server>.<shard>.<importer>-<deadline>-<secret>`, with hexadecimal
+//! numbers. Its last token is the key of the request. Nobody can guess the secret, and only the
+//! exporter's account can use it.
+//!
+//! The memory is limited for each importing account, and for the shard. A new request beyond a limit
+//! replaces those of its own account that would expire first.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ahash::RandomState;
+
+use super::latency::Tracking;
+use crate::accounts::{AccountId, ServiceImport};
+use crate::time::Time;
+
+/// Most memory for the requests of one account on one shard, in bytes. This is about 50 000.
+const ACCOUNT_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Most memory for all requests on one shard, in bytes. Beyond it, an account keeps only its share.
+const SHARD_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Memory of a request without its texts, in bytes.
+const REQUEST_BYTES: usize = 128;
+/// Time between two searches for expired requests. A late reply is refused even before that.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Key of a request. The order is by account, and then by time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ReplyId {
+    pub(super) importer: AccountId,
+    deadline: Time,
+    secret: u64,
+}
+
+impl ReplyId {
+    fn first_of(importer: AccountId) -> Self {
+        let (deadline, secret) = (Time::ZERO, 0);
+        ReplyId {
+            importer,
+            deadline,
+            secret,
+        }
+    }
+
+    /// Appends the part of a reply subject after the prefix of the server.
+    ///
+    /// # Cost
+    /// At most 50 bytes.
+    pub(super) fn write(self, shard: u16, out: &mut Vec<u8>) {
+        let numbers = [
+            shard.into(),
+            self.importer.0.into(),
+            self.deadline.0,
+            self.secret,
+        ];
+        for (number, end) in numbers.into_iter().zip([&b"."[..], b"-", b"-", b""]) {
+            let digits = (0..(number | 1).ilog2() / 4 + 1).rev();
+            out.extend(digits.map(|at| b"0123456789abcdef"[(number >> (4 * at)) as usize % 16]));
+            out.extend_from_slice(end);
+        }
+    }
+
+    /// Reads what [`write`](Self::write) has appended.
+    pub(super) fn parse(text: &[u8]) -> Option<(u16, Self)> {
+        let mut words = text.split(|byte| matches!(byte, b'.' | b'-'));
+        let mut number = || {
+            let word = words.next().filter(|word| (1..=16).contains(&word.len()))?;
+            let add =
+                |sum: u64, &digit: &u8| Some(sum << 4 | u64::from(char::from(digit).to_digit(16)?));
+            word.iter().try_fold(0, add)
+        };
+        let shard = u16::try_from(number()?)
+            .ok()
+            .filter(|&shard| shard < crate::engine::SHARDS_MAX)?;
+        let id = ReplyId {
+            importer: AccountId(u32::try_from(number()?).ok()?),
+            deadline: Time(number()?),
+            secret: number()?,
+        };
+        words.next().is_none().then_some((shard, id))
+    }
+}
+
+/// Request that waits for its reply.
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) import: Arc<ServiceImport>,
+    /// Reply subject in the importer's account.
+    pub(super) reply: Box<[u8]>,
+    pub(super) tracking: Option<Box<Tracking>>,
+}
+
+impl Request {
+    fn bytes(&self) -> usize {
+        REQUEST_BYTES + self.reply.len() + self.tracking.as_ref().map_or(0, |it| it.bytes())
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Replies {
+    requests: BTreeMap<ReplyId, Request>,
+    /// Memory of the requests of each importer that has had some since the last search.
+    account_bytes: BTreeMap<AccountId, usize>,
+    bytes: usize,
+    secrets: RandomState,
+    count: u64,
+    next_sweep: Time,
+    /// Account at which the search for expired requests goes on.
+    swept: AccountId,
+}
+
+impl Replies {
+    pub(super) fn new(seed: u64) -> Self {
+        Replies {
+            requests: BTreeMap::new(),
+            account_bytes: BTreeMap::new(),
+            bytes: 0,
+            secrets: RandomState::with_seeds(
+                seed,
+                !seed,
+                seed.rotate_left(21),
+                seed.rotate_left(42),
+            ),
+            count: 0,
+            next_sweep: Time::NEVER,
+            swept: AccountId::DEFAULT,
+        }
+    }
+
+    /// Adds a request of `importer`. Also returns the number of older ones that have made room.
+    ///
+    /// # Cost
+    /// Logarithmic. Each request is removed once.
+    pub(super) fn add(
+        &mut self,
+        importer: AccountId,
+        request: Request,
+        now: Time,
+    ) -> (ReplyId, u64) {
+        let bytes_max = match self.bytes > SHARD_BYTES_MAX {
+            true => (SHARD_BYTES_MAX / self.account_bytes.len()).min(ACCOUNT_BYTES_MAX),
+            false => ACCOUNT_BYTES_MAX,
+        };
+        let (bytes, mut dropped) = (request.bytes(), 0);
+        let used = self.account_bytes.entry(importer).or_default();
+        *used += bytes;
+        self.bytes += bytes;
+        // An account far above its share shrinks in small steps.
+        let mut surplus = used.saturating_sub(bytes_max).min(2 * bytes);
+        while surplus > 0
+            && let Some(oldest) = self.first(importer).and_then(|id| self.remove(id))
+        {
+            (surplus, dropped) = (surplus.saturating_sub(oldest.bytes()), dropped + 1);
+        }
+        self.count += 1;
+        let id = ReplyId {
+            importer,
+            deadline: now + request.import.threshold,
+            secret: self.secrets.hash_one(self.count),
+        };
+        self.requests.insert(id, request);
+        self.next_sweep = self.next_sweep.min(now + SWEEP_INTERVAL);
+        (id, dropped)
+    }
+
+    /// Returns the request that a message in the account `exporter` answers.
+    pub(super) fn find(&self, id: ReplyId, exporter: AccountId, now: Time) -> Option<&Request> {
+        let request = self.requests.get(&id);
+        request.filter(|request| request.import.exporter == exporter && now < id.deadline)
+    }
+
+    /// Records a reply. Returns what must be reported about it, which only the first one has.
+    pub(super) fn count_reply(&mut self, id: ReplyId, is_last: bool) -> Option<Box<Tracking>> {
+        if is_last {
+            return self.remove(id)?.tracking;
+        }
+        let tracking = self.requests.get_mut(&id)?.tracking.take()?;
+        self.release(id.importer, tracking.bytes());
+        Some(tracking)
+    }
+
+    pub(super) fn next_sweep(&self) -> Time {
+        self.next_sweep
+    }
+
+    /// Removes one expired request, or passes one account. Returns what must be reported.
+    pub(super) fn sweep_one(&mut self, now: Time) -> Option<Box<Tracking>> {
+        let Some((&account, _)) = self.account_bytes.range(self.swept..).next() else {
+            self.swept = AccountId::DEFAULT;
+            self.next_sweep = if self.requests.is_empty() {
+                Time::NEVER
+            } else {
+                now + SWEEP_INTERVAL
+            };
+            return None;
+        };
+        match self.first(account) {
+            Some(id) if id.deadline <= now => return self.remove(id)?.tracking,
+            Some(_) => {}
+            None => drop(self.account_bytes.remove(&account)),
+        }
+        self.swept = AccountId(account.0 + 1);
+        None
+    }
+
+    #[cfg(test)]
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns the request of `importer` that expires first.
+    fn first(&self, importer: AccountId) -> Option<ReplyId> {
+        let (&id, _) = self.requests.range(ReplyId::first_of(importer)..).next()?;
+        (id.importer == importer).then_some(id)
+    }
+
+    fn remove(&mut self, id: ReplyId) -> Option<Request> {
+        let request = self.requests.remove(&id)?;
+        self.release(id.importer, request.bytes());
+        Some(request)
+    }
+
+    fn release(&mut self, importer: AccountId, bytes: usize) {
+        self.bytes -= bytes;
+        if let Some(used) = self.account_bytes.get_mut(&importer) {
+            *used -= bytes;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn ids_round_trip(shard in 0..64_u16, importer: u32, deadline: u64, secret: u64, shift in 0..64) {
+            let (importer, deadline) = (AccountId(importer >> (shift / 2)), Time(deadline >> shift));
+            let (id, mut text) = (ReplyId { importer, deadline, secret }, Vec::new());
+            id.write(shard, &mut text);
+            prop_assert_eq!(ReplyId::parse(&text), Some((shard, id)));
+        }
+    }
+
+    #[test]
+    fn other_texts_are_no_ids() {
+        for text in [
+            "",
+            "0.1-2",
+            "0.1-2-3-4",
+            "40.1-2-3",
+            "0.1--3",
+            "0.1-2-g",
+            "0.100000000-2-3",
+            "0.1-2-00000000000000000",
+        ] {
+            assert_eq!(ReplyId::parse(text.as_bytes()), None, "{text}");
+        }
+    }
+}

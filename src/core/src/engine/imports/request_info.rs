@@ -1,0 +1,159 @@
+//! The header `Nats-Request-Info`, which tells a service who has sent an imported request.
+//!
+//! Services and JetStream trust this header. Whatever a client sends under its name is removed.
+
+use std::net::IpAddr;
+
+use serde::Serialize;
+
+use crate::client::Transport;
+use crate::engine::Edge;
+use crate::engine::parts::Parts;
+use crate::interest::ConnKey;
+
+const NAME: &[u8] = b"Nats-Request-Info";
+const FIRST_LINE: &[u8] = b"NATS/1.0";
+
+/// Value of the header, with the fields of nats-server.
+#[derive(Debug, Serialize)]
+pub(super) struct RequestInfo<'a> {
+    /// Account of the client.
+    acc: &'a str,
+    /// Account that has imported the service, if the request has passed other imports before.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    svc: Option<&'a str>,
+    /// Round-trip time of the client in nanoseconds, once it has answered a PING.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rtt: Option<u64>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    server: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    cluster: &'a str,
+    #[serde(flatten)]
+    client: Option<ClientDetails<'a>>,
+}
+
+/// Fields that need `share` in the import.
+#[derive(Debug, Serialize)]
+struct ClientDetails<'a> {
+    start: String,
+    host: IpAddr,
+    id: u64,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    user: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    name: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    lang: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    ver: &'a str,
+    kind: &'static str,
+    client_type: &'static str,
+}
+
+impl<'a> RequestInfo<'a> {
+    /// Describes the client `key`. `svc` is the importer in a chain.
+    pub(super) fn new(
+        parts: &'a Parts,
+        edge: &impl Edge,
+        key: ConnKey,
+        svc: Option<&'a str>,
+        shares: bool,
+    ) -> Self {
+        let (config, connection) = (&parts.cx.config, &parts.connections[key]);
+        let texts = connection.client.texts.as_deref();
+        let account = config.accounts.get(connection.account());
+        let has_server = shares || config.cluster.is_some();
+        RequestInfo {
+            acc: account.map_or("", |account| account.name()),
+            svc,
+            rtt: connection.ping.rtt().map(|rtt| rtt.as_nanos() as u64),
+            server: if has_server {
+                &config.info.server_name
+            } else {
+                ""
+            },
+            cluster: &config.info.cluster,
+            client: shares.then(|| ClientDetails {
+                start: edge.timestamp(parts.cx.now.since(connection.start)),
+                host: connection.peer.ip,
+                id: connection.peer.cid,
+                user: connection.login_name(),
+                name: texts.map_or("", |texts| &texts.name),
+                lang: texts.map_or("", |texts| &texts.lang),
+                ver: texts.map_or("", |texts| &texts.version),
+                kind: "Client",
+                client_type: match connection.peer.transport {
+                    Transport::Tcp => "nats",
+                    Transport::WebSocket => "websocket",
+                },
+            }),
+        }
+    }
+}
+
+/// Iterates over the lines of a header block that are not empty, without their ends.
+pub(super) fn lines(headers: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let lines = headers.split(|&byte| byte == b'\n');
+    let lines = lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line));
+    lines.filter(|line| !line.is_empty())
+}
+
+/// Appends a header block with the client's `headers`, followed by `info`. The block is well-formed
+/// even if that of the client is not.
+///
+/// # Cost
+/// Linear in the length of `headers`, which the caller charges.
+pub(super) fn write_headers(out: &mut Vec<u8>, headers: &[u8], info: &impl Serialize) {
+    // Some readers find the name anywhere in a line, and in any case.
+    let is_forged = |line: &&[u8]| {
+        line.windows(NAME.len())
+            .any(|it| it.eq_ignore_ascii_case(NAME))
+    };
+    let mut lines = lines(headers).filter(|line| !is_forged(line)).peekable();
+    let first = lines.next_if(|line| line.starts_with(FIRST_LINE));
+    for line in [first.unwrap_or(FIRST_LINE)].into_iter().chain(lines) {
+        out.extend_from_slice(line);
+        out.extend_from_slice(b"\r\n");
+    }
+    out.extend_from_slice(NAME);
+    out.extend_from_slice(b": ");
+    // Texts and numbers can always be written, and JSON has no line breaks in them.
+    let _ = serde_json::to_writer(&mut *out, info);
+    out.extend_from_slice(b"\r\n\r\n");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn client_cannot_forge_or_hide_the_header() {
+        for (sent, kept) in [
+            ("", "NATS/1.0\r\n"),
+            (
+                "NATS/1.0 100\r\nA: 1\r\nA: 2\r\n\r\n",
+                "NATS/1.0 100\r\nA: 1\r\nA: 2\r\n",
+            ),
+            (
+                "NATS/1.0\r\nNats-Request-Info: 1\r\nA: 1\r\nnats-request-info:2\r\n\r\n",
+                "NATS/1.0\r\nA: 1\r\n",
+            ),
+            (
+                "NATS/1.0\r\nA: \rNats-Request-Info: 1\r\n\r\n",
+                "NATS/1.0\r\n",
+            ),
+            ("NATS/1.0 Nats-Request-Info: 1\r\n\r\n", "NATS/1.0\r\n"),
+            (
+                "NATS/1.0\r\n\r\nA: 1\n\nB: 2",
+                "NATS/1.0\r\nA: 1\r\nB: 2\r\n",
+            ),
+            ("A: 1", "NATS/1.0\r\nA: 1\r\n"),
+        ] {
+            let mut block = Vec::new();
+            write_headers(&mut block, sent.as_bytes(), &"a\r\nb");
+            let expected = format!("{kept}Nats-Request-Info: \"a\\r\\nb\"\r\n\r\n");
+            assert_eq!(String::from_utf8_lossy(&block), expected);
+        }
+    }
+}
