@@ -411,10 +411,10 @@ impl Subs {
                 (id.0, id.0),
                 "neighbours of {id:?}"
             );
-            assert_eq!(
-                (prev.holder, next.holder),
-                (sub.holder, sub.holder),
-                "a ring is one connection's"
+            let is_own = |other: &Sub| other.holder == sub.holder || sub.parent().is_some();
+            assert!(
+                is_own(prev) && is_own(next),
+                "a ring is one connection's, or has the shadows"
             );
         }
     }
