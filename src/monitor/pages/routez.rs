@@ -26,7 +26,7 @@ struct Routez<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     export: Option<SubjectLists>,
     num_routes: usize,
-    /// One entry for each member, even if there is a pool of connections to it.
+    /// One entry for each connection. A member with a route pool has several.
     routes: Vec<RouteInfo>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     down_routes: Vec<DownRouteInfo>,
@@ -87,7 +87,10 @@ struct RouteInfo {
     subscriptions_list_detail: Vec<SubInfo>,
     /// Always `off`, because this server does not compress routes.
     compression: &'static str,
-    /// Number of connections to the member. The other fields describe the one with the messages.
+    /// Account to which the connection is pinned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    account: Option<String>,
+    /// Number of connections to the member.
     connections: usize,
 }
 
@@ -120,6 +123,7 @@ impl RouteInfo {
             subscriptions_list: subjects.filter(|_| has_subjects).collect(),
             subscriptions_list_detail: Vec::new(),
             compression: "off",
+            account: route.account,
             connections: route.connection_count,
         }
     }
@@ -207,6 +211,7 @@ mod tests {
                     is_dialled: true,
                     is_configured: false,
                     connection_count: 1,
+                    account: None,
                 }],
             },
             ..FakeShards::default()

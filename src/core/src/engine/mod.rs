@@ -110,16 +110,14 @@ impl Engine {
         if shards > 1 {
             interest.record_changes();
         }
-        let cluster = setup.config.cluster.as_ref();
-        if cx.is_cluster_shard {
-            interest.collect_clients(cluster.and_then(|cluster| cluster.import.clone()));
-        } else if setup.cluster_shard.is_some() {
+        let routes = cx
+            .is_cluster_shard
+            .then(|| Box::new(Routes::new(&setup.config, &mut interest, seed)));
+        if routes.is_none() && setup.cluster_shard.is_some() {
             interest.record_clients();
         }
         Engine {
-            routes: cx
-                .is_cluster_shard
-                .then(|| Box::new(Routes::new(cluster, seed))),
+            routes,
             parts: Parts {
                 cx,
                 connections: Connections::new(shards, setup.hash_seed),

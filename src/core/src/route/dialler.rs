@@ -53,6 +53,8 @@ pub struct MeshConfig {
     pub own_addresses: Vec<SocketAddr>,
     /// Addresses of the other ports of this server. Reports never lead to a dial of them.
     pub service_addresses: Vec<SocketAddr>,
+    /// Accounts that have a connection of their own to each member with a route pool.
+    pub pinned_accounts: Vec<String>,
 }
 
 /// What the mesh will do after an outbound connection closes.
@@ -294,7 +296,9 @@ impl Dialler {
             endpoint.reach = match member.filter(|member| member.main().is_some()) {
                 _ if self.own.contains(address) => Reach::Own,
                 None => Reach::Apart,
-                Some(member) if member.missing_slot(own_pool_size).is_some() => Reach::Partial,
+                Some(member) if members.missing_slot(member, own_pool_size).is_some() => {
+                    Reach::Partial
+                }
                 Some(_) => Reach::Complete,
             };
         }
@@ -405,7 +409,7 @@ impl Dialler {
             .as_ref()
             .map(|_| target.url.address.host.clone());
         let member = endpoint.server_id.as_ref().and_then(|id| members.find(id));
-        let slot = member.and_then(|member| member.missing_slot(own_pool_size));
+        let slot = member.and_then(|member| members.missing_slot(member, own_pool_size));
         self.attempts.push(Attempt {
             id,
             address,

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::members::{Link, Member, Members, SYSTEM_ACCOUNT, Slot};
+use super::members::{Link, Member, Members, Slot};
 use crate::interest::ConnKey;
 use crate::proto::route::RouteInfo;
 use crate::time::Time;
@@ -22,7 +22,8 @@ pub(super) type Gossip = (RouteInfo, Vec<ConnKey>);
 pub(super) fn introduce(members: &Members, member: &Member, link: &Link) -> Vec<Gossip> {
     let pinned = |account: &str| {
         let (mut info, to) = report(members, member, |listener| {
-            listener.pool_size() > 0 && (!member.info().bilingual || listener.pins_system_account())
+            listener.pool_size() > 0
+                && (!member.info().bilingual || members.pins(listener, account))
         });
         info.route_account = Some(account.to_owned());
         (info, to)
@@ -32,7 +33,8 @@ pub(super) fn introduce(members: &Members, member: &Member, link: &Link) -> Vec<
         _ if link.is_main() => {
             // This server has no pool with another one of its kind, but nats-server will have one.
             let has_pool = member.info().bilingual && member.info().route_pool_size > 0;
-            let accounts = member.accounts().chain(has_pool.then_some(SYSTEM_ACCOUNT));
+            let expected = members.configured_pins().iter().filter(|_| has_pool);
+            let accounts = member.accounts().chain(expected.map(String::as_str));
             let first = report(members, member, |_| true);
             [first].into_iter().chain(accounts.map(pinned)).collect()
         }

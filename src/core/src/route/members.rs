@@ -1,19 +1,18 @@
 //! Servers that this one is connected to, and the connections to each of them.
 //!
 //! There is one connection to most servers. nats-server 2.10 and later expect a *pool* of
-//! connections, and one more for each *pinned* account. The interest and the messages of the global
-//! account use only one of them, the *main* connection. The others stay idle.
+//! connections, and one more for each *pinned* account. The connection of the default account is the
+//! *main* one. A server has *joined* when it has that connection.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use super::address::Address;
+use super::pins::{Carried, MemberPins, Pin, Pins, pool_index};
 use crate::interest::ConnKey;
 use crate::proto::route::{GLOBAL_ACCOUNT, RouteInfo};
 use crate::time::Time;
 
-/// Name of the system account, which nats-server pins to a connection of its own.
-pub const SYSTEM_ACCOUNT: &str = "$SYS";
 /// Number of indices of a pool that this server dials at most, besides that of the main connection.
 const DIALLED_POOL_MAX: u32 = 64;
 /// Maximum number of connections to one server.
@@ -33,17 +32,8 @@ impl Slot {
     pub const FIRST: Slot = Slot::Index(0);
 
     /// Returns the slot of the main connection to a server with the given pool size.
-    ///
-    /// nats-server announces its interest there, and so gets our messages there. Our interest must
-    /// use the same connection, or a request could overtake the subscription for its reply.
     fn main(pool_size: u32) -> Slot {
-        // The hash is FNV-1a.
-        let step = |hash: u32, &byte: &u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-        Slot::Index(GLOBAL_ACCOUNT.iter().fold(0x811c_9dc5, step) % pool_size.max(1))
-    }
-
-    fn system() -> Slot {
-        Slot::Account(SYSTEM_ACCOUNT.to_owned())
+        Slot::Index(pool_index(GLOBAL_ACCOUNT, pool_size))
     }
 }
 
@@ -81,8 +71,7 @@ pub(super) struct Member {
     links: Vec<Link>,
     /// Whether a reload has removed the server from `routes`.
     is_removed: bool,
-    /// Whether the server has refused the connection for [`SYSTEM_ACCOUNT`].
-    lacks_system_account: bool,
+    pins: MemberPins,
 }
 
 impl Member {
@@ -107,31 +96,12 @@ impl Member {
         self.links.last().map_or(0, |link| link.pool_size)
     }
 
-    /// Returns whether the member is expected to pin [`SYSTEM_ACCOUNT`].
-    pub(super) fn pins_system_account(&self) -> bool {
-        let has_other_account = self.accounts().next().is_some();
-        self.accounts().any(|account| account == SYSTEM_ACCOUNT)
-            || self.pool_size() > 0 && !self.lacks_system_account && !has_other_account
-    }
-
     /// Returns the names of the accounts that have their own connections.
     pub(super) fn accounts(&self) -> impl Iterator<Item = &str> {
         self.links.iter().filter_map(|link| match &link.slot {
             Slot::Account(name) => Some(&**name),
             Slot::Index(_) => None,
         })
-    }
-
-    /// Returns the slot that this server should dial next, or `None` if no connection is missing.
-    pub(super) fn missing_slot(&self, own_pool_size: u32) -> Option<Slot> {
-        let size = self.pool_size();
-        if size == 0 {
-            return None;
-        }
-        let system = self.pins_system_account().then(Slot::system);
-        let others = (0..size.max(own_pool_size).min(DIALLED_POOL_MAX)).map(Slot::Index);
-        let mut slots = [Slot::main(size)].into_iter().chain(system).chain(others);
-        slots.find(|slot| self.links.iter().all(|link| link.slot != *slot))
     }
 }
 
@@ -141,6 +111,7 @@ pub(super) struct Members {
     by_id: BTreeMap<String, Member>,
     /// Server ID of each registered connection, by connection key.
     ids: BTreeMap<u32, String>,
+    pins: Pins,
 }
 
 impl Members {
@@ -175,6 +146,13 @@ impl Members {
             return Err(rival.conn);
         }
         self.ids.insert(link.conn.0, info.server_id.clone());
+        if let Slot::Account(name) = &link.slot {
+            // nats-server refuses a dialled connection only after its INFO.
+            if !link.is_dialled {
+                self.pins.learn(name);
+            }
+            member.pins.remove(name);
+        }
         member.links.push(link);
         member.info = RouteInfo {
             route_pool_idx: 0,
@@ -214,14 +192,88 @@ impl Members {
         }
     }
 
-    /// Records an `-ERR` on `conn`. On the connection for [`SYSTEM_ACCOUNT`], it means that the
-    /// member has no account of this name.
-    pub(super) fn handle_error(&mut self, conn: ConnKey) {
-        let is_system = self.of(conn).is_some_and(|(_, l)| l.slot == Slot::system());
-        let id = self.ids.get(&conn.0);
-        if let Some(member) = id.and_then(|id| self.by_id.get_mut(id)) {
-            member.lacks_system_account |= is_system;
+    /// Returns the accounts that the configuration of this server pins.
+    pub(super) fn configured_pins(&self) -> &[String] {
+        self.pins.configured()
+    }
+
+    /// Replaces these accounts. After a change, the members that have refused one are asked again.
+    pub(super) fn configure_pins(&mut self, accounts: &[String]) {
+        if self.pins.configured() != accounts {
+            self.pins.configure(accounts);
+            for member in self.by_id.values_mut() {
+                member.pins.retain(|_, pin| *pin != Pin::Refused);
+            }
         }
+    }
+
+    /// Records that a member has reported a pinned connection to the server `server_id`.
+    pub(super) fn report_pin(&mut self, server_id: &str, account: &str) {
+        self.pins.learn(account);
+        if let Some(member) = self.by_id.get_mut(server_id) {
+            member
+                .pins
+                .retain(|name, pin| name != account || *pin != Pin::Refused);
+        }
+    }
+
+    /// Records what the member on `conn` says about `account`. Returns `false` if it has no effect.
+    pub(super) fn set_pin(&mut self, conn: ConnKey, account: &str, pin: Pin) -> bool {
+        let Some((member, _)) = self.of(conn).filter(|(member, _)| member.pool_size() > 0) else {
+            return false;
+        };
+        let id = member.info.server_id.clone();
+        let has_link = |other: &Member| other.accounts().any(|name| name == account);
+        match pin {
+            Pin::Requested if has_link(member) || !self.pins.learn(account) => return false,
+            Pin::Requested => {}
+            Pin::Refused if self.iter().any(|m| m.info.server_id != id && has_link(m)) => {}
+            Pin::Refused => self.pins.unlearn(account),
+        }
+        if let Some(member) = self.by_id.get_mut(&id) {
+            member.pins.insert(account.to_owned(), pin);
+            member.pins.retain(|name, _| self.pins.contains(name));
+        }
+        true
+    }
+
+    /// Returns whether `member` has or should have a pinned connection for `account`.
+    pub(super) fn pins(&self, member: &Member, account: &str) -> bool {
+        let wanted = self.pins.wanted(&member.pins).map(String::as_str);
+        member.pool_size() > 0 && member.accounts().chain(wanted).any(|name| name == account)
+    }
+
+    /// Returns the accounts that a connection carries.
+    pub(super) fn carried(&self, conn: ConnKey) -> Carried {
+        let Some((member, link)) = self.of(conn) else {
+            return Carried::Nothing;
+        };
+        match (&link.slot, link.pool_size) {
+            (Slot::Account(name), _) => Carried::Pinned(name.clone()),
+            (Slot::Index(_), 0) => Carried::All,
+            (&Slot::Index(index), size) => {
+                let awaited = self.pins.awaited(&member.pins).cloned();
+                let except = member.accounts().map(str::to_owned).chain(awaited);
+                Carried::Pooled {
+                    index,
+                    size,
+                    except: except.collect(),
+                }
+            }
+        }
+    }
+
+    /// Returns the slot of `member` that this server should dial next, or `None` if no connection
+    /// is missing.
+    pub(super) fn missing_slot(&self, member: &Member, own_pool_size: u32) -> Option<Slot> {
+        let size = member.pool_size();
+        if size == 0 || member.links.len() >= LINKS_MAX {
+            return None;
+        }
+        let pinned = self.pins.wanted(&member.pins).cloned().map(Slot::Account);
+        let others = (0..size.max(own_pool_size).min(DIALLED_POOL_MAX)).map(Slot::Index);
+        let mut slots = [Slot::main(size)].into_iter().chain(pinned).chain(others);
+        slots.find(|slot| member.links.iter().all(|link| link.slot != *slot))
     }
 }
 

@@ -7,9 +7,10 @@ use super::address::{Address, ClientUrls, DialId, Task};
 use super::dialler::{Dialler, DownRoute, Failure, MeshConfig, Plan};
 use super::gossip::{self, Repetition};
 use super::members::{Link, Members, Slot};
+use super::pins::{Carried, Pin};
 use crate::auth::Secret;
 use crate::interest::ConnKey;
-use crate::proto::route::{GLOBAL_ACCOUNT, RouteInfo};
+use crate::proto::route::{Dialect, RouteInfo};
 use crate::time::Time;
 
 /// Head start given to the server with the lower ID when two servers are about to dial each other.
@@ -20,14 +21,19 @@ const SERVER_ID_BYTES_MAX: usize = 256;
 const CLIENT_URLS_MAX: usize = 64;
 /// Maximum length in bytes of a `host:port` address advertised to clients.
 const CLIENT_URL_BYTES_MAX: usize = 253 + 6;
+/// Beginnings of the errors with which nats-server refuses a pinned connection.
+const PIN_REFUSALS: [&[u8]; 3] = [
+    b"'No route for account",
+    b"'Unable to lookup account",
+    b"'Not possible to have a dedicated route",
+];
 
 /// Outcome of registering a peer connection as a cluster route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Registration {
     /// The connection was accepted.
     Accepted {
-        /// Whether it is the main connection, which carries the interest and the messages. The peer
-        /// has then joined.
+        /// Whether it is the main connection. The peer has then joined.
         is_main: bool,
         /// Whether it is pinned to an account. Its lines then have no account.
         is_pinned: bool,
@@ -65,8 +71,8 @@ pub enum Rejection {
 pub enum InfoSubject {
     /// The INFO describes the peer that sent it.
     Peer {
-        /// Main connection of the peer, if it may now accept subscriptions that it has ignored.
-        accepts_more: Option<ConnKey>,
+        /// Whether the peer may now accept subscriptions that it has ignored.
+        accepts_more: bool,
         /// Whether the peer has another cluster name than before.
         is_renamed: bool,
     },
@@ -108,6 +114,7 @@ impl Mesh {
     /// itself or if a member has reported it, because it is then still part of the cluster.
     pub fn configure(&mut self, config: MeshConfig, now: Time) -> Vec<(ConnKey, Address)> {
         let mut removed = Vec::new();
+        self.members.configure_pins(&config.pinned_accounts);
         for (id, url, is_reported) in self.dialler.configure(config, now) {
             self.members.mark_removed(&id);
             let links = self
@@ -262,11 +269,14 @@ impl Mesh {
             (None, Some(account)) if !account.is_empty() => Slot::Account(account.clone()),
             (None, _) => Slot::Index(u32::try_from(info.route_pool_idx).unwrap_or(u32::MAX)),
         };
-        let has_pool = self.own_pool_size > 0 && info.pool_size() > 0 && !info.bilingual;
+        let has_pool = self.own_pool_size > 0
+            && info.pool_size() > 0
+            && !info.bilingual
+            && info.dialect() == Dialect::Two;
         let slot = match slot {
             Slot::Index(_) if !has_pool => Slot::FIRST,
             Slot::Index(index) if index < info.pool_size().max(self.own_pool_size) => slot,
-            Slot::Account(ref name) if has_pool && name.as_bytes() != GLOBAL_ACCOUNT => slot,
+            Slot::Account(ref name) if has_pool && is_word(name) => slot,
             _ => return Err(Rejection::Slot(slot)),
         };
         Ok(Link {
@@ -299,9 +309,32 @@ impl Mesh {
         true
     }
 
-    /// Records that the peer has sent `-ERR` on `conn`.
-    pub fn handle_error(&mut self, conn: ConnKey) {
-        self.members.handle_error(conn);
+    /// Records that the peer has sent `-ERR` with the given text on `conn`.
+    pub fn handle_error(&mut self, conn: ConnKey, text: &[u8]) {
+        if let Carried::Pinned(account) = self.carried(conn)
+            && PIN_REFUSALS.iter().any(|start| text.starts_with(start))
+        {
+            self.unpin(conn, &account);
+        }
+    }
+
+    /// Records that a reload of the peer on `conn` has pinned `account`. Returns `false` if nothing
+    /// changes for this server.
+    pub fn pin(&mut self, conn: ConnKey, account: &str) -> bool {
+        let is_changed = is_word(account) && self.members.set_pin(conn, account, Pin::Requested);
+        self.refresh();
+        is_changed
+    }
+
+    /// Records that the peer on `conn` does not pin `account`.
+    pub fn unpin(&mut self, conn: ConnKey, account: &str) {
+        self.members.set_pin(conn, account, Pin::Refused);
+        self.refresh();
+    }
+
+    /// Returns the accounts whose interest this server announces on `conn`.
+    pub fn carried(&self, conn: ConnKey) -> Carried {
+        self.members.carried(conn)
     }
 
     /// Handles an INFO in which the peer on route `from` reports another cluster member.
@@ -317,7 +350,11 @@ impl Mesh {
         // Two servers often hear of each other at once. Only one of them needs to dial.
         let is_second = info.bilingual && self.own_id > *id;
         let due = if is_second { now + COURTESY_DELAY } else { now };
-        if self.dialler.add_report(Some(from), info, due) {
+        let account = info.route_account.as_deref().filter(|name| is_word(name));
+        if let Some(account) = account {
+            self.members.report_pin(id, account);
+        }
+        if self.dialler.add_report(Some(from), info, due) || account.is_some() {
             self.refresh();
         }
     }
@@ -333,10 +370,7 @@ impl Mesh {
         let is_for_routes = info.client_id.is_none();
         let has_new_export = is_for_routes && member.info().export != info.export;
         let subject = InfoSubject::Peer {
-            accepts_more: member
-                .main()
-                .map(|link| link.conn)
-                .filter(|_| has_new_export),
+            accepts_more: has_new_export,
             is_renamed: is_for_routes && member.info().cluster != info.cluster,
         };
         if is_for_routes {
@@ -350,11 +384,14 @@ impl Mesh {
         self.members.of(conn).map(|(member, _)| member.info())
     }
 
-    /// Returns the number of connections to the peer on route `conn`.
-    pub fn connection_count(&self, conn: ConnKey) -> usize {
-        self.members
-            .of(conn)
-            .map_or(0, |(member, _)| member.links().len())
+    /// Returns all connections to the peer on route `conn`.
+    pub fn connections(&self, conn: ConnKey) -> Vec<ConnKey> {
+        let links = self.members.of(conn).map(|(member, _)| member.links());
+        links
+            .unwrap_or_default()
+            .iter()
+            .map(|link| link.conn)
+            .collect()
     }
 
     /// Returns the main connections of other members that have the server name in `info`. They may
@@ -410,4 +447,9 @@ impl Mesh {
     pub fn is_empty(&self) -> bool {
         self.members.iter().next().is_none()
     }
+}
+
+/// Returns whether `name` can be the name of an account in a protocol line.
+fn is_word(name: &str) -> bool {
+    !name.is_empty() && !name.bytes().any(|byte| byte.is_ascii_whitespace())
 }

@@ -7,6 +7,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `members.rs` | the connected servers, and the connections to each |
+//! | `pins.rs` | which of these connections carries an account |
 //! | `target.rs` | a configured or reported URL, and the addresses that it stands for |
 //! | `dialler.rs` | when to resolve a name, and which address to dial next |
 //! | `gossip.rs` | what the members are told about each other |
@@ -30,11 +31,13 @@ mod dialler;
 mod gossip;
 mod members;
 mod mesh;
+mod pins;
 mod target;
 #[cfg(test)]
 mod tests;
 
 pub use address::{Address, ClientUrls, Dial, DialId, Lookup, RouteUrl, Task};
 pub use dialler::{DownRoute, Failure, MeshConfig, Plan};
-pub use members::{SYSTEM_ACCOUNT, Slot};
+pub use members::Slot;
 pub use mesh::{InfoSubject, Mesh, Registration, Rejection};
+pub use pins::Carried;

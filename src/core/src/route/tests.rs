@@ -56,6 +56,7 @@ fn mesh(routes: Vec<RouteUrl>) -> Mesh {
     mesh_with(
         MeshConfig {
             routes,
+            pinned_accounts: vec!["$SYS".into()],
             ..MeshConfig::default()
         },
         1,

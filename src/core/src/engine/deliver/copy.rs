@@ -412,6 +412,16 @@ impl<'a> Fanout<'a> {
         self.append(target, 1, |connection, pool, _, _| push(connection, pool))
     }
 
+    /// Takes the last copy for a route out of the counters. Its payload has `payload_bytes`.
+    #[cold]
+    pub(crate) fn uncount(&mut self, target: &Target, payload_bytes: usize) {
+        let traffic = &mut self.connections[target.conn].traffic;
+        traffic.out_msgs -= 1;
+        traffic.out_bytes -= payload_bytes as u64;
+        self.copies -= 1;
+        self.payload_bytes -= payload_bytes as u64;
+    }
+
     /// Returns the context together with the connection of a receiver.
     pub(crate) fn split(&mut self, target: &Target) -> (&mut Context, &Connection) {
         (self.cx, &self.connections[target.conn])

@@ -9,6 +9,7 @@ use crate::engine::peers::{Envelope, Permit};
 use crate::engine::schedule::policy::early_flush_bytes;
 use crate::interest::{Receivers, Sub};
 use crate::meter::DELIVERY_WORK;
+use crate::proto::route::write::LineStart;
 
 /// Delivers a message and its series for as long as they have exactly one receiver, and their
 /// copies have no consequence. Returns `false` if it has stopped in front of `message`.
@@ -39,7 +40,8 @@ pub(super) fn copy_to_only_receiver<'a, F: Feed<'a>>(
     {
         return false;
     }
-    let Some((start, sid)) = line_parts(feed, message, connection, sub) else {
+    let mut buffer = None;
+    let Some((start, sid)) = line_parts(feed, message, connection, sub, &mut buffer) else {
         return false;
     };
     let each = start.len() + message.subject.len() + sid.len() + DELIVERY_WORK;
@@ -80,22 +82,27 @@ pub(super) fn copy_to_only_receiver<'a, F: Feed<'a>>(
     is_done
 }
 
-/// Returns what stands before and after the subject in the line for `sub`. Returns `None` if the rest
-/// is not the tail of the message.
+/// Returns what stands before and after the subject in the line for `sub`. Returns `None` if the
+/// rest is not the tail of the message.
 #[inline(always)]
 fn line_parts<'a, 'b>(
     feed: &mut impl Feed<'a>,
     message: &Envelope<'a>,
     connection: &Connection,
     sub: &'b Sub,
-) -> Option<(&'static [u8], &'b [u8])> {
+    buffer: &'b mut Option<LineStart>,
+) -> Option<(&'b [u8], &'b [u8])> {
     match feed.wire() {
         None if message.headers_len == 0 => Some((b"MSG ", sub.sid())),
         None if connection.client.headers => Some((b"HMSG ", sub.sid())),
-        Some(wire) if message.request.is_none() && message.forwarded.is_none() => Some((
-            wire.start_of_line(sub.conn(), message.headers_len > 0)?,
-            &[],
-        )),
+        Some(_) if connection.is_traced() => None,
+        Some(wire) if message.request.is_none() && message.forwarded.is_none() => {
+            let has_headers = message.headers_len > 0;
+            Some((
+                wire.start_of_line(sub.conn(), message.account, has_headers, buffer)?,
+                &[],
+            ))
+        }
         _ => None,
     }
 }

@@ -1,10 +1,12 @@
 //! What the pipeline needs to know about the source of a message, and about routes as receivers.
 
 use super::Fanout;
+use crate::accounts::AccountId;
 use crate::engine::peers::Envelope;
 use crate::engine::refs::Source;
 use crate::interest::ConnKey;
 use crate::proto::Run;
+use crate::proto::route::write::LineStart;
 
 /// Shards on which the messages of a feed are still to be delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,9 +70,15 @@ pub(crate) trait Feed<'a> {
 
 /// Receivers that are other servers. They get a message once for all of their subscriptions.
 pub(crate) trait Wire {
-    /// Returns what precedes the subject of a message for `route` that names no queue group.
-    /// Returns `None` if the subject and the tail are not the rest of it.
-    fn start_of_line(&self, route: ConnKey, has_headers: bool) -> Option<&'static [u8]>;
+    /// Returns what precedes the subject of a message for `route` that names no queue group. It may
+    /// be in `buffer`. Returns `None` if the subject and the tail are not the rest of it.
+    fn start_of_line<'b>(
+        &self,
+        route: ConnKey,
+        account: AccountId,
+        has_headers: bool,
+        buffer: &'b mut Option<LineStart>,
+    ) -> Option<&'b [u8]>;
 
     /// Copies `message`, or the `run` that it begins, to the routes.
     fn copy(&mut self, fanout: &mut Fanout<'_>, message: &Envelope<'_>, run: Option<&Run<'_>>);

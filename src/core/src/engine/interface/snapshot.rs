@@ -242,6 +242,8 @@ pub struct ConnSnapshot {
 pub struct RouteSnapshot {
     /// State of the underlying connection. Its subject list holds the peer's subscriptions.
     pub connection: ConnSnapshot,
+    /// Account to which the connection is pinned.
+    pub account: Option<String>,
     /// Id of the peer server.
     pub remote_id: String,
     /// Name of the peer server. Empty if it has none.

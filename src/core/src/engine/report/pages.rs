@@ -175,7 +175,10 @@ impl Engine {
                 start: connection.start,
                 traffic: connection.traffic,
                 pending_bytes: connection.outbox.pending_bytes() as u64,
-                subscriptions: connection.subs.len() as u64,
+                subscriptions: match &self.routes {
+                    Some(routes) => routes.subscription_count(&self.parts, connection.id().key()),
+                    None => connection.subs.len(),
+                } as u64,
                 rtt: connection.ping.rtt(),
             })
         });
@@ -271,7 +274,7 @@ impl Engine {
         }
     }
 
-    /// Returns a snapshot of the main connection to each member of the cluster.
+    /// Returns a snapshot of each connection to a member of the cluster.
     pub fn routes(&self) -> Vec<RouteSnapshot> {
         let Parts {
             connections,
@@ -281,7 +284,7 @@ impl Engine {
         let of = |key| snapshot(&connections[key], interest, SUBJECT_BYTES_MAX);
         self.routes
             .as_ref()
-            .map_or_else(Vec::new, |routes| routes.snapshots(of))
+            .map_or_else(Vec::new, |routes| routes.snapshots(&self.parts, of))
     }
 
     /// Returns the configured routes that lead to no member.

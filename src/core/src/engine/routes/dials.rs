@@ -54,7 +54,7 @@ impl Routes {
 
     /// Logs an `-ERR` of another server, which closes the connection itself if it has to.
     pub(super) fn handle_error(&mut self, parts: &mut Parts, key: ConnKey, text: &[u8]) {
-        self.mesh.handle_error(key);
+        self.mesh.handle_error(key, text);
         self.session(key).error = Some((parts.cx.now, format!("Route Error {}", shown(text))));
         log(
             parts,
@@ -105,6 +105,9 @@ impl Routes {
         }
         if let Some(address) = session.dialled_address.filter(|_| cx.config.debug) {
             self.log_plan(cx, address);
+        }
+        if session.is_pinned {
+            self.update_carried(parts);
         }
         self.wake_duplicates(parts);
     }

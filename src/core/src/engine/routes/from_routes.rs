@@ -2,18 +2,21 @@
 //! their receivers.
 
 use super::Routes;
+use crate::accounts::AccountId;
 use crate::engine::context::Context;
 use crate::engine::deliver::{Blocked, Deliveries, Feed, Outcome, Reach};
-use crate::engine::parts::Parts;
-use crate::engine::peers::{Envelope, GroupList, RequestId};
+use crate::engine::imports::reply_shard;
+use crate::engine::parts::{Parts, send_batches};
+use crate::engine::peers::{Envelope, FullLane, GroupList, Groups, Needs, RequestId};
 use crate::engine::refs::{Origin, Source};
 use crate::engine::schedule::prices::QUOTED_BYTE_WORK;
 use crate::engine::{Edge, Level};
 use crate::interest::{ConnKey, MatchRef, Receivers};
 use crate::meter::CHOICE_WORK;
 use crate::proto::encode::push_decimal;
-use crate::proto::route::{GLOBAL_ACCOUNT, Recipients, RoutedMessage, split_stream_reply};
+use crate::proto::route::{Recipients, RoutedMessage, split_stream_reply};
 use crate::quote::Quoted;
+use crate::shard_set::ShardSet;
 
 /// Prefix of queue subscription ids in the gnatsd 1.x route protocol.
 const QUEUE_SID_PREFIX: &[u8] = b"QRSID:";
@@ -41,25 +44,24 @@ impl Routes {
         deliveries: &mut Deliveries,
         parts: &mut Parts,
         edge: &mut impl Edge,
-        key: ConnKey,
+        (key, account): (ConnKey, AccountId),
         routed: &RoutedMessage<'_>,
         op: &[u8],
     ) -> Result<Outcome, Blocked> {
-        let (conn, account) = (
-            parts.connections[key].id(),
-            parts.connections[key].account(),
-        );
+        let conn = parts.connections[key].id();
         let found =
             deliveries.find_receivers(parts, Source::Conn(conn), account, routed.subject)?;
+        let requester = match routed.subject.starts_with(b"_R_") {
+            true => reserve_for_reply(parts, edge, routed.subject)?,
+            false => None,
+        };
         deliveries.reserve(parts, edge, Source::Conn(conn), found)?;
-        parts.connections[key].count_received(
-            &mut parts.cx,
-            routed.subject,
-            1,
-            routed.body.len() as u64,
-        );
+        if !self.names.is_system(account) {
+            let bytes = routed.body.len() as u64;
+            parts.connections[key].count_received(&mut parts.cx, routed.subject, 1, bytes);
+        }
         parts.cx.charge_interest(&mut parts.interest);
-        if !may_import(&parts.cx, routed) {
+        if !may_import(&parts.cx, routed) && !self.replies.matches(account, routed.subject) {
             return Ok(Outcome::Plain);
         }
         let Some(to_plain) = find_groups(parts, found, routed, &mut self.groups) else {
@@ -87,17 +89,46 @@ impl Routes {
             groups: self.groups.groups(),
             ..Envelope::plain(account, origin, routed.subject, tail, routed.body.len())
         };
+        if let Some(shard) = requester.filter(|_| to_plain) {
+            let reply = Envelope {
+                groups: Groups::default(),
+                ..message
+            };
+            parts.peers.push_reply(&mut parts.cx, shard, &reply);
+        }
         if let Some(via) = routed.via {
             message.request = RequestId::decode(via.request);
             self.passing.restore(&mut message, via);
         }
         let outcome =
             deliveries.deliver(parts, edge, found, message, &mut Routed(Source::Conn(conn)));
+        if requester.is_some() && parts.peers.has_full_batch() {
+            send_batches(parts, edge);
+        }
         if self.line.capacity() > LINE_BYTES_KEPT {
             self.line = Vec::new();
         }
         Ok(outcome)
     }
+}
+
+/// Returns the shard that waits for a message on `subject` as the reply to an imported request, and
+/// reserves room in its lane.
+#[inline(never)]
+fn reserve_for_reply(
+    parts: &mut Parts,
+    edge: &mut impl Edge,
+    subject: &[u8],
+) -> Result<Option<u16>, FullLane> {
+    let shard = reply_shard(parts, subject).filter(|&shard| shard != parts.cx.shard);
+    let needs = Needs {
+        message: shard.map_or(ShardSet::NONE, ShardSet::one),
+        ..Needs::default()
+    };
+    parts
+        .peers
+        .reserve(&parts.cx, &mut parts.interest, edge, needs)?;
+    Ok(shard)
 }
 
 /// Encodes the tail of a message whose line has more than that. The body is left out if it is
@@ -138,7 +169,6 @@ fn find_groups(
     };
     let is_passed_on = routed.via.is_some_and(|via| via.forwards > 0);
     match routed.recipients {
-        Recipients::Interest { account, .. } if account != GLOBAL_ACCOUNT => return None,
         Recipients::Interest { queues, .. } if queues.is_empty() => {}
         Recipients::Interest { queues, .. } => {
             let (set, _) = parts.interest.matched(found);
@@ -177,6 +207,10 @@ pub(super) fn has_line_break(routed: &RoutedMessage<'_>) -> bool {
     invalid_subject(routed).is_some()
 }
 
+/// Returns the subject or the reply subject of a message if it contains a CR.
+///
+/// # Cost
+/// Linear in the length of the protocol line.
 fn invalid_subject<'a>(routed: &RoutedMessage<'a>) -> Option<&'a [u8]> {
     let subjects = [routed.subject, routed.reply.unwrap_or_default()];
     subjects

@@ -2,8 +2,10 @@
 
 use super::Routes;
 use super::from_routes::{has_line_break, ignore_message};
-use super::interest::{add_interest, announce_interest, remove_interest, set_weight};
+use super::interest::{add_interest, remove_interest};
 use super::session::Stage;
+use super::unknown::Wanted;
+use crate::accounts::AccountId;
 use crate::client::CloseReason;
 use crate::engine::deliver::{Blocked, Deliveries, Outcome};
 use crate::engine::parts::Parts;
@@ -11,7 +13,8 @@ use crate::engine::peers::FullLane;
 use crate::engine::{Edge, Level, Limits};
 use crate::interest::ConnKey;
 use crate::proto::route::{
-    ParsedRoute, RouteLimits, RouteOp, parse_pinned, parse_route, parse_routed,
+    Dialect, GLOBAL_ACCOUNT, ParsedRoute, Recipients, RouteLimits, RouteOp, parse_pinned,
+    parse_route, parse_routed,
 };
 use crate::proto::{ParseError, ProtocolError, encode};
 use crate::quote::Printable;
@@ -62,13 +65,25 @@ impl Routes {
     ) -> Result<usize, Blocked> {
         let session = self.session(key);
         session.last_input = parts.cx.now;
-        if session.stage != Stage::Registered || session.is_pinned || parts.cx.config.trace {
+        let (is_pinned, dialect) = (session.is_pinned, session.progress.dialect());
+        if session.stage != Stage::Registered || dialect == Dialect::One || parts.cx.config.trace {
             return Ok(0);
         }
+        let pinned = is_pinned
+            .then(|| self.find_account(&parts.cx.config.accounts, key, b""))
+            .flatten();
         let (limits, mut at) = (route_limits(&parts.cx.config.limits), 0);
-        while let Some((routed, len)) = parse_routed(&input[at..], &limits) {
+        while let Some((routed, len)) = parse_routed(&input[at..], is_pinned, &limits) {
+            let account = match routed.account() {
+                GLOBAL_ACCOUNT => Some(AccountId::DEFAULT),
+                _ if is_pinned => pinned,
+                name => self.names.find(&parts.cx.config.accounts, name),
+            };
+            let Some(account) = account else {
+                break;
+            };
             let op = &input[at..at + len];
-            match self.handle_message(deliveries, parts, edge, key, &routed, op) {
+            match self.handle_message(deliveries, parts, edge, (key, account), &routed, op) {
                 Ok(Outcome::Plain) if !parts.cx.quota.is_spent(edge) => at += len,
                 Ok(_) => return Ok(at + len),
                 Err(blocked) if at == 0 => return Err(blocked),
@@ -110,7 +125,8 @@ impl Routes {
         op: &RouteOp<'_>,
         bytes: &[u8],
     ) -> Result<(), Blocked> {
-        let is_registered = self.session(key).stage == Stage::Registered;
+        let session = self.session(key);
+        let (is_registered, is_pinned) = (session.stage == Stage::Registered, session.is_pinned);
         let Parts {
             cx, connections, ..
         } = parts;
@@ -145,11 +161,24 @@ impl Routes {
                 let text = ProtocolError::AuthorizationViolation.wire_text();
                 connections.end_with_error(cx, key, text, CloseReason::ProtocolViolation);
             }
+            _ if is_pinned && is_of_dialect_one(op) => {}
             RouteOp::Message(ref routed) if has_line_break(routed) => {
                 ignore_message(parts, key, routed)
             }
             RouteOp::Message(ref routed) => {
-                self.handle_message(deliveries, parts, edge, key, routed, bytes)?;
+                match self.find_account(&cx.config.accounts, key, routed.account()) {
+                    Some(account) => {
+                        self.handle_message(
+                            deliveries,
+                            parts,
+                            edge,
+                            (key, account),
+                            routed,
+                            bytes,
+                        )?;
+                    }
+                    None => cx.quota.charge(bytes.len()),
+                }
             }
             _ => self.change_interest(parts, edge, key, op)?,
         }
@@ -162,7 +191,7 @@ impl Routes {
 
     /// Handles an operation that adds or removes interest.
     fn change_interest(
-        &self,
+        &mut self,
         parts: &mut Parts,
         edge: &mut impl Edge,
         key: ConnKey,
@@ -175,50 +204,62 @@ impl Routes {
                 .info(key)
                 .is_some_and(|info| info.lnocu || info.ln)
         };
-        match *op {
+        let ([origin, account, subject, queue], weight): ([&[u8]; 4], _) = match *op {
             RouteOp::Subscribe {
                 subject,
                 queue,
                 sid,
-            } => add_interest(parts, edge, key, subject, queue, sid)?,
-            RouteOp::Unsubscribe { sid } => remove_interest(parts, key, sid),
+            } => {
+                return add_interest(parts, edge, key, AccountId::DEFAULT, subject, queue, sid);
+            }
+            RouteOp::Unsubscribe { sid } => {
+                remove_interest(parts, key, sid);
+                return Ok(());
+            }
             RouteOp::AddInterest {
                 origin,
                 account,
                 subject,
                 queue,
             } => {
-                let origin = if !origin.is_empty() && is_apart() {
-                    origin
-                } else {
-                    &[]
-                };
-                announce_interest(parts, edge, key, [origin, account, subject], queue)?;
+                let origin = Some(origin).filter(|origin| !origin.is_empty() && is_apart());
+                let (queue, weight) = queue.unwrap_or((b"", 1));
+                (
+                    [origin.unwrap_or_default(), account, subject, queue],
+                    weight,
+                )
             }
             RouteOp::RemoveInterest {
                 account,
                 subject,
                 queue,
-            } => {
-                set_weight(
-                    parts,
-                    edge,
-                    key,
-                    [b"", account, subject],
-                    (queue.unwrap_or_default(), 0),
-                )?;
-            }
+            } => ([b"", account, subject, queue.unwrap_or_default()], 0),
             RouteOp::RemoveLeafInterest(words) => {
                 // Only the peer's INFO says whether the first word is the origin.
-                let [first, second, third, fourth] = words.map(Option::unwrap_or_default);
-                match is_apart() {
-                    true => set_weight(parts, edge, key, [first, second, third], (fourth, 0))?,
-                    false => set_weight(parts, edge, key, [b"", first, second], (third, 0))?,
-                }
+                let mut words = words.into_iter().flatten();
+                let is_named = [is_apart(), !self.session(key).is_pinned, true, true];
+                let word = |is_named: bool| is_named.then(|| words.next()).flatten();
+                (is_named.map(word).map(Option::unwrap_or_default), 0)
             }
-            _ => {}
-        }
-        Ok(())
+            _ => return Ok(()),
+        };
+        let wanted = Wanted {
+            origin,
+            account,
+            subject,
+            queue,
+            weight,
+        };
+        self.set_interest(parts, edge, key, wanted)
+    }
+}
+
+/// Returns whether an operation is always for the default account. On a pinned connection, it would
+/// mix two accounts.
+fn is_of_dialect_one(op: &RouteOp<'_>) -> bool {
+    match op {
+        RouteOp::Message(routed) => matches!(routed.recipients, Recipients::Sid(_)),
+        op => matches!(op, RouteOp::Subscribe { .. } | RouteOp::Unsubscribe { .. }),
     }
 }
 

@@ -1,12 +1,15 @@
 //! Stores the interest of other servers as subscriptions of their routes.
 
+use super::names::Names;
+use super::unknown::Wanted;
+use crate::accounts::AccountId;
 use crate::engine::connections::may_export;
 use crate::engine::parts::Parts;
 use crate::engine::peers::{FullLane, Needs};
 use crate::engine::schedule::prices::{QUOTED_BYTE_WORK, SUBSCRIPTION_WORK};
 use crate::engine::{Edge, Level};
 use crate::interest::ConnKey;
-use crate::proto::route::{GLOBAL_ACCOUNT, write};
+use crate::proto::route::write;
 use crate::quote::Quoted;
 
 /// Most members that are stored for one queue group on a route.
@@ -20,6 +23,7 @@ pub(super) fn add_interest(
     parts: &mut Parts,
     edge: &mut impl Edge,
     key: ConnKey,
+    account: AccountId,
     subject: &[u8],
     queue: Option<&[u8]>,
     sid: &[u8],
@@ -34,7 +38,6 @@ pub(super) fn add_interest(
         return Ok(());
     };
     let connection = &mut connections[key];
-    let account = connection.account();
     let announcement = interest.needs_announcement(account, subject, queue);
     peers.reserve(
         cx,
@@ -81,22 +84,8 @@ pub(super) fn remove_interest(parts: &mut Parts, key: ConnKey, sid: &[u8]) {
     }
 }
 
-/// Handles `RS+` and `LS+`. `queue` is the name of a group and the number of its members.
-pub(super) fn announce_interest(
-    parts: &mut Parts,
-    edge: &mut impl Edge,
-    key: ConnKey,
-    names: [&[u8]; 3],
-    queue: Option<(&[u8], u32)>,
-) -> Result<(), FullLane> {
-    match may_export(&parts.cx, names[2], queue.map(|(name, _)| name)) {
-        Some(_) => set_weight(parts, edge, key, names, queue.unwrap_or((b"", 1))),
-        None => Ok(()),
-    }
-}
-
-/// Sets how many subscriptions another server has for a subject and a queue group. An empty `queue`
-/// means no group. `origin` is empty, or names a cluster of leaf nodes.
+/// Sets how many subscriptions another server has for a subject and a queue group. `id` belongs to
+/// the account in `wanted`.
 ///
 /// Each member is stored as a subscription, so that the members on all servers have the same
 /// chance.
@@ -107,11 +96,18 @@ pub(super) fn set_weight(
     parts: &mut Parts,
     edge: &mut impl Edge,
     key: ConnKey,
-    [origin, account, subject]: [&[u8]; 3],
-    (queue, weight): (&[u8], u32),
+    id: AccountId,
+    wanted: Wanted<'_>,
 ) -> Result<(), FullLane> {
-    // Clients of other accounts do not exchange messages with those of this server.
-    if account != GLOBAL_ACCOUNT {
+    let Wanted {
+        origin,
+        account,
+        subject,
+        queue,
+        weight,
+    } = wanted;
+    let group = (!queue.is_empty()).then_some(queue);
+    if weight > 0 && may_export(&parts.cx, subject, group).is_none() {
         return Ok(());
     }
     let sid = |number: u32| {
@@ -122,7 +118,8 @@ pub(super) fn set_weight(
     // Without a queue group there is one subscription. A server may announce it repeatedly.
     let members_max = match queue {
         b"" => 1,
-        _ => (GROUP_TEXT_BYTES_MAX / (origin.len() + subject.len() + queue.len()) as u32)
+        _ => (GROUP_TEXT_BYTES_MAX
+            / (origin.len() + account.len() + subject.len() + queue.len()) as u32)
             .clamp(1, GROUP_MEMBERS_MAX),
     };
     let weight = weight.min(members_max);
@@ -136,9 +133,8 @@ pub(super) fn set_weight(
             false => end = middle,
         }
     }
-    let group = (!queue.is_empty()).then_some(queue);
     for number in known..weight {
-        add_interest(parts, edge, key, subject, group, &sid(number))?;
+        add_interest(parts, edge, key, id, subject, group, &sid(number))?;
         if !has(parts, number) {
             // The subject is invalid.
             break;
@@ -148,4 +144,49 @@ pub(super) fn set_weight(
         remove_interest(parts, key, &sid(number));
     }
     Ok(())
+}
+
+/// Removes the subscriptions of a route in the accounts that `selects` accepts, and passes each to
+/// `removed`.
+///
+/// # Cost
+/// Linear in the number of subscriptions of the route.
+pub(super) fn remove_account(
+    parts: &mut Parts,
+    key: ConnKey,
+    names: &Names,
+    selects: impl Fn(AccountId) -> bool,
+    mut removed: impl FnMut(Wanted<'_>),
+) {
+    let (interest, subs) = (&mut parts.interest, &mut parts.connections[key].subs);
+    let is_selected = |&id: &_| selects(interest.sub(id).account());
+    for id in interest
+        .of_conn(subs)
+        .filter(is_selected)
+        .collect::<Vec<_>>()
+    {
+        let sub = interest.sub(id);
+        // The first word of the sid is the origin with `RS+` behind it. See `set_weight`.
+        let first = sub.sid().split(|&byte| byte == b' ').next();
+        removed(Wanted {
+            origin: first
+                .and_then(|word| word.strip_suffix(b"RS+"))
+                .unwrap_or_default(),
+            account: names.name(sub.account()).unwrap_or_default().as_bytes(),
+            subject: sub.subject(),
+            queue: sub.queue().unwrap_or_default(),
+            weight: 1,
+        });
+        interest.remove(subs, id);
+    }
+}
+
+/// Returns the number of subscriptions that a route has in the system account.
+///
+/// # Cost
+/// Linear in the number of subscriptions of the route.
+pub(super) fn count_system(parts: &Parts, key: ConnKey, names: &Names) -> usize {
+    let subs = parts.interest.of_conn(&parts.connections[key].subs);
+    subs.filter(|&id| names.is_system(parts.interest.sub(id).account()))
+        .count()
 }

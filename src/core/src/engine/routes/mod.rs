@@ -13,6 +13,8 @@
 //! another route only for a queue group that has no member left here (`passing.rs`).
 //!
 //! - `input.rs` handles the operations of other servers, and `interest.rs` stores their interest.
+//! - `accounts.rs` follows changes of the accounts, `names.rs` has their names, and `unknown.rs`
+//!   the interest in those that this server lacks.
 //! - `session.rs` handles the start of a connection, and `register.rs` the INFO of other servers.
 //! - `name.rs` decides about the name of the cluster.
 //! - `probe.rs` finds dead routes, and holds duplicates meanwhile.
@@ -20,33 +22,39 @@
 //! - `reload.rs` applies changed options to the routes.
 //! - The [`Mesh`] decides which routes there are.
 
+mod accounts;
 mod dials;
 mod from_routes;
 mod input;
 mod interest;
 mod name;
+mod names;
 mod passing;
 mod probe;
 mod register;
 mod reload;
 mod session;
 mod to_routes;
+mod unknown;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::context::Context;
 use super::parts::Parts;
 use super::peers::GroupList;
 use super::snapshot::{ConnSnapshot, RouteSnapshot};
-use super::{ClusterConfig, Edge, Level, Mutant};
+use super::{Edge, EngineConfig, Level, Mutant};
 use crate::client::CloseReason;
 use crate::engine::connections::Farewell;
-use crate::interest::{AccountId, ConnKey};
-use crate::proto::route::{GLOBAL_ACCOUNT, RouteInfo};
+use crate::interest::{ConnKey, Interest};
+use crate::proto::route::RouteInfo;
 use crate::route::{Address, ClientUrls, DownRoute, Mesh, Task};
 use crate::time::Time;
+use accounts::{Replies, mesh_config};
+use names::Names;
 use passing::Passing;
-use session::Session;
+use session::{Session, Stage};
 use to_routes::Receiver;
 
 /// Maximum number of pending bytes to queue on a new route when announcing existing subscriptions.
@@ -82,6 +90,12 @@ pub(crate) struct Routes {
     are_urls_changed: bool,
     /// Client URLs of the peer servers, as last reported to the I/O layer.
     client_urls: ClientUrls,
+    names: Names,
+    replies: Replies,
+    /// Connections with remembered interest in an account that a reload has added.
+    recalls: Vec<(ConnKey, Arc<str>)>,
+    /// Time at which these continue, if a lane was full.
+    recalls_resume_at: Option<Time>,
     passing: Passing,
     /// Reusable list of the remote subscriptions that receive the current message.
     receivers: Vec<Receiver>,
@@ -92,8 +106,16 @@ pub(crate) struct Routes {
 }
 
 impl Routes {
-    pub(crate) fn new(config: Option<&ClusterConfig>, seed: u64) -> Self {
-        let info = config.map(|config| config.info.clone());
+    /// Creates the routes, and lets `interest` collect the subscriptions of all clients.
+    pub(crate) fn new(config: &EngineConfig, interest: &mut Interest, seed: u64) -> Self {
+        let cluster = config.cluster.as_ref();
+        interest.collect_clients(cluster.and_then(|cluster| cluster.import.clone()));
+        if let Some(clients) = interest.clients() {
+            clients.set_system_account(config.accounts.system().map(|account| account.id()));
+        }
+        let mut names = Names::default();
+        names.update(&config.accounts);
+        let info = cluster.map(|cluster| cluster.info.clone());
         let mut info = info.unwrap_or_default();
         info.cluster_dynamic |= info.cluster.is_empty();
         Routes {
@@ -109,6 +131,10 @@ impl Routes {
             has_more_to_announce: false,
             are_urls_changed: false,
             client_urls: ClientUrls::default(),
+            names,
+            replies: Replies::new(config),
+            recalls: Vec::new(),
+            recalls_resume_at: None,
             passing: Passing::new(),
             receivers: Vec::new(),
             line: Vec::new(),
@@ -116,9 +142,10 @@ impl Routes {
         }
     }
 
-    /// Returns when the next lookup, dial or report is due.
+    /// Returns when the next lookup, dial, report or retry is due.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
-        self.mesh.next_deadline()
+        let times = [self.mesh.next_deadline(), self.recalls_resume_at];
+        times.into_iter().flatten().min()
     }
 
     /// Returns the number of other servers that have joined.
@@ -138,6 +165,7 @@ impl Routes {
             || self.are_urls_changed
             || self.is_info_changed
             || !self.removed.is_empty()
+            || !self.recalls.is_empty() && self.recalls_resume_at.is_none()
     }
 
     /// Returns the session of a route whose end is not finished.
@@ -147,36 +175,56 @@ impl Routes {
 
     /// Starts connecting to the configured servers.
     pub(crate) fn start(&mut self, cx: &Context) {
-        if let Some(cluster) = &cx.config.cluster {
+        if let Some(mesh) = mesh_config(&cx.config) {
             // There are no routes yet that could be closed.
-            let _ = self.mesh.configure(cluster.mesh.clone(), cx.now);
+            let _ = self.mesh.configure(mesh, cx.now);
         }
     }
 
-    /// Returns a snapshot of each member, with the result of `connection` for its main route.
+    /// Returns the number of subscriptions that a route has outside of the system account.
+    pub(crate) fn subscription_count(&self, parts: &Parts, key: ConnKey) -> usize {
+        let system = self.sessions.get(&key.0).map(|s| s.system_subscriptions);
+        parts.connections[key]
+            .subs
+            .len()
+            .saturating_sub(system.unwrap_or(0))
+    }
+
+    /// Returns a snapshot of each registered connection, from the result of `connection`. It leaves
+    /// out the subscriptions of the system account.
     ///
     /// # Cost
-    /// Linear in the number of other servers.
+    /// Linear in the number of connections.
     pub(crate) fn snapshots(
         &self,
+        parts: &Parts,
         connection: impl Fn(ConnKey) -> ConnSnapshot,
     ) -> Vec<RouteSnapshot> {
-        let main = self.sessions.iter().filter(|(_, session)| session.is_main);
-        main.filter_map(|(&key, session)| {
-            let key = ConnKey(key);
-            let info = self.mesh.info(key)?;
-            Some(RouteSnapshot {
-                connection: connection(key),
-                remote_id: info.server_id.clone(),
-                remote_name: info.server_name.clone(),
-                import: info.import.clone(),
-                export: info.export.clone(),
-                is_dialled: session.dial.is_some(),
-                is_configured: self.mesh.is_configured(key),
-                connection_count: self.mesh.connection_count(key),
+        self.sessions
+            .iter()
+            .filter_map(|(&key, session)| {
+                let key = ConnKey(key);
+                let info = self.mesh.info(key)?;
+                let mut connection = connection(key);
+                connection.subscriptions = self.subscription_count(parts, key) as u64;
+                let subs = parts.interest.of_conn(&parts.connections[key].subs);
+                let mut accounts = subs.map(|id| parts.interest.sub(id).account());
+                connection
+                    .subjects
+                    .retain(|_| accounts.next().is_some_and(|id| !self.names.is_system(id)));
+                Some(RouteSnapshot {
+                    connection,
+                    account: session.carried.pinned().map(str::to_owned),
+                    remote_id: info.server_id.clone(),
+                    remote_name: info.server_name.clone(),
+                    import: info.import.clone(),
+                    export: info.export.clone(),
+                    is_dialled: session.dial.is_some(),
+                    is_configured: self.mesh.is_configured(key),
+                    connection_count: self.mesh.connections(key).len(),
+                })
             })
-        })
-        .collect()
+            .collect()
     }
 
     /// Returns the name of the server at the other end of a route, or else its id. Returns `None`
@@ -201,6 +249,9 @@ impl Routes {
     #[cold]
     pub(crate) fn serve(&mut self, parts: &mut Parts, edge: &mut impl Edge) {
         self.close_removed(parts);
+        if !self.recalls.is_empty() {
+            self.recall_interest(parts, edge);
+        }
         while let Some(task) = self.mesh.next_task(parts.cx.now) {
             match task {
                 Task::Resolve(lookup) => edge.resolve(lookup),
@@ -262,11 +313,11 @@ impl Routes {
         self.has_more_to_announce = clients.is_reviewing();
         for (&key, session) in &mut self.sessions {
             let connection = &connections[ConnKey(key)];
-            if !connection.is_open() || !session.is_main {
+            if !connection.is_open() || session.stage != Stage::Registered {
                 continue;
             }
             let mut lines = Vec::new();
-            let name = |account| (account == AccountId::DEFAULT).then_some(GLOBAL_ACCOUNT);
+            let name = |account| session.carried.word(self.names.name(account)?);
             if !(cx.is_mutant(Mutant::LostInterest) && connection.is_blocked) {
                 clients.write_changes(session.progress, name, &mut lines);
             }

@@ -65,7 +65,8 @@ impl Routes {
     fn handle_further_info(&mut self, parts: &mut Parts, key: ConnKey, mut info: RouteInfo) {
         if !info.route_acc_add_reqid.is_empty() {
             // A reload of nats-server pins an account, and waits for the request to come back.
-            if info.route_account.take().is_some() {
+            if let Some(account) = info.route_account.take() {
+                self.pin(parts, key, &account);
                 parts.connections.send(&mut parts.cx, key, &info.line());
             }
             return;
@@ -75,13 +76,23 @@ impl Routes {
             is_renamed,
         } = self.mesh.update(key, &info)
         else {
-            return self.mesh.handle_report(key, &info, parts.cx.now);
+            self.mesh.handle_report(key, &info, parts.cx.now);
+            if info.route_account.is_some() {
+                self.update_carried(parts);
+            }
+            return;
         };
         self.are_urls_changed = true;
         if is_renamed {
             self.follow_renaming(&info.cluster, info.cluster_dynamic);
         }
-        if let Some(session) = accepts_more.and_then(|main| self.sessions.get_mut(&main.0)) {
+        for key in self
+            .mesh
+            .connections(key)
+            .into_iter()
+            .filter(|_| accepts_more)
+        {
+            let session = self.session(key);
             session.repetition = Some(Progress::new(session.progress.dialect()));
         }
     }
@@ -127,6 +138,7 @@ impl Routes {
         let (reports, namesakes) = (self.mesh.reports(key), self.mesh.namesakes(info));
         self.log_registration(parts, key, info, is_main);
         self.greet(parts, key);
+        self.update_carried(parts);
         schedule_first_ping(parts, key);
         for namesake in namesakes {
             self.probe(parts, namesake, false);

@@ -5,6 +5,8 @@
 //! reopened if they need to learn of the change. So are the routes to all Go servers if the
 //! addresses for clients change, because these servers read them only in the first INFO.
 
+use super::accounts::mesh_config;
+use super::interest::count_system;
 use super::session::Stage;
 use super::{Routes, end};
 use crate::client::CloseReason;
@@ -40,11 +42,14 @@ impl Routes {
 
     /// Applies what is common to all routes, before the shard switches to the options `new`.
     pub(crate) fn reconfigure(&mut self, parts: &mut Parts, new: &EngineConfig) {
+        let mesh =
+            mesh_config(new).filter(|new| mesh_config(&parts.cx.config).as_ref() != Some(new));
+        self.update_accounts(parts, new);
         let (Some(old), Some(new)) = (&parts.cx.config.cluster, &new.cluster) else {
             return;
         };
-        if old.mesh != new.mesh {
-            let removed = self.mesh.configure(new.mesh.clone(), parts.cx.now);
+        if let Some(mesh) = mesh {
+            let removed = self.mesh.configure(mesh, parts.cx.now);
             self.removed
                 .extend(removed.into_iter().map(|(key, url)| (key, Some(url))));
         }
@@ -58,6 +63,7 @@ impl Routes {
         if old.export != new.export {
             self.export_revision = parts.connections.revision();
         }
+        self.update_carried(parts);
     }
 
     /// Applies the current options to all routes at once.
@@ -99,6 +105,9 @@ impl Routes {
         if session.dial.is_none() && connections.update_login(cx, interest, edge, key) {
             self.finish_connect(parts, key);
         }
+        if has_new_export {
+            self.session(key).system_subscriptions = count_system(parts, key, &self.names);
+        }
     }
 
     /// Closes the routes to servers that are no longer configured, and those to open again.
@@ -127,7 +136,8 @@ impl Routes {
         }
         let (line, revision) = (self.info.line(), self.info_revision);
         for (&key, session) in &mut self.sessions {
-            if session.is_main
+            // nats-server has the permissions for each connection, but the addresses for the member.
+            if (session.is_main || session.stage == Stage::Registered && !self.info.ldm)
                 && session.accepts_updates
                 && session.greeted.is_some_and(|greeted| greeted < revision)
             {

@@ -5,10 +5,13 @@
 //! because clients and monitoring tools expect to see an INFO. A route is *registered* when the
 //! INFO of the other server has arrived. Both sides then exchange their interest.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use super::unknown::UnknownInterest;
 use super::{Routes, end, log};
+use crate::accounts::AccountId;
 use crate::client::CloseReason;
 use crate::engine::connections::Wait;
 use crate::engine::parts::Parts;
@@ -16,7 +19,7 @@ use crate::engine::{Level, NewConnection};
 use crate::interest::{ConnKey, Progress};
 use crate::proto::route::{Dialect, RouteConnect, RouteInfo};
 use crate::quote::Printable;
-use crate::route::{DialId, Slot};
+use crate::route::{Carried, DialId, Slot};
 use crate::time::Time;
 
 /// How long to wait for CONNECT on an inbound route before sending INFO anyway.
@@ -58,10 +61,22 @@ pub(super) struct Session {
     offered_name: Option<(String, bool)>,
     /// Revision of the INFO that was last sent to the peer. `None` if none has been sent.
     pub(super) greeted: Option<u32>,
-    /// Whether this is the one registered connection to the peer that carries the local interest.
+    /// Whether this is the registered connection with which the peer has joined.
     pub(super) is_main: bool,
     /// Whether the connection is pinned to an account, so that its lines name none.
     pub(super) is_pinned: bool,
+    /// Accounts whose interest this server announces on the connection.
+    pub(super) carried: Carried,
+    /// Interest of the peer in accounts that this server lacks.
+    pub(super) unknown: UnknownInterest,
+    /// Whether the log has said that there is such interest.
+    pub(super) has_unknown_accounts: bool,
+    /// Whether the log has said that some of it did not fit.
+    pub(super) has_lost_interest: bool,
+    /// Accounts with imported services in which the peer has announced interest.
+    pub(super) heard_of: BTreeSet<AccountId>,
+    /// Number of subscriptions that the peer has in the system account.
+    pub(super) system_subscriptions: usize,
     /// Whether the peer accepts INFO updates.
     pub(super) accepts_updates: bool,
     /// Whether both servers support message headers.
@@ -128,6 +143,12 @@ impl Routes {
             greeted: None,
             is_main: false,
             is_pinned: false,
+            carried: Carried::Nothing,
+            unknown: UnknownInterest::default(),
+            has_unknown_accounts: false,
+            has_lost_interest: false,
+            heard_of: BTreeSet::new(),
+            system_subscriptions: 0,
             accepts_updates: false,
             has_headers: false,
             progress: Progress::new(Dialect::One),

@@ -7,11 +7,13 @@
 
 use super::Routes;
 use super::passing::via_of;
+use crate::accounts::AccountId;
 use crate::engine::deliver::{Fanout, Wire};
 use crate::engine::peers::Envelope;
 use crate::interest::{ConnKey, Group, Target};
 use crate::proto::Run;
-use crate::proto::route::{Dialect, write};
+use crate::proto::route::Dialect;
+use crate::proto::route::write::{self, LineStart};
 
 /// Subscription on another server that receives the current message.
 #[derive(Clone, Copy, Debug)]
@@ -21,11 +23,23 @@ pub(super) struct Receiver {
 }
 
 impl Wire for Routes {
-    fn start_of_line(&self, route: ConnKey, has_headers: bool) -> Option<&'static [u8]> {
+    #[inline]
+    fn start_of_line<'b>(
+        &self,
+        route: ConnKey,
+        account: AccountId,
+        has_headers: bool,
+        buffer: &'b mut Option<LineStart>,
+    ) -> Option<&'b [u8]> {
         let session = self.sessions.get(&route.0)?;
         let is_unchanged =
             session.progress.dialect() == Dialect::Two && (session.has_headers || !has_headers);
-        is_unchanged.then_some(write::message_start(has_headers))
+        // The caller would count a message of the system account.
+        if !is_unchanged || self.names.is_system(account) {
+            return None;
+        }
+        self.names
+            .message_start(account, session.is_pinned, has_headers, buffer)
     }
 
     /// # Cost
@@ -138,16 +152,23 @@ impl Routes {
                 write::via(line, via);
             }
             let has_headers = message.headers_len > 0 && session.has_headers;
-            line.extend_from_slice(write::message_start(has_headers));
+            self.names
+                .write_message_start(line, message.account, session.is_pinned, has_headers);
             line.extend_from_slice(message.subject);
             line.push(b' ');
-            append(fanout, first, line, message, receivers, session.has_headers);
+            let sent = append(fanout, first, line, message, receivers, session.has_headers);
+            if self.names.is_system(message.account)
+                && let Some(payload_bytes) = sent
+            {
+                fanout.uncount(first, payload_bytes);
+            }
         }
     }
 }
 
 /// Completes `line`, which ends after the subject or the sid, and appends it with the body to the
-/// outbox of `target`. The line names the groups of the members among `receivers`.
+/// outbox of `target`. The line names the groups of the members among `receivers`. Returns the
+/// size of the body in bytes, or `None` if the route cannot take the message.
 ///
 /// # Cost
 /// Linear in the appended bytes, which the fan-out charges.
@@ -159,7 +180,7 @@ fn append(
     message: &Envelope<'_>,
     receivers: &[Receiver],
     accepts_headers: bool,
-) {
+) -> Option<usize> {
     let mut members = receivers
         .iter()
         .filter(|receiver| receiver.is_member)
@@ -200,4 +221,5 @@ fn append(
         };
         connection.trace_sent(cx, &[line, &rest[..end]].concat());
     }
+    is_sent.then_some(message.body_len - skipped)
 }

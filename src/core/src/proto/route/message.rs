@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::words::{Words, is_blank, number};
-use super::{ParsedRoute, RouteLimits, RouteOp};
+use super::{GLOBAL_ACCOUNT, ParsedRoute, RouteLimits, RouteOp};
 use crate::proto::canonical::{Sizes, split_word};
 use crate::proto::error::ParseError;
 use crate::proto::line::is_canonical;
@@ -27,6 +27,17 @@ pub struct RoutedMessage<'a> {
     pub tail: Option<&'a [u8]>,
     /// Identity and history of the message, if its sender has passed them on.
     pub via: Option<Via>,
+}
+
+impl<'a> RoutedMessage<'a> {
+    /// Returns the name of the account. It is empty on a pinned connection.
+    #[inline(always)]
+    pub fn account(&self) -> &'a [u8] {
+        match self.recipients {
+            Recipients::Interest { account, .. } => account,
+            Recipients::Sid(_) => GLOBAL_ACCOUNT,
+        }
+    }
 }
 
 /// Start of the operation `VIA <request> <forwards> RMSG …` or `… HMSG …`, which only a server with
@@ -129,12 +140,19 @@ impl Form {
 ///
 /// Its words contain no control characters.
 #[inline(always)]
-pub fn parse_routed<'a>(buf: &'a [u8], limits: &RouteLimits) -> Option<(RoutedMessage<'a>, usize)> {
+pub fn parse_routed<'a>(
+    buf: &'a [u8],
+    is_pinned: bool,
+    limits: &RouteLimits,
+) -> Option<(RoutedMessage<'a>, usize)> {
     let (arguments, has_headers) = match buf.strip_prefix(b"RMSG ") {
         Some(arguments) => (arguments, false),
         None => (buf.strip_prefix(b"HMSG ")?, true),
     };
-    let (account, rest) = split_word(arguments)?;
+    let (account, rest) = match is_pinned {
+        true => (&[][..], arguments),
+        false => split_word(arguments)?,
+    };
     let (subject, tail) = split_word(rest)?;
     let (reply, queues, sizes) = match Sizes::parse(tail, has_headers) {
         Some(sizes) => (None, Queues::default(), sizes),
@@ -185,6 +203,7 @@ pub(super) fn parse<'a>(
     buf: &'a [u8],
     line: Range<usize>,
     form: Form,
+    is_pinned: bool,
     limits: &RouteLimits,
 ) -> Result<ParsedRoute<'a>, ParseError> {
     let arguments = &buf[line.start..line.end - 1];
@@ -192,7 +211,7 @@ pub(super) fn parse<'a>(
         what: form.error(is_size),
         args: arguments.trim_ascii().into(),
     };
-    let header = Header::read(arguments, form).ok_or_else(|| error(false))?;
+    let header = Header::read(arguments, form, is_pinned).ok_or_else(|| error(false))?;
     let (size, headers_len) = header.sizes().ok_or_else(|| error(true))?;
     if size > limits.message_bytes_max {
         return Err(ParseError::Payload {
@@ -254,7 +273,7 @@ struct Header<'a> {
 }
 
 impl<'a> Header<'a> {
-    fn read(arguments: &'a [u8], mut form: Form) -> Option<Self> {
+    fn read(arguments: &'a [u8], mut form: Form, is_pinned: bool) -> Option<Self> {
         let mut words = Words::new(arguments);
         let mut via = None;
         if form == Form::Via {
@@ -272,7 +291,10 @@ impl<'a> Header<'a> {
             words.next()?;
             form = Form::Headers;
         }
-        let (first, second) = (words.next()?, words.next()?);
+        let (first, second) = (
+            words.account(is_pinned && form != Form::Sid)?,
+            words.next()?,
+        );
         let tail_at = words.start + 1;
         let size_text = words.next_back()?;
         let headers_text = match form {

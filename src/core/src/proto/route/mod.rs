@@ -11,12 +11,14 @@
 //! A nats-server uses `LS+`, `LS-` and `LMSG` for the clients of its leaf nodes. Two servers of
 //! this implementation can put a [`Via`] in front of a message.
 //!
+//! A connection that is *pinned* to an account leaves the account out of its lines. The parser
+//! then returns an empty name.
+//!
 //! Like the parser for clients, [`parse_route`] keeps no state between calls, and its results
 //! borrow from the receive buffer.
 
 mod info;
 mod message;
-mod pinned;
 #[cfg(test)]
 mod tests;
 mod words;
@@ -24,15 +26,13 @@ pub mod write;
 
 pub use info::{Dialect, RouteConnect, RouteInfo, SubjectLists};
 pub use message::{Queues, Recipients, RoutedMessage, Via, parse_routed, split_stream_reply};
-pub use pinned::parse_pinned;
 
 use super::error::ParseError;
 use super::parser::{find_line_end, unknown_operation};
 use message::Form;
 use words::{Words, is_blank};
 
-/// Name of the global account, which all local clients belong to. Servers that support multiple
-/// accounts use it as the default.
+/// Name of the default account, which is the only one in [`Dialect::One`].
 pub const GLOBAL_ACCOUNT: &[u8] = b"$G";
 
 /// Limits that the parser enforces for a route.
@@ -105,7 +105,8 @@ pub enum RouteOp<'a> {
         queue: Option<&'a [u8]>,
     },
     /// Leaf nodes of the peer no longer have subscribers for a subject: `LS- [origin] <account>
-    /// <subject> [queue]`. The INFO of the peer tells whether the origin is there.
+    /// <subject> [queue]`. The INFO of the peer tells whether the origin is there. A pinned
+    /// connection has no word for the account.
     RemoveLeafInterest([Option<&'a [u8]>; 4]),
     /// A message to deliver to local clients.
     Message(RoutedMessage<'a>),
@@ -168,6 +169,26 @@ const VERBS: [(Verb, &[u8]); 19] = [
 ///
 /// One pass over the protocol line. Allocates only on error.
 pub fn parse_route<'a>(buf: &'a [u8], limits: &RouteLimits) -> Result<ParsedRoute<'a>, ParseError> {
+    parse(buf, false, limits)
+}
+
+/// Parses an operation of a pinned connection like [`parse_route`].
+///
+/// # Errors
+///
+/// Returns an error if the input is invalid. The route must then be closed.
+pub fn parse_pinned<'a>(
+    buf: &'a [u8],
+    limits: &RouteLimits,
+) -> Result<ParsedRoute<'a>, ParseError> {
+    parse(buf, true, limits)
+}
+
+fn parse<'a>(
+    buf: &'a [u8],
+    is_pinned: bool,
+    limits: &RouteLimits,
+) -> Result<ParsedRoute<'a>, ParseError> {
     let Some((verb, verb_len)) = match_verb(buf)? else {
         return Ok(ParsedRoute::More);
     };
@@ -186,6 +207,7 @@ pub fn parse_route<'a>(buf: &'a [u8], limits: &RouteLimits) -> Result<ParsedRout
     }
     let line_len = line_len + 1;
     let mut words = Words::new(line);
+    let message = |form| message::parse(buf, verb_len..line_len, form, is_pinned, limits);
     let op = match verb {
         Verb::Ping => RouteOp::Ping,
         Verb::Pong => RouteOp::Pong,
@@ -195,19 +217,20 @@ pub fn parse_route<'a>(buf: &'a [u8], limits: &RouteLimits) -> Result<ParsedRout
         Verb::Error => RouteOp::Error(words.rest()),
         Verb::Sub => subscribe(&mut words).ok_or_else(|| invalid("processSub", line))?,
         Verb::Unsub => unsubscribe(&mut words).ok_or_else(|| invalid("processUnsub", line))?,
-        Verb::RouteSub | Verb::LeafSub => add_interest(&mut words, verb == Verb::LeafSub)
-            .ok_or_else(|| invalid("processRS+", line))?,
+        Verb::RouteSub | Verb::LeafSub => {
+            add_interest(&mut words, verb == Verb::LeafSub, is_pinned)
+                .ok_or_else(|| invalid("processRS+", line))?
+        }
         Verb::RouteUnsub => {
-            remove_interest(&mut words).ok_or_else(|| invalid("processRS-", line))?
+            remove_interest(&mut words, is_pinned).ok_or_else(|| invalid("processRS-", line))?
         }
-        Verb::LeafUnsub => {
-            remove_leaf_interest(&mut words).ok_or_else(|| invalid("processRS-", line))?
-        }
-        Verb::Msg => return message::parse(buf, verb_len..line_len, Form::Sid, limits),
-        Verb::RouteMsg => return message::parse(buf, verb_len..line_len, Form::Plain, limits),
-        Verb::HeaderMsg => return message::parse(buf, verb_len..line_len, Form::Headers, limits),
-        Verb::LeafMsg => return message::parse(buf, verb_len..line_len, Form::Leaf, limits),
-        Verb::Via => return message::parse(buf, verb_len..line_len, Form::Via, limits),
+        Verb::LeafUnsub => remove_leaf_interest(&mut words, is_pinned)
+            .ok_or_else(|| invalid("processRS-", line))?,
+        Verb::Msg => return message(Form::Sid),
+        Verb::RouteMsg => return message(Form::Plain),
+        Verb::HeaderMsg => return message(Form::Headers),
+        Verb::LeafMsg => return message(Form::Leaf),
+        Verb::Via => return message(Form::Via),
     };
     Ok(ParsedRoute::Op(op, line_len))
 }
@@ -263,9 +286,9 @@ fn unsubscribe<'a>(words: &mut Words<'a>) -> Option<RouteOp<'a>> {
     words.is_empty().then_some(RouteOp::Unsubscribe { sid })
 }
 
-fn add_interest<'a>(words: &mut Words<'a>, is_leaf: bool) -> Option<RouteOp<'a>> {
+fn add_interest<'a>(words: &mut Words<'a>, is_leaf: bool, is_pinned: bool) -> Option<RouteOp<'a>> {
     let origin = if is_leaf { words.next()? } else { &[] };
-    let (account, subject) = (words.next()?, words.next()?);
+    let (account, subject) = (words.account(is_pinned)?, words.next()?);
     let queue = match words.next() {
         None => None,
         // As in nats-server 2.15, an invalid weight counts as 1.
@@ -282,8 +305,8 @@ fn add_interest<'a>(words: &mut Words<'a>, is_leaf: bool) -> Option<RouteOp<'a>>
     })
 }
 
-fn remove_interest<'a>(words: &mut Words<'a>) -> Option<RouteOp<'a>> {
-    let (account, subject, queue) = (words.next()?, words.next()?, words.next());
+fn remove_interest<'a>(words: &mut Words<'a>, is_pinned: bool) -> Option<RouteOp<'a>> {
+    let (account, subject, queue) = (words.account(is_pinned)?, words.next()?, words.next());
     words.is_empty().then_some(RouteOp::RemoveInterest {
         account,
         subject,
@@ -291,7 +314,8 @@ fn remove_interest<'a>(words: &mut Words<'a>) -> Option<RouteOp<'a>> {
     })
 }
 
-fn remove_leaf_interest<'a>(words: &mut Words<'a>) -> Option<RouteOp<'a>> {
+fn remove_leaf_interest<'a>(words: &mut Words<'a>, is_pinned: bool) -> Option<RouteOp<'a>> {
     let arguments = [words.next(), words.next(), words.next(), words.next()];
-    (arguments[1].is_some() && words.is_empty()).then_some(RouteOp::RemoveLeafInterest(arguments))
+    let has_subject = arguments[usize::from(!is_pinned)].is_some();
+    (has_subject && words.is_empty()).then_some(RouteOp::RemoveLeafInterest(arguments))
 }

@@ -318,9 +318,14 @@ proptest::proptest! {
     fn fast_and_general_parser_agree(
         (op, _) in crate::proto::tests::almost_canonical(&["RMSG $G", "HMSG $G"], "(([+|] )?([q1]{1,9} ){1,2})?"),
     ) {
-        if let Some((message, len)) = parse_routed(&op, &LIMITS) {
+        if let Some((message, len)) = parse_routed(&op, false, &LIMITS) {
             let expected = ParsedRoute::Op(RouteOp::Message(message), len);
             proptest::prop_assert_eq!(parse_route(&op, &LIMITS), Ok(expected));
+        }
+        // On a pinned connection, the first word is the subject.
+        if let Some((message, len)) = parse_routed(&op, true, &LIMITS) {
+            let expected = ParsedRoute::Op(RouteOp::Message(message), len);
+            proptest::prop_assert_eq!(parse_pinned(&op, &LIMITS), Ok(expected));
         }
     }
 }
@@ -330,7 +335,7 @@ fn usual_messages_take_the_fast_path() {
     for words in ["a", "a re", "a | q", "a + re q"] {
         for (verb, sizes) in [("RMSG", "2"), ("HMSG", "1 2")] {
             let op = format!("{verb} $G {words} {sizes}\r\nhi\r\n");
-            let len = parse_routed(op.as_bytes(), &LIMITS).map(|(_, len)| len);
+            let len = parse_routed(op.as_bytes(), false, &LIMITS).map(|(_, len)| len);
             assert_eq!(len, Some(op.len()), "{op}");
         }
     }

@@ -48,6 +48,11 @@ impl<'a> Words<'a> {
         Some(&rest[..len])
     }
 
+    /// Consumes and returns the name of the account. A pinned connection has none.
+    pub(super) fn account(&mut self, is_pinned: bool) -> Option<&'a [u8]> {
+        if is_pinned { Some(&[]) } else { self.next() }
+    }
+
     /// Consumes and returns the last remaining argument.
     pub(super) fn next_back(&mut self) -> Option<&'a [u8]> {
         let rest = self.rest();

@@ -29,7 +29,41 @@ pub fn interest_in(out: &mut Vec<u8>, account: &[u8], line: &[u8]) {
     out.extend_from_slice(rest);
 }
 
-/// Returns what precedes the subject in a message for a [`Dialect::Two`](super::Dialect::Two) peer.
+/// Size in bytes of the text in a [`LineStart`]. It has room for an nkey as the name of an account.
+const LINE_START_BYTES: usize = 63;
+
+/// What precedes the subject in a message of an account. Copying it needs no call of `memcpy`.
+#[derive(Clone, Copy, Debug)]
+pub struct LineStart {
+    text: [u8; LINE_START_BYTES],
+    len: u8,
+}
+
+impl LineStart {
+    /// Returns `None` if the name of the account is too long.
+    pub fn new(account: &[u8]) -> Option<Self> {
+        let start = [message_verb(false), account, b" "].concat();
+        let mut text = [0; LINE_START_BYTES];
+        text.get_mut(..start.len())?.copy_from_slice(&start);
+        let len = start.len() as u8;
+        Some(LineStart { text, len })
+    }
+
+    /// Returns the text for a message with or without headers.
+    #[inline]
+    pub fn text(&mut self, has_headers: bool) -> &[u8] {
+        self.text[0] = message_verb(has_headers)[0];
+        &self.text[..usize::from(self.len)]
+    }
+}
+
+/// Returns what precedes the account in a message, or the subject on a pinned connection.
+#[inline]
+pub fn message_verb(has_headers: bool) -> &'static [u8] {
+    if has_headers { b"HMSG " } else { b"RMSG " }
+}
+
+/// Returns what precedes the subject in a message of the default account.
 #[inline]
 pub fn message_start(has_headers: bool) -> &'static [u8] {
     if has_headers {

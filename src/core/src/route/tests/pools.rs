@@ -64,9 +64,11 @@ fn a_lost_connection_is_replaced_unless_the_peer_lacks_its_account() {
     for is_refused in [false, true] {
         let mut mesh = mesh(vec![url(1)]);
         accept_dials(&mut mesh, &go(1, 3));
-        if is_refused {
-            mesh.handle_error(ConnKey(2));
-        }
+        let error: &[u8] = match is_refused {
+            true => b"'Unable to lookup account \"$SYS\": account missing'",
+            false => b"'Stale Connection'",
+        };
+        mesh.handle_error(ConnKey(2), error);
         mesh.closed(ConnKey(2), "closed", Time::ZERO);
         let next = mesh.next_deadline().and_then(|now| dial(&mut mesh, now));
         assert_eq!(
@@ -127,8 +129,8 @@ fn only_connections_that_fit_the_pool_are_accepted() {
     assert_eq!(register(3, 3, None), refused(Slot::Index(3)));
     assert_eq!(register(3, -1, None), refused(Slot::Index(u32::MAX)));
     assert_eq!(
-        register(3, 0, Some("$G")),
-        refused(Slot::Account("$G".into()))
+        register(3, 0, Some("a b")),
+        refused(Slot::Account("a b".into()))
     );
     assert_eq!(register(0, 0, Some("$SYS")), refused(system()));
 }
@@ -164,4 +166,32 @@ fn servers_with_pools_hear_of_the_pool_and_of_each_pinned_account() {
     assert_eq!(join(go(4, 3)), "");
     assert_eq!(join(main(4)), "[1, 2, 3] $SYS[1]");
     assert_eq!(join(pinned(4, "A")), "A[1]");
+}
+
+#[test]
+fn pinned_accounts_are_dialled_when_they_are_requested_or_reported() {
+    for is_reported in [false, true] {
+        let mut mesh = mesh(vec![url(1)]);
+        accept_dials(&mut mesh, &go(1, 3));
+        if is_reported {
+            let report = RouteInfo {
+                route_account: Some("A".into()),
+                ip: String::new(),
+                ..go(2, 3)
+            };
+            mesh.handle_report(ConnKey(0), &report, Time::ZERO);
+        } else {
+            assert!(mesh.pin(ConnKey(0), "A"));
+        }
+        // The member has only dropped the interest on the pool if it has asked for the connection.
+        assert_eq!(mesh.carried(ConnKey(0)).word("A").is_some(), is_reported);
+        let id = dial(&mut mesh, Time::ZERO).expect("a dial").id;
+        assert_eq!(mesh.purpose(id).0, Slot::Account("A".into()));
+        mesh.register(ConnKey(9), Some(id), &go(1, 3), Time::ZERO);
+        assert_eq!(mesh.carried(ConnKey(0)).word("A"), None);
+        mesh.handle_error(ConnKey(9), b"'No route for account \"A\"'");
+        mesh.closed(ConnKey(9), "closed", Time::ZERO);
+        assert_eq!(mesh.carried(ConnKey(0)).word("A"), Some(&b"A"[..]));
+        assert_eq!(mesh.next_deadline(), None);
+    }
 }

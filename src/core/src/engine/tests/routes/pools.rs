@@ -41,7 +41,7 @@ fn interest_and_messages_use_one_connection_of_a_pool() {
             routes[0].connection_count,
             shard.engine.stats().routes
         ),
-        (1, 4, 1)
+        (4, 4, 1)
     );
     for key in pool {
         shard.socket(key).is_finished = true;
@@ -56,7 +56,7 @@ fn interest_and_messages_use_one_connection_of_a_pool() {
 }
 
 #[test]
-fn lines_of_a_pinned_account_are_ignored() {
+fn lines_of_an_unknown_pinned_account_reach_nobody() {
     let mut cluster = Cluster::alone();
     let pinned = join_pool(&mut cluster)[3];
     let client = cluster.connect(0, 0);
