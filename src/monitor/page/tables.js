@@ -205,7 +205,10 @@ const users = ({ searchFor }) => ({
     from("medium", PENDING),
   ],
   select: ({ users }, search) => ({
-    rows: users.filter((row) => matches(search, row.name)),
+    // Connections count for the user "(none)" until their login, which leaves an empty entry.
+    rows: users
+      .filter((row) => row.connections + row.in_msgs + row.out_msgs > 0)
+      .filter((row) => matches(search, row.name)),
     empty: "No client has logged in with a user name.",
   }),
 });
