@@ -28,7 +28,6 @@ PYTHON = ROOT / "target/client-tests-venv/bin/python"
 LEFT_OUT = {
     "JetStream": "^test_js",
     "accounts and JWT": "JWT",
-    "websockets": "websocket.py",
     "key files that are not in the package": "ClientNkeysAuthTest",
 }
 
@@ -43,9 +42,9 @@ TIMEOUT = "20m"
 
 
 def build() -> None:
-    """Installs nats-py and pytest, and unpacks the tests."""
+    """Installs nats-py, pytest and aiohttp for WebSocket, and unpacks the tests."""
     package = f"nats-py=={VERSION}"
-    install = [str(ROOT / "scripts/venv"), "client-tests", package, "pytest==9.2.0"]
+    install = [str(ROOT / "scripts/venv"), "client-tests", package, "pytest==9.2.0", "aiohttp==3.14.5"]
     subprocess.run(install, stdout=subprocess.DEVNULL, check=True)
     archive = BUILT / f"nats_py-{VERSION}.tar.gz"
     if not archive.exists():

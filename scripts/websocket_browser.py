@@ -96,7 +96,7 @@ def exchange(page: Page, server: Server) -> None:
         page.evaluate("text => nats.publish('tcp.news', text)", text)
         check(tcp.receive() == ("", text.encode()), "a message from the page arrives")
         tcp.publish("to.page", text.encode())
-        check(page.evaluate("async () => (await inbox.next()).value.string()") == text, "a message for the page arrives")
+        check(page.evaluate("async () => (await inbox.next()).value.string()") == text, "the page gets a message")
         page.evaluate("text => { window.answer = nats.request('tcp.upper', text, { timeout: 60000 }); }", text)
         reply, request = tcp.receive()
         tcp.publish(reply, request.decode().upper().encode())
@@ -122,7 +122,9 @@ def test_library(browser: Browser, command: list[str], conf: pathlib.Path, origi
         page.evaluate("() => reconnected")
         exchange(page, server)
         check(page.evaluate("async () => { await nats.drain(); return await nats.closed() }") is None, "it closes")
-        check("[ERR]" not in server.log(), f"the log has no error:\n{server.log()}")
+        # Chromium refuses the certificate once before it ignores the unknown authority.
+        errors = [line for line in server.log().splitlines() if "[ERR]" in line and "unknown certificate" not in line]
+        check(not errors, f"the log has no errors: {errors}")
     print(f"websocket-browser: nats.js passes with {url.partition(':')[0]}, {keys.rpartition(', ')[2]}")
 
 

@@ -107,5 +107,7 @@ MultiServerAuthTokenTestCase = fixture({4223: token("token"), 4224: token("token
 TLSServerTestCase = fixture({4224: tls()})
 TLSServerHandshakeFirstTestCase = fixture({4224: tls("handshake_first: true")})
 MultiTLSServerAuthTestCase = fixture({4223: FIRST_USER + tls(), 4224: SECOND_USER + tls()})
+SingleWebSocketServerTestCase = fixture({4222: "websocket { port: 8080, no_tls: true }\n"})
+SingleWebSocketTLSServerTestCase = fixture({4222: f"websocket {{ port: 8081, {tls()} }}\n"})
 ClusteringTestCase = fixture(dict.fromkeys([4223, 4224, 4225], ""), is_cluster=True, running=1)
 ClusteringDiscoveryAuthTestCase = fixture(dict.fromkeys([4223, 4224, 4225], FIRST_USER), is_cluster=True)
