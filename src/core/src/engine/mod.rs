@@ -54,6 +54,7 @@ pub use interface::edge::{Edge, Next, Ready, Received, Sent, Transmit};
 pub use interface::lanes::{Batch, Lane, Lanes};
 pub use interface::limits::Limits;
 pub use interface::log::{Level, LogLine};
+pub use interface::moves::{Flow, Member, Move};
 pub use interface::mutant::Mutant;
 pub use interface::setup::{NewConnection, SHARDS_MAX, Setup};
 pub use interface::snapshot;

@@ -5,6 +5,7 @@ pub(super) mod edge;
 pub(super) mod lanes;
 pub(super) mod limits;
 pub(super) mod log;
+pub(super) mod moves;
 pub(super) mod mutant;
 pub(super) mod setup;
 pub mod snapshot;

@@ -73,6 +73,12 @@ pub struct ShardStats {
     pub crossed_out: u64,
     /// Number of messages received from other shards.
     pub crossed_in: u64,
+    /// Number of connections that have moved to this shard.
+    pub moved_in: u64,
+    /// Number of times this shard has held its input back while connections moved.
+    pub halts: u64,
+    /// Total time of these halts.
+    pub halted: Duration,
     /// Number of times a connection had to wait for room in a queue to another shard.
     pub lane_stalls: u64,
     /// Total time connections have spent waiting on full inter-shard queues.
