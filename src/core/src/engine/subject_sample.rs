@@ -239,7 +239,7 @@ mod tests {
             self.received += msgs;
             if self.sample.is_due(self.received) {
                 self.picks += 1;
-                let (quota, series) = (&mut Quota::new(0), (msgs, msgs * 10));
+                let (quota, series) = (&mut Quota::new(PICK_WORK), (msgs, msgs * 10));
                 self.sample
                     .pick(quota, subject.as_bytes(), series, self.received, self.now);
             }
