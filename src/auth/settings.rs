@@ -1,5 +1,6 @@
 //! Login settings from the configuration file and the flags.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use gnatsd_core::auth::Secret;
@@ -35,6 +36,9 @@ pub struct Authorization {
     pub users: Option<Vec<UserEntry>>,
     /// Name of the user assigned to clients that send no credentials.
     pub no_auth_user: Option<String>,
+    /// Whether clients without credentials enter `$G` as a user without a name, although there is
+    /// a list of users. A port that identifies users by certificates does not admit them.
+    pub admits_anonymous: bool,
 }
 
 impl Default for Authorization {
@@ -46,6 +50,7 @@ impl Default for Authorization {
             timeout: TIMEOUT_DEFAULT,
             users: None,
             no_auth_user: None,
+            admits_anonymous: false,
         }
     }
 }
@@ -111,6 +116,8 @@ pub struct UserEntry {
     pub permissions: Option<Rules>,
     /// Only transport that the user may use. `None` allows both.
     pub transport: Option<Transport>,
+    /// Name of the user's account. `None` is `$G`.
+    pub account: Option<Arc<str>>,
 }
 
 impl UserEntry {

@@ -28,6 +28,7 @@ fn nothing() -> Authorization {
         timeout: Duration::from_secs(1),
         users: None,
         no_auth_user: None,
+        admits_anonymous: false,
     }
 }
 
@@ -51,6 +52,7 @@ fn entry(name: &str, password: &str) -> UserEntry {
         name: name.to_owned(),
         password: Secret::new(password),
         transport: None,
+        account: None,
         nkey: None,
         permissions: None,
     }

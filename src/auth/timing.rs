@@ -103,11 +103,13 @@ fn authenticator(users: bool) -> Authenticator {
                 name: TEXT.to_owned(),
                 password: Secret::new(TEXT),
                 transport: None,
+                account: None,
                 nkey: None,
                 permissions: None,
             }]
         }),
         no_auth_user: None,
+        admits_anonymous: false,
     };
     Authenticator::new(&authorization, false).unwrap()
 }

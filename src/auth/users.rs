@@ -48,7 +48,7 @@ impl Users {
             let name: Box<str> = entry.name.as_str().into();
             let user = User {
                 name: name.clone(),
-                account: None,
+                account: entry.account.clone(),
                 permissions: entry
                     .permissions
                     .as_ref()
@@ -88,6 +88,7 @@ impl Users {
             nkey: None,
             permissions: None,
             transport: None,
+            account: None,
         };
         Users::new(&[entry], maps_certificates, digester)
     }

@@ -6,6 +6,7 @@ mod empty_files;
 use std::fmt::{Debug, Display};
 use std::path::{Path, PathBuf};
 
+use gnatsd_core::accounts::AccountsSpec;
 use gnatsd_core::engine::Limits;
 
 use super::settings::{
@@ -80,6 +81,7 @@ impl Changes {
             empty_files: _,
             max_connections,
             authorization,
+            accounts,
             cluster,
             // These are compared by `compare_transports`.
             tls: _,
@@ -96,6 +98,7 @@ impl Changes {
         self.value("logtime_utc", &old.logtime_utc, logtime_utc);
         self.value("max_connections", &old.max_connections, max_connections);
         self.compare_logins(&old.authorization, authorization);
+        self.compare_accounts(&old.accounts, accounts);
         self.compare_limits(old, new);
         if (*http_port, *https_port) != (0, 0) {
             self.value("http_host", &old.http_host, http_host);
@@ -193,6 +196,7 @@ impl Changes {
             timeout,
             users,
             no_auth_user,
+            admits_anonymous,
         } = new;
         self.secret("authorization users", &old.users, users);
         self.secret("authorization username", &old.user, user);
@@ -203,8 +207,16 @@ impl Changes {
             &old.no_auth_user,
             no_auth_user,
         );
+        self.value("anonymous clients", &old.admits_anonymous, admits_anonymous);
         let name = "authorization timeout";
         self.value(name, &old.timeout.as_secs_f64(), &timeout.as_secs_f64());
+    }
+
+    fn compare_accounts(&mut self, old: &AccountsSpec, new: &AccountsSpec) {
+        self.refuse("system_account", &set(&old.system), &set(&new.system));
+        self.secret("accounts", &old.accounts, &new.accounts);
+        let domain = |accounts: &AccountsSpec| set(&accounts.jetstream_domain);
+        self.value("jetstream domain", &domain(old), &domain(new));
     }
 
     fn compare_limits(&mut self, old: &Options, new: &Options) {

@@ -1,5 +1,6 @@
 //! Options while they are read from the file and the flags.
 
+pub(super) mod accounts;
 pub(super) mod cluster;
 pub(super) mod logins;
 pub(super) mod permissions;
@@ -11,6 +12,7 @@ use gnatsd_core::conf::Position;
 
 use super::findings::Positions;
 use super::settings::Options;
+use accounts::AccountsDraft;
 use cluster::ClusterDraft;
 use logins::Logins;
 use tls_flags::TlsFlags;
@@ -29,6 +31,7 @@ pub(super) struct Draft {
     pub(super) logins_position: Option<Position>,
     /// Name of the user assigned to clients that send no credentials.
     pub(super) no_auth_user: Option<String>,
+    pub(super) accounts: AccountsDraft,
     pub(super) tls_flags: TlsFlags,
     pub(super) cluster: ClusterDraft,
     /// Digest of the file. Empty without a file.

@@ -8,6 +8,7 @@ use super::block::{Effect, Opt, find_option};
 use super::error::Reason;
 use super::findings::{Findings, Positions};
 use super::values;
+pub(super) use repeated::is_same_value;
 use repeated::{merge_blocks, warn_about_duplicates};
 use unknown::split_name;
 pub(super) use unknown::{Unknown, lost_login};

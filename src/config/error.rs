@@ -109,6 +109,8 @@ pub enum Reason {
     Cores(i64),
     /// The login settings are invalid.
     Login(LoginError),
+    /// An account, an import, an export or a mapping is invalid. The text says why.
+    Account(String),
     /// The permissions are invalid.
     Permission(PermissionError),
     /// The TLS settings are invalid.
@@ -212,6 +214,7 @@ impl fmt::Display for Reason {
             Reason::Driver(text) => write!(f, "driver {text:?} is none of auto, uring, epoll"),
             Reason::Pin(text) => write!(f, "pin {text:?} is none of on, off, auto"),
             Reason::Cores(number) => write!(f, "{number} is not from 1 to {SHARDS_MAX}"),
+            Reason::Account(text) => f.write_str(text),
             Reason::Login(error) => error.fmt(f),
             Reason::Permission(error) => error.fmt(f),
             Reason::Tls(error) => error.fmt(f),

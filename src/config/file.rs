@@ -5,6 +5,7 @@
 //! `gnatsd_core::conf`, and the keys in `options/`.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use gnatsd_core::conf::{self, ConfError, ConfErrors, INPUT_BYTES_MAX, Map, Problem, Sources};
 
@@ -13,7 +14,7 @@ use super::draft::Draft;
 use super::entries::{self, Unknown};
 use super::error::{ConfigError, Reason};
 use super::findings::Findings;
-use super::options::{logins, websocket};
+use super::options::{accounts, logins, websocket};
 use super::table::TOP_LEVEL;
 use crate::files;
 
@@ -81,7 +82,12 @@ pub(super) fn apply(map: &Map) -> Result<(Draft, Findings), Vec<ConfigError>> {
         &mut draft,
         &mut findings,
     );
-    findings.decide(draft.logins.is_open());
+    let mut listed = std::mem::take(&mut draft.accounts);
+    listed.move_users(&mut draft.logins, &mut findings);
+    draft.options.accounts = Arc::new(listed.finish(&mut findings));
+    let admits_anonymous =
+        draft.logins_position.is_none() && accounts::is_system_alone(&draft.options.accounts);
+    findings.decide(draft.logins.is_open() || admits_anonymous);
     // After an error, an option may still have its default value, and the checks could report a
     // wrong error.
     if findings.errors.is_empty() {
@@ -166,7 +172,7 @@ mod tests {
 
     #[test]
     fn all_errors_are_reported() {
-        let text = "port: x\n debug: 1\nmax_payload: \"many\"\naccounts { A: {} }\nlisten: a:b\n\
+        let text = "port: x\n debug: 1\nmax_payload: \"many\"\nresolver { A: {} }\nlisten: a:b\n\
                     Proxies { }\nwrite_deadline: soon\nping_interval: -1\nwrite_deadline: \"-2s\"\nhost: [1]\ncores: 65\nnet: 2016-05-04T18:53:41Z";
         assert_eq!(
             errors(text),
@@ -174,7 +180,7 @@ mod tests {
                 "t.conf:1:7: port must be a whole number, not the string \"x\"",
                 "t.conf:2:9: debug must be true or false, not the number 1",
                 "t.conf:3:14: max_payload must be a whole number of bytes, such as 512, 64KB or 1MB, not the string \"many\"",
-                "t.conf:4:1: \"accounts\" is not supported yet",
+                "t.conf:4:1: \"resolver\" is not supported yet",
                 "t.conf:5:9: listen: Could not parse port \"b\"",
                 "t.conf:6:1: \"Proxies\" is not supported yet",
                 "t.conf:8:16: ping_interval: -1 is negative",

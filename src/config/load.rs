@@ -3,7 +3,9 @@
 use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use gnatsd_core::accounts::Accounts;
 
 use super::changes::changes;
 use super::cli::{CommandLine, ValueKind, parse_bool};
@@ -12,7 +14,7 @@ use super::error::ConfigError;
 use super::findings::Findings;
 use super::flag::{Flag, GivenFlag, Section};
 use super::flags::{self, usage};
-use super::options::logins;
+use super::options::{accounts, logins};
 use super::prepare::Prepared;
 use super::settings::{Options, VERSION};
 use super::{file, help_tls};
@@ -119,12 +121,13 @@ fn outcome(
     Ok(match path {
         Some(path) if request.check => valid(program, path, &prepared.warnings, &stdout_notes),
         _ => Outcome::Run {
-            prepared: Box::new(prepared),
-            stdout_notes,
             source: Arc::new(ConfigSource {
                 path: path.map(Path::to_owned),
                 given: command_line.given,
+                accounts: Mutex::new(Arc::clone(&prepared.accounts)),
             }),
+            prepared: Box::new(prepared),
+            stdout_notes,
         },
     })
 }
@@ -166,6 +169,8 @@ fn resolve(
 pub struct ConfigSource {
     path: Option<PathBuf>,
     given: Vec<GivenFlag>,
+    /// Accounts of the latest reading. The next reading keeps their numbers.
+    accounts: Mutex<Arc<Accounts>>,
 }
 
 impl ConfigSource {
@@ -188,7 +193,13 @@ impl ConfigSource {
             FinishError::Flag(error) => vec![error],
             FinishError::File(errors) => errors.iter().map(ToString::to_string).collect(),
         })?;
-        prepare(resolved)
+        let mut accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
+        let prepared = Prepared::after(&accounts, resolved.options, resolved.warnings)?;
+        *accounts = Arc::clone(&prepared.accounts);
+        Ok(Prepared {
+            digest: resolved.digest,
+            ..prepared
+        })
     }
 }
 
@@ -252,6 +263,9 @@ pub(super) fn finish(
     options.authorization = draft.logins.authorization;
     options.authorization.no_auth_user = draft.no_auth_user;
     options.http_host = draft.http_host.unwrap_or_else(|| options.host.clone());
+    let has_login = draft.logins_position.is_some() || !of_logins.is_empty();
+    accounts::admit_anonymous(&mut options, has_login, &mut findings);
+    accounts::jetstream::warn_without_cluster(&options, &mut findings);
     Ok(Resolved {
         options,
         warnings: findings.warnings,

@@ -3,6 +3,7 @@
 //! Each file below `options/` defines the options of one topic. `table.rs` lists them, and
 //! `settings.rs` has their values.
 
+pub(super) mod accounts;
 pub(super) mod cluster;
 pub(super) mod commands;
 pub(super) mod limits;

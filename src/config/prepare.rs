@@ -5,8 +5,10 @@
 //! passes the check also starts. Only ports that are in use and files that cannot be written are
 //! found later.
 
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
+use gnatsd_core::accounts::{Accounts, AccountsSpec};
 use gnatsd_core::client::Transport;
 
 use super::settings::{ClusterOptions, Options, TlsOptions, WebSocketOptions};
@@ -31,6 +33,8 @@ pub struct Prepared {
     pub route_tls: Option<RouteTls>,
     /// Address of the remote syslog server, if one is used.
     pub remote_syslog: Option<SyslogAddress>,
+    /// Compiled accounts.
+    pub accounts: Arc<Accounts>,
     /// Authenticator for client connections.
     pub authenticator: Arc<Authenticator>,
     /// Authenticator for cluster peers, or `None` for a standalone server.
@@ -82,7 +86,19 @@ impl Prepared {
     /// # Errors
     ///
     /// Returns one message per error.
-    pub fn new(mut options: Options, mut warnings: Vec<String>) -> Result<Prepared, Vec<String>> {
+    pub fn new(options: Options, warnings: Vec<String>) -> Result<Prepared, Vec<String>> {
+        let seed = RandomState::new().hash_one(0);
+        Self::after(&Accounts::with_seed(seed), options, warnings)
+    }
+
+    /// Works like [`new`](Self::new) for a reload. The accounts keep the numbers and the counts of
+    /// connections that they have in `previous`.
+    pub(super) fn after(
+        previous: &Accounts,
+        mut options: Options,
+        mut warnings: Vec<String>,
+    ) -> Result<Prepared, Vec<String>> {
+        let accounts = compile_accounts(&options, previous)?;
         let mut errors = conflicts(&options);
         let tls = options.tls.as_ref();
         let client_tls = tls.map(load_tls).transpose().unwrap_or_else(|error| {
@@ -110,13 +126,7 @@ impl Prepared {
             let texts = route_tls_warnings(&options, tls, routes);
             warnings.extend(texts.iter().map(|text| tls.located(text)));
         }
-        // With a log file, the address is not used.
-        let address = options.remote_syslog.as_deref();
-        let address = address.filter(|_| options.log_file.is_none());
-        let remote_syslog = address.and_then(|address| {
-            let address = SyslogAddress::parse(address);
-            address.map_err(|e| errors.push(log_error_line(&e))).ok()
-        });
+        let remote_syslog = remote_syslog(&options, &mut errors);
         let maps = tls.is_some_and(|tls| tls.verify_and_map);
         let authenticator =
             Authenticator::new(&options.authorization.for_port(Transport::Tcp, maps), maps);
@@ -138,6 +148,7 @@ impl Prepared {
                 monitor_tls,
                 route_tls,
                 remote_syslog,
+                accounts,
                 authenticator: Arc::new(authenticator),
                 route_authenticator: route_authenticator.map(Arc::new),
                 monitor_authenticator,
@@ -145,13 +156,26 @@ impl Prepared {
                 websocket,
                 warnings,
             }),
-            Ok(_) => Err(errors),
-            Err(error) => {
-                errors.push(error);
-                Err(errors)
-            }
+            result => Err(errors.into_iter().chain(result.err()).collect()),
         }
     }
+}
+
+fn compile_accounts(options: &Options, previous: &Accounts) -> Result<Arc<Accounts>, Vec<String>> {
+    let cluster = options.cluster.as_ref();
+    let spec = AccountsSpec {
+        cluster: cluster.map(|cluster| cluster.name.clone().unwrap_or_default()),
+        ..(*options.accounts).clone()
+    };
+    let accounts = Accounts::compile(spec, previous).map(Arc::new);
+    accounts.map_err(|errors| errors.into_iter().map(|error| error.reason).collect())
+}
+
+/// Parses the address of the remote syslog server. With a log file, the address is not used.
+fn remote_syslog(options: &Options, errors: &mut Vec<String>) -> Option<SyslogAddress> {
+    let address = options.remote_syslog.as_deref();
+    let address = SyslogAddress::parse(address.filter(|_| options.log_file.is_none())?);
+    address.map_err(|e| errors.push(log_error_line(&e))).ok()
 }
 
 /// Builds the authenticator for the monitoring port, and removes its secrets from `options`.

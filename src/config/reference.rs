@@ -2,7 +2,8 @@
 //! definitions.
 //!
 //! `UPDATE_PAGES=1 cargo test -p gnatsd --lib pages` writes `configs/full.conf`,
-//! `configs/options.md`, `configs/options-missing.md` and files in `configs/package`.
+//! `configs/options.md`, `configs/options-accounts.md`, `configs/options-missing.md` and files in
+//! `configs/package`.
 
 use std::collections::HashSet;
 use std::fmt::Write as _;
@@ -14,8 +15,8 @@ use super::changes::changes;
 use super::flag::{Flag, with_dashes};
 use super::flags;
 use super::options::{
-    cluster, commands, limits, listen, logging, logins, monitor, permissions, runtime, services,
-    tls, websocket,
+    accounts, cluster, commands, limits, listen, logging, logins, monitor, permissions, runtime,
+    services, tls, websocket,
 };
 use super::settings::Options;
 use super::test_support::{Expected, Test, errors, read_options, resolve, resolve_line, warnings};
@@ -86,7 +87,7 @@ fn table<T>(title: &'static str, path: &'static str, options: &'static [Opt<T>])
 
 /// Returns all option tables in documentation order.
 fn tables() -> Vec<Table> {
-    vec![
+    let mut tables = vec![
         table("Listening", "", listen::OPTIONS),
         table("Monitoring", "", monitor::OPTIONS),
         table(
@@ -126,6 +127,45 @@ fn tables() -> Vec<Table> {
         table("WebSocket: `websocket`", "websocket", websocket::BLOCK),
         table("Other services", "", services::OPTIONS),
         table("Commands", "", commands::OPTIONS),
+    ];
+    tables.extend(account_tables());
+    tables
+}
+
+/// Returns the tables of the page about the options for accounts. `NAME` in a path stands for the
+/// name of an account, and `SOURCE` for a subject.
+fn account_tables() -> [Table; 9] {
+    use accounts::{ACCOUNT, LIMITS, exports, imports, jetstream, mappings};
+    let (latency, source) = (
+        "accounts.NAME.exports.latency",
+        "accounts.NAME.imports.stream",
+    );
+    [
+        table("Accounts", "", accounts::OPTIONS),
+        table("An account", "accounts.NAME", ACCOUNT),
+        table("`limits`", "accounts.NAME.limits", LIMITS),
+        table(
+            "Entries of `exports`",
+            "accounts.NAME.exports",
+            exports::EXPORT,
+        ),
+        table("`latency` of an export", latency, exports::LATENCY),
+        table(
+            "Entries of `imports`",
+            "accounts.NAME.imports",
+            imports::IMPORT,
+        ),
+        table(
+            "`stream` and `service` of an import",
+            source,
+            imports::SOURCE,
+        ),
+        table(
+            "Destinations of a mapping",
+            "mappings.SOURCE",
+            mappings::DESTINATION,
+        ),
+        table("`jetstream` of the server", "jetstream", jetstream::BLOCK),
     ]
 }
 
@@ -235,6 +275,7 @@ const OPTIONS_PAGE_HEAD: &str = "\
 
 This page lists every flag and key that works, and [full.conf](full.conf) shows the keys as a file. The other options of
 gnatsd 1.2.0 and nats-server 2.15 cause a warning or are refused, see [options-missing.md](options-missing.md).
+The keys for accounts, imports, exports and mappings are in [options-accounts.md](options-accounts.md).
 
 A flag takes precedence over the key in the same row. Flags can be written with one dash or two. Those with an argument
 take it as `--port 4222` or `--port=4222`. Keys may use upper case, too. Numbers and booleans may stand in quotes.
@@ -246,9 +287,18 @@ The column \"reload\" says whether a new value applies after `gnatsd -sl reload`
 not at all. In the last case, the reload fails, and the log names the option.
 ";
 
-/// Returns the contents of `configs/options.md` and `configs/options-missing.md`.
-fn options_pages() -> (String, String) {
-    let mut text = OPTIONS_PAGE_HEAD.to_owned();
+/// Text at the top of `configs/options-accounts.md`.
+const ACCOUNTS_PAGE_HEAD: &str = "\
+# Options for accounts
+
+This page lists the keys for accounts, which [accounts.md](accounts.md) explains. [options.md](options.md) has all other keys,
+and describes the columns. An unknown key inside of an account or a mapping is refused.
+";
+
+/// Returns the contents of `options.md`, `options-accounts.md` and `options-missing.md`.
+fn options_pages() -> [String; 3] {
+    let mut pages = [OPTIONS_PAGE_HEAD, ACCOUNTS_PAGE_HEAD].map(str::to_owned);
+    let of_accounts = account_tables().map(|table| table.title);
     let mut warnings: Vec<(&str, Vec<String>)> = Vec::new();
     let mut refused = Vec::new();
     for table in tables() {
@@ -269,10 +319,11 @@ fn options_pages() -> (String, String) {
         if !rows.is_empty() {
             let head =
                 "| key | flag | default | reload | meaning |\n| --- | --- | --- | --- | --- |";
+            let text = &mut pages[usize::from(of_accounts.contains(&table.title))];
             let _ = write!(text, "\n## {}\n\n{}{head}\n{rows}", table.title, table.note);
         }
     }
-    let working = text;
+    let [working, accounts] = pages;
     let mut text = "# Missing options\n\n\
         The Go servers have these options, and this server does not. [options.md](options.md) lists those that work.\n"
         .to_owned();
@@ -287,7 +338,7 @@ fn options_pages() -> (String, String) {
     for line in wrapped(&refused.join(", "), 110) {
         let _ = writeln!(text, "{line}");
     }
-    (working, text)
+    [working, accounts, text]
 }
 
 fn table_row(row: &Row) -> String {
@@ -344,8 +395,10 @@ fn check_page(path: &str, expected: &str) {
 fn reloadable_options() -> String {
     let tables = tables();
     let mut text = String::new();
-    // The tests generate the `websocket` block as a whole.
-    for table in tables.iter().filter(|table| table.path != "websocket") {
+    // The tests generate these blocks as a whole.
+    let whole = ["websocket", "accounts", "mappings", "jetstream"];
+    let is_whole = |table: &Table| whole.iter().any(|block| table.path.starts_with(block));
+    for table in tables.iter().filter(|table| !is_whole(table)) {
         let rows = table.rows.iter().filter(|row| !row.keys.is_empty());
         for row in rows.filter(|row| row.support == Support::Works && row.change != Change::Restart)
         {
@@ -363,7 +416,8 @@ fn reloadable_options() -> String {
 fn pages_are_up_to_date() {
     check_page("tests/it/reload/options.txt", &reloadable_options());
     check_page("configs/full.conf", &full_conf());
-    let (working, missing) = options_pages();
+    let [working, accounts, missing] = options_pages();
+    check_page("configs/options-accounts.md", &accounts);
     check_page("configs/options.md", &working);
     check_page("configs/options-missing.md", &missing);
     for (path, text) in command_files::files() {
@@ -549,6 +603,7 @@ fn defaults_are_those_of_the_options() {
         let wrap = |text: &str| match table.path {
             "tls" | "authorization" => format!("{} {{ {text} }}", table.path),
             "websocket" => format!("websocket {{ port: 1, no_tls: true, {text} }}"),
+            path if path.starts_with("accounts") => mistakes::file(path, text),
             _ => text.to_owned(),
         };
         let rows = table.rows.iter().filter(|row| !row.default.is_empty());

@@ -8,8 +8,10 @@ pub(super) mod monitoring;
 mod websocket;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use gnatsd_core::accounts::{AccountsSpec, DEFAULT_SYSTEM_ACCOUNT};
 use gnatsd_core::engine::{ErrorReports, Limits};
 use gnatsd_shards::DriverChoice;
 
@@ -143,6 +145,12 @@ with_defaults! {
         pub no_header_support: bool,
         /// Users, their credentials and permissions.
         pub authorization: Authorization,
+        /// Accounts with their imports, exports and mappings. Their users are in `authorization`,
+        /// and the name of the cluster is only in `cluster`.
+        pub accounts: Arc<AccountsSpec> = Arc::new(AccountsSpec {
+            system: Some(DEFAULT_SYSTEM_ACCOUNT.into()),
+            ..AccountsSpec::default()
+        }),
         /// TLS settings for client connections. `None` disables TLS.
         pub tls: Option<TlsOptions>,
         /// Whether to accept plaintext clients even when TLS is enabled.

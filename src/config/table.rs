@@ -6,7 +6,8 @@ use super::draft::Draft;
 use super::findings::Findings;
 use super::flag::{Flag, GivenFlag};
 use super::options::{
-    cluster, commands, limits, listen, logging, logins, monitor, runtime, services, tls, websocket,
+    accounts, cluster, commands, limits, listen, logging, logins, monitor, runtime, services, tls,
+    websocket,
 };
 
 /// Top-level configuration options, grouped by topic.
@@ -14,6 +15,7 @@ pub(super) const TOP_LEVEL: &[&[Opt<Draft>]] = &[
     listen::OPTIONS,
     monitor::OPTIONS,
     logins::OPTIONS,
+    accounts::OPTIONS,
     tls::OPTIONS,
     logging::OPTIONS,
     limits::OPTIONS,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gnatsd_core::auth::AuthRules;
 use gnatsd_core::client::Transport;
 use gnatsd_core::engine::{ClusterConfig, EngineConfig, WebSocketConfig};
 use gnatsd_core::proto::info::ServerInfo;
@@ -90,7 +91,7 @@ impl ShardConfig {
             });
         let auth = prepared.authenticator.rules();
         let info = ServerInfo {
-            auth_required: auth.is_required && auth.anonymous.is_none(),
+            auth_required: asks_for_credentials(&auth),
             tls_required: tls.as_ref().is_some_and(|tls| !tls.is_optional),
             tls_available: tls.as_ref().is_some_and(|tls| tls.is_optional),
             ..server_info(options, server_id, port)
@@ -106,7 +107,7 @@ impl ShardConfig {
                 trace: options.trace,
                 traced_bytes_max: options.traced_bytes_max,
                 samples_subjects: options.monitoring.samples_subjects,
-                accounts: Arc::default(),
+                accounts: Arc::clone(&prepared.accounts),
             }),
             tcp: PortConfig {
                 authenticator: Arc::clone(&prepared.authenticator),
@@ -135,7 +136,7 @@ impl ShardConfig {
         let info = ServerInfo {
             host,
             port,
-            auth_required: auth.is_required && auth.anonymous.is_none(),
+            auth_required: asks_for_credentials(&auth),
             tls_required: tls.is_some(),
             tls_available: tls.is_some(),
             tls_verify: tls.as_ref().is_some_and(|(_, tls)| tls.verify),
@@ -330,4 +331,10 @@ fn server_info(options: &Options, server_id: &str, port: u16) -> ServerInfo {
         cluster: cluster.and_then(|c| c.name.clone()).unwrap_or_default(),
         ..ServerInfo::default()
     }
+}
+
+/// Returns `auth_required` for INFO. As in nats-server, only `no_auth_user` turns it off, and the
+/// unnamed user beside a system account does not. Some clients send credentials only if it is set.
+fn asks_for_credentials(auth: &AuthRules) -> bool {
+    auth.is_required && (auth.anonymous.as_ref()).is_none_or(|user| user.name.is_empty())
 }

@@ -78,6 +78,7 @@ fn loses_login(old: &Authorization, new: &Authorization) -> bool {
         || !old.password.is_empty() && new.password.is_empty()
         || !old.token.is_empty() && new.token.is_empty()
         || old.users.is_some() && new.users.is_none()
+        || !old.admits_anonymous && new.admits_anonymous
         || old.users.iter().flatten().any(loses_part)
 }
 

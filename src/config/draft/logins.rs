@@ -24,6 +24,8 @@ pub(in crate::config) struct Logins {
     /// permissions.
     pub(in crate::config) authorization: Authorization,
     pub(in crate::config) users: Vec<UserDraft>,
+    /// Name and position of each resolved user, including those who cannot log in.
+    pub(in crate::config) names: Vec<(String, Position)>,
     /// Position and value of the default permissions. The value is `None` if it is invalid.
     pub(in crate::config) default: Option<(Position, Option<Permissions>)>,
     /// Name and position of each user that has neither a password nor an nkey.
@@ -95,6 +97,16 @@ impl Logins {
         }
     }
 
+    /// Adds the resolved users of another block.
+    pub(in crate::config) fn append_users(&mut self, other: Logins) {
+        if let Some(users) = other.authorization.users {
+            let own = self.authorization.users.get_or_insert_default();
+            own.extend(users);
+        }
+        self.without_password.extend(other.without_password);
+        self.websocket_users.extend(other.websocket_users);
+    }
+
     /// Finalizes the user list, applying the default permissions to users that have none.
     pub(in crate::config) fn resolve(&mut self, findings: &mut Findings) {
         let Some(list) = &mut self.authorization.users else {
@@ -104,6 +116,7 @@ impl Logins {
         let default = default.and_then(|(_, permissions)| permissions.as_ref());
         let mut is_default_used = false;
         for user in std::mem::take(&mut self.users) {
+            self.names.push((user.name.clone(), user.position.clone()));
             let kind = if user.nkey.is_some() { "nkey" } else { "user" };
             let owner = format!("{kind} {:?}", user.name);
             let excluded = |why| {
@@ -143,6 +156,7 @@ impl Logins {
                 nkey: user.nkey,
                 permissions: permissions.map(|permissions| permissions.rules.clone()),
                 transport: user.transport,
+                account: None,
             });
         }
         if let Some(default) = default.filter(|_| is_default_used) {

@@ -93,7 +93,7 @@ fn merge(name_of: NameOf, blocks: &[&Entry], findings: &mut Findings) -> Entry {
 }
 
 /// Returns whether two configuration values are equal, ignoring source positions.
-fn is_same_value(a: &Value, b: &Value) -> bool {
+pub(in crate::config) fn is_same_value(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Array(a), Value::Array(b)) => {
             let mut pairs = a.iter().zip(b);

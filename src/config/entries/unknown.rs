@@ -105,8 +105,10 @@ impl Unknown {
     /// Returns the names of the options whose misspelling is an error.
     fn names<T>(self, tables: &[&'static [Opt<T>]]) -> impl Iterator<Item = &'static str> + Clone {
         let is_top = matches!(self, Unknown::WarnAtTop);
-        let is_secure =
-            |name: &str| name == "cluster" || SECURITY.iter().any(|(known, _)| *known == name);
+        let is_secure = |name: &str| {
+            ["cluster", "accounts", "system_account"].contains(&name)
+                || SECURITY.iter().any(|(known, _)| *known == name)
+        };
         let options = tables.iter().copied().flatten();
         let options = options.filter(move |option| {
             // Ignoring an option that is refused would leave the server unprotected, too.

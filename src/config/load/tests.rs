@@ -219,8 +219,8 @@ fn ignored_flags_are_reported() {
         options, warnings, ..
     } = resolved(&["-js", "--store_dir", "x"]);
     assert_eq!(options, Options::default());
-    let consequence =
-        "there is no JetStream, so streams, key-value stores and object stores do not work";
+    let consequence = "there is no JetStream, so streams, key-value stores and object stores work \
+         only through nats-server members of the cluster";
     let expected = format!("flag -js is not supported: {consequence}");
     assert_eq!(warnings, [expected], "one warning for both");
 }

@@ -464,7 +464,8 @@ fn connection_types(value: &Value) -> Result<Vec<String>, Reason> {
 /// What `users` takes, in an error message.
 const USERS: &str = "a list of blocks such as {user: a, password: b}";
 
-fn read_users(logins: &mut Logins, entry: &Entry, findings: &mut Findings) {
+/// Reads a list of users.
+pub(super) fn read_users(logins: &mut Logins, entry: &Entry, findings: &mut Findings) {
     let Value::Array(items) = &entry.value.value else {
         // A role for `permissions: $USERS` can have this name.
         if entry.is_variable && matches!(entry.value.value, Value::Map(_)) {

@@ -5,23 +5,13 @@ use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
 use crate::config::flag::Flag;
 #[cfg(test)]
-use crate::config::test_support::{does_nothing, fails, warns};
+use crate::config::test_support::{fails, warns};
 
 /// Options for unsupported nats-server features.
 ///
 /// Access control options are rejected, because ignoring them would leave the server unprotected.
 /// The rest produce a warning that explains what will not work.
 pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
-    Opt {
-        keys: &["accounts"],
-        effect: Effect::Unsupported,
-        #[cfg(test)]
-        tests: &[fails(
-            "accounts { a: 1 }",
-            "1:1: \"accounts\" is not supported yet",
-        )],
-        ..Opt::NEW
-    },
     Opt {
         keys: &[
             "operator",
@@ -119,19 +109,6 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
     Opt {
-        keys: &["system_account", "system"],
-        effect: Effect::Unsupported,
-        #[cfg(test)]
-        tests: &[
-            fails(
-                "system_account SYS",
-                "1:1: \"system_account\" is not supported yet",
-            ),
-            fails("system SYS", "1:1: \"system\" is not supported yet"),
-        ],
-        ..Opt::NEW
-    },
-    Opt {
         keys: &["default_sentinel"],
         effect: Effect::Unsupported,
         #[cfg(test)]
@@ -152,30 +129,10 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
     Opt {
-        keys: &["no_system_account", "no_system", "no_sys_acc"],
-        about: "Changes nothing, because there is no system account.",
-        effect: Effect::Granted,
-        #[cfg(test)]
-        tests: &[
-            does_nothing("no_sys_acc: true"),
-            does_nothing("no_system: false"),
-        ],
-        ..Opt::NEW
-    },
-    Opt {
-        keys: &["jetstream"],
         flag: Some(Flag::hidden(&["js", "jetstream"], ValueKind::Bool)),
         effect: Effect::Missing(JETSTREAM),
         #[cfg(test)]
-        tests: &[
-            warns(
-                "jetstream { store_dir: x }",
-                "\"jetstream\" is not supported: ",
-            ),
-            does_nothing("jetstream: false"),
-            does_nothing("jetstream: disabled"),
-            warns("-js", "flag -js is not supported: "),
-        ],
+        tests: &[warns("-js", "flag -js is not supported: ")],
         ..Opt::NEW
     },
     Opt {
@@ -247,16 +204,6 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
     Opt {
-        keys: &["mappings", "maps"],
-        effect: Effect::Missing("messages keep the subjects that they were published to"),
-        #[cfg(test)]
-        tests: &[warns(
-            "mappings { a: b }",
-            "\"mappings\" is not supported: ",
-        )],
-        ..Opt::NEW
-    },
-    Opt {
         keys: &["proxy_protocol"],
         effect: Effect::Missing("proxies must not send a PROXY header"),
         #[cfg(test)]
@@ -296,8 +243,8 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
 ];
 
 /// Warning text for the unsupported JetStream options.
-const JETSTREAM: &str =
-    "there is no JetStream, so streams, key-value stores and object stores do not work";
+pub(super) const JETSTREAM: &str = "there is no JetStream, so streams, key-value stores and object stores work \
+    only through nats-server members of the cluster";
 
 /// Warning text for the unsupported `feature_flags` option.
 const FEATURE_FLAGS: &str = "the features that it switches do not exist";

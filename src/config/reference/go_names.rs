@@ -3,8 +3,8 @@
 /// Configuration keys accepted by nats-server 2.15, grouped by block path. Includes all gnatsd
 /// 1.2.0 keys.
 ///
-/// Blocks for accounts and other unsupported features are omitted.
-pub(super) const KEYS: [(&str, &str); 9] = [
+/// Blocks for unsupported features are omitted.
+pub(super) const KEYS: [(&str, &str); 13] = [
     (
         "",
         "listen client_advertise port server_name host net debug trace trace_verbose \
@@ -49,6 +49,25 @@ pub(super) const KEYS: [(&str, &str); 9] = [
     (
         "permissions",
         "pub publish import sub subscribe export publish_allow_responses allow_responses",
+    ),
+    (
+        "accounts.NAME",
+        "nkey imports exports jetstream users default_permissions mappings maps limits msg_trace \
+         trace_dest",
+    ),
+    (
+        "accounts.NAME.limits",
+        "max_connections max_conn max_subscriptions max_subs max_payload max_pay max_leafnodes \
+         max_leafs",
+    ),
+    (
+        "accounts.NAME.exports",
+        "stream service response response_type threshold response_threshold response_max_time \
+         response_time accounts latency account_token_position allow_trace",
+    ),
+    (
+        "accounts.NAME.imports",
+        "stream service prefix to share allow_trace",
     ),
     ("permissions.publish", "allow deny"),
     (

@@ -80,11 +80,13 @@ const SAMPLES: [Sample; 7] = [
 /// Returns a file with `entry` in the block at `path`.
 ///
 /// The other keys are in upper case, because an equal key would replace the entry.
-fn file(path: &str, entry: &str) -> String {
+pub(super) fn file(path: &str, entry: &str) -> String {
     let user =
         |entry: &str| format!("authorization {{ users: [{{\n{entry}\nUSER: a, PASS: b }}] }}");
     match path.split_once('.') {
         _ if path.is_empty() => entry.to_owned(),
+        Some(("accounts", inner)) => account_file(inner, entry),
+        Some(("mappings", _)) => format!("mappings {{ a: {{\n{entry}\nDEST: b, WEIGHT: 1 }} }}"),
         Some((_, "users")) => user(entry),
         Some((outer, inner)) => file(outer, &format!("{inner} {{\n{entry}\n}}")),
         None if path == "permissions" => user(&format!("permissions {{\n{entry}\n}}")),
@@ -92,6 +94,20 @@ fn file(path: &str, entry: &str) -> String {
         None if path == "websocket" => format!("websocket {{\n{entry}\nPORT: 1, NO_TLS: true }}"),
         None => format!("{path} {{\n{entry}\n}}"),
     }
+}
+
+/// Returns a file with `entry` in the block at `path`, which begins with the name of an account.
+fn account_file(path: &str, entry: &str) -> String {
+    let (before, after) = match path.trim_start_matches("NAME") {
+        "" => ("", ""),
+        ".limits" => ("limits {", "}"),
+        ".exports" => ("exports: [{", "SERVICE: x }]"),
+        ".exports.latency" => ("exports: [{ service: x, latency {", "SUBJECT: t } }]"),
+        ".imports" => ("imports: [{", "SERVICE { account: P, subject: x } }]"),
+        _ => ("imports: [{ service {", "ACCOUNT: P, SUBJECT: x } }]"),
+    };
+    let exporter = "P { exports: [{ service: x }] }";
+    format!("accounts {{ {exporter}\nA {{ {before}\n{entry}\n{after} }} }}")
 }
 
 /// Returns the errors about a file, or its warnings if it is valid.

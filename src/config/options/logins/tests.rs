@@ -69,6 +69,7 @@ fn a_list_of_users() {
         name: name.to_owned(),
         password: Secret::new(password),
         transport: None,
+        account: None,
         nkey: None,
         permissions: of(subject),
     };

@@ -27,6 +27,8 @@ mod pattern;
 mod seats;
 mod spec;
 mod table;
+#[cfg(test)]
+mod tests;
 mod transform;
 
 pub use account::Account;

@@ -8,7 +8,7 @@ use std::time::Duration;
 pub const DEFAULT_RESPONSE_THRESHOLD: Duration = Duration::from_secs(120);
 
 /// Description of all accounts of a server.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccountsSpec {
     /// The accounts. `$G` exists even if it is not listed.
     pub accounts: Vec<AccountSpec>,
@@ -32,7 +32,7 @@ impl AccountsSpec {
 }
 
 /// Description of one account.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccountSpec {
     /// Name of the account, which is the same on all members of a cluster.
     pub name: Arc<str>,
@@ -113,7 +113,7 @@ impl fmt::Display for Kind {
 }
 
 /// Subjects that other accounts may import.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExportSpec {
     /// Whether the export is a stream or a service.
     pub kind: Kind,
@@ -181,7 +181,7 @@ pub enum Sampling {
 }
 
 /// Subjects of another account that an account uses.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImportSpec {
     /// Whether the import is a stream or a service.
     pub kind: Kind,
@@ -253,7 +253,7 @@ pub enum LocalSubject {
 }
 
 /// Rule that changes the subjects of published messages.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MappingSpec {
     /// Pattern of the published subjects.
     pub source: String,
@@ -262,7 +262,7 @@ pub struct MappingSpec {
 }
 
 /// One of the new subjects of a mapping.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DestinationSpec {
     /// New subject, which may contain `$1` and functions such as `{{partition(4,1)}}`.
     pub subject: String,

@@ -48,12 +48,28 @@ const WEBSOCKET: Kind = Word(&[
     "false",
 ]);
 
+/// Whole `accounts` blocks. Between them, users change their accounts, limits and imports.
+const ACCOUNTS: Kind = Word(&[
+    "[X]",
+    "{ X { users: [{user: c, pass: s3cret}] } }",
+    "{ $SYS { users: [{user: c, pass: s3cret}] } }",
+    "{ X { users: [{user: a, pass: s3cret}, {user: b, pass: other}], mappings { foo: bar } } }",
+    "{ X { users: [{user: a, pass: s3cret}], limits { max_subs: 4, max_payload: 150 } },
+       Y { users: [{user: b, pass: other}], default_permissions { pub: foo, sub: \">\" } } }",
+    "{ X { users: [{user: b, pass: other}], exports: [{stream: \">\"}, {service: \"req.*\"}] },
+       Y { users: [{user: a, pass: s3cret}], imports: [{stream: {account: X, subject: foo}},
+           {service: {account: X, subject: \"req.*\"}}] } }",
+]);
+
 /// Returns the kind of value that an option takes, given its block path, name and default.
 fn kind(path: &str, name: &str, default: &str) -> Option<Kind> {
     Some(match (path, name) {
         ("tls", "verify_cert_and_check_known_urls") => Word(&["false"]),
         ("tls", "handshake_first") => Word(&["true", "false", "auto"]),
         ("", "websocket") => WEBSOCKET,
+        ("", "accounts") => ACCOUNTS,
+        ("", "mappings") => Word(&["{ foo: bar }", "{ \"req.*\": \"foo\", bar: inbox }", "{}"]),
+        ("", "jetstream") => Word(&["disabled", "{ enabled: false, domain: hub }"]),
         // The daemon of this machine must not get the log of a test.
         ("", "syslog") => Word(&["true; remote_syslog: \"unix://@DIR@/syslog\""]),
         _ if ["true", "false"].contains(&default) => BOOL,
@@ -435,6 +451,10 @@ impl Random {
             .iter()
             .find(|setting| setting.name == "authorization");
         let logins = logins.map_or_else(String::new, Setting::to_string);
+        // The users of the accounts would mostly have the same names.
+        if has(settings, "accounts") && self.below(4) != 0 {
+            settings.retain(|s| !["authorization", "no_auth_user"].contains(&s.name));
+        }
         settings.retain(|setting| match setting.value {
             Value::Word(user) if setting.name == "no_auth_user" => {
                 logins.contains("users:") && logins.contains(&format!(": {user};"))
