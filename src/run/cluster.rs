@@ -257,6 +257,7 @@ fn mesh_config(
         service_addresses.extend(addresses(&options.http_host, port));
     }
     MeshConfig {
+        pinned_accounts: Default::default(),
         routes: cluster.routes.iter().map(route_url).collect(),
         has_backoff: cluster.connect_backoff,
         retries: cluster.connect_retries,
