@@ -6,7 +6,7 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   engine > route > client, interest > proto > auth > accounts > permissions >
+//!   placement > engine > route > client, interest > proto > auth > accounts > permissions >
 //!   allocation, close_reason, conf, meter, quote, rng, shard_set, subject, time > bytes
 //! ```
 #![forbid(unsafe_code)]
@@ -22,6 +22,7 @@ pub mod engine;
 pub mod interest;
 pub mod meter;
 pub mod permissions;
+pub mod placement;
 pub mod proto;
 pub mod quote;
 mod rng;
