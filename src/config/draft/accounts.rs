@@ -53,6 +53,11 @@ impl AccountsDraft {
         } = account;
         let located = |(part, position)| ((spec.name.clone(), part), position);
         self.positions.extend(positions.into_iter().map(located));
+        let default = logins.default.iter_mut().map(|(_, default)| default);
+        let of_users = logins.users.iter_mut().map(|user| &mut user.permissions);
+        for permissions in default.chain(of_users).flatten() {
+            permissions.allow_missing_lists();
+        }
         logins.resolve(findings);
         // Two equal names in one list have been reported already.
         let mut seen = HashSet::new();

@@ -17,11 +17,27 @@ pub(in crate::config) struct Permissions {
     position: Position,
     /// Keys (`publish` or `subscribe`) that deny everything because no subject is listed.
     deny_all: Vec<&'static str>,
+    /// Keys (`publish` or `subscribe`) that the block does not have.
+    missing: Vec<&'static str>,
     /// Keys (`publish` or `subscribe`) that allow everything despite having an empty `allow` list.
     allow_all: Vec<&'static str>,
 }
 
 impl Permissions {
+    /// Lets a missing list allow all subjects, as in nats-server 2.x. This is the rule in accounts,
+    /// which gnatsd 1.2.0 does not have. An empty list still denies everything.
+    pub(in crate::config) fn allow_missing_lists(&mut self) {
+        for key in self
+            .deny_all
+            .extract_if(.., |key| self.missing.contains(key))
+        {
+            match key {
+                PUBLISH => self.rules.publish.allow = None,
+                _ => self.rules.subscribe.allow = None,
+            }
+        }
+    }
+
     /// Warns about missing or empty subject lists, which may not have the intended effect. `owner`
     /// describes whose permissions they are, such as `user "joe"`.
     pub(in crate::config) fn warn(&self, owner: &str, findings: &mut Findings) {
@@ -122,6 +138,7 @@ impl PermissionsDraft {
             },
             position,
             deny_all: Vec::new(),
+            missing: Vec::new(),
             allow_all: Vec::new(),
         };
         let answers = self.responses.is_some();
@@ -135,7 +152,7 @@ impl PermissionsDraft {
             let mut side = AccessLists::default();
             let mut is_empty_list = false;
             match form {
-                None => {}
+                None => permissions.missing.push(key),
                 Some(Form::List(entries)) => {
                     is_empty_list = entries.is_empty();
                     side.allow = Some(entries);

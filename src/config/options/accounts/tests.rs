@@ -29,6 +29,26 @@ fn default_permissions_stay_in_their_account_in_any_order() {
 }
 
 #[test]
+fn only_in_an_account_a_missing_list_allows_everything() {
+    let denials = |block: &str, permissions: &str| {
+        let users = format!("users: [{{user: a, pass: p, permissions {{ {permissions} }} }}]");
+        let text = block.replace('@', &users);
+        let mut users = read_options(&text).authorization.users.unwrap();
+        let rules = users.remove(0).permissions.unwrap();
+        let denies = [rules.publish, rules.subscribe].map(|side| side.allow == Some(Vec::new()));
+        (denies, warnings(&text).len())
+    };
+    let (account, default) = ("accounts { A { @ } }", "authorization { @ }");
+    assert_eq!(denials(default, "pub: x"), ([false, true], 1));
+    assert_eq!(denials(account, "pub: x"), ([false, false], 0));
+    assert_eq!(denials(account, "sub: []"), ([false, true], 1));
+    assert_eq!(
+        denials(account, "sub: x, allow_responses: true"),
+        ([true, false], 0)
+    );
+}
+
+#[test]
 fn a_user_has_one_account_and_a_password() {
     let a = "accounts { A { users: [{user: a, pass: p}] } }\n";
     for (more, error) in [
