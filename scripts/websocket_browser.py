@@ -68,7 +68,8 @@ def check(condition: object, claim: str) -> None:
 def web_server(folder: pathlib.Path) -> Iterator[str]:
     """Serves the example page and nats.js as one file. Yields their origin."""
     modules = npm_packages("websocket", *PACKAGES)
-    bundle = [modules / ".bin/esbuild", "--bundle", "--format=esm", "--log-level=error", f"--outfile={folder}/nats.js"]
+    bundle = [f"{modules}/.bin/esbuild", "--bundle", "--format=esm", "--log-level=error"]
+    bundle += [f"--outfile={folder}/nats.js"]
     subprocess.run(bundle, input=b'export { wsconnect } from "@nats-io/nats-core"', cwd=modules.parent, check=True)
     shutil.copy(ROOT / "configs/websocket.html", folder)
 

@@ -1,12 +1,12 @@
 //! Handshakes of new connections: their scheduling, their timeouts and how many run at once. A
 //! handshake consists of TLS, of the HTTP exchange that starts WebSocket, or of both.
 //!
-//! TLS costs as much CPU time as a few thousand messages. Each turn therefore runs only a
-//! few handshake steps, in the order in which clients have sent data, and the number of handshakes
-//! in progress is limited. Steps with slow keys run on other threads. If many clients connect at
-//! once, their handshakes take longer, and other connections are hardly affected. A client that
-//! sends nothing costs no more than its socket. An incomplete `ClientHello` costs no more than the
-//! memory for its bytes.
+//! TLS costs as much CPU time as a few thousand messages. Each turn therefore runs only a few
+//! handshake steps, in the order in which clients have sent data, and the number of handshakes in
+//! progress is limited. Steps with slow keys run on other threads. If many clients connect at once,
+//! their handshakes take longer, and other connections are hardly affected. A client that sends
+//! nothing costs no more than its socket. An incomplete `ClientHello` or HTTP request costs no more
+//! than the memory for its bytes.
 //!
 //! Each handshake has one deadline, which the client cannot extend. Data that the client sent in
 //! time is still processed if this process was stopped or very busy when the deadline passed.

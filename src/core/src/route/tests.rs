@@ -303,3 +303,15 @@ fn clients_are_told_a_limited_number_of_addresses() {
     mesh.register(ConnKey(1), None, &info, Time::ZERO);
     assert_eq!(mesh.client_urls().tcp.len(), 63);
 }
+
+#[test]
+fn websocket_addresses_of_a_go_member_are_kept_apart() {
+    let json = br#"{"server_id":"B","connect_urls":["b:4222"],"ws_connect_urls":["b:443"]}"#;
+    let (mut mesh, mut info) = (mesh(Vec::new()), RouteInfo::parse(json).unwrap());
+    mesh.register(ConnKey(1), None, &info, Time::ZERO);
+    assert_eq!(mesh.client_urls().tcp, ["b:4222"]);
+    assert_eq!(mesh.client_urls().websocket, ["b:443"]);
+    info.ldm = true;
+    mesh.update(ConnKey(1), &info);
+    assert!(mesh.client_urls().websocket.is_empty());
+}
