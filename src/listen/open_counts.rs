@@ -54,6 +54,16 @@ impl OpenCounts {
         }
     }
 
+    /// Records that a connection has moved between two shards.
+    pub fn moved(&self, from: usize, to: usize) {
+        // An admission must not count the connection twice, or not at all.
+        let _admission = self.admission.lock();
+        if let Some(count) = self.shards.get(to) {
+            count.fetch_add(1, Ordering::Relaxed);
+            self.ended(from);
+        }
+    }
+
     /// Returns the number of open connections across all shards.
     pub fn total(&self) -> usize {
         self.shards.iter().map(|n| n.load(Ordering::Relaxed)).sum()

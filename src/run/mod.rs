@@ -3,6 +3,8 @@
 mod acceptors;
 mod arguments;
 mod cluster;
+#[cfg(feature = "mutants")]
+mod forced_moves;
 mod interfaces;
 mod lame_duck;
 pub mod mkpasswd;
@@ -174,7 +176,9 @@ impl Server {
         let counts = Arc::new(OpenCounts::new(shards.clients));
         counts.set_max(options.max_connections);
         let logins = Arc::new(LoginService::default());
-        let runtime = start_shards(options, shards, &config, &clock, &counts, &logins)?;
+        let (runtime, _samples) = start_shards(options, shards, &config, &clock, &counts, &logins)?;
+        #[cfg(feature = "mutants")]
+        forced_moves::start(runtime.handles().to_vec());
         logins.set_shards(runtime.handles());
         log_shards(&runtime, shards.total());
         let mut active = active_config(prepared, info, Time::ZERO);

@@ -1,9 +1,10 @@
 //! Starts the shards.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::thread;
 
+use crossbeam_channel::Receiver;
 use gnatsd_core::engine::{Engine, SHARDS_MAX, Setup};
 use gnatsd_shards::Runtime;
 
@@ -14,7 +15,7 @@ use crate::shard::clock::Clock;
 use crate::shard::control::Control;
 use crate::shard::logins::LoginService;
 use crate::shard::memory::ClientMemory;
-use crate::shard::{ShardConfig, ShardIo, lanes};
+use crate::shard::{ShardConfig, ShardIo, lanes, moves};
 
 /// Longest list of closed connections that is not divided among the shards.
 const CLOSED_UNDIVIDED_MAX: usize = 1024;
@@ -54,7 +55,8 @@ impl ShardCounts {
     }
 }
 
-/// Starts the shards and waits until all of them are running.
+/// Starts the shards and waits until all of them are running. The channel gets a message when one of
+/// them has a new sample of its traffic.
 pub(super) fn start_shards(
     options: &Options,
     counts_of_shards: ShardCounts,
@@ -62,7 +64,7 @@ pub(super) fn start_shards(
     clock: &Clock,
     counts: &Arc<OpenCounts>,
     logins: &Arc<LoginService>,
-) -> Result<Runtime<Control>, String> {
+) -> Result<(Runtime<Control>, Receiver<()>), String> {
     let (shards, cluster_shard) = (counts_of_shards.total(), counts_of_shards.cluster_shard());
     if let Some(note) = super::pin::unused_cpus_note(shards, available_cpus()) {
         log::info!("{note}");
@@ -88,6 +90,8 @@ pub(super) fn start_shards(
     let memory = Arc::new(ClientMemory::new(shards));
     let all_closed_max = options.monitoring.closed_max;
     let shortens_time_slice = runtime_config.pin && scheduling::may_change();
+    let (ports, samples) = moves::connect(shards);
+    let ports = Mutex::new(ports.into_iter().map(Some).collect::<Vec<_>>());
     let start = gnatsd_shards::start(runtime_config, move |shard, lanes| {
         if shortens_time_slice {
             // A refusal only costs latency beside other programs, which is not worth a warning.
@@ -100,17 +104,22 @@ pub(super) fn start_shards(
             closed_max: closed_max(all_closed_max, shard.index(), shards),
             ..setup.clone()
         };
+        let port = ports
+            .lock()
+            .ok()
+            .and_then(|mut all| all[shard.index()].take());
         ShardIo::new(
             Engine::new(setup, clock.now()),
             &config,
-            lanes,
+            (lanes, port.expect("each shard starts once")),
             clock.clone(),
             Arc::clone(&counts),
             Arc::clone(&memory),
             Arc::clone(&logins),
         )
     });
-    start.map_err(|e| format!("Can't start shards: {e}"))
+    let runtime = start.map_err(|e| format!("Can't start shards: {e}"))?;
+    Ok((runtime, samples))
 }
 
 /// Returns the default number of shards: one per available CPU, up to [`SHARDS_MAX`].
@@ -135,7 +144,7 @@ pub(super) fn closed_max(all: usize, shard: usize, shards: usize) -> usize {
 
 /// Returns a random number that clients cannot predict, derived from the standard library's
 /// OS-seeded hash keys.
-fn random_number() -> u64 {
+pub(super) fn random_number() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 

@@ -107,6 +107,7 @@ impl ShardConfig {
                 trace: options.trace,
                 traced_bytes_max: options.traced_bytes_max,
                 samples_subjects: options.monitoring.samples_subjects,
+                moves_connections: false,
                 accounts: Arc::clone(&prepared.accounts),
             }),
             tcp: PortConfig {

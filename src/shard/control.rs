@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crossbeam_channel::Sender;
 use gnatsd_core::auth::Login;
+use gnatsd_core::engine::Move;
 use gnatsd_core::engine::snapshot::{
     ConnQuery, ConnSnapshot, Page, RouteSnapshot, ShardStats, SubSnapshot,
 };
@@ -16,6 +17,7 @@ use gnatsd_shards::LoopStats;
 
 use super::config::ShardConfig;
 use super::handshakes::SlowStep;
+use super::moves::FlowReport;
 use super::rollout::Rollout;
 use super::routes::RouteServices;
 use super::summary::Summary;
@@ -52,6 +54,14 @@ pub enum Control {
     Connections(ConnQuery, Sender<Page<ConnSnapshot>>),
     /// Requests a summary of the traffic.
     Summary(Summary),
+    /// Takes the sample of who has sent to whom.
+    Flows(Sender<FlowReport>),
+    /// Moves connections to other shards. One thread must send it to all shards. Later messages wait
+    /// until it is done.
+    Move(Arc<[Move]>),
+    /// Requests all open connections, in order to force moves.
+    #[cfg(feature = "mutants")]
+    Members(Sender<Vec<gnatsd_core::engine::Member>>),
     /// Changes the number of closed connections that the shard keeps for monitoring.
     KeepClosed(usize),
     /// Requests the ids of all open client connections.

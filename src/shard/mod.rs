@@ -9,6 +9,7 @@ pub mod lanes;
 pub mod logins;
 mod long_turns;
 pub mod memory;
+pub mod moves;
 mod pace;
 mod planted;
 mod recheck;
@@ -43,6 +44,7 @@ use lanes::ShardLanes;
 use logins::LoginService;
 use long_turns::LongTurns;
 use memory::ClientMemory;
+use moves::{FlowReport, MovePort};
 use pace::Pace;
 use planted::PlantedPanic;
 use recheck::CertificateRecheck;
@@ -74,7 +76,7 @@ impl ShardIo {
     pub fn new(
         engine: Engine,
         config: &Arc<ShardConfig>,
-        lanes: gnatsd_shards::Lanes<Batch>,
+        (lanes, moves): (gnatsd_shards::Lanes<Batch>, MovePort),
         clock: Clock,
         counts: Arc<OpenCounts>,
         memory: Arc<ClientMemory>,
@@ -90,6 +92,7 @@ impl ShardIo {
                 memory,
                 shard,
                 logins,
+                moves,
             ),
             engine,
             handshakes: Handshakes::default(),
@@ -406,6 +409,27 @@ impl ShardIo {
         }
     }
 
+    fn take_flows(&mut self, io: &impl Io) -> FlowReport {
+        self.sockets.moves.begin_sample();
+        FlowReport {
+            shard: self.engine.shard(),
+            owns_routes: self.engine.is_cluster_shard(),
+            at: self.clock.time_at(io.now()),
+            parked: io.stats().parked,
+            flows: self.engine.take_flows(),
+        }
+    }
+
+    /// Handles the control messages that have waited for a halt, until one begins the next.
+    #[cold]
+    fn resume_control(&mut self, io: &mut impl Io) {
+        while !self.engine.is_moving()
+            && let Some(message) = self.sockets.moves.take_deferred()
+        {
+            self.control(io, message);
+        }
+    }
+
     fn report(&mut self, io: &impl Io) -> ShardReport {
         let at = self.clock.time_at(io.now());
         // The monitor asks for a report every second.
@@ -436,6 +460,15 @@ impl Service for ShardIo {
         self.turn_cause.has_control_messages = true;
         // Sending a response fails if the requester has stopped waiting.
         match message {
+            Control::Stop => self.engine.stop(self.clock.time_at(io.now())),
+            // In particular, new options wait, so that a connection arrives under those it had.
+            message if self.engine.is_moving() => self.sockets.moves.defer(message),
+            Control::Move(moves) => self
+                .engine
+                .begin_moves(&moves, self.clock.time_at(io.now())),
+            Control::Flows(to) => drop(to.try_send(self.take_flows(io))),
+            #[cfg(feature = "mutants")]
+            Control::Members(to) => drop(to.try_send(self.engine.members())),
             // Dropping the connection closes it.
             Control::Open(_) | Control::Dialled(_, Ok(_)) if self.engine.is_stopping() => {}
             Control::Open(accepted) => self.open(io, accepted, None),
@@ -484,20 +517,20 @@ impl Service for ShardIo {
             Control::Subscriptions(from, limit, to) => {
                 drop(to.try_send(self.engine.subscriptions_page(from, limit)));
             }
-            Control::Stop => self.engine.stop(self.clock.time_at(io.now())),
         }
     }
 
     fn turn(&mut self, io: &mut impl Io) -> Next {
         self.turn_cause.begin_turn(io.now());
         self.dispatch_ready(io);
-        let (has_more, handshakes_at) = if self.engine.is_stopping() {
+        let is_moving = self.engine.is_moving();
+        let (has_more, handshakes_at) = if is_moving || self.engine.is_stopping() {
             (false, None)
         } else {
             self.run_handshakes(io)
         };
         let now = self.clock.time_at(io.now());
-        let has_more = self.recheck_certificates(io, now) || has_more;
+        let has_more = !is_moving && self.recheck_certificates(io, now) || has_more;
         let work_max = self
             .pace
             .begin_turn(now, self.engine.has_quiet_clients(now));
@@ -526,6 +559,13 @@ impl Service for ShardIo {
             self.sockets.memory.request_release();
         }
         self.engine_ready.clear();
+        if self.engine.has_flows() {
+            self.sockets.moves.announce_sample();
+        }
+        if is_moving {
+            // The engine asks for another turn when its halt ends.
+            self.resume_control(io);
+        }
         let trim_at = self.lanes.trim(io.now());
         match next {
             engine::Next::Stop => Next::Stop,

@@ -61,6 +61,17 @@ impl CertificateRecheck {
         }
     }
 
+    /// Starts revalidating client certificates if a client from another shard must be closed. That
+    /// shard may have learned of a change only after the client had left.
+    pub(super) fn check_arrival(&mut self, socket: &Socket, config: &ShardConfig) {
+        if let (Some(session), Some(tls)) = (socket.tls(), config.tls(socket.transport()))
+            && tls.rechecks
+            && tls.server.check_new(session).is_err()
+        {
+            self.start();
+        }
+    }
+
     /// Revalidates the next few client certificates and returns the clients to disconnect. The list
     /// is empty unless the `recheck` option is set.
     pub(super) fn run(sockets: &mut Sockets) -> Vec<Token> {

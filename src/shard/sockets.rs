@@ -9,7 +9,8 @@ use std::time::Duration;
 use gnatsd_core::auth::{Credentials, Login, Nonce, User};
 use gnatsd_core::client::{CloseReason, Transport};
 use gnatsd_core::engine::{
-    Batch, Edge, EngineConfig, Lane, Lanes, Level, LogLine, Received, Sent, Transmit,
+    Batch, Edge, EngineConfig, Lane, Lanes, Level, LogLine, MovedConnection, Received, Sent,
+    Transmit,
 };
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::route::{ClientUrls, Dial, Lookup};
@@ -22,6 +23,7 @@ use super::handshakes::Handshake;
 use super::lanes::ShardLanes;
 use super::logins::{LoginRequest, LoginService};
 use super::memory::ClientMemory;
+use super::moves::MovePort;
 use super::recheck::CertificateRecheck;
 use super::rollout::LiveConfig;
 use super::routes::{ClusterChange, RouteServices};
@@ -55,6 +57,7 @@ pub(super) struct Sockets {
     /// the engine asked for.
     has_more_input: bool,
     pub(super) recheck: CertificateRecheck,
+    pub(super) moves: MovePort,
     /// Time since its start after which the current turn is late.
     pub(super) late_time: Duration,
 }
@@ -111,6 +114,7 @@ impl Sockets {
         memory: Arc<ClientMemory>,
         shard: usize,
         logins: Arc<LoginService>,
+        moves: MovePort,
     ) -> Self {
         Sockets {
             slots: Vec::new(),
@@ -125,6 +129,7 @@ impl Sockets {
             batch: WriteBatch::default(),
             has_more_input: false,
             recheck: CertificateRecheck::default(),
+            moves,
             late_time: Duration::MAX,
         }
     }
@@ -559,6 +564,14 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
         if let Some(services) = &self.sockets.route_services {
             services.announce(ClusterChange::Name(name.to_owned()));
         }
+    }
+
+    fn send_connection(&mut self, key: ConnKey, to: u16, detach: impl FnOnce() -> MovedConnection) {
+        self.sockets.send_away(self.io, (key, to), detach);
+    }
+
+    fn take_connection(&mut self) -> Option<(Option<ConnKey>, MovedConnection)> {
+        self.sockets.take_in(self.io)
     }
 
     fn release(&mut self, key: ConnKey) {

@@ -184,6 +184,16 @@ impl ChunkPool {
         self.lent_bytes
     }
 
+    /// Stops counting the buffers of an outbox that moves to another shard.
+    pub(crate) fn hand_over(&mut self, outbox: &Outbox) {
+        self.lent_bytes -= outbox.memory_bytes();
+    }
+
+    /// Counts the buffers of an outbox from another shard as lent by this pool.
+    pub(crate) fn take_over(&mut self, outbox: &Outbox) {
+        self.lent_bytes += outbox.memory_bytes();
+    }
+
     #[inline(never)]
     fn release(&mut self, chunk: Chunk) {
         match chunk {

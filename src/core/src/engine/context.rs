@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use super::flow_sample::FlowSample;
 use super::interface::log::Log;
 use super::interface::snapshot::ShardStats;
 use super::schedule::{Jobs, Quota, ReadyQueue};
@@ -23,6 +24,7 @@ pub(crate) struct Context {
     pub(crate) log: Log,
     pub(crate) stats: ShardStats,
     pub(crate) subjects: SubjectSample,
+    pub(crate) flows: FlowSample,
     pub(crate) quota: Quota,
     pub(crate) ready: ReadyQueue,
     pub(crate) jobs: Jobs,
@@ -32,7 +34,7 @@ pub(crate) struct Context {
 
 impl Context {
     pub(crate) fn new(setup: &Setup, now: Time) -> Self {
-        Context {
+        let mut cx = Context {
             shard: setup.shard,
             is_cluster_shard: setup.cluster_shard == Some(setup.shard),
             now,
@@ -40,12 +42,21 @@ impl Context {
             log: Log::new(Arc::clone(&setup.config)),
             stats: ShardStats::default(),
             subjects: SubjectSample::new(setup.config.samples_subjects, 0, now),
+            flows: FlowSample::new(setup.seed),
             quota: Quota::new(setup.config.limits.turn_work),
             ready: ReadyQueue::default(),
             jobs: Jobs::default(),
             #[cfg(feature = "mutants")]
             mutant: None,
-        }
+        };
+        cx.plan_next_pick();
+        cx
+    }
+
+    /// Decides when the next delivery is added to the sample of who sends to whom, if ever.
+    pub(crate) fn plan_next_pick(&mut self) {
+        let gap = self.config.moves_connections.then(|| self.flows.next_gap());
+        self.quota.pick_after(gap);
     }
 
     /// Returns whether a simulation has injected the fault `rule`.

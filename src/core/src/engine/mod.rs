@@ -11,6 +11,7 @@
 //! | `refs` | references to connections |
 //! | `schedule` | budget, shares, and the queues of ready connections and of jobs |
 //! | `subject_sample` | estimate of the busiest subjects |
+//! | `flow_sample` | sample of who sends to whom |
 //! | `context` | time, options, log, counters and schedule |
 //! | `connections` | table, waits, buffers, timers, logins, permissions |
 //! | `peers` | batches, room and notices between shards |
@@ -24,6 +25,7 @@
 //! | `input` | reads from sockets and lanes |
 //! | `upkeep` | jobs, timers and ends of connections |
 //! | `stop` | turns of a shard that stops |
+//! | `halt` | turns in which connections move between shards |
 //! | `control` | calls of the caller between two turns |
 //! | `turn` | the order of a turn |
 
@@ -31,6 +33,8 @@ mod connections;
 mod context;
 mod control;
 mod deliver;
+mod flow_sample;
+mod halt;
 mod imports;
 mod input;
 mod interface;
@@ -49,6 +53,7 @@ mod tests;
 mod turn;
 mod upkeep;
 
+pub use connections::MovedConnection;
 pub use interface::config::{ClusterConfig, EngineConfig, ErrorReports, WebSocketConfig};
 pub use interface::edge::{Edge, Next, Ready, Received, Sent, Transmit};
 pub use interface::lanes::{Batch, Lane, Lanes};
@@ -68,6 +73,7 @@ use crate::time::Time;
 use connections::{Connections, Memory};
 use context::Context;
 use deliver::Deliveries;
+use halt::Halt;
 use imports::Imports;
 use parts::Parts;
 use peers::Peers;
@@ -88,6 +94,8 @@ pub struct Engine {
     ledger: Ledger,
     /// `None` until the shard is told to stop.
     stopping: Option<Stopping>,
+    /// `None` unless connections move.
+    halt: Option<Box<Halt>>,
 }
 
 impl Engine {
@@ -131,6 +139,7 @@ impl Engine {
             closed: ClosedConnections::new(setup.closed_max),
             ledger: Ledger::default(),
             stopping: None,
+            halt: None,
         }
     }
 
@@ -161,6 +170,29 @@ impl Engine {
     pub fn poll_log(&mut self) -> std::vec::Drain<'_, LogLine> {
         self.parts.cx.log.is_busy = self.parts.connections.is_reloading();
         self.parts.cx.log.lines.drain(..)
+    }
+
+    /// Returns whether the sample of who sends to whom is large enough to look at.
+    #[inline]
+    pub fn has_flows(&self) -> bool {
+        self.parts.cx.flows.has_enough()
+    }
+
+    /// Returns the sample of who has sent to whom since the last call. It is empty unless
+    /// [`EngineConfig::moves_connections`] is set.
+    pub fn take_flows(&mut self) -> Vec<Flow> {
+        let flows = self.parts.cx.flows.take();
+        self.parts.cx.plan_next_pick();
+        flows
+    }
+
+    /// Returns all open connections, for tests that force moves.
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn members(&self) -> Vec<Member> {
+        let (shard, all) = (self.shard(), self.parts.connections.iter_from(0));
+        let open = all.filter(|c| c.is_open()).map(|c| c.id());
+        open.map(|conn| refs::Origin { shard, conn }.member())
+            .collect()
     }
 
     /// Returns the work of the last turn if its budget has limited it. Callers can time such turns

@@ -3,6 +3,7 @@
 //! A [`ConnKey`] is only valid during one step of a turn, because keys are reused. Whatever is
 //! stored for later, or sent to another shard, holds a [`ConnRef`].
 
+use super::Member;
 use crate::interest::ConnKey;
 
 /// Reference to a connection. It resolves to nothing once that connection has been released.
@@ -17,6 +18,11 @@ impl ConnRef {
     /// generation, so it repeats only after 4 billion connections.
     pub(crate) fn new(key: ConnKey, cid: u64) -> Self {
         ConnRef::from_bits(cid << 32 | u64::from(key.0))
+    }
+
+    /// Returns the reference to a member on its shard.
+    pub(crate) fn of_member(member: Member) -> Self {
+        ConnRef::new(ConnKey(member.key), member.id.into())
     }
 
     #[inline]
@@ -41,6 +47,16 @@ impl ConnRef {
 pub(crate) struct Origin {
     pub(crate) shard: u16,
     pub(crate) conn: ConnRef,
+}
+
+impl Origin {
+    pub(crate) fn member(self) -> Member {
+        Member {
+            id: (self.conn.bits >> 32) as u32,
+            shard: self.shard,
+            key: self.conn.key().0,
+        }
+    }
 }
 
 /// Where a shard reads messages. A source waits while one of its messages is not finished, so that

@@ -28,6 +28,7 @@ impl Engine {
             cx.subjects = SubjectSample::new(config.samples_subjects, cx.stats.in_msgs, now);
         }
         cx.config = config;
+        cx.plan_next_pick();
     }
 
     /// Returns whether new options are still being applied to open connections. Connections that

@@ -12,6 +12,7 @@ use std::time::Duration;
 use super::connections::{ConnectionState, Connections, Farewell};
 use super::output::flush_dirty;
 use super::parts::{Parts, send_batches};
+use super::peers::Report;
 use super::refs::ConnRef;
 use super::schedule::Class;
 use super::schedule::policy::READ_BYTES;
@@ -46,6 +47,10 @@ struct Sending {
 }
 
 impl Stopping {
+    pub(super) fn deadline(&self) -> Time {
+        self.deadline
+    }
+
     /// Returns whether all connections have been closed, and only their last writes are left.
     pub(super) fn is_sending(&self) -> bool {
         self.sending.is_some()
@@ -77,9 +82,10 @@ impl Engine {
             return Next::Again;
         };
         // A held delivery can forward its message at the end.
-        let has_ended = !deliveries.has_held()
+        let has_ended = stopping.sending.is_none()
+            && !deliveries.has_held()
             && !parts.peers.has_delayed()
-            && parts.peers.exchange_stop_reports(&parts.cx, edge);
+            && exchange_reports(parts);
         send_batches(parts, edge);
         parts.connections.output_mut().resume_postponed();
         flush_dirty(parts, edge);
@@ -106,6 +112,7 @@ impl Engine {
             && cx.jobs.is_empty()
             && connections.output().is_empty()
             && peers.is_idle()
+            && !peers.is_round_complete()
         {
             Next::Park(Some(cx.now + CHECK_INTERVAL))
         } else {
@@ -142,6 +149,22 @@ impl Engine {
             }
         }
     }
+}
+
+/// Ends the present round if it is complete, and makes the next report. Returns whether no messages
+/// are left.
+fn exchange_reports(Parts { cx, peers, .. }: &mut Parts) -> bool {
+    let is_silent = |all: Report| !all.is_active || cx.is_mutant(Mutant::SingleRound);
+    if peers.others().is_empty()
+        || cx.is_mutant(Mutant::HastyStop)
+        || peers.end_round().is_some_and(is_silent)
+    {
+        return true;
+    }
+    if !peers.has_reported() {
+        peers.report_round(cx, true);
+    }
+    false
 }
 
 impl Sending {

@@ -38,6 +38,11 @@ impl Engine {
             connections.handle_readiness(cx, ready);
         }
         self.poll_config(edge, now);
+        if self.is_moving()
+            && let Some(halt) = self.halt.take()
+        {
+            return self.turn_while_moving(edge, halt, work_max);
+        }
         if self.is_stopping() {
             return self.turn_while_stopping(edge);
         }
@@ -196,7 +201,7 @@ impl Engine {
             || !peers.is_idle()
             || connections.next_timer().min(self.imports.next_deadline()) <= cx.now
             || self.routes.as_ref().is_some_and(|routes| routes.has_work())
-            || peers.request_room(cx, interest, edge);
+            || peers.request_room(cx, interest, edge, true);
         if has_work {
             return Next::Again;
         }

@@ -7,7 +7,7 @@ use super::refs::Source;
 use super::report::owner_of;
 use super::schedule::policy::READ_BYTES;
 use super::schedule::prices::STEP_WORK;
-use super::schedule::{Class, Job, Share, Step};
+use super::schedule::{Class, Job, Jobs, Share, Step};
 use super::{Edge, Engine, Level, TurnPart};
 
 impl Engine {
@@ -15,17 +15,22 @@ impl Engine {
     #[inline]
     pub(super) fn run_jobs(&mut self, edge: &mut impl Edge) {
         if !self.parts.cx.jobs.is_empty() {
-            self.run_each_job(edge);
+            self.run_each_job(edge, Jobs::pop);
         }
     }
 
+    /// Like [`run_jobs`](Self::run_jobs), for those that messages can wait for.
+    pub(super) fn run_jobs_of_halt(&mut self, edge: &mut impl Edge) {
+        self.run_each_job(edge, |jobs| jobs.take(Job::runs_in_halt));
+    }
+
     #[inline(never)]
-    fn run_each_job(&mut self, edge: &mut impl Edge) {
+    fn run_each_job(&mut self, edge: &mut impl Edge, next: fn(&mut Jobs) -> Option<Job>) {
         self.parts
             .cx
             .quota
             .begin(Share::Jobs(self.deliveries.has_held()));
-        while let Some(job) = self.parts.cx.jobs.pop() {
+        while let Some(job) = next(&mut self.parts.cx.jobs) {
             let outer = self.parts.cx.quota.narrow(Share::OneJob);
             self.run_job(edge, job);
             self.parts.cx.quota.widen(outer);
@@ -74,10 +79,13 @@ impl Engine {
             Some(Source::Lane(from)) => {
                 self.receive_from(edge, from, 1);
             }
-            Some(Source::Conn(conn))
-                if !self.is_stopping() && self.parts.connections.find_open(conn).is_some() =>
-            {
-                self.serve(edge, conn.key(), READ_BYTES);
+            Some(Source::Conn(conn)) if !self.is_stopping() => {
+                let is_moving = self.is_moving();
+                match self.parts.connections.find_open(conn) {
+                    Some(it) if is_moving => it.mark_ready(&mut self.parts.cx, Class::Busy),
+                    Some(_) => _ = self.serve(edge, conn.key(), READ_BYTES),
+                    None => {}
+                }
             }
             _ => {}
         }

@@ -11,6 +11,7 @@ mod deadlines;
 mod input;
 mod login;
 mod memory;
+mod moves;
 mod output;
 mod reload;
 mod rights;
@@ -32,6 +33,7 @@ pub(crate) use connection::{CatchUp, Connection, ConnectionState, Peer, PeerKind
 use deadlines::Deadlines;
 pub(crate) use input::{HeldInput, InputBuffers, PARTIAL_INPUT_COPIED_BYTES_MAX};
 pub(crate) use memory::Memory;
+pub use moves::MovedConnection;
 pub(crate) use output::Output;
 use reload::Reload;
 pub(crate) use rights::{may_export, subscription_filter};
@@ -148,15 +150,16 @@ impl Connections {
     ///
     /// # Cost
     /// Amortized constant time, because each unused slot is dropped only once.
-    fn remove(&mut self, key: ConnKey) {
+    fn remove(&mut self, key: ConnKey) -> Box<Connection> {
         let slots = &mut self.table.slots;
-        slots[key.0 as usize] = None;
+        let removed = slots[key.0 as usize].take().expect("a key in use");
         while let Some(None) = slots.last() {
             slots.pop();
         }
         if slots.len() < slots.capacity() / 4 {
             slots.shrink_to(slots.capacity() / 2);
         }
+        removed
     }
 
     /// Returns the connection with a key that comes from outside the engine.

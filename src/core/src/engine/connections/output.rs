@@ -91,6 +91,20 @@ impl Output {
         }
     }
 
+    /// Takes the connections that `is_wanted` refuses out of all queues.
+    ///
+    /// # Cost
+    /// Linear in the length of the queues.
+    pub(super) fn retain(&mut self, is_wanted: impl Fn(ConnRef) -> bool) {
+        let (early, late) = (
+            [&mut self.urgent, &mut self.large],
+            [&mut self.dirty, &mut self.postponed],
+        );
+        for queue in early.into_iter().chain(late) {
+            queue.retain(|&conn| is_wanted(conn));
+        }
+    }
+
     /// Queues a connection for a write after the current operation.
     pub(crate) fn mark_large(&mut self, conn: ConnRef) {
         push_once(&mut self.large, conn);

@@ -18,6 +18,7 @@ mod feed;
 mod forward;
 mod groups;
 mod held;
+mod picks;
 mod pipeline;
 mod runs;
 mod settle;

@@ -6,6 +6,7 @@ use super::copy::{Ending, Fanout};
 use super::direct::{copy_to_only_receiver, send_to_shards_only};
 use super::groups::{Among, Member, choose_member};
 use super::held::Stopped;
+use super::picks::pick_if_due;
 use super::runs::{Allowance, Plan};
 use super::settle::{check_permit, settle};
 use super::{Deliveries, Feed, Reach};
@@ -106,6 +107,7 @@ impl Deliveries {
     ) -> Outcome {
         // For a single message, these fast paths need neither a loop nor the feed in memory.
         let single = message.borrow_mut();
+        pick_if_due(parts, single.origin, found);
         if !feed.has_series(single)
             && (copy_to_only_receiver(parts, found, single, feed, false)
                 || send_to_shards_only(parts, edge, found, single, feed))
@@ -125,6 +127,7 @@ impl Deliveries {
         feed: &mut F,
     ) -> Outcome {
         if !feed.may_have_run() && copy_to_only_receiver(parts, found, message, feed, true) {
+            pick_if_due(parts, message.origin, found);
             return Outcome::Plain;
         }
         let found = parts
@@ -150,6 +153,7 @@ impl Deliveries {
         }
         let is_plain = matches!(stop, Stop::AfterMessage) && !fanout.needs_settling(message);
         let (progress, scratch) = (fanout.finish(), &mut self.scratch);
+        pick_if_due(parts, message.origin, Receivers::Set(found));
         match stop {
             Stop::AfterMessage if is_plain => {}
             Stop::AfterMessage => {

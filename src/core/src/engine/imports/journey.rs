@@ -303,7 +303,14 @@ impl Imports {
         let tracking = Tracking::sample(&hop.import, &info, headers, &mut self.rng, parts.cx.now);
         self.headers.clear();
         write_headers(&mut self.headers, headers, &info);
-        let reply = self.remember(parts, edge, journey, hop, tracking, is_received || goes_on);
+        let reply = self.remember(
+            parts,
+            edge,
+            journey,
+            (key, hop),
+            tracking,
+            is_received || goes_on,
+        );
         if goes_on {
             journey.add_requests(
                 parts,
@@ -377,7 +384,7 @@ impl Imports {
         parts: &mut Parts,
         edge: &impl Edge,
         journey: &mut Journey,
-        hop: &Hop,
+        (requester, hop): (ConnKey, &Hop),
         tracking: Option<Box<Tracking>>,
         may_be_answered: bool,
     ) -> Range<usize> {
@@ -395,6 +402,7 @@ impl Imports {
         }
         let request = Request {
             import: Arc::clone(&hop.import),
+            requester,
             reply: journey.text[hop.reply.clone()].into(),
             tracking,
         };

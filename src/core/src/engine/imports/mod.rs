@@ -18,6 +18,7 @@ mod request_info;
 use std::collections::BTreeMap;
 
 use super::Edge;
+use super::connections::Connection;
 use super::context::Context;
 use super::deliver::{Blocked, Deliveries, Feed, Reach};
 use super::parts::Parts;
@@ -80,6 +81,12 @@ fn no_publisher(cx: &Context) -> Origin {
 }
 
 impl Imports {
+    /// Returns `false` if no reply from another account can come for `connection`.
+    pub(crate) fn may_owe_reply(&self, connection: &Connection) -> bool {
+        self.replies
+            .may_have(connection.account(), connection.id().key())
+    }
+
     pub(crate) fn new(seed: u64) -> Self {
         Imports {
             replies: Replies::new(seed),

@@ -15,6 +15,7 @@ use ahash::RandomState;
 
 use super::latency::Tracking;
 use crate::accounts::{AccountId, ServiceImport};
+use crate::interest::ConnKey;
 use crate::time::Time;
 
 /// Most memory for the requests of one account on one shard, in bytes. This is about 50 000.
@@ -23,6 +24,8 @@ const ACCOUNT_BYTES_MAX: usize = 8 * 1024 * 1024;
 const SHARD_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Memory of a request without its texts, in bytes.
 const REQUEST_BYTES: usize = 128;
+/// Most requests that are visited to find those of one connection.
+const SEARCHED_REQUESTS_MAX: usize = 1024;
 /// Time between two searches for expired requests. A late reply is refused even before that.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -87,6 +90,8 @@ impl ReplyId {
 #[derive(Debug)]
 pub(super) struct Request {
     pub(super) import: Arc<ServiceImport>,
+    /// Connection that has published the request.
+    pub(super) requester: ConnKey,
     /// Reply subject in the importer's account.
     pub(super) reply: Box<[u8]>,
     pub(super) tracking: Option<Box<Tracking>>,
@@ -127,6 +132,16 @@ impl Replies {
             next_sweep: Time::NEVER,
             swept: AccountId::DEFAULT,
         }
+    }
+
+    /// Returns `false` if the connection `key` in `account` has no open request.
+    ///
+    /// # Cost
+    /// Visits at most [`SEARCHED_REQUESTS_MAX`] requests.
+    pub(super) fn may_have(&self, account: AccountId, key: ConnKey) -> bool {
+        let all = self.requests.range(ReplyId::first_of(account)..);
+        let mut own = all.take_while(|(id, _)| id.importer == account).enumerate();
+        own.any(|(at, (_, request))| at >= SEARCHED_REQUESTS_MAX || request.requester == key)
     }
 
     /// Adds a request of `importer`. Also returns the number of older ones that have made room.

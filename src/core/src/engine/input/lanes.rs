@@ -348,6 +348,6 @@ fn handle_notice(parts: &mut Parts, from: u16, notice: Notice) {
         Notice::Lag(conn, lags) => connections.handle_lag_notice(cx, conn, lags),
         Notice::BatchSize(bytes) => peers.set_batch_bytes(from, bytes),
         Notice::Congestion(is_congested) => peers.set_congested(from, is_congested),
-        Notice::StopReport(has_messages) => peers.record_stop_report(from, has_messages),
+        Notice::Round(report) => peers.record_report(from, report),
     }
 }

@@ -12,6 +12,7 @@ use super::lanes::Lanes;
 use super::log::LogLine;
 use crate::auth::{Credentials, Login, Nonce, User};
 use crate::client::CloseReason;
+use crate::engine::MovedConnection;
 use crate::interest::ConnKey;
 use crate::route::{ClientUrls, Dial, Lookup};
 use crate::time::Time;
@@ -215,6 +216,16 @@ pub trait Edge: Lanes {
     /// INFO.
     fn announce_cluster_name(&mut self, name: &str) {
         let _ = name;
+    }
+    /// Hands a connection with its socket to shard `to`, and frees its key. If the socket cannot
+    /// move now, this does nothing and does not call `detach`.
+    fn send_connection(&mut self, key: ConnKey, to: u16, detach: impl FnOnce() -> MovedConnection) {
+        let _ = (key, to, detach);
+    }
+    /// Returns the next connection that another shard has sent, and its key on this one. It has no
+    /// key if its socket could not be taken over and has been closed.
+    fn take_connection(&mut self) -> Option<(Option<ConnKey>, MovedConnection)> {
+        None
     }
     /// Releases a connection, allowing its key to be reused.
     fn release(&mut self, key: ConnKey);

@@ -65,11 +65,15 @@ impl Log {
     }
 
     /// Starts each line about the connection `cid` with `address`. `None` ends this.
-    pub(crate) fn set_forwarded_for(&mut self, cid: u64, address: Option<IpAddr>) {
+    pub(crate) fn set_forwarded_for(
+        &mut self,
+        cid: u64,
+        address: Option<IpAddr>,
+    ) -> Option<IpAddr> {
         match address {
             Some(address) => self.forwarded.insert(cid, address),
             None => self.forwarded.remove(&cid),
-        };
+        }
     }
 
     #[inline]

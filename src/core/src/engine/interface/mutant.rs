@@ -104,4 +104,12 @@ pub enum Mutant {
     PermitForEachStep,
     /// A verbose publisher gets its `+OK` after its own copy of a multi-turn delivery.
     LateOk,
+    /// A shard handles input while connections move (breaks rule M1).
+    BusyHalt,
+    /// Connections leave their shards although messages may be on their way (breaks rule M2).
+    HastyMove,
+    /// A shard takes in connections before all have left their old shards (breaks rule M3).
+    EarlyArrival,
+    /// A shard ends its part of a halt before it has sent its interest changes (breaks rule M4).
+    UnannouncedMove,
 }

@@ -60,6 +60,7 @@ use outbound::Outbound;
 pub(crate) use records::{Detour, Notice, Reader, Record, Unanswered};
 pub(crate) use requests::{Recent, RequestId, Requests};
 pub(crate) use room::{FullLane, Needs};
+pub(crate) use rounds::Report;
 use rounds::Rounds;
 use tickets::Tickets;
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use super::Notice;
+use super::{Notice, Report};
 use crate::engine::refs::{ConnRef, Origin};
 use crate::shard_set::ShardSet;
 
@@ -15,6 +15,8 @@ use crate::shard_set::ShardSet;
 struct Unsent {
     batch_bytes: Option<usize>,
     congestion: Option<bool>,
+    /// Report of the present round.
+    report: Option<Report>,
     /// Whether a subscriber lags, for each publisher.
     lags: BTreeMap<ConnRef, bool>,
 }
@@ -55,6 +57,20 @@ impl Notices {
         }
     }
 
+    /// # Cost
+    /// Linear in the number of shards.
+    pub(super) fn set_report(&mut self, others: ShardSet, report: Report) {
+        for shard in others.iter() {
+            self.of(shard).report = Some(report);
+        }
+    }
+
+    /// Returns whether some shard has not been sent the report of the present round.
+    pub(super) fn has_reports(&self) -> bool {
+        let has_report = |shard| self.unsent[usize::from(shard)].report.is_some();
+        self.shards.iter().any(has_report)
+    }
+
     pub(super) fn set_lag(&mut self, publisher: Origin, lags: bool) {
         self.of(publisher.shard).lags.insert(publisher.conn, lags);
     }
@@ -74,6 +90,7 @@ impl Notices {
         for notice in lags
             .chain(size)
             .chain(unsent.congestion.map(Notice::Congestion))
+            .chain(unsent.report.map(Notice::Round))
         {
             notice.write(out);
         }

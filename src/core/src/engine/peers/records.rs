@@ -89,8 +89,8 @@ pub(crate) enum Notice {
     BatchSize(usize),
     /// Whether the shard is congested, so that clients must not publish to it.
     Congestion(bool),
-    /// The shard is stopping. Holds whether it has sent messages since its previous report.
-    StopReport(bool),
+    /// The shard's report in a round of a stop or a halt.
+    Round(super::Report),
 }
 
 /// Report that nobody has received a copy of a request.
@@ -108,7 +108,7 @@ impl Notice {
             Notice::Lag(conn, lags) => (lags.into(), conn.bits()),
             Notice::BatchSize(bytes) => (2, bytes as u64),
             Notice::Congestion(is_congested) => (3, is_congested.into()),
-            Notice::StopReport(has_messages) => (4, has_messages.into()),
+            Notice::Round(it) => (4, u64::from(it.is_active) | u64::from(it.objects) << 1),
         };
         out.extend_from_slice(&[NOTICE, kind]);
         out.extend_from_slice(&value.to_le_bytes());
@@ -120,7 +120,10 @@ impl Notice {
             0 | 1 => Notice::Lag(ConnRef::from_bits(value), kind == 1),
             2 => Notice::BatchSize(value as usize),
             3 => Notice::Congestion(value != 0),
-            _ => Notice::StopReport(value != 0),
+            _ => Notice::Round(super::Report {
+                is_active: value & 1 != 0,
+                objects: value & 2 != 0,
+            }),
         })
     }
 }
@@ -749,7 +752,10 @@ mod tests {
             Notice::Lag(report.origin.conn, false),
             Notice::BatchSize(4096),
             Notice::Congestion(true),
-            Notice::StopReport(false),
+            Notice::Round(crate::engine::peers::Report {
+                is_active: false,
+                objects: true,
+            }),
         ];
         let mut batch = Batch::default();
         report.write(&mut batch.bytes);

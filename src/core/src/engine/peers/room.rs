@@ -131,17 +131,19 @@ impl Peers {
     /// Requests a wake-up for each full lane that this shard waits for. Call this when no more
     /// batches are pushed in the turn.
     ///
-    /// Returns `true` if one of them already has room, so that the shard must not sleep.
+    /// Returns `true` if one of them already has room, so that the shard must not sleep. The lanes
+    /// that connections wait for count only if the shard `serves_input`.
     #[inline]
     pub(crate) fn request_room(
         &mut self,
         cx: &Context,
         interest: &mut Interest,
         edge: &mut impl Edge,
+        serves_input: bool,
     ) -> bool {
         !self.others.is_empty()
             && !cx.is_mutant(Mutant::NoRoomWake)
-            && self.request_each(cx, interest, edge)
+            && self.request_each(cx, interest, edge, serves_input)
     }
 
     fn request_each(
@@ -149,9 +151,14 @@ impl Peers {
         cx: &Context,
         interest: &mut Interest,
         edge: &mut impl Edge,
+        serves_input: bool,
     ) -> bool {
+        let contended = |lane| match serves_input {
+            true => self.tickets.contended(lane),
+            false => ShardSet::NONE,
+        };
         // A congested shard sends a notice when it is ready.
-        let mut data = self.tickets.contended(Lane::Data).without(self.congested);
+        let mut data = contended(Lane::Data).without(self.congested);
         if !cx.is_mutant(Mutant::NoForwardWake) {
             data |= self.delayed.shards() | self.notices.shards();
         }
@@ -164,7 +171,7 @@ impl Peers {
         }
         let mut has_room = false;
         for (lane, wanted) in [
-            (Lane::Interest, self.tickets.contended(Lane::Interest)),
+            (Lane::Interest, contended(Lane::Interest)),
             (Lane::Data, data),
         ] {
             for shard in wanted.iter() {

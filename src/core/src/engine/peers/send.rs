@@ -121,6 +121,7 @@ impl Peers {
         report: &Unanswered<'_>,
     ) {
         let to = report.origin.shard;
+        self.rounds.count_unanswered();
         if self.outbound.has_room(edge, to) {
             self.outbound.push_records(to, |out| report.write(out));
         } else {

@@ -29,15 +29,24 @@ pub(crate) struct Ledger {
 impl Ledger {
     /// Adds the new traffic of an open connection to its owner. Returns the name in the ledger.
     pub(super) fn book(&mut self, connection: &Connection, owner: &str, now: Time) -> Arc<str> {
+        let before = std::mem::replace(self.booked_of(connection), connection.traffic);
+        self.add(connection, owner, (before, false), now)
+    }
+
+    /// Records that another shard has booked the traffic of a connection so far.
+    pub(crate) fn take_over(&mut self, connection: &Connection) {
+        *self.booked_of(connection) = connection.traffic;
+    }
+
+    fn booked_of(&mut self, connection: &Connection) -> &mut Traffic {
         let at = connection.id().key().0 as usize;
         if self.booked.len() <= at {
             self.booked.resize(at + 1, Traffic::default());
         }
-        let before = std::mem::replace(&mut self.booked[at], connection.traffic);
-        self.add(connection, owner, (before, false), now)
+        &mut self.booked[at]
     }
 
-    /// Adds the rest of the traffic of a connection that has ended. `owner` is `None` for a route
+    /// Adds the rest of the traffic of a connection that ends or leaves. `owner` is `None` for a route
     /// to a server that has not joined.
     pub(crate) fn close(
         &mut self,

@@ -35,6 +35,11 @@ impl Job {
             _ => None,
         }
     }
+
+    /// Returns whether messages can wait for this job, so that it goes on while connections move.
+    pub(crate) fn runs_in_halt(&self) -> bool {
+        matches!(self, Job::Deliver(..) | Job::Search(..) | Job::Admit)
+    }
 }
 
 /// Result of a step of a job.
@@ -90,11 +95,19 @@ impl Jobs {
     /// Removes and returns the first job that `is_wanted` accepts.
     ///
     /// # Cost
-    /// Linear in the number of jobs. It is only needed for reloads, stops and a second change of
+    /// Linear in the number of jobs. It is only needed for reloads, halts and a second change of
     /// permissions.
     pub(crate) fn take(&mut self, is_wanted: impl Fn(&Job) -> bool) -> Option<Job> {
         let at = self.queue.iter().position(is_wanted)?;
         self.queue.remove(at)
+    }
+
+    /// Returns whether `is_wanted` accepts any job.
+    ///
+    /// # Cost
+    /// Like [`take`](Self::take).
+    pub(crate) fn has(&self, is_wanted: impl Fn(&Job) -> bool) -> bool {
+        self.queue.iter().any(is_wanted)
     }
 
     /// Returns all jobs, for tests and the simulator.

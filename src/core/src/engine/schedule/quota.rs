@@ -62,6 +62,8 @@ pub(crate) struct Quota {
     end: usize,
     /// Value of `spent` at which the edge is asked next whether the turn is late.
     time_check_at: usize,
+    /// Value of `spent` from which a delivery is added to the sample of who sends to whom.
+    pick_at: usize,
     /// Work after which a search is suspended.
     search_work: usize,
     written: usize,
@@ -81,6 +83,7 @@ impl Quota {
             spent: 0,
             end: total,
             time_check_at: policy::time_check_work(total),
+            pick_at: usize::MAX,
             search_work: policy::search_work(total),
             written: 0,
             is_late: false,
@@ -90,11 +93,26 @@ impl Quota {
 
     #[inline]
     pub(crate) fn begin_turn(&mut self, total: usize) {
-        let turn = self.turn + 1;
+        let (turn, pick_at) = (self.turn + 1, self.pick_at.saturating_sub(self.spent));
         *self = Quota {
             turn,
+            pick_at,
             ..Quota::new(total)
         };
+    }
+
+    /// Makes the next pick due after `work`, also in a later turn. `None` means never.
+    pub(crate) fn pick_after(&mut self, work: Option<usize>) {
+        self.pick_at = work.map_or(usize::MAX, |work| self.spent + work);
+    }
+
+    #[inline(always)]
+    pub(crate) fn is_pick_due(&self) -> bool {
+        self.spent >= self.pick_at
+    }
+
+    pub(crate) fn work_since_pick_was_due(&self) -> usize {
+        self.spent.saturating_sub(self.pick_at)
     }
 
     /// Ends the current share and begins the next one.

@@ -84,6 +84,17 @@ impl ReadyQueue {
         self.len == 0
     }
 
+    /// Removes the connections that `is_wanted` refuses.
+    ///
+    /// # Cost
+    /// Linear in the length of the queues.
+    pub(crate) fn retain(&mut self, is_wanted: impl Fn(ConnRef) -> bool) {
+        for queue in &mut self.queues {
+            queue.retain(|&conn| is_wanted(conn));
+        }
+        self.len = self.queues.iter().map(VecDeque::len).sum();
+    }
+
     /// Returns the connections in all queues, for consistency checks.
     pub(crate) fn iter(&self) -> impl Iterator<Item = ConnRef> {
         self.queues.iter().flatten().copied()
