@@ -16,7 +16,7 @@
 //!
 //! ```text
 //!   main > run, search > cluster > server, world > client, oracle, plots, schedule, shard >
-//!   coverage, scenario, users > shared >
+//!   coverage, scenario, users > shared > moves >
 //!   body, bursts, history, lanes, memory, reader, sockets > rng
 //! ```
 //!
@@ -37,6 +37,7 @@ mod coverage;
 pub mod history;
 mod lanes;
 mod memory;
+mod moves;
 pub mod oracle;
 mod plots;
 mod reader;
@@ -69,6 +70,10 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant::DroppedQueueMessage,
     Mutant::OvertakenInbox,
     Mutant::EarlyRoomCheck,
+    Mutant::BusyHalt,
+    Mutant::HastyMove,
+    Mutant::EarlyArrival,
+    Mutant::UnannouncedMove,
     Mutant::HastyCheckpoint,
     Mutant::NoCredits,
     Mutant::NotAllOrNothing,

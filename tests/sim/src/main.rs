@@ -21,6 +21,7 @@ usage: gnatsd-sim [--seeds N] [--from N] [--threads N] [--failures N] [--mutant 
   --clusters     simulate several servers and a network with faults
   --shards N     so many shards instead of what the seed says
   --split        give all shards the smallest work budget
+  --moves        move connections between the shards at random steps
   --stops        stop the server at a random step
   --stop-at N    stop the server at this step
   --reloads      reload the options of the server at random steps
@@ -74,6 +75,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
             "--search" => args.search = true,
             "--minutes" => args.minutes = Some(number(value()?)?),
             "--clusters" => args.options.clusters = true,
+            "--moves" => args.options.moves = true,
             "--split" => args.options.split = true,
             "--trace" => args.options.trace = true,
             "--mutants" => args.all_mutants = true,
@@ -211,6 +213,9 @@ fn print_summary(args: &Args, summary: &Summary) {
         tally.rechosen,
         tally.slowed
     );
+    if args.options.moves {
+        println!("{} moves", tally.moved);
+    }
     if args.options.clusters {
         let [copies, group_messages, statuses] = tally.promised;
         println!(

@@ -60,6 +60,7 @@ fn flags(options: &Options) -> String {
         .chain(mutant)
         .chain(shards)
         .chain(split)
+        .chain(options.moves.then(|| " --moves".to_owned()))
         .chain(events)
         .collect()
 }

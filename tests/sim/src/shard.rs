@@ -4,6 +4,7 @@
 //! steps can then run in between.
 
 use std::cell::{Ref, RefCell, RefMut};
+use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
@@ -14,7 +15,8 @@ use corosensei::{Coroutine, CoroutineResult, Yielder};
 use gnatsd_core::auth::{Credentials, Login, Nonce, Refusal, User};
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{
-    Batch, Edge, Engine, EngineConfig, Lane, Lanes, Limits, Mutant, Next, Received, Sent, Setup,
+    Batch, Edge, Engine, EngineConfig, Lane, Lanes, Limits, MovedConnection, Mutant, Next,
+    Received, Sent, Setup,
 };
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::meter::{ENDLESS_TURN, limit_calls, take_steps};
@@ -142,12 +144,12 @@ fn run_loop(
         socket_steps: SOCKET_STEPS,
         is_slow,
     };
-    let mut ready = Vec::new();
+    let (mut ready, mut deferred) = (Vec::new(), VecDeque::new());
     loop {
         let now = edge.shared.borrow().now;
         loop {
-            let control = edge.shared_mut().control[shard].pop_front();
-            match control {
+            match edge.next_control(engine.is_moving(), &mut deferred) {
+                Some(Control::Move(plan)) => engine.begin_moves(&plan, now),
                 Some(Control::Open(socket, opening)) => {
                     if mutant != Some(Mutant::OldGreeting) {
                         engine.poll_config(&mut edge, now);
@@ -215,6 +217,26 @@ impl ShardEdge<'_> {
         self.shared.borrow_mut()
     }
 
+    /// Returns the next control message. While connections move, most of them are `deferred`.
+    fn next_control(&self, is_moving: bool, deferred: &mut VecDeque<Control>) -> Option<Control> {
+        let queue = &mut self.shared_mut().control[self.shard];
+        if !is_moving {
+            return deferred.pop_front().or_else(|| queue.pop_front());
+        }
+        loop {
+            match queue.pop_front()? {
+                control @ (Control::Stop | Control::Exit) => return Some(control),
+                control => deferred.push_back(control),
+            }
+        }
+    }
+
+    /// Leaves the moves so far out of the length of the turn. They have a limit of their own.
+    fn forget_steps(&self) {
+        take_steps();
+        self.shared_mut().turn_steps[self.shard] = 0;
+    }
+
     /// Records and checks the state of the engine after a turn.
     fn end_turn(&self, engine: &mut Engine) {
         let (shard, mut shared) = (self.shard, self.shared_mut());
@@ -236,6 +258,7 @@ impl ShardEdge<'_> {
     fn step(&self, step: Step) {
         // The steps of the other shards are counted separately.
         self.shared_mut().turn_steps[self.shard] += take_steps();
+        self.shared_mut().send_due_moves();
         self.yielder.suspend(Pause::Step(step));
         take_steps();
     }
@@ -455,6 +478,24 @@ impl Edge for ShardEdge<'_> {
 
     fn cut(&mut self, key: ConnKey) {
         self.shared_mut().sockets.cut(self.shard, key);
+    }
+
+    fn send_connection(&mut self, key: ConnKey, to: u16, detach: impl FnOnce() -> MovedConnection) {
+        self.step(Step::Publish);
+        let connection = detach();
+        self.forget_steps();
+        let (shard, mut shared) = (self.shard, self.shared_mut());
+        let id = shared.sockets.detach(shard, key);
+        shared.trace(format_args!("shard {shard}: connection {id} moves to {to}"));
+        shared.moves.arrivals[usize::from(to)].push_back((id, connection));
+    }
+
+    fn take_connection(&mut self) -> Option<(Option<ConnKey>, MovedConnection)> {
+        self.step(Step::News);
+        self.forget_steps();
+        let mut shared = self.shared_mut();
+        let (id, connection) = shared.moves.arrivals[self.shard].pop_front()?;
+        Some((Some(shared.sockets.attach(self.shard, id)), connection))
     }
 
     fn release(&mut self, key: ConnKey) {

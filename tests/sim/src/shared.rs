@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gnatsd_core::engine::held::Suspended;
-use gnatsd_core::engine::{EngineConfig, Mutant, NewConnection};
+use gnatsd_core::engine::{EngineConfig, Move, Mutant, NewConnection};
 use gnatsd_core::meter::take_steps;
 use gnatsd_core::route::{DialId, Task};
 use gnatsd_core::time::Time;
 
 use crate::lanes::Lanes;
 use crate::memory::Accounts;
+use crate::moves::Moves;
 use crate::rng::Rng;
 use crate::sockets::{Socket, SocketId, Sockets};
 
@@ -34,6 +35,8 @@ pub(crate) enum Control {
     Resolved(DialId, Vec<SocketAddr>),
     /// A new configuration was sent to all shards. The value is an index into [`Shared::rollouts`].
     Configure(usize),
+    /// Connections must move. All shards get the same plan.
+    Move(Arc<[Move]>),
     /// Graceful shutdown: the shard exits once its clients have received all pending data.
     Stop,
     /// The shard must exit its event loop immediately.
@@ -125,6 +128,7 @@ pub(crate) struct Shared {
     pub(crate) sockets: Sockets,
     pub(crate) memory: Accounts,
     pub(crate) routes: RouteState,
+    pub(crate) moves: Moves,
     pub(crate) control: Vec<VecDeque<Control>>,
     pub(crate) sleep: Vec<Sleep>,
     pub(crate) rollouts: Vec<Rollout>,
@@ -170,6 +174,7 @@ impl Shared {
             sockets: Sockets::new(shards, rng),
             memory: Accounts::new(shards, capacity[1]),
             routes: RouteState::default(),
+            moves: Moves::none(shards),
             control: (0..shards).map(|_| VecDeque::new()).collect(),
             sleep: (0..shards).map(|_| Sleep::default()).collect(),
             rollouts: Vec::new(),
@@ -213,6 +218,21 @@ impl Shared {
         self.rollouts.push(rollout);
         for shard in 0..self.control.len() {
             self.send(shard, Control::Configure(self.rollouts.len() - 1));
+        }
+    }
+
+    /// Sends a plan of moves to all shards, if one is due and they have received the last one.
+    pub(crate) fn send_due_moves(&mut self) {
+        let is_plan = |control: &Control| matches!(control, Control::Move(_));
+        if !self.moves.is_due() || self.control.iter().flatten().any(is_plan) {
+            return;
+        }
+        let plan = self.moves.plan(&self.sockets);
+        self.trace(format_args!("plan {plan:?}"));
+        for shard in 0..self.control.len() {
+            let at = self.moves.place_among(self.control[shard].len());
+            self.control[shard].insert(at, Control::Move(Arc::clone(&plan)));
+            self.wake(shard);
         }
     }
 

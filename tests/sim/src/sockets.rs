@@ -215,6 +215,23 @@ impl Sockets {
         ConnKey(u32::try_from(at).expect("few connections"))
     }
 
+    /// Takes a socket away from its shard, which is no longer told when it is ready.
+    pub(crate) fn detach(&mut self, shard: usize, key: ConnKey) -> SocketId {
+        let (id, socket) = (self.id(shard, key), self.used(shard, key));
+        assert_eq!(socket.ended, None, "an ended connection moves");
+        (socket.is_read_armed, socket.is_write_armed) = (false, false);
+        self.keys[shard][key.0 as usize] = None;
+        id
+    }
+
+    /// Returns the shard, the key and the id of each socket that a shard has.
+    pub(crate) fn attached(&self) -> impl Iterator<Item = (usize, ConnKey, SocketId)> {
+        self.keys.iter().enumerate().flat_map(|(shard, keys)| {
+            let keys = (0..).map(ConnKey).zip(keys);
+            keys.filter_map(move |(key, id)| Some((shard, key, (*id)?)))
+        })
+    }
+
     /// Looks up a socket by shard and connection key.
     pub(crate) fn id(&self, shard: usize, key: ConnKey) -> SocketId {
         let id = self.keys[shard].get(key.0 as usize).copied().flatten();

@@ -44,6 +44,8 @@ pub struct Options {
     /// Whether all shards have the smallest work budget, which suspends long operations at every
     /// point where the engine can suspend them.
     pub split: bool,
+    /// Whether connections move between the shards at random steps.
+    pub moves: bool,
     /// Number of shards (threads) of the simulated server. If it is `None`, it depends on the seed.
     pub shards: Option<usize>,
     /// When to stop the server. `None` if it runs until all clients have finished.
@@ -71,8 +73,13 @@ impl Options {
                 | Mutant::OvertakenInbox
                 | Mutant::EarlyRoomCheck
         );
+        let needs_moves = matches!(
+            mutant,
+            Mutant::BusyHalt | Mutant::HastyMove | Mutant::EarlyArrival | Mutant::UnannouncedMove
+        );
         Options {
             mutant: Some(mutant),
+            moves: self.moves || needs_moves,
             clusters: self.clusters || needs_cluster,
             stop: self.stop.or(needs_stop.then_some(Moment::Random)),
             ..self
@@ -104,6 +111,8 @@ pub struct Tally {
     pub lane_stalls: u64,
     /// Number of messages that were reassigned to another member of a queue group.
     pub rechosen: u64,
+    /// Number of times that a connection has moved to another shard.
+    pub moved: u64,
     /// Number of times that the server slowed down a publisher.
     pub slowed: u64,
     /// Number of attempts to connect to another server.
@@ -131,6 +140,7 @@ impl Tally {
         self.crossed += other.crossed;
         self.lane_stalls += other.lane_stalls;
         self.rechosen += other.rechosen;
+        self.moved += other.moved;
         self.slowed += other.slowed;
         self.dials += other.dials;
         self.lost_routes += other.lost_routes;
@@ -145,6 +155,7 @@ impl Tally {
         self.crossed += stats.crossed_out;
         self.lane_stalls += stats.lane_stalls;
         self.rechosen += stats.rechosen;
+        self.moved += stats.moved_in;
         self.slowed += stats.stalled_clients;
     }
 
@@ -191,7 +202,7 @@ pub(crate) struct World {
     phase: Phase,
     /// Maps each socket to its connection's index in the history.
     conns: Vec<usize>,
-    /// Maps each connection to its shard.
+    /// Maps each connection to its first shard, and at the end to its last one.
     conn_shards: Vec<usize>,
     /// Odds (1 in N) that client data reaches the server without delay.
     instant_arrival_one_in: usize,
@@ -230,7 +241,10 @@ impl World {
         scenario.splits_all = options.split;
         scenario.has_permissions |= options.reload.is_some();
         capacity[0] = interest_capacity(capacity[0], seed, &scenario);
-        let shared = Shared::new(count, capacity, rng.split(), options.mutant, options.trace);
+        let mut shared = Shared::new(count, capacity, rng.split(), options.mutant, options.trace);
+        if options.moves {
+            shared.moves.start(rng.split());
+        }
         let shared = Rc::new(RefCell::new(shared));
         shared.borrow().trace(format_args!(
             "seed {seed}: {count} shards, lanes of {capacity:?}, plots {:?}",
@@ -260,7 +274,7 @@ impl World {
             add_temporary_users(&mut scenario, &mut rng);
         }
         scenario.plans.extend((0..count).map(probe_plan));
-        mark_long_deliveries(&mut scenario, &turn_works);
+        mark_long_deliveries(&mut scenario, &turn_works, options.moves);
         let plans = std::mem::take(&mut scenario.plans).into_iter().enumerate();
         let clients: Vec<Client> = plans.map(|(id, plan)| Client::new(id, plan)).collect();
         let stops_at = steps_of(options.stop, 1, &mut rng);
@@ -296,6 +310,7 @@ impl World {
         let mut findings = std::mem::take(&mut self.findings);
         findings.extend(oracle::judge(&self.history));
         self.check_distributions(&mut findings);
+        self.follow_moves();
         self.check_visits(&mut findings);
         self.check_turns(&mut findings);
         self.count();
@@ -455,9 +470,10 @@ impl World {
 
 /// Flags the clients whose messages may take several event loop iterations to deliver. `turn_works`
 /// holds each shard's work budget.
-fn mark_long_deliveries(scenario: &mut Scenario, turn_works: &[usize]) {
+fn mark_long_deliveries(scenario: &mut Scenario, turn_works: &[usize], moves: bool) {
     for plan in &mut scenario.plans {
-        let is_small = turn_works[plan.shard] < TURN_WORKS[0];
+        let mut possible = (0..turn_works.len()).filter(|&shard| moves || shard == plan.shard);
+        let is_small = possible.any(|shard| turn_works[shard] < TURN_WORKS[0]);
         // New options also change the budgets.
         plan.kind.has_long_deliveries = is_small || scenario.has_permissions;
     }

@@ -58,6 +58,9 @@ impl Process {
         let shards = plan.hosts[host].client_shards + 1;
         let capacity = [0; 2].map(|_| *rng.pick(&[1, 1, 2, 4]));
         let mut shared = Shared::new(shards, capacity, rng.split(), options.mutant, options.trace);
+        if options.moves {
+            shared.moves.start(rng.split());
+        }
         shared.trace_prefix = format!("host {host}: ");
         shared.memory.record_operation(OPERATION_BYTES_MAX, false);
         let scenario = Scenario {

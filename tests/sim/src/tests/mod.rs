@@ -3,6 +3,7 @@
 
 mod clusters;
 mod disruptions;
+mod moves;
 mod mutants;
 mod search;
 mod seeds;

@@ -63,6 +63,26 @@ fn waiting_for_earlier_messages_is_needed() {
 }
 
 #[test]
+fn holding_input_back_during_moves_is_needed() {
+    assert_found(Mutant::BusyHalt, 1, &[Fault::Gap]);
+}
+
+#[test]
+fn emptying_the_lanes_before_moves_is_needed() {
+    assert_found(Mutant::HastyMove, 1, &[Fault::Gap]);
+}
+
+#[test]
+fn waiting_for_all_moved_connections_is_needed() {
+    assert_found(Mutant::EarlyArrival, 1, &[Fault::MissedWakeUp, Fault::Gap]);
+}
+
+#[test]
+fn announcing_moved_subscriptions_is_needed() {
+    assert_found(Mutant::UnannouncedMove, 1, &[Fault::Gap]);
+}
+
+#[test]
 fn credits_are_needed() {
     assert_found(Mutant::NoCredits, 1, &[Fault::Gap]);
 }

@@ -53,6 +53,13 @@ impl World {
         }
     }
 
+    /// Records the last shard of each connection that is still open.
+    pub(super) fn follow_moves(&mut self) {
+        for (shard, _, socket) in self.shared.borrow().sockets.attached() {
+            self.conn_shards[self.conns[socket]] = shard;
+        }
+    }
+
     /// Checks that no message was forwarded to a shard more often than necessary.
     ///
     /// A shard may receive a message once for all plain subscriptions and once per queue group. It
@@ -84,7 +91,7 @@ impl World {
             let joined = |shard: usize| {
                 let there = matching
                     .iter()
-                    .filter(|s| self.conn_shards[s.conn] == shard);
+                    .filter(|s| self.tally.moved > 0 || self.conn_shards[s.conn] == shard);
                 there.filter(|s| s.queue.is_some() && !was_there(s)).count()
             };
             let mut visits_max = (0..).map(|shard| kinds.len().max(1) + joined(shard));

@@ -49,6 +49,7 @@ pub(crate) fn config(seed: u64, scenario: &Scenario, history: &History) -> Engin
         AuthRules::default()
     };
     EngineConfig {
+        moves_connections: true,
         limits: Limits {
             // The schedule may keep a client from reading for a long time.
             write_deadline: Duration::from_secs(3_600),

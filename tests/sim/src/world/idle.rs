@@ -61,7 +61,11 @@ impl World {
                 self.ping_all();
                 self.phase = Phase::Quiet;
             }
-            Phase::Quiet => self.phase = Phase::Idle(0),
+            Phase::Quiet => {
+                // The probes check where the subscriptions are at the end.
+                self.shared.borrow_mut().moves.end();
+                self.phase = Phase::Idle(0);
+            }
             Phase::Idle(HEARTBEATS) => {
                 self.probe();
                 self.phase = Phase::Probed;
