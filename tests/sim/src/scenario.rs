@@ -1,6 +1,9 @@
 //! Scenario of a simulation: the scripts of all clients, and their reactions to what they read.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use gnatsd_core::accounts::Accounts;
 
 use crate::history::ConnKind;
 use crate::rng::Rng;
@@ -84,6 +87,8 @@ pub(crate) struct GroupDistribution {
 /// Clients of a simulation with their scripts and reactions.
 #[derive(Debug, Default)]
 pub(crate) struct Scenario {
+    /// Accounts of the server. All shards and all reloads share their counts of connections.
+    pub(crate) accounts: Arc<Accounts>,
     pub(crate) plans: Vec<Plan>,
     /// Pending reactions, keyed by client and trigger. Each reaction fires once.
     pub(crate) rules: BTreeMap<(ClientId, Trigger), VecDeque<Reaction>>,

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
@@ -34,6 +34,9 @@ const STACK_BYTES: usize = 256 * 1024;
 const SOCKET_STEPS: u64 = 64;
 /// Number of calls without a suspension after which a turn counts as endless. See [`limit_calls`].
 const CALLS_MAX: u64 = 20_000_000;
+
+/// Users with permissions of their own. All shards have the same objects, as in the real server.
+static USERS: LazyLock<[Arc<User>; 3]> = LazyLock::new(users::all);
 
 type ShardCoroutine = Coroutine<(), Pause, Box<Engine>, DefaultStack>;
 
@@ -139,7 +142,7 @@ fn run_loop(
         owns_routes: engine.is_cluster_shard(),
         shared,
         yielder,
-        users: users::all(),
+        users: USERS.clone(),
         temporary_user,
         socket_steps: SOCKET_STEPS,
         is_slow,

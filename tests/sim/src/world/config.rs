@@ -73,6 +73,7 @@ pub(crate) fn config(seed: u64, scenario: &Scenario, history: &History) -> Engin
             ..ServerInfo::default()
         },
         auth,
+        accounts: Arc::clone(&scenario.accounts),
         ..EngineConfig::default()
     }
 }
