@@ -35,6 +35,8 @@ pub(crate) struct Socket {
     /// Data from the server that the client has not read yet.
     pub(crate) to_client: VecDeque<u8>,
     to_client_max: usize,
+    /// Shard that has the socket, or had it last.
+    pub(crate) shard: usize,
     is_read_armed: bool,
     is_write_armed: bool,
     pub(crate) ended: Option<CloseReason>,
@@ -212,6 +214,7 @@ impl Sockets {
             keys.push(None);
         }
         keys[at] = Some(socket);
+        self.all[socket].shard = shard;
         ConnKey(u32::try_from(at).expect("few connections"))
     }
 

@@ -202,8 +202,6 @@ pub(crate) struct World {
     phase: Phase,
     /// Maps each socket to its connection's index in the history.
     conns: Vec<usize>,
-    /// Maps each connection to its first shard, and at the end to its last one.
-    conn_shards: Vec<usize>,
     /// Odds (1 in N) that client data reaches the server without delay.
     instant_arrival_one_in: usize,
     socket_sizes: Vec<usize>,
@@ -295,7 +293,6 @@ impl World {
             history: History::default(),
             phase: Phase::Active,
             conns: Vec::new(),
-            conn_shards: Vec::new(),
             turn_works,
             findings: Vec::new(),
             tally: Tally::default(),
@@ -310,7 +307,6 @@ impl World {
         let mut findings = std::mem::take(&mut self.findings);
         findings.extend(oracle::judge(&self.history));
         self.check_distributions(&mut findings);
-        self.follow_moves();
         self.check_visits(&mut findings);
         self.check_turns(&mut findings);
         self.count();

@@ -136,13 +136,14 @@ impl Engine {
     fn advance(&mut self, edge: &mut impl Edge, halt: &mut Halt) -> bool {
         let cx = &self.parts.cx;
         let (now, is_hasty) = (cx.now, cx.is_mutant(Mutant::HastyMove));
+        let is_single = cx.is_mutant(Mutant::SingleRound);
         let is_early = cx.is_mutant(Mutant::EarlyArrival);
         if let Some(all) = self.parts.peers.end_round() {
             match halt.stage {
                 Stage::RollCall if all.objects => return true,
-                Stage::RollCall => (halt.stage, halt.since) = (Stage::Drain, now),
-                Stage::Drain if all.is_active && !is_hasty => {}
-                Stage::Drain => {
+                Stage::RollCall if !is_hasty => (halt.stage, halt.since) = (Stage::Drain, now),
+                Stage::Drain if all.is_active && !is_single => {}
+                Stage::RollCall | Stage::Drain => {
                     self.send_away(edge, &mem::take(&mut halt.moves));
                     halt.stage = Stage::Leave;
                     if is_early {

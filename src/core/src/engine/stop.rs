@@ -98,9 +98,9 @@ impl Engine {
         let Parts {
             cx,
             connections,
+            interest,
             peers,
-            ..
-        } = &self.parts;
+        } = &mut self.parts;
         let sending = self.stopping.as_mut().and_then(|s| s.sending.as_mut());
         let is_sent = |s: &mut Sending| {
             cx.is_mutant(Mutant::HastyClose) || s.is_done(connections, edge, cx.now)
@@ -113,6 +113,7 @@ impl Engine {
             && connections.output().is_empty()
             && peers.is_idle()
             && !peers.is_round_complete()
+            && !peers.request_room(cx, interest, edge, false)
         {
             Next::Park(Some(cx.now + CHECK_INTERVAL))
         } else {

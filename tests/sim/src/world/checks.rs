@@ -53,13 +53,6 @@ impl World {
         }
     }
 
-    /// Records the last shard of each connection that is still open.
-    pub(super) fn follow_moves(&mut self) {
-        for (shard, _, socket) in self.shared.borrow().sockets.attached() {
-            self.conn_shards[self.conns[socket]] = shard;
-        }
-    }
-
     /// Checks that no message was forwarded to a shard more often than necessary.
     ///
     /// A shard may receive a message once for all plain subscriptions and once per queue group. It
@@ -68,6 +61,8 @@ impl World {
     pub(super) fn check_visits(&mut self, findings: &mut Vec<Finding>) {
         let shared = self.shared.borrow();
         let history = &self.history;
+        // Each connection has one socket, and both are numbered in the same order.
+        let last_shard = |sub: &Sub| shared.sockets.all[sub.conn].shard;
         for (&(conn, seq), visits) in &shared.visits {
             let Some(&id) = history.conns[conn as usize].messages.get(seq as usize) else {
                 continue;
@@ -91,7 +86,7 @@ impl World {
             let joined = |shard: usize| {
                 let there = matching
                     .iter()
-                    .filter(|s| self.tally.moved > 0 || self.conn_shards[s.conn] == shard);
+                    .filter(|s| self.tally.moved > 0 || last_shard(s) == shard);
                 there.filter(|s| s.queue.is_some() && !was_there(s)).count()
             };
             let mut visits_max = (0..).map(|shard| kinds.len().max(1) + joined(shard));
@@ -106,7 +101,7 @@ impl World {
             let listens = |shard: usize| {
                 let mut there = matching
                     .iter()
-                    .filter(|s| self.conn_shards[s.conn] == shard);
+                    .filter(|s| last_shard(s) == shard);
                 there.any(|s| !history.is_over(s, msg.sent))
             };
             let mut visited = (0..self.shards.len()).filter(|&shard| visits[shard] > 0);

@@ -138,7 +138,6 @@ impl World {
                 client.connect(&mut self.history, id, &mut socket.outgoing);
                 shared.sockets.all.push(socket);
                 self.conns.push(self.history.conns.len() - 1);
-                self.conn_shards.push(client.plan.shard);
                 let opening =
                     NewConnection::new(id as u64 + 1, IpAddr::V4(Ipv4Addr::LOCALHOST), 1000);
                 let shard = client.plan.shard;

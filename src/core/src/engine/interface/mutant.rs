@@ -79,7 +79,7 @@ pub enum Mutant {
     OutdatedInput,
     /// A shard keeps processing client input during shutdown.
     BusyStop,
-    /// During shutdown, shards wait for messages sent directly by other shards, but not for
+    /// In a stop or a halt, shards wait for messages sent directly by other shards, but not for
     /// forwarded ones. This fault needs a rare event order, so the engine's own tests cover it.
     SingleRound,
     /// A stopping shard does not wait until its clients have received their pending data.
