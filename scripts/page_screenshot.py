@@ -42,20 +42,22 @@ def main() -> None:
     parser.add_argument("file", metavar="PNG")
     options = parser.parse_args()
     text = f"sample_subjects: true, write_deadline: 1h\n{authorization(['shop', 'billing', 'market'])}"
-    with cluster(options.program, 3, text, shards=4) as servers, contextlib.ExitStack() as stack:
+    with contextlib.ExitStack() as stack:
+        # The browser starts first, so that its start does not show in the charts.
+        page = stack.enter_context(chromium()).new_page(viewport={"width": 1440, "height": 950})
+        servers = stack.enter_context(cluster(options.program, 3, text, shards=4))
         streams = [
             Stream(Client(servers[at], name, user), subject, rate, size)
             for at, name, user, subject, rate, size in PUBLISHERS
         ]
         readers = [Client(servers[at], name, user).subscribe(subject) for at, name, user, subject in SUBSCRIBERS]
         stack.enter_context(Traffic(streams, readers))
+        page.goto(f"http://127.0.0.1:{servers[0].http_port}/")
         end = time.monotonic() + 60 * options.minutes
         while time.monotonic() < end:
             with Client(servers[0], "cron-job", "shop"):
                 time.sleep(2)
         stack.enter_context(Client(servers[0], "audit-archive", "billing")).subscribe("orders.*")
-        page = stack.enter_context(chromium()).new_page(viewport={"width": 1440, "height": 950})
-        page.goto(f"http://127.0.0.1:{servers[0].http_port}/")
         page.locator("#connections .marked").wait_for()
         page.screenshot(path=options.file)
 
