@@ -69,9 +69,9 @@ impl Account {
     /// Applies the mapping with the most specific source, and appends the new subject. `random`
     /// returns a number below its argument.
     ///
-    /// Returns `false` and appends nothing if the message keeps its subject. This includes a
-    /// message whose new subject would be invalid. Returns `true` and appends nothing if the
-    /// weights of the mapping drop the message.
+    /// Returns whether a mapping matches. The next message with this subject may then get another
+    /// result, even if this one keeps its subject, as it does if the new one would be invalid.
+    /// Nothing is appended if no mapping matches, or if the weights drop the message.
     #[must_use]
     pub fn map(
         &self,
@@ -80,6 +80,9 @@ impl Account {
         out: &mut Vec<u8>,
     ) -> bool {
         let mapping = self.mappings.matching(subject).next();
-        mapping.is_some_and(|mapping| mapping.apply(subject, random, out))
+        if let Some(mapping) = mapping {
+            mapping.apply(subject, random, out);
+        }
+        mapping.is_some()
     }
 }

@@ -25,6 +25,11 @@ pub(super) trait Link {
 
     fn local(&self) -> &[u8];
 
+    /// Returns whether the import can be part of a chain if it belongs to `importer`.
+    fn is_link(&self, _importer: AccountId) -> bool {
+        true
+    }
+
     /// Returns the exporter and its pattern for the imported subjects that match `pattern`.
     fn follow(&self, pattern: &[u8]) -> Option<(AccountId, Vec<u8>)>;
 }
@@ -38,6 +43,11 @@ impl Link for StreamImport {
 
     fn follow(&self, pattern: &[u8]) -> Option<(AccountId, Vec<u8>)> {
         Some((self.exporter, self.shadow(pattern)?))
+    }
+
+    /// As in nats-server, an account may import its own streams under any subject.
+    fn is_link(&self, importer: AccountId) -> bool {
+        self.exporter != importer
     }
 }
 

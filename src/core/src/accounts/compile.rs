@@ -225,8 +225,11 @@ impl<'a> Compiler<'a> {
 
     /// Reports the first import of one kind that begins a cycle or too long a chain.
     fn check_chains<L: Link>(&mut self, parts: &[Parts], of: impl Fn(&Parts) -> &[(usize, L)]) {
-        let index = |parts| PatternIndex::new(of(parts).iter().map(|(_, l)| (l.local(), l)));
-        let imports: Vec<_> = parts.iter().map(index).collect();
+        let index = |(id, parts)| {
+            let links = of(parts).iter().filter(|(_, link)| link.is_link(id));
+            PatternIndex::new(links.map(|(_, link)| (link.local(), link)))
+        };
+        let imports: Vec<_> = (0..).map(AccountId).zip(parts).map(index).collect();
         let mut chains = Chains::new(&imports);
         for (spec, parts) in self.specs.iter().zip(parts) {
             for (index, import) in of(parts) {

@@ -15,7 +15,7 @@ pub(super) struct Mapping {
     /// Destinations with their weights in percent.
     destinations: Box<[(usize, Transform)]>,
     /// Whether the messages beyond the sum of the weights are dropped. Otherwise they keep their
-    /// subject. As in nats-server, an operator asks for this by listing the source as a destination.
+    /// subject. As in nats-server, this applies if the source is one of the destinations.
     drops_rest: bool,
 }
 
@@ -63,17 +63,22 @@ impl Mapping {
         subject: &[u8],
         mut random: impl FnMut(usize) -> usize,
         out: &mut Vec<u8>,
-    ) -> bool {
+    ) {
         let mut drawn = match *self.destinations {
             [(ALL, _)] => 0,
             _ => random(ALL),
         };
-        for (weight, transform) in &self.destinations {
-            match drawn.checked_sub(*weight) {
-                Some(rest) => drawn = rest,
-                None => return transform.apply(subject, random, out),
-            }
+        let chosen = self.destinations.iter().find(|(weight, _)| {
+            let is_chosen = drawn < *weight;
+            drawn = drawn.saturating_sub(*weight);
+            is_chosen
+        });
+        let is_decided = match chosen {
+            Some((_, transform)) => transform.apply(subject, random, out),
+            None => self.drops_rest,
+        };
+        if !is_decided {
+            out.extend_from_slice(subject);
         }
-        self.drops_rest
     }
 }

@@ -77,9 +77,10 @@ fn functions_give_the_subjects_of_nats_server() {
 fn a_message_keeps_its_subject_if_the_new_one_is_invalid() {
     let account = named("A").mapping("s.*", "t.{{split(1,-)}}");
     let accounts = compile(AccountsSpec::of([account]));
-    for subject in ["s.", "s.--", "s.>-x", "s.a\u{1}", "s.\u{7f}", "other"] {
-        assert_eq!(mapped(&accounts, subject, 0), None, "{subject:?}");
+    for subject in ["s.", "s.--", "s.>-x", "s.a\u{1}", "s.\u{7f}"] {
+        assert_eq!(mapped(&accounts, subject, 0).unwrap(), subject);
     }
+    assert_eq!(mapped(&accounts, "other", 0), None);
 }
 
 #[test]
@@ -119,13 +120,13 @@ fn weights_divide_the_messages_for_each_cluster() {
         });
         let all: Vec<_> = (0..100).map(|n| mapped(&accounts, "w.1", n)).collect();
         let count = |wanted| all.iter().filter(|s| s.as_deref() == wanted).count();
-        [Some("a"), Some("b"), Some("w.1"), Some(""), None].map(count)
+        ["a", "b", "w.1", ""].map(Some).map(count)
     };
     let mixed = [("a", 70, None), ("b", 20, None), ("b", 95, Some("C"))];
-    assert_eq!(shares("other", &mixed), [70, 20, 0, 0, 10]);
-    assert_eq!(shares("C", &mixed), [0, 95, 0, 0, 5]);
+    assert_eq!(shares("other", &mixed), [70, 20, 10, 0]);
+    assert_eq!(shares("C", &mixed), [0, 95, 5, 0]);
     let lossy = [("a", 0, None), ("w.*", 60, None)];
-    assert_eq!(shares("", &lossy), [0, 0, 60, 40, 0]);
+    assert_eq!(shares("", &lossy), [0, 0, 60, 40]);
 }
 
 #[test]

@@ -145,9 +145,11 @@ fn cycles_are_found_through_wildcards_and_renaming() {
         assert_says(&both(from_b("x.x.>").to("x.>"), from_a(">")), "cycle");
         assert_says(&both(from_b("x.>"), from_a("y.>")), "");
         assert_says(&both(from_b("y").to("x"), from_a("z").to("y")), "");
-        assert_says(&mistake([open("A").importing(from_a("x"))]), "cycle");
         assert_says(&mistake([open("A").importing(from_a("x").to("y"))]), "");
     }
+    let own = |import| mistake([open("A").importing(import)]);
+    assert_says(&own(ImportSpec::service("A", "x")), "cycle");
+    assert_says(&own(ImportSpec::stream("A", ">").prefixed("p")), "");
 }
 
 #[test]

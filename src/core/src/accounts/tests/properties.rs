@@ -171,7 +171,7 @@ fn no_published_subject_gives_an_invalid_one() {
                     .collect()
             };
             let subject = [(); 3].map(|()| -> String { token() }).join(".");
-            let result = mapped(&accounts, &subject, 0);
+            let result = mapped(&accounts, &subject, 0).filter(|new| *new != subject);
             counts[usize::from(result.is_some())] += 1;
             let is_valid = |new: &String| {
                 is_valid_subscription(new.as_bytes()) && !new.contains(char::is_control)
