@@ -7,6 +7,7 @@
 //! - [`listen`] accepts client connections, and [`shard`] serves them.
 //! - [`auth`] checks the credentials of clients, and [`tls`] encrypts their connections.
 //!   [`websocket`] has the handshake and the frames of WebSocket clients.
+//! - [`system`] answers the requests of the system account, and sends its events.
 //! - [`monitor`] serves the monitoring port, and [`logging`] writes the log. [`http`] parses
 //!   requests and encodes responses.
 //! - [`files`] reads and writes the files that an operator names. [`scheduling`] finds out whether
@@ -17,8 +18,8 @@
 //! A module imports only modules that stand to its right in the following list of layers:
 //!
 //! ```text
-//!   main > run > monitor > shard > config, listen, logging > auth, websocket > tls > files,
-//!   http, scheduling, system_memory > text, published
+//!   main > run > system > monitor > shard > config, listen, logging > auth, websocket > tls >
+//!   files, http, scheduling, system_memory > text, published
 //! ```
 //!
 //! The protocol, the interest table and message delivery are in the package `gnatsd-core`, which
@@ -38,6 +39,7 @@ pub mod published;
 pub mod run;
 pub mod scheduling;
 pub mod shard;
+pub mod system;
 pub mod system_memory;
 pub mod text;
 pub mod tls;

@@ -16,6 +16,10 @@ const PUBLIC_LEN: usize = 56;
 /// `PrefixByteUser`.
 const PREFIX_USER: u8 = 20 << 3;
 
+/// Prefix byte of a public server nkey, which encodes to a leading `N`. Source: nkeys,
+/// `PrefixByteServer`.
+const PREFIX_SERVER: u8 = 13 << 3;
+
 /// Polynomial of the CRC-16/XMODEM checksum in an nkey. Source: nkeys, `crc16.go`.
 const CRC_POLYNOMIAL: u16 = 0x1021;
 
@@ -94,6 +98,20 @@ pub fn verify(public: &[u8; 32], nonce: &[u8], signature: &[u8]) -> bool {
         .is_ok()
 }
 
+/// Returns a random id in the form of the public nkey of a server, by which tools recognize an id.
+/// The server signs nothing, so there is no private key.
+pub fn new_server_id() -> String {
+    encode(PREFIX_SERVER, &super::random::random_bytes::<32>())
+}
+
+/// Encodes a public key with its prefix byte and its checksum.
+fn encode(prefix: u8, key: &[u8]) -> String {
+    let mut bytes = vec![prefix];
+    bytes.extend_from_slice(key);
+    bytes.extend_from_slice(&crc16(&bytes).to_le_bytes());
+    BASE32_NOPAD.encode(&bytes)
+}
+
 /// Computes the CRC-16/XMODEM checksum, which has an initial value of 0 and does not reflect bits.
 fn crc16(bytes: &[u8]) -> u16 {
     bytes.iter().fold(0, |crc, &byte| {
@@ -111,12 +129,11 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// Encodes a test nkey with this prefix byte.
-    fn encode(prefix: u8, key: &[u8]) -> String {
-        let mut bytes = vec![prefix];
-        bytes.extend_from_slice(key);
-        bytes.extend_from_slice(&crc16(&bytes).to_le_bytes());
-        BASE32_NOPAD.encode(&bytes)
+    #[test]
+    fn server_id_is_a_valid_nkey_of_another_kind() {
+        let id = new_server_id();
+        assert!(id.starts_with('N') && id != new_server_id(), "{id}");
+        assert_eq!(decode_public(&id), Err(PublicKeyError::NotUser));
     }
 
     /// Returns a test key pair and its encoded public nkey.

@@ -10,6 +10,8 @@ use crate::shard::control::ShardReport;
 
 /// Number of points that are kept. There is one for each second.
 const POINTS_MAX: usize = 600;
+/// Age from which a reading of the CPU time is no longer recent.
+const READING_AGE_MAX: Duration = Duration::from_millis(1500);
 
 /// Names of the values of a point, and how each is found.
 pub(super) const COLUMNS: [(&str, Column); 11] = [
@@ -44,6 +46,14 @@ pub(super) struct ProcessUse {
     /// CPU time since the start.
     pub(super) cpu: Duration,
     pub(super) resident_bytes: u64,
+}
+
+impl ProcessUse {
+    /// Returns the CPU use since an earlier reading in percent of one CPU, to one decimal place.
+    fn cpu_percent_since(self, before: ProcessUse) -> f64 {
+        let used = self.cpu.saturating_sub(before.cpu).as_micros() as u64;
+        (per_second(used, self.at - before.at) / 1000.0).floor() / 10.0
+    }
 }
 
 /// Two consecutive readings of all shards.
@@ -130,8 +140,7 @@ impl History {
     /// Adds a reading. `reports` is `None` if a shard has not responded, which leaves a gap.
     pub(super) fn record(&mut self, process: ProcessUse, reports: Option<Vec<ShardReport>>) {
         if let Some(before) = self.process.replace(process) {
-            let used = process.cpu.saturating_sub(before.cpu).as_micros() as u64;
-            self.cpu_percent = (per_second(used, process.at - before.at) / 1000.0).floor() / 10.0;
+            self.cpu_percent = process.cpu_percent_since(before);
         }
         let Some(reports) = reports else { return };
         let step = Step {
@@ -151,6 +160,15 @@ impl History {
         }
         self.shards = step.shards().collect();
         self.reports = reports;
+    }
+
+    /// Brings the CPU use up to date if no reading is recent, as on a server without a monitoring
+    /// port. It is then the average since the last reading, or since the start.
+    pub(super) fn refresh_cpu(&mut self, process: ProcessUse) {
+        let before = self.process.unwrap_or_default();
+        if process.at.since(before.at) > READING_AGE_MAX {
+            (self.process, self.cpu_percent) = (Some(process), process.cpu_percent_since(before));
+        }
     }
 
     /// Returns the points, oldest first.

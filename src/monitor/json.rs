@@ -7,7 +7,7 @@ use std::io::{self, Write};
 
 use serde::Serialize;
 use serde_json::Serializer;
-use serde_json::ser::{CharEscape, Formatter, PrettyFormatter};
+use serde_json::ser::{CharEscape, CompactFormatter, Formatter, PrettyFormatter};
 
 /// Encodes `value` as indented JSON without a newline at the end.
 ///
@@ -22,9 +22,17 @@ pub(super) fn pretty(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
     Ok(out)
 }
 
-struct GoFormatter(PrettyFormatter<'static>);
+/// Like [`pretty`], on one line and without blanks.
+pub(super) fn compact(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
+    let (mut out, formatter) = (Vec::with_capacity(1024), GoFormatter(CompactFormatter));
+    value.serialize(&mut Serializer::with_formatter(&mut out, formatter))?;
+    Ok(out)
+}
 
-impl Formatter for GoFormatter {
+/// Writes numbers and strings as Go does, and leaves the layout to `F`.
+struct GoFormatter<F>(F);
+
+impl<F: Formatter> Formatter for GoFormatter<F> {
     fn write_f64<W: ?Sized + Write>(&mut self, out: &mut W, value: f64) -> io::Result<()> {
         let size = value.abs();
         if size != 0.0 && !(1e-6..1e21).contains(&size) {

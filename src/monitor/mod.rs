@@ -5,7 +5,8 @@
 //! queries to the shards and from [`ActiveConfig`].
 //!
 //! - `http` is the HTTP server, and `website.rs` gives it the pages.
-//! - `pages` creates the pages. `page` has the files of the start page.
+//! - `pages` creates the pages, also for the system account. `page` has the files of the start
+//!   page.
 //! - `history.rs` keeps the rates of ten minutes, and `survey.rs` adds up users and routes.
 //! - `shards.rs` queries the shards. Long lists come in parts.
 
@@ -25,18 +26,17 @@ mod website;
 use std::io;
 use std::sync::Arc;
 
+use gnatsd_core::accounts::Accounts;
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::time::Time;
-use gnatsd_shards::Handle;
 
 use crate::auth::Authenticator;
 use crate::config::Options;
-use crate::published::Published;
-use crate::shard::clock::Clock;
-use crate::shard::control::Control;
 use crate::tls::TlsServer;
 pub use http::Port;
-use pages::Pages;
+pub use pages::{AccountStats, Messages, Pages, type_name};
+pub use query::Query;
+pub use survey::Usage;
 
 /// Configuration that the server currently uses.
 ///
@@ -48,6 +48,8 @@ pub struct ActiveConfig {
     pub options: Arc<Options>,
     /// Information that clients receive in INFO.
     pub info: ServerInfo,
+    /// Accounts of the server.
+    pub accounts: Arc<Accounts>,
     /// Port that other servers connect to. `None` if the server is not in a cluster.
     pub route_port: Option<u16>,
     /// TLS configuration for the monitoring port. `None` means HTTP without TLS.
@@ -98,15 +100,9 @@ impl ActiveConfig {
 
 /// Serves the monitoring endpoints on background threads that run until the process exits.
 ///
-/// `clock` converts shard timestamps to wall-clock time.
-///
 /// # Errors
 ///
 /// Returns an error if the process runs out of threads or file descriptors.
-pub fn serve(
-    config: Arc<Published<ActiveConfig>>,
-    clock: Clock,
-    shards: Vec<Handle<Control>>,
-) -> io::Result<Port> {
-    http::serve(Arc::new(Pages::new(config, clock, Box::new(shards))))
+pub fn serve(pages: Arc<Pages>) -> io::Result<Port> {
+    http::serve(pages)
 }

@@ -36,8 +36,8 @@ impl InvalidParameter {
 }
 
 /// Decoded names and values of the request parameters.
-#[derive(Debug)]
-pub(super) struct Query {
+#[derive(Debug, Default)]
+pub struct Query {
     pairs: Vec<(Vec<u8>, Vec<u8>)>,
     /// Whether any `callback` parameter is neither empty nor a name, or cannot be decoded.
     has_invalid_callback: bool,
@@ -64,8 +64,26 @@ impl Query {
         }
     }
 
+    /// Adds a value of a parameter behind the others.
+    pub fn push(&mut self, name: &str, value: &str) {
+        self.pairs.push((name.into(), value.into()));
+    }
+
+    /// Replaces all values of a parameter.
+    pub fn set(&mut self, name: &str, value: &str) {
+        self.pairs.retain(|(key, _)| key != name.as_bytes());
+        self.push(name, value);
+    }
+
+    /// Returns all values of a parameter that are not empty.
+    pub fn texts(&self, name: &str) -> impl Iterator<Item = &[u8]> {
+        let pairs = self.pairs.iter();
+        let pairs = pairs.filter(move |(key, value)| key == name.as_bytes() && !value.is_empty());
+        pairs.map(|(_, value)| value.as_slice())
+    }
+
     /// Returns the first value of a parameter. An empty value counts as missing.
-    pub(super) fn text(&self, name: &str) -> Option<&[u8]> {
+    pub fn text(&self, name: &str) -> Option<&[u8]> {
         let (_, value) = self.pairs.iter().find(|(key, _)| key == name.as_bytes())?;
         Some(value.as_slice()).filter(|value| !value.is_empty())
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use gnatsd_core::engine::snapshot::{
-    ConnLoad, ConnQuery, ConnSnapshot, OwnerTotals, Page, SubSnapshot, SubjectCount,
+    AccountTotals, ConnLoad, ConnQuery, ConnSnapshot, OwnerTotals, Page, SubSnapshot, SubjectCount,
 };
 use gnatsd_core::route::DownRoute;
 use gnatsd_shards::Handle;
@@ -66,6 +66,9 @@ pub(super) trait ShardQueries: Send + Sync {
     /// Returns the totals of users and other servers on each shard, and the routes that are down.
     fn owners(&self) -> Result<(Vec<OwnerTotals>, Vec<DownRoute>), ShardUnavailable>;
 
+    /// Returns the totals of the accounts on each shard.
+    fn accounts(&self) -> Result<Vec<AccountTotals>, ShardUnavailable>;
+
     /// Returns those of the `wanted` connections that are still open.
     fn open_connections(&self, wanted: &[&ConnLoad])
     -> Result<Vec<ConnSnapshot>, ShardUnavailable>;
@@ -97,7 +100,7 @@ pub(super) trait ShardQueries: Send + Sync {
             return Ok(());
         }
         self.subscriptions(&mut |sub| {
-            if let Some(subjects) = incomplete.get_mut(&sub.cid) {
+            if let Some(subjects) = incomplete.get_mut(&sub.cid).filter(|_| !sub.is_shadow()) {
                 subjects.push(sub.subject);
             }
             ControlFlow::Continue(())
@@ -124,6 +127,10 @@ impl ShardQueries for Vec<Handle<Control>> {
         let responses = ask_all(self, |_, to| Control::Summary(Summary::Owners(to)))?;
         let (owners, down): (Vec<_>, Vec<_>) = responses.into_iter().unzip();
         Ok((joined(owners), joined(down)))
+    }
+
+    fn accounts(&self) -> Result<Vec<AccountTotals>, ShardUnavailable> {
+        ask_all(self, |_, to| Control::Summary(Summary::Accounts(to))).map(joined)
     }
 
     fn open_connections(

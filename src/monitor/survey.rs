@@ -1,26 +1,30 @@
-//! Reads the counters of all connections, and adds them up for each user and each other server.
+//! Reads the counters of all connections, and adds them up for users, accounts and other servers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use gnatsd_core::engine::snapshot::{ConnLoad, Traffic};
+use gnatsd_core::interest::AccountId;
 use gnatsd_core::route::DownRoute;
 
 use super::shards::{ShardQueries, ShardUnavailable};
 
-/// Figures of a user or of another server.
+/// Figures of a user, an account or another server.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Usage {
+pub struct Usage {
     /// Traffic of its open and closed connections.
-    pub(super) traffic: Traffic,
-    pub(super) slow_consumers: u64,
+    pub traffic: Traffic,
+    /// Number of connections closed as slow consumers.
+    pub slow_consumers: u64,
     /// Number of open connections. The following fields only cover these.
-    pub(super) connections: u64,
-    pub(super) subscriptions: u64,
-    pub(super) pending_bytes: u64,
+    pub connections: u64,
+    /// Number of subscriptions.
+    pub subscriptions: u64,
+    /// Number of bytes that wait to be sent.
+    pub pending_bytes: u64,
     /// Longest round-trip time.
-    pub(super) rtt: Option<Duration>,
+    pub rtt: Option<Duration>,
 }
 
 impl Usage {
@@ -96,4 +100,34 @@ impl Survey {
         };
         usages.entry(Arc::clone(name)).or_default()
     }
+}
+
+/// Returns the figures of each account that has been used. `loads` must have been read just before.
+///
+/// # Errors
+///
+/// Returns an error if a shard does not respond.
+pub(super) fn account_usages(
+    shards: &dyn ShardQueries,
+    loads: &[ConnLoad],
+) -> Result<BTreeMap<AccountId, Usage>, ShardUnavailable> {
+    let mut usages: BTreeMap<AccountId, Usage> = BTreeMap::new();
+    for load in loads {
+        if let Some(account) = load.account {
+            usages.entry(account).or_default().add(&Usage {
+                connections: 1,
+                pending_bytes: load.pending_bytes,
+                ..Usage::default()
+            });
+        }
+    }
+    for totals in shards.accounts()? {
+        usages.entry(totals.account).or_default().add(&Usage {
+            traffic: totals.traffic,
+            slow_consumers: totals.slow_consumers,
+            subscriptions: totals.subscriptions.held(),
+            ..Usage::default()
+        });
+    }
+    Ok(usages)
 }

@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use gnatsd_core::client::Transport;
 use gnatsd_core::engine::snapshot::{
-    ConnLoad, ConnQuery, ConnSnapshot, OwnerTotals, ShardStats, SubSnapshot, SubjectCount, Traffic,
+    AccountTotals, ConnAccount, ConnLoad, ConnQuery, ConnSnapshot, OwnerTotals, ShardStats,
+    SubSnapshot, SubjectCount, Traffic,
 };
-use gnatsd_core::interest::ConnKey;
+use gnatsd_core::interest::{AccountId, ConnKey};
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::route::DownRoute;
 use gnatsd_core::time::Time;
@@ -50,6 +51,7 @@ pub(super) fn conn(cid: u64) -> ConnSnapshot {
         lang: "".into(),
         version: "".into(),
         user: "".into(),
+        account: ConnAccount::Default,
         subjects: Vec::new(),
     }
 }
@@ -60,6 +62,7 @@ pub(super) fn load(cid: u64) -> ConnLoad {
         cid,
         place: (0, ConnKey(0)),
         owner: "".into(),
+        account: Some(AccountId::DEFAULT),
         is_route: false,
         is_slow: false,
         start: Time(1_000),
@@ -84,6 +87,7 @@ pub(super) struct FakeShards {
     pub(super) routes: RouteReport,
     pub(super) stats: Vec<ShardReport>,
     pub(super) owners: Mutex<Vec<OwnerTotals>>,
+    pub(super) accounts: Vec<AccountTotals>,
     pub(super) subjects: Vec<SubjectCount>,
     /// Number of times that the counters of all connections were read.
     pub(super) surveys: AtomicUsize,
@@ -129,6 +133,10 @@ impl ShardQueries for Arc<FakeShards> {
             self.owners.lock().unwrap().clone(),
             self.routes.down.clone(),
         ))
+    }
+
+    fn accounts(&self) -> Result<Vec<AccountTotals>, ShardUnavailable> {
+        Ok(self.accounts.clone())
     }
 
     fn open_connections(
@@ -188,6 +196,7 @@ impl ShardQueries for Arc<FakeShards> {
 /// Returns the configuration of the simulated server.
 pub(super) fn config() -> ActiveConfig {
     ActiveConfig {
+        accounts: Arc::default(),
         route_port: None,
         client_tls: None,
         route_tls: None,

@@ -90,6 +90,7 @@ impl Server {
         self.config = Arc::new(self.config.for_lame_duck(&own_urls));
         drop(roll_out(self.runtime.handles(), &self.config));
         self.monitor.set_info(&self.config.engine);
+        self.system.announce_lame_duck();
         let total = self.options.lame_duck_duration;
         let (grace, drain_time) = match self.counts.total() {
             0 => (Duration::ZERO, None),

@@ -27,13 +27,14 @@ use std::net::TcpListener;
 use std::sync::Arc;
 
 use ::log::{debug, error, info, warn};
-use crossbeam_channel::{Receiver, select};
+use crossbeam_channel::{Receiver, never, select};
 use gnatsd_core::client::Transport;
 use gnatsd_core::client::outbox::BACKLOG_CHUNK_BYTES;
 use gnatsd_core::route::ClientUrls;
 use gnatsd_core::time::Time;
 use gnatsd_shards::{Handle, Runtime};
 
+use crate::auth::nkey::new_server_id;
 use crate::config::{self, ConfigSource, Options, Prepared};
 use crate::listen::{BoundSocket, OpenCounts};
 use crate::logging::{Destination, FATAL, Log, LogOptions};
@@ -41,6 +42,7 @@ use crate::shard::ShardConfig;
 use crate::shard::clock::Clock;
 use crate::shard::control::Control;
 use crate::shard::logins::LoginService;
+use crate::system::System;
 use crate::text::{SyslogAddress, error_text, host_port, log_error_line};
 use crate::tls::WatchThread;
 use acceptors::Acceptors;
@@ -52,7 +54,7 @@ use open_files::{log_open_files_limit, raise_open_files_limit};
 use pid_file::{remove_pid_file, write_pid_file};
 use ports_file::{OpenPorts, PortsFile};
 use reload::Reloads;
-use shards::{ShardCounts, random_id, start_shards};
+use shards::{ShardCounts, start_shards};
 pub use signals::EarlySignals;
 use signals::Signal;
 use websocket::WebSocketPort;
@@ -127,6 +129,7 @@ struct Server {
     /// Current configuration shared with the shards.
     config: Arc<ShardConfig>,
     monitor: Monitor,
+    system: System,
     /// Number of open client connections, and their limit.
     counts: Arc<OpenCounts>,
     clock: Clock,
@@ -166,12 +169,11 @@ impl Server {
         let port = bound.port();
         let websocket = WebSocketPort::open(options, None)?;
         let own_client_urls = cluster::own_client_urls(options, port, websocket.as_ref());
-        let config = ShardConfig::new(prepared, &random_id(), port)
+        let config = ShardConfig::new(prepared, &new_server_id(), port)
             .with_websocket(prepared, websocket.as_ref().map(WebSocketPort::port));
         let (config, route_port) = prepare_routes(prepared, config, port, &own_client_urls)?;
         let config = Arc::new(config);
         let info = &config.engine.info;
-
         let shards = ShardCounts::new(options);
         let counts = Arc::new(OpenCounts::new(shards.clients));
         counts.set_max(options.max_connections);
@@ -181,11 +183,12 @@ impl Server {
         forced_moves::start(runtime.handles().to_vec());
         logins.set_shards(runtime.handles());
         log_shards(&runtime, shards.total());
-        let mut active = active_config(prepared, info, Time::ZERO);
+        let mut active = active_config(prepared, &config.engine, Time::ZERO);
         active.route_port = route_port.as_ref().map(RoutePort::port);
         let mut monitor = Monitor::new(active, &clock, runtime.handles());
         monitor.set_websocket(websocket.as_ref(), prepared, &config.engine);
         monitor.set_port(monitoring_port)?;
+        let system = start_system(&monitor, runtime.handles())?;
         log_server_id(&info.server_id);
         let listener = listen_for_clients(bound, options)?;
         write_process_id(options)?;
@@ -207,6 +210,7 @@ impl Server {
             options: Arc::clone(options),
             config,
             monitor,
+            system,
             counts,
             clock,
             port,
@@ -240,18 +244,15 @@ impl Server {
                         // Kubernetes sends SIGTERM right after the hook that starts this mode.
                         Signal::Terminate if self.lame_duck.is_active() => {}
                         Signal::Interrupt | Signal::Terminate => return self.exit(),
-                        Signal::Hangup if self.lame_duck.is_active() => {
-                            error!("Failed to reload server configuration: the server is about to end");
-                        }
-                        Signal::Hangup => {
-                            self.service_manager.notify_reloading();
-                            self.reloads.request(self.in_use());
-                            self.notify_reload_end();
-                        }
+                        Signal::Hangup => self.request_reload(None),
                         Signal::User2 => self.enter_lame_duck(),
                         Signal::User1 => log.reopen(),
                     }
                 }
+                recv(self.system.reloads) -> request => match request {
+                    Ok(request) => self.request_reload(Some(request)),
+                    Err(_) => self.system.reloads = never(),
+                },
                 recv(self.lame_duck.next_step) -> _ => {
                     if !self.close_due_clients() {
                         return self.exit();
@@ -292,6 +293,12 @@ impl Server {
             self.service_manager.notify("READY=1");
         }
     }
+}
+
+/// Starts the services of the system account. Call this before the first client can connect.
+fn start_system(monitor: &Monitor, shards: &[Handle<Control>]) -> Result<System, String> {
+    System::start(&monitor.pages, shards)
+        .map_err(|e| format!("cannot start the system account: {}", error_text(&e)))
 }
 
 /// Spawns a thread that reloads changed certificates and warns before they expire. Dropping the

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use gnatsd_core::client::Transport;
 use gnatsd_core::engine::EngineConfig;
-use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::time::Time;
 use gnatsd_shards::Handle;
 use log::info;
@@ -15,7 +14,7 @@ use super::shards::closed_max;
 use super::websocket::WebSocketPort;
 use crate::config::{Options, Prepared};
 use crate::listen::listen_in_place_of;
-use crate::monitor::{self, ActiveConfig, ActiveWebSocket};
+use crate::monitor::{self, ActiveConfig, ActiveWebSocket, Pages};
 use crate::published::Published;
 use crate::shard::clock::Clock;
 use crate::shard::control::Control;
@@ -25,7 +24,8 @@ use crate::text::{error_text, host_port};
 pub(super) struct Monitor {
     /// Current server configuration, shared with the monitoring threads.
     pub(super) config: Arc<Published<ActiveConfig>>,
-    clock: Clock,
+    /// The pages, which the system account uses, too.
+    pub(super) pages: Arc<Pages>,
     shards: Vec<Handle<Control>>,
     /// Listener for the monitoring port, or `None` if monitoring is disabled.
     pub(super) port: Option<Arc<TcpListener>>,
@@ -36,9 +36,11 @@ pub(super) struct Monitor {
 
 impl Monitor {
     pub(super) fn new(config: ActiveConfig, clock: &Clock, shards: &[Handle<Control>]) -> Self {
+        let config = Arc::new(Published::new(config));
+        let pages = Pages::of_shards(Arc::clone(&config), clock.clone(), shards.to_vec());
         Monitor {
-            config: Arc::new(Published::new(config)),
-            clock: clock.clone(),
+            config,
+            pages: Arc::new(pages),
             shards: shards.to_vec(),
             port: None,
             to_threads: None,
@@ -46,13 +48,13 @@ impl Monitor {
     }
 
     /// Switches to a reloaded configuration.
-    pub(super) fn reconfigure(&self, prepared: &Prepared, info: &ServerInfo, now: Time) {
+    pub(super) fn reconfigure(&self, prepared: &Prepared, engine: &EngineConfig, now: Time) {
         let old = self.config.read();
         self.config.replace(ActiveConfig {
             route_port: old.route_port,
             websocket: old.websocket.clone(),
             failed_reloads: old.failed_reloads,
-            ..active_config(prepared, info, now)
+            ..active_config(prepared, engine, now)
         });
         let all = prepared.options.monitoring.closed_max;
         for (at, shard) in self.shards.iter().enumerate() {
@@ -121,10 +123,7 @@ impl Monitor {
         self.port = Some(Arc::new(port.try_clone().map_err(fail)?));
         let to_threads = match self.to_threads.take() {
             Some(to_threads) => to_threads,
-            None => {
-                let (config, clock) = (Arc::clone(&self.config), self.clock.clone());
-                monitor::serve(config, clock, self.shards.clone()).map_err(fail)?
-            }
+            None => monitor::serve(Arc::clone(&self.pages)).map_err(fail)?,
         };
         to_threads.listen(port);
         self.to_threads = Some(to_threads);
@@ -174,10 +173,15 @@ pub(super) fn log_monitoring_port(options: &Options, port: Option<&TcpListener>)
 
 /// Builds the configuration snapshot for the monitoring endpoints, leaving the route port unset.
 /// `loaded` is when the configuration was loaded.
-pub(super) fn active_config(prepared: &Prepared, info: &ServerInfo, loaded: Time) -> ActiveConfig {
+pub(super) fn active_config(
+    prepared: &Prepared,
+    engine: &EngineConfig,
+    loaded: Time,
+) -> ActiveConfig {
     ActiveConfig {
         options: Arc::clone(&prepared.options),
-        info: info.clone(),
+        info: engine.info.clone(),
+        accounts: Arc::clone(&engine.accounts),
         route_port: None,
         tls: prepared.monitor_tls.clone(),
         client_tls: prepared.client_tls.clone(),

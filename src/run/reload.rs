@@ -25,11 +25,15 @@ use crate::config::{self, ConfigSource, Options, Prepared};
 use crate::listen::listen_in_place_of;
 use crate::logging::{Log, PreparedLog};
 use crate::shard::{ShardConfig, roll_out};
+use crate::system::ReloadRequest;
 use crate::text::host_port;
 
 /// Timeout for reading the configuration files during a reload. Without it, a hung network mount or
 /// a pipe with no writer would block all future reloads.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Reason why a server in lame duck mode does not reload.
+const ENDING: &str = "the server is about to end";
 
 /// Coordinates configuration reloads so that only one runs at a time.
 #[derive(Debug)]
@@ -44,6 +48,10 @@ pub(super) struct Reloads {
     has_new_websocket_port: bool,
     /// Whether another reload was requested while the current one was in progress.
     is_requested_again: bool,
+    /// Requests of the system account that the running reload answers.
+    requests: Vec<ReloadRequest>,
+    /// Requests of the system account that wait for the next reload to start.
+    next_requests: Vec<ReloadRequest>,
     /// Receives the new configuration once it has been loaded, or the errors if loading failed.
     pub(super) prepared: Receiver<Result<Reload, Vec<String>>>,
     /// Timer that fires if loading the configuration takes too long.
@@ -84,6 +92,8 @@ impl Reloads {
             has_new_client_port: false,
             has_new_websocket_port: false,
             is_requested_again: false,
+            requests: Vec::new(),
+            next_requests: Vec::new(),
             prepared: never(),
             timeout: never(),
             applied: never(),
@@ -93,11 +103,12 @@ impl Reloads {
     /// Starts reloading the configuration on a background thread.
     ///
     /// Requests made while a reload is in progress are coalesced into a single follow-up reload.
-    pub(super) fn request(&mut self, current: InUse) {
+    fn request(&mut self, current: InUse) {
         if self.is_running {
             self.is_requested_again = true;
             return;
         }
+        self.requests.append(&mut self.next_requests);
         let (to_main, prepared) = bounded(1);
         let (source, log) = (Arc::clone(&self.source), self.log.clone());
         let read = move || {
@@ -110,12 +121,28 @@ impl Reloads {
                 self.prepared = prepared;
                 self.timeout = after(READ_TIMEOUT);
             }
-            Err(e) => log_failure(&[e.to_string()]),
+            Err(e) => self.fail(&[e.to_string()]),
+        }
+    }
+
+    /// Logs why a reload has failed, and tells those who have asked for it.
+    fn fail(&mut self, errors: &[String]) {
+        for error in errors {
+            error!("Failed to reload server configuration: {error}");
+        }
+        self.answer(&Err(errors.join("\n")));
+    }
+
+    fn answer(&mut self, result: &Result<(), String>) {
+        for request in self.requests.drain(..) {
+            request.finish(result.clone());
         }
     }
 
     /// Cancels any reload that is still reading its files, along with any queued reload.
     pub(super) fn cancel(&mut self) {
+        self.requests.append(&mut self.next_requests);
+        self.answer(&Err(ENDING.into()));
         (self.prepared, self.timeout) = (never(), never());
         (self.is_requested_again, self.has_new_client_port) = (false, false);
         self.has_new_websocket_port = false;
@@ -175,8 +202,20 @@ impl Reload {
 }
 
 impl Server {
+    /// Starts a reload, for a signal or for a `request` of the system account.
+    pub(super) fn request_reload(&mut self, request: Option<ReloadRequest>) {
+        if self.lame_duck.is_active() {
+            self.reloads.requests.extend(request);
+            return self.reloads.fail(&[ENDING.into()]);
+        }
+        self.reloads.next_requests.extend(request);
+        self.service_manager.notify_reloading();
+        self.reloads.request(self.in_use());
+        self.notify_reload_end();
+    }
+
     /// Returns the current options and listeners as the starting point for a reload.
-    pub(super) fn in_use(&self) -> InUse {
+    fn in_use(&self) -> InUse {
         InUse {
             options: Arc::clone(&self.options),
             client_port: Arc::clone(&self.listener),
@@ -202,8 +241,8 @@ impl Server {
         let reload = match result {
             Ok(reload) => reload,
             Err(errors) => {
-                log_failure(&errors);
                 self.monitor.count_failed_reload();
+                self.reloads.fail(&errors);
                 self.reloads.finish(self.in_use());
                 return;
             }
@@ -234,7 +273,7 @@ impl Server {
         self.counts.set_max(self.options.max_connections);
         self.config = Arc::new(self.replaced_config(prepared));
         self.monitor
-            .reconfigure(prepared, &self.config.engine.info, self.clock.now());
+            .reconfigure(prepared, &self.config.engine, self.clock.now());
         self.monitor
             .set_websocket(self.websocket.as_ref(), prepared, &self.config.engine);
         // The thread for the old configuration must end first.
@@ -292,6 +331,8 @@ impl Server {
             error!("{error}");
         }
         info!("Reloaded server configuration");
+        self.system.reconfigure();
+        self.reloads.answer(&Ok(()));
         self.reloads.finish(self.in_use());
     }
 
@@ -313,11 +354,5 @@ impl Server {
             None => config,
         };
         self.with_other_servers(config)
-    }
-}
-
-fn log_failure(errors: &[String]) {
-    for error in errors {
-        error!("Failed to reload server configuration: {error}");
     }
 }

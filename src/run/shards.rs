@@ -148,21 +148,5 @@ pub(super) fn random_number() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 
-/// Returns a random 22-character alphanumeric server ID.
-pub(super) fn random_id() -> String {
-    const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-    let mut id = String::with_capacity(22);
-    while id.len() < 22 {
-        let mut number = random_number();
-        // Eight digits of base 62 use 48 of the 64 random bits, so they are almost evenly
-        // distributed.
-        for _ in 0..8.min(22 - id.len()) {
-            id.push(char::from(DIGITS[(number % 62) as usize]));
-            number /= 62;
-        }
-    }
-    id
-}
-
 #[cfg(test)]
 mod tests;

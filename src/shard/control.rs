@@ -21,6 +21,7 @@ use super::moves::FlowReport;
 use super::rollout::Rollout;
 use super::routes::RouteServices;
 use super::summary::Summary;
+use super::system::SystemControl;
 use crate::listen::Accepted;
 
 /// Control message sent to a shard by another thread.
@@ -62,6 +63,8 @@ pub enum Control {
     /// Requests all open connections, in order to force moves.
     #[cfg(feature = "mutants")]
     Members(Sender<Vec<gnatsd_core::engine::Member>>),
+    /// Passes on a request of the system account.
+    System(SystemControl),
     /// Changes the number of closed connections that the shard keeps for monitoring.
     KeepClosed(usize),
     /// Requests the ids of all open client connections.

@@ -18,6 +18,7 @@ pub mod routes;
 mod sockets;
 mod stream;
 pub mod summary;
+pub mod system;
 mod turn_cause;
 
 use std::fmt;
@@ -51,6 +52,7 @@ use recheck::CertificateRecheck;
 use rollout::LiveConfig;
 pub use rollout::{Rollout, roll_out};
 use sockets::{Socket, SocketEdge, Sockets, Stage, key_of, write_log};
+use system::{EventSender, SystemControl};
 use turn_cause::TurnCause;
 
 /// Per-shard service that connects the engine to its sockets and inter-shard queues.
@@ -69,6 +71,8 @@ pub struct ShardIo {
     long_turns: LongTurns,
     turn_cause: TurnCause,
     planted: PlantedPanic,
+    /// Queue to the system account. `None` if the server has no such account.
+    events: Option<EventSender>,
 }
 
 impl ShardIo {
@@ -103,6 +107,7 @@ impl ShardIo {
             pace: Pace::default(),
             long_turns: LongTurns::default(),
             turn_cause: TurnCause::default(),
+            events: None,
         }
     }
 
@@ -364,6 +369,16 @@ impl ShardIo {
         self.engine.close_clients(&mut edge, ids, now);
     }
 
+    fn serve_system(&mut self, io: &mut impl Io, request: SystemControl) {
+        let now = self.clock.time_at(io.now());
+        let mut edge = SocketEdge {
+            io,
+            sockets: &mut self.sockets,
+            lanes: &mut self.lanes,
+        };
+        request.apply(&mut self.engine, &mut edge, &mut self.events, now);
+    }
+
     /// Closes clients whose certificates are no longer trusted. Returns whether some certificates
     /// have not been checked yet.
     #[inline]
@@ -502,6 +517,7 @@ impl Service for ShardIo {
                 drop(to.try_send(self.engine.connections_page(&query, now)))
             }
             Control::Summary(query) => query.answer(&mut self.engine, self.clock.time_at(io.now())),
+            Control::System(request) => self.serve_system(io, request),
             Control::KeepClosed(count) => self.engine.set_closed_max(count),
             Control::ClientIds(to) => drop(to.try_send(self.engine.client_ids())),
             Control::CloseSurplus(ids) => {
@@ -546,6 +562,12 @@ impl Service for ShardIo {
             .turn_within(&mut edge, &self.engine_ready, now, work_max);
         for line in self.engine.poll_log() {
             write_log(&line);
+        }
+        if let Some(events) = self.events.as_ref().filter(|_| self.engine.has_events()) {
+            self.engine
+                .poll_events()
+                .into_iter()
+                .for_each(|event| events.send(event));
         }
         if let Some(budget) = self.engine.used_budget() {
             let took = io.now().elapsed().saturating_sub(time_outside_engine);

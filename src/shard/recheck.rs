@@ -84,7 +84,8 @@ impl CertificateRecheck {
         let end = sockets.len().min(first + SOCKETS_PER_TURN);
         let mut next = first;
         while next < end {
-            let socket = sockets.find(next);
+            // The internal client has no certificate, and a refused client is closed anyway.
+            let socket = sockets.find(next).filter(|socket| socket.is_counted);
             next += 1;
             let Some(socket) = socket else { continue };
             let Some(tls) = config.tls(socket.transport()) else {

@@ -2,7 +2,9 @@
 
 use crossbeam_channel::Sender;
 use gnatsd_core::engine::Engine;
-use gnatsd_core::engine::snapshot::{ConnLoad, ConnSnapshot, OwnerTotals, Page, SubjectCount};
+use gnatsd_core::engine::snapshot::{
+    AccountTotals, ConnLoad, ConnSnapshot, OwnerTotals, Page, SubjectCount,
+};
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::route::DownRoute;
 use gnatsd_core::time::Time;
@@ -15,6 +17,8 @@ pub enum Summary {
     Loads(u32, u32, Sender<Page<ConnLoad>>),
     /// Requests the totals of users or other servers, and the configured routes that are down.
     Owners(Sender<(Vec<OwnerTotals>, Vec<DownRoute>)>),
+    /// Requests the totals of the accounts.
+    Accounts(Sender<Vec<AccountTotals>>),
     /// Requests the open connections with these keys and ids.
     Open(Vec<(ConnKey, u64)>, Sender<Vec<ConnSnapshot>>),
     /// Requests so many of the last closed connections, and of the slow consumers before them.
@@ -31,6 +35,7 @@ impl Summary {
                 drop(to.try_send(engine.loads_page(from, limit, now)))
             }
             Summary::Owners(to) => drop(to.try_send((engine.owner_totals(), engine.down_routes()))),
+            Summary::Accounts(to) => drop(to.try_send(engine.account_totals())),
             Summary::Open(wanted, to) => drop(to.try_send(engine.connections_at(&wanted, now))),
             Summary::Closed(count, slow, to) => drop(to.try_send(engine.last_closed(count, slow))),
             Summary::Subjects(to) => drop(to.try_send(engine.subject_counts(now))),

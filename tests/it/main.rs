@@ -17,5 +17,6 @@ mod shards;
 mod slow;
 mod startup;
 mod stop;
+mod system;
 mod tidy;
 mod websocket;

@@ -51,11 +51,13 @@ pub enum CloseReason {
     DuplicateRoute,
     /// A configuration change removed the cluster route or requires it to reconnect.
     RouteRemoved,
+    /// A user of the system account has asked for the end of the connection.
+    Kicked,
 }
 
 impl CloseReason {
     /// Every `CloseReason` variant, in the order of their definition.
-    pub const ALL: [CloseReason; 23] = [
+    pub const ALL: [CloseReason; 24] = [
         CloseReason::ClientClosed,
         CloseReason::ReadError,
         CloseReason::WriteError,
@@ -79,6 +81,7 @@ impl CloseReason {
         CloseReason::ServerShutdown,
         CloseReason::DuplicateRoute,
         CloseReason::RouteRemoved,
+        CloseReason::Kicked,
     ];
 
     /// Returns whether the peer has not accepted its data fast enough.
@@ -116,6 +119,7 @@ impl CloseReason {
             CloseReason::ServerShutdown => "Server Shutdown",
             CloseReason::DuplicateRoute => "Duplicate Route",
             CloseReason::RouteRemoved => "Route Removed",
+            CloseReason::Kicked => "Kicked",
         }
     }
 }

@@ -28,6 +28,7 @@ function facts(connection) {
   return [
     ["Name", connection.name],
     ["User", connection.authorized_user],
+    ["Account", connection.account],
     ["Address", address(connection.ip, connection.port)],
     ["Type", connection.type],
     ["Library", [lang, version].filter(Boolean).join(" ")],

@@ -33,7 +33,8 @@ const SUBSCRIPTIONS = number("Subs", field("subscriptions"), count, {
 });
 const ROUND_TRIP = number("RTT", field("rtt_us"), micros, { hint: "Round trip time of a PING" });
 const CLIENTS = number("Clients", field("connections"), exact, { width: 5.5 });
-const USER = text("User", field("user"), { width: 8 });
+// A row has an account only if the server has accounts.
+const USER = text("User", (row) => [row.account, row.user].filter(Boolean).join("/"), { width: 8 });
 const ADDRESS = text("Address", (row) => address(row.ip, row.port), { width: 12 });
 const TYPE = text("Type", (row) => row.type + (row.tls_version ? ", TLS" : ""), { width: 9 });
 
@@ -52,7 +53,7 @@ function matches(search, ...texts) {
 function found(snapshot, list, search) {
   // The server searches all connections. Until it has answered, the known ones are searched.
   if (snapshot.search === search) return snapshot[list];
-  const isMatch = (row) => matches(search, row.name, row.user, row.ip, row.lang);
+  const isMatch = (row) => matches(search, row.name, row.user, row.account, row.ip, row.lang);
   return snapshot[list].filter((row) => isMatch(row) || String(row.cid) === search);
 }
 

@@ -1,94 +1,28 @@
-//! `/accountz` and `/accstatz`: accounts, which separate the subjects of groups of clients.
-//!
-//! This server has no accounts. It responds like nats-server 2.15 without configured accounts and
-//! without a system account: all clients belong to the account `$G`.
+//! `/accstatz`: connections and traffic of each account.
 
+use std::collections::{BTreeMap, HashSet};
+
+use gnatsd_core::engine::snapshot;
+use gnatsd_core::interest::AccountId;
 use serde::Serialize;
 
-use super::subsz::Subsz;
 use super::{Content, PageError, Request};
-use crate::monitor::query::InvalidParameter;
-use crate::monitor::shards::sum;
-use crate::shard::control::ShardReport;
-
-/// Name of the account that all clients belong to. Source: nats-server 2.x.
-const GLOBAL_ACCOUNT: &str = "$G";
-
-/// Content of the `/accountz` page.
-#[derive(Serialize)]
-struct Accountz<'a> {
-    server_id: &'a str,
-    now: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    accounts: Option<[&'static str; 1]>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    account_detail: Option<AccountDetail>,
-}
-
-/// Details of one account.
-#[derive(Serialize)]
-struct AccountDetail {
-    account_name: &'static str,
-    update_time: String,
-    expired: bool,
-    complete: bool,
-    jetstream_enabled: bool,
-    leafnode_connections: u64,
-    client_connections: u64,
-    subscriptions: u64,
-    name_tag: &'static str,
-    sublist_stats: Subsz,
-}
-
-/// Creates the `/accountz` page.
-pub(super) fn accountz(request: &Request<'_>) -> Result<Content, PageError> {
-    let account_detail = match request.query.text("acc") {
-        None => None,
-        Some(name) if name == GLOBAL_ACCOUNT.as_bytes() => Some(AccountDetail::new(request)?),
-        Some(name) => {
-            let text = [b"Account ", name, b" does not exist"].concat();
-            return Err(InvalidParameter(text).into());
-        }
-    };
-    request.json(&Accountz {
-        server_id: &request.config.info.server_id,
-        now: request.now(),
-        accounts: account_detail.is_none().then_some([GLOBAL_ACCOUNT]),
-        account_detail,
-    })
-}
-
-impl AccountDetail {
-    fn new(request: &Request<'_>) -> Result<Self, PageError> {
-        let reports = request.pages.shards.stats()?;
-        Ok(AccountDetail {
-            account_name: GLOBAL_ACCOUNT,
-            update_time: request.time(request.config.loaded),
-            expired: false,
-            complete: true,
-            jetstream_enabled: false,
-            leafnode_connections: 0,
-            client_connections: sum(&reports, |r| r.engine.connections),
-            subscriptions: sum(&reports, |r| r.engine.interest.subscriptions),
-            name_tag: GLOBAL_ACCOUNT,
-            sublist_stats: Subsz::figures(&reports),
-        })
-    }
-}
+use crate::monitor::shards::{ShardUnavailable, sum};
+use crate::monitor::survey::{Usage, account_usages};
 
 /// Content of the `/accstatz` page.
 #[derive(Serialize)]
 struct Accstatz<'a> {
     server_id: &'a str,
     now: String,
-    account_statz: Vec<AccountStats>,
+    account_statz: Vec<AccountStats<'a>>,
 }
 
 /// Statistics of one account.
-#[derive(Serialize)]
-struct AccountStats {
-    acc: &'static str,
-    name: &'static str,
+#[derive(Debug, Serialize)]
+pub struct AccountStats<'a> {
+    acc: &'a str,
+    name: &'a str,
     conns: u64,
     leafnodes: u64,
     total_conns: u64,
@@ -99,7 +33,7 @@ struct AccountStats {
 }
 
 /// Sent or received traffic: the total, plus separate counts for gateways, routes and leaf nodes.
-#[derive(Serialize)]
+#[derive(Debug, Default, Serialize)]
 struct Traffic {
     #[serde(flatten)]
     all: Messages,
@@ -109,56 +43,81 @@ struct Traffic {
 }
 
 /// Message count and total payload size in bytes.
-#[derive(Default, Serialize)]
-struct Messages {
+#[derive(Debug, Default, Serialize)]
+pub struct Messages {
     msgs: u64,
     bytes: u64,
 }
 
-/// Renders `/accstatz`. Accounts with no connections are listed only if the `unused` parameter is
-/// set.
-pub(super) fn accstatz(request: &Request<'_>) -> Result<Content, PageError> {
-    let includes_unused = request.query.boolean("unused")?;
-    let account = AccountStats::new(&request.pages.shards.stats()?);
-    let is_listed = includes_unused || account.conns > 0;
-    request.json(&Accstatz {
-        server_id: &request.config.info.server_id,
-        now: request.now(),
-        account_statz: is_listed.then_some(account).into_iter().collect(),
-    })
-}
-
-impl AccountStats {
-    fn new(reports: &[ShardReport]) -> Self {
-        let connections = sum(reports, |r| r.engine.connections);
-        AccountStats {
-            acc: GLOBAL_ACCOUNT,
-            name: GLOBAL_ACCOUNT,
-            conns: connections,
-            leafnodes: 0,
-            // It includes leaf nodes, but no closed connections.
-            total_conns: connections,
-            num_subscriptions: sum(reports, |r| r.engine.interest.subscriptions),
-            sent: Traffic::of_clients(
-                sum(reports, |r| r.engine.out_msgs),
-                sum(reports, |r| r.engine.out_bytes),
-            ),
-            received: Traffic::of_clients(
-                sum(reports, |r| r.engine.in_msgs),
-                sum(reports, |r| r.engine.in_bytes),
-            ),
-            slow_consumers: sum(reports, |r| r.engine.slow_consumers),
-        }
+impl Messages {
+    /// Describes `msgs` messages with `bytes` of headers and payload.
+    pub fn new(msgs: u64, bytes: u64) -> Self {
+        Messages { msgs, bytes }
     }
 }
 
-impl Traffic {
-    fn of_clients(msgs: u64, bytes: u64) -> Self {
-        Traffic {
+/// Creates `/accstatz`. An account without connections is listed only with the parameter `unused`.
+/// The parameter `acc` selects accounts, and can be repeated.
+pub(super) fn accstatz(request: &Request<'_>) -> Result<Content, PageError> {
+    let includes_unused = request.query.boolean("unused")?;
+    let wanted: HashSet<&[u8]> = request.query.texts("acc").collect();
+    let (usages, unused) = (usages(request)?, Usage::default());
+    let listed = request.config.accounts.iter().filter_map(|account| {
+        let (name, usage) = (account.name(), usages.get(&account.id()).unwrap_or(&unused));
+        let is_wanted = wanted.is_empty() || wanted.contains(name.as_bytes());
+        (is_wanted && (includes_unused || usage.connections > 0))
+            .then(|| AccountStats::new(name, usage))
+    });
+    request.json(&Accstatz {
+        server_id: &request.config.info.server_id,
+        now: request.now(),
+        account_statz: listed.collect(),
+    })
+}
+
+/// Returns the figures of each account that has been used. Without configured accounts, those of
+/// `$G` are the totals of the server.
+pub(super) fn usages(
+    request: &Request<'_>,
+) -> Result<BTreeMap<AccountId, Usage>, ShardUnavailable> {
+    let shards = &*request.pages.shards;
+    if request.config.accounts.is_configured() {
+        return account_usages(shards, &shards.loads()?);
+    }
+    let reports = shards.stats()?;
+    let all = Usage {
+        traffic: snapshot::Traffic {
+            in_msgs: sum(&reports, |r| r.engine.in_msgs),
+            in_bytes: sum(&reports, |r| r.engine.in_bytes),
+            out_msgs: sum(&reports, |r| r.engine.out_msgs),
+            out_bytes: sum(&reports, |r| r.engine.out_bytes),
+        },
+        slow_consumers: sum(&reports, |r| r.engine.slow_consumers),
+        connections: sum(&reports, |r| r.engine.connections),
+        subscriptions: sum(&reports, |r| r.engine.interest.subscriptions),
+        ..Usage::default()
+    };
+    Ok([(AccountId::DEFAULT, all)].into())
+}
+
+impl<'a> AccountStats<'a> {
+    /// Describes the account `name`.
+    pub fn new(name: &'a str, usage: &Usage) -> Self {
+        let traffic = |msgs, bytes| Traffic {
             all: Messages { msgs, bytes },
-            gateways: Messages::default(),
-            routes: Messages::default(),
-            leafs: Messages::default(),
+            ..Traffic::default()
+        };
+        AccountStats {
+            acc: name,
+            name,
+            conns: usage.connections,
+            leafnodes: 0,
+            // It includes leaf nodes, but no closed connections.
+            total_conns: usage.connections,
+            num_subscriptions: usage.subscriptions,
+            sent: traffic(usage.traffic.out_msgs, usage.traffic.out_bytes),
+            received: traffic(usage.traffic.in_msgs, usage.traffic.in_bytes),
+            slow_consumers: usage.slow_consumers,
         }
     }
 }
@@ -218,7 +177,11 @@ mod tests {
             \"cache_hit_rate\":0,\"max_fanout\":0,\"avg_fanout\":0}}}";
         for (path, want) in [
             ("/accstatz", accstatz.as_str()),
-            ("/accstatz?acc=nobody", accstatz.as_str()),
+            ("/accstatz?acc=nobody&acc=$G", accstatz.as_str()),
+            (
+                "/accstatz?acc=nobody",
+                r#"{"server_id":_,"now":_,"account_statz":[]}"#,
+            ),
             ("/accountz", accountz),
             ("/accountz?acc=$G", detail),
         ] {

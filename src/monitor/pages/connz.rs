@@ -2,7 +2,9 @@
 
 use std::cmp::Ordering;
 use std::collections::HashSet;
+use std::ops::ControlFlow;
 
+use gnatsd_core::accounts::{AccountId, intersection};
 use gnatsd_core::client::Transport;
 use gnatsd_core::engine::snapshot::{ConnQuery, ConnSnapshot};
 use gnatsd_core::time::Time;
@@ -144,6 +146,8 @@ struct Parameters {
     window: Window,
     cid: Option<u64>,
     state: State,
+    /// Only account whose connections are listed.
+    account: Option<AccountId>,
 }
 
 impl Parameters {
@@ -167,6 +171,7 @@ impl Parameters {
             window,
             cid,
             state,
+            account: None,
         })
     }
 }
@@ -179,8 +184,17 @@ pub(super) fn is_counted(query: &Query) -> bool {
 
 /// Creates the `/connz` page.
 pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
-    let parameters = Parameters::parse(request.query)?;
+    let mut parameters = Parameters::parse(request.query)?;
     let key = SortKey::parse(request.query, parameters.state)?;
+    if let Some(name) = request.query.text("acc") {
+        let Some(account) = request.config.accounts.named(name) else {
+            return request.json(&Connz::of_unknown_account(request, parameters));
+        };
+        parameters.account = Some(account.id());
+    } else if request.query.text("filter_subject").is_some() {
+        let text = "Filter by subject only valid with account filtering";
+        return Err(InvalidParameter(text.into()).into());
+    }
     request.json(&Connz::new(request, parameters, key)?)
 }
 
@@ -193,7 +207,8 @@ struct Connz<'a> {
     total: u64,
     offset: u64,
     limit: u64,
-    connections: Vec<ConnInfo>,
+    /// `None` if the account does not exist.
+    connections: Option<Vec<ConnInfo>>,
 }
 
 /// Details of one connection in a `/connz` response.
@@ -236,6 +251,10 @@ struct ConnInfo {
     tls_first: bool,
     #[serde(skip_serializing_if = "str::is_empty")]
     authorized_user: Box<str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    account: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name_tag: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     subscriptions_list: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -243,6 +262,19 @@ struct ConnInfo {
 }
 
 impl<'a> Connz<'a> {
+    /// Returns what nats-server 2.15 responds for an account that does not exist.
+    fn of_unknown_account(request: &Request<'_>, parameters: Parameters) -> Self {
+        Connz {
+            server_id: "",
+            now: request.now(),
+            num_connections: 0,
+            total: 0,
+            offset: parameters.window.offset,
+            limit: parameters.window.limit,
+            connections: None,
+        }
+    }
+
     /// Builds the `/connz` response from the connections on all shards.
     ///
     /// # Errors
@@ -256,12 +288,13 @@ impl<'a> Connz<'a> {
         let (shards, now) = (&*request.pages.shards, request.pages.clock.now());
         let (mut shown, count) = select(request, parameters, |a, b| key.compare(a, b, now))?;
         let total = match parameters.cid {
-            // `total` counts all connections in this state, not only the requested one.
-            Some(_) => {
+            // `total` counts all connections in this state, not only the requested one. But it
+            // tells one account nothing about the others.
+            Some(_) if parameters.account.is_none() => {
                 let closed_max = request.config.options.monitoring.closed_max as u64;
                 count_connections(&shards.stats()?, parameters.state, closed_max)
             }
-            None => count,
+            _ => count,
         };
         if parameters.subs == Subs::Subjects {
             shards.complete_subjects(shown.iter_mut().collect())?;
@@ -284,7 +317,7 @@ impl<'a> Connz<'a> {
             total,
             offset: parameters.window.offset,
             limit: parameters.window.limit,
-            connections,
+            connections: Some(connections),
         })
     }
 }
@@ -304,8 +337,11 @@ fn select(
     let mut candidates: Vec<ConnSnapshot> = Vec::new();
     // A connection that closes between the two queries would otherwise be listed twice.
     let mut seen = HashSet::new();
+    let subscribers = subscribers(request, parameters.account)?;
+    // No client uses MQTT.
+    let is_possible = request.query.text("mqtt_client").is_none();
     for closed in [false, true] {
-        if !parameters.state.includes(closed) {
+        if !parameters.state.includes(closed) || !is_possible {
             continue;
         }
         let oldest = if closed {
@@ -316,14 +352,18 @@ fn select(
         let query = ConnQuery {
             closed,
             cid: parameters.cid,
+            account: parameters.account,
             subjects: parameters.subs == Subs::Subjects
                 || closed && parameters.subs == Subs::Detail,
             measure_rtt: !closed,
             ..ConnQuery::default()
         };
         request.pages.shards.connections(query, &mut |conn| {
-            let is_wanted =
-                user.is_none_or(|user| user == conn.user.as_bytes()) && closing(&conn) >= oldest;
+            let is_wanted = user.is_none_or(|user| user == conn.user.as_bytes())
+                && closing(&conn) >= oldest
+                && subscribers
+                    .as_ref()
+                    .is_none_or(|ids| ids.contains(&conn.cid));
             if is_wanted && seen.insert(conn.cid) {
                 candidates.push(conn);
             }
@@ -337,6 +377,33 @@ fn select(
     candidates.truncate(window.end());
     candidates.drain(..window.start().min(candidates.len()));
     Ok((candidates, seen.len() as u64))
+}
+
+/// Returns the ids of the connections in `account` with a subscription that overlaps the parameter
+/// `filter_subject`, or `None` without that parameter.
+fn subscribers(
+    request: &Request<'_>,
+    account: Option<AccountId>,
+) -> Result<Option<HashSet<u64>>, ShardUnavailable> {
+    let Some(filter) = request.query.text("filter_subject") else {
+        return Ok(None);
+    };
+    let mut ids = HashSet::new();
+    request.pages.shards.subscriptions(&mut |sub| {
+        if Some(sub.account) == account && intersection(filter, &sub.subject).is_some() {
+            ids.insert(sub.cid);
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(Some(ids))
+}
+
+/// Returns the name of the account of a connection, if it has logged in and accounts are
+/// configured.
+pub(super) fn account_name<'a>(request: &Request<'_>, conn: &'a ConnSnapshot) -> Option<&'a str> {
+    conn.account
+        .name()
+        .filter(|_| request.config.accounts.is_configured())
 }
 
 /// Returns the position of a connection in the order of closing, or `None` if it is open.
@@ -365,7 +432,7 @@ fn oldest_closed(request: &Request<'_>) -> Result<Option<(Time, u64)>, ShardUnav
 }
 
 /// Returns how a client is connected, in the words of nats-server 2.x.
-pub(super) fn type_name(conn: &ConnSnapshot) -> &'static str {
+pub fn type_name(conn: &ConnSnapshot) -> &'static str {
     match conn.transport {
         Transport::Tcp => "nats",
         Transport::WebSocket => "websocket",
@@ -401,6 +468,8 @@ impl ConnInfo {
             ),
             Subs::Count | Subs::Subjects => (subjects.collect(), Vec::new()),
         };
+        let account = account_name(request, &conn).filter(|_| parameters.auth);
+        let account = account.map(str::to_owned);
         let time = |at| request.time(at);
         let end = conn.stop.map_or(now, |(at, _)| at);
         ConnInfo {
@@ -434,6 +503,8 @@ impl ConnInfo {
             } else {
                 Box::default()
             },
+            name_tag: account.clone(),
+            account,
             subscriptions_list,
             subscriptions_list_detail,
         }

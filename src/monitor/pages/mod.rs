@@ -4,6 +4,7 @@
 //! usually in a file of its own. A page is created from its path and its parameters, and does not
 //! depend on HTTP.
 
+mod account_detail;
 mod accounts;
 mod connz;
 mod figures;
@@ -12,8 +13,10 @@ mod root;
 mod routez;
 mod services;
 mod statez;
+mod statsz;
 mod subjectz;
 mod subsz;
+mod system;
 mod varz;
 
 use std::collections::BTreeMap;
@@ -22,6 +25,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 use gnatsd_core::time::Time;
+use gnatsd_shards::Handle;
 use serde::Serialize;
 
 use super::history::{History, ProcessUse};
@@ -31,6 +35,9 @@ use super::shards::{ShardQueries, ShardUnavailable};
 use super::{ActiveConfig, format, json, process};
 use crate::published::Published;
 use crate::shard::clock::Clock;
+use crate::shard::control::Control;
+pub use accounts::{AccountStats, Messages};
+pub use connz::type_name;
 
 /// Response body for `/healthz` in lame duck mode, in the format used by nats-server 2.x.
 const LAME_DUCK_BODY: &[u8] = br#"{"status":"unavailable","error":"lame duck mode"}"#;
@@ -71,7 +78,7 @@ const PAGES: &[Page] = &[
         effort: |query| list_if_given(query, "search"),
         ..Page::new("/statez", statez::page)
     },
-    Page::new("/accountz", accounts::accountz),
+    Page::new("/accountz", account_detail::accountz),
     Page::new("/accstatz", accounts::accstatz),
     Page::new("/gatewayz", services::gatewayz),
     Page::new("/leafz", services::leafz),
@@ -153,12 +160,17 @@ struct Request<'a> {
     /// Snapshot of the server configuration, used for the entire request.
     config: Arc<ActiveConfig>,
     pages: &'a Pages,
+    /// Whether the system account asks. It gets JSON on one line.
+    is_from_system: bool,
 }
 
 impl Request<'_> {
     /// Encodes `page` as JSON.
     fn json(&self, page: &impl Serialize) -> Result<Content, PageError> {
-        Ok(Content::json(json::pretty(page)?))
+        Ok(Content::json(match self.is_from_system {
+            true => json::compact(page)?,
+            false => json::pretty(page)?,
+        }))
     }
 
     /// Converts a shard timestamp to milliseconds since 1970.
@@ -231,7 +243,7 @@ impl From<serde_json::Error> for PageError {
 }
 
 /// Creates the monitoring pages, and keeps what they remember between requests.
-pub(super) struct Pages {
+pub struct Pages {
     config: Arc<Published<ActiveConfig>>,
     clock: Clock,
     shards: Box<dyn ShardQueries>,
@@ -239,13 +251,24 @@ pub(super) struct Pages {
     cores: usize,
     history: Mutex<History>,
     sample: statez::SharedSample,
-    labelled_users: metrics::LabelledUsers,
+    labelled_users: metrics::Labelled,
+    labelled_accounts: metrics::Labelled,
     table: &'static [Page],
     /// Request count for each endpoint in `table`.
     request_counts: Vec<AtomicU64>,
 }
 
 impl Pages {
+    /// Creates the pages of a server. `clock` converts the times of its `shards` to wall-clock
+    /// time.
+    pub fn of_shards(
+        config: Arc<Published<ActiveConfig>>,
+        clock: Clock,
+        shards: Vec<Handle<Control>>,
+    ) -> Self {
+        Pages::new(config, clock, Box::new(shards))
+    }
+
     pub(super) fn new(
         config: Arc<Published<ActiveConfig>>,
         clock: Clock,
@@ -258,14 +281,15 @@ impl Pages {
             cores: thread::available_parallelism().map_or(1, usize::from),
             history: Mutex::default(),
             sample: statez::SharedSample::default(),
-            labelled_users: metrics::LabelledUsers::default(),
+            labelled_users: metrics::Labelled::default(),
+            labelled_accounts: metrics::Labelled::default(),
             table: PAGES,
             request_counts: PAGES.iter().map(|_| AtomicU64::new(0)).collect(),
         }
     }
 
     /// Returns the configuration that the server uses now.
-    pub(super) fn config(&self) -> Arc<ActiveConfig> {
+    pub fn config(&self) -> Arc<ActiveConfig> {
         self.config.read()
     }
 
@@ -302,12 +326,16 @@ impl Pages {
     /// Adds a point to the history of rates. Call this once a second.
     pub(super) fn record_history(&self) {
         let reports = self.shards.stats().ok();
-        let process = ProcessUse {
+        let process = self.process_use();
+        self.history().record(process, reports);
+    }
+
+    fn process_use(&self) -> ProcessUse {
+        ProcessUse {
             at: self.clock.now(),
             cpu: process::cpu_time(),
             resident_bytes: process::resident_bytes(),
-        };
-        self.history().record(process, reports);
+        }
     }
 
     fn request<'a>(&'a self, query: &'a Query) -> Request<'a> {
@@ -315,6 +343,7 @@ impl Pages {
             query,
             config: self.config.read(),
             pages: self,
+            is_from_system: false,
         }
     }
 

@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::ops::ControlFlow;
 
-use gnatsd_core::engine::snapshot::SubSnapshot;
+use gnatsd_core::accounts::{AccountId, Accounts};
+use gnatsd_core::engine::snapshot::{InterestStats, ShardStats, SubSnapshot};
 use gnatsd_core::subject;
 use serde::Serialize;
 
@@ -87,6 +88,16 @@ pub(super) struct Subsz {
     details: Option<Details>,
 }
 
+/// The page with the fields that nats-server 2.x adds. Only the system account gets them, because
+/// gnatsd 1.2.0 had none over HTTP.
+#[derive(Serialize)]
+struct Signed<'a> {
+    server_id: &'a str,
+    now: String,
+    #[serde(flatten)]
+    page: Subsz,
+}
+
 /// Subscription list of the `/subsz` page. It is omitted if there are no entries.
 #[derive(Debug, Serialize)]
 struct Details {
@@ -100,6 +111,11 @@ struct Details {
 /// Details of one subscription in a `/subsz` response.
 #[derive(Debug, Serialize)]
 pub(super) struct SubInfo {
+    /// Account of the subscriber. Only `/subsz` has it, and only if accounts are configured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    account: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    account_tag: Option<String>,
     subject: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     qgroup: Option<String>,
@@ -113,15 +129,54 @@ pub(super) struct SubInfo {
 /// Creates the `/subsz` page.
 pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
     let parameters = Parameters::parse(request.query)?;
-    let shards = &*request.pages.shards;
-    let mut page = Subsz::figures(&shards.stats()?);
-    if parameters.subs {
-        page.details = details(shards, &parameters)?;
+    let (shards, accounts) = (&*request.pages.shards, &request.config.accounts);
+    let name = request.query.text("acc");
+    let account = name.map(|name| accounts.named(name).map(|account| account.id()));
+    let mut page = match account {
+        Some(account) => Subsz::of_account(request, account)?,
+        None => Subsz::figures(&shards.stats()?),
+    };
+    if parameters.subs && account != Some(None) {
+        page.details = details(shards, &parameters, accounts, account.flatten())?;
     }
-    request.json(&page)
+    if !request.is_from_system {
+        return request.json(&page);
+    }
+    request.json(&Signed {
+        server_id: &request.config.info.server_id,
+        now: request.now(),
+        page,
+    })
 }
 
 impl Subsz {
+    /// Returns the statistics of an account, which is `None` if it does not exist. All accounts
+    /// share the cache, so its figures are 0 unless `$G` is the only one with clients.
+    pub(super) fn of_account(
+        request: &Request<'_>,
+        account: Option<AccountId>,
+    ) -> Result<Self, ShardUnavailable> {
+        let shards = &request.pages.shards;
+        if account == Some(AccountId::DEFAULT) && !request.config.accounts.is_configured() {
+            return Ok(Subsz::figures(&shards.stats()?));
+        }
+        let totals = shards.accounts()?.into_iter();
+        let own = totals.filter(|totals| Some(totals.account) == account);
+        let reports = own.map(|totals| ShardReport {
+            engine: ShardStats {
+                interest: InterestStats {
+                    subscriptions: totals.subscriptions.held(),
+                    inserts: totals.subscriptions.inserts,
+                    removes: totals.subscriptions.removes,
+                    ..InterestStats::default()
+                },
+                ..ShardStats::default()
+            },
+            ..ShardReport::default()
+        });
+        Ok(Subsz::figures(&reports.collect::<Vec<_>>()))
+    }
+
     /// Aggregates subscription statistics across shards, without listing individual subscriptions.
     pub(super) fn figures(reports: &[ShardReport]) -> Self {
         let sum = |read| sum(reports, read);
@@ -148,18 +203,27 @@ impl Subsz {
 fn details(
     shards: &dyn ShardQueries,
     parameters: &Parameters,
+    accounts: &Accounts,
+    account: Option<AccountId>,
 ) -> Result<Option<Details>, ShardUnavailable> {
     let mut to_skip = parameters.window.offset;
     let mut list = Vec::new();
     shards.subscriptions(&mut |sub| {
-        if !parameters.selects(&sub) {
+        if !parameters.selects(&sub) || account.is_some_and(|id| id != sub.account) {
             return ControlFlow::Continue(());
         }
         if to_skip > 0 {
             to_skip -= 1;
             return ControlFlow::Continue(());
         }
-        list.push(SubInfo::new(&sub));
+        let owner = accounts.get(sub.importer.unwrap_or(sub.account));
+        let name = owner.filter(|_| accounts.is_configured());
+        let name = name.map(|account| account.name().to_string());
+        list.push(SubInfo {
+            account_tag: name.clone(),
+            account: name,
+            ..SubInfo::new(&sub)
+        });
         if (list.len() as u64) < parameters.window.limit {
             ControlFlow::Continue(())
         } else {
@@ -184,7 +248,7 @@ pub(super) fn fill_details(
         return Ok(());
     }
     shards.subscriptions(&mut |mut sub| {
-        if let Some(list) = lists.get_mut(&sub.cid) {
+        if let Some(list) = lists.get_mut(&sub.cid).filter(|_| !sub.is_shadow()) {
             // The sid that stands for the `RS+` of a route is a whole line.
             sub.sid = sub.sid.trim_ascii_end().into();
             list.push(SubInfo::new(&sub));
@@ -197,6 +261,8 @@ impl SubInfo {
     /// Describes a subscription of the closed connection `cid`. Only its subject is still known.
     pub(super) fn of_closed(subject: String, cid: u64) -> Self {
         SubInfo {
+            account: None,
+            account_tag: None,
             subject,
             qgroup: None,
             sid: String::new(),
@@ -209,6 +275,8 @@ impl SubInfo {
     pub(super) fn new(sub: &SubSnapshot) -> Self {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         SubInfo {
+            account: None,
+            account_tag: None,
             subject: text(&sub.subject),
             qgroup: sub.queue.as_deref().map(text),
             sid: text(&sub.sid),
@@ -292,6 +360,8 @@ mod tests {
     #[test]
     fn statistics_and_selected_subscriptions() {
         let sub = |subject: &str, queue: Option<&str>, max, cid| SubSnapshot {
+            account: AccountId::DEFAULT,
+            importer: None,
             subject: subject.as_bytes().into(),
             queue: queue.map(|q| q.as_bytes().into()),
             sid: b"1"[..].into(),

@@ -42,6 +42,8 @@ impl Shard {
             .collect();
         let subs = open.iter().map(|conn| SubSnapshot {
             subject: format!("s.{}", conn.cid).into_bytes().into(),
+            account: Default::default(),
+            importer: None,
             queue: None,
             sid: b"1"[..].into(),
             msgs: 0,

@@ -27,14 +27,6 @@ fn closed_max_is_divided_among_shards() {
     assert!((1..=usize::from(SHARDS_MAX)).contains(&default_shards()));
 }
 
-#[test]
-fn server_ids_are_random() {
-    let (a, b) = (random_id(), random_id());
-    assert_eq!(a.len(), 22);
-    assert!(a.bytes().all(|b| b.is_ascii_alphanumeric()));
-    assert_ne!(a, b);
-}
-
 fn config(options: Options) -> Arc<ShardConfig> {
     let prepared = Prepared::new(options, Vec::new()).expect("valid options");
     Arc::new(ShardConfig::new(&prepared, "S", 4222))

@@ -70,7 +70,7 @@ both_drivers! {
         if !builder::is_other_server() {
             assert_eq!(version, env!("CARGO_PKG_VERSION"));
             assert!(
-                id.len() == 22 && id.bytes().all(|b| b.is_ascii_alphanumeric()),
+                id.len() == 56 && id.starts_with('N') && id.bytes().all(|b| b.is_ascii_alphanumeric()),
                 "{id}"
             );
         }

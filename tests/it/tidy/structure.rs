@@ -69,6 +69,7 @@ const HOMES: &[(&str, &[&str])] = &[
             "src/monitor/",
             "src/run/",
             "src/shard/",
+            "src/system/",
         ],
     ),
     (

@@ -36,6 +36,7 @@ pub use chains::SERVICE_CHAIN_MAX;
 pub use error::{AccountError, Part};
 pub use id::{AccountId, DEFAULT_ACCOUNT, DEFAULT_SYSTEM_ACCOUNT};
 pub use import::{ServiceImport, StreamImport};
+pub use pattern::intersection;
 pub use seats::Seats;
 pub use spec::{
     AccountLimits, AccountSpec, AccountsSpec, DEFAULT_RESPONSE_THRESHOLD, DestinationSpec,

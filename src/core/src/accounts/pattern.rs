@@ -15,7 +15,7 @@ pub(super) fn is_clean_literal(text: &[u8]) -> bool {
 
 /// Returns the pattern that matches exactly the subjects that both patterns match. Returns `None`
 /// if there is no such subject.
-pub(super) fn intersection(a: &[u8], b: &[u8]) -> Option<Vec<u8>> {
+pub fn intersection(a: &[u8], b: &[u8]) -> Option<Vec<u8>> {
     let (mut a, mut b) = (tokens(a), tokens(b));
     let mut common: Vec<&[u8]> = Vec::new();
     loop {

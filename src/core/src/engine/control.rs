@@ -49,6 +49,49 @@ impl Engine {
         }
     }
 
+    /// Starts serving the internal client, which is logged in to the system account.
+    ///
+    /// # Panics
+    /// If the server has no system account.
+    pub fn open_internal(&mut self, edge: &mut impl Edge, key: ConnKey, now: Time) {
+        let Parts {
+            cx, connections, ..
+        } = &mut self.parts;
+        cx.now = now;
+        let system = cx.config.accounts.system().expect("a system account");
+        connections.insert_internal(cx, key, system.id());
+        edge.arm_read(key);
+    }
+
+    /// Closes the client with the id `cid`. Returns `false` if this shard does not have it.
+    pub fn kick(&mut self, edge: &mut impl Edge, cid: u64, now: Time) -> bool {
+        let Parts {
+            cx, connections, ..
+        } = &mut self.parts;
+        cx.now = now;
+        let Some(key) = connections.find_client(cid) else {
+            return false;
+        };
+        connections.end(cx, key, CloseReason::Kicked, Farewell::Linger);
+        self.finish_ends(edge);
+        true
+    }
+
+    /// Sends an INFO with `ldm` to the client with the id `cid`. Returns whether the client accepts
+    /// an INFO now, or `None` if this shard does not have it.
+    pub fn send_lame_duck(&mut self, cid: u64, now: Time) -> Option<bool> {
+        let Parts {
+            cx, connections, ..
+        } = &mut self.parts;
+        cx.now = now;
+        let key = connections.find_client(cid)?;
+        let accepts_info = connections[key].client.accepts_async_info();
+        if accepts_info {
+            connections.send_info_with(cx, key, true);
+        }
+        Some(accepts_info)
+    }
+
     /// Records a connection that failed before it was opened, for example in its TLS handshake.
     pub fn record_failed_connection(
         &mut self,
@@ -110,7 +153,7 @@ impl Engine {
             .parts
             .connections
             .iter_from(0)
-            .filter(|c| c.is_open() && !c.peer.is_route());
+            .filter(|c| c.is_open() && c.is_client());
         clients.map(|c| c.peer.cid).collect()
     }
 
@@ -123,7 +166,7 @@ impl Engine {
             cx, connections, ..
         } = &mut self.parts;
         cx.now = now;
-        for key in connections.open_keys(|c| !c.peer.is_route() && ids.contains(&c.peer.cid)) {
+        for key in connections.open_keys(|c| c.is_client() && ids.contains(&c.peer.cid)) {
             connections.refuse_surplus(cx, key);
         }
         self.finish_ends(edge);

@@ -56,6 +56,7 @@ mod upkeep;
 pub use connections::MovedConnection;
 pub use interface::config::{ClusterConfig, EngineConfig, ErrorReports, WebSocketConfig};
 pub use interface::edge::{Edge, Next, Ready, Received, Sent, Transmit};
+pub use interface::events::{ClientEvent, EventSubject, SystemEvent};
 pub use interface::lanes::{Batch, Lane, Lanes};
 pub use interface::limits::Limits;
 pub use interface::log::{Level, LogLine};
@@ -77,7 +78,7 @@ use halt::Halt;
 use imports::Imports;
 use parts::Parts;
 use peers::Peers;
-use report::{ClosedConnections, Ledger};
+use report::{ClosedConnections, Events, Ledger};
 use routes::Routes;
 use stop::Stopping;
 
@@ -92,6 +93,7 @@ pub struct Engine {
     memory: Memory,
     closed: ClosedConnections,
     ledger: Ledger,
+    events: Events,
     /// `None` until the shard is told to stop.
     stopping: Option<Stopping>,
     /// `None` unless connections move.
@@ -138,6 +140,7 @@ impl Engine {
             memory: Memory::new(shards),
             closed: ClosedConnections::new(setup.closed_max),
             ledger: Ledger::default(),
+            events: Events::default(),
             stopping: None,
             halt: None,
         }

@@ -160,6 +160,7 @@ impl Engine {
             routes,
             closed,
             ledger,
+            events,
             stopping,
             ..
         } = self;
@@ -172,10 +173,20 @@ impl Engine {
             };
             if is_last_stage {
                 // Nobody will ask about the connection, and the log has had its last line.
+                parts.connections.forget_new_logins();
                 edge.ended(key, reason);
                 flush(parts, edge, key);
                 continue;
             }
+            if parts.connections[key].is_internal() {
+                resume_publishers(parts, key);
+                let (cx, interest) = (&mut parts.cx, &mut parts.interest);
+                parts.connections.start_removal(cx, interest, key);
+                edge.ended(key, reason);
+                flush(parts, edge, key);
+                continue;
+            }
+            events.record_end(parts, key, reason);
             closed.record(
                 &mut parts.cx,
                 &parts.connections[key],

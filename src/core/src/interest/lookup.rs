@@ -65,6 +65,19 @@ impl Interest {
         Ok(Receivers::Set(MatchRef { slot }))
     }
 
+    /// Returns whether a message may have a receiver on any shard. This changes neither the cache
+    /// nor the statistics. A search that is not simple ends early and counts as a success.
+    pub fn has_receivers(&mut self, account: AccountId, subject: &[u8]) -> bool {
+        let hash = self.hashes.name(account, subject);
+        let query = Query {
+            account,
+            subject,
+            hash,
+        };
+        let found = self.find_lists(query, self.meter.work() + SIMPLE_WORK);
+        found.subs > 0 || self.walk.is_unfinished() || !self.remotes.literal(hash).is_empty()
+    }
+
     /// Returns the match result for the `receivers` of `subject`.
     #[inline(always)]
     pub fn complete(

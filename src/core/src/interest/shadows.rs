@@ -1,5 +1,5 @@
-//! Stream imports. A subscription that can receive imported messages has a *shadow* for each import:
-//! a subscription of the same connection in the exporter's account.
+//! Stream imports. A subscription that can receive imported messages has a *shadow* for each
+//! import: a subscription of the same connection in the exporter's account.
 //!
 //! Other shards and other servers see a shadow as an ordinary subscription. Its
 //! [filter](super::filters) gives each message the subject that the importer expects. It is not in
@@ -41,8 +41,8 @@ fn route_sid(id: SubId) -> [u8; 5] {
 }
 
 impl Interest {
-    /// Gives the subscription `parent` exactly the shadows for `imports`. With `is_urgent`, new ones
-    /// are announced at once, for which the caller must have reserved room.
+    /// Gives the subscription `parent` exactly the shadows for `imports`. With `is_urgent`, new
+    /// ones are announced at once, for which the caller must have reserved room.
     ///
     /// Shadows that stay keep their ids, so that deliveries that are under way still reach them.
     pub fn set_imports(
@@ -130,6 +130,7 @@ impl Interest {
             changes.start(account, conn_subs.cid(), &route_sid(id), pattern, &queue);
         }
         self.counts.inserts += 1;
+        self.counts.by_account.of(account).inserts += 1;
         id
     }
 

@@ -13,7 +13,7 @@ use crate::auth::Nonce;
 /// equivalent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ServerInfo {
-    /// Random ID of the server process, 22 characters long.
+    /// Random ID of the server process, in the form of a public nkey.
     pub server_id: String,
     /// Name of the server. The default is the server ID.
     pub server_name: String,

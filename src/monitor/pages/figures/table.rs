@@ -155,6 +155,7 @@ pub(super) const FIGURES: &[Figure] = &[
     ),
     field("tags", Server(|v| if_not_empty(&v.options.monitoring.tags))),
     field("metadata", Server(metadata)).not_exported(),
+    field("system_account", Server(system_account)),
     // The number of threads that serve connections has this name in Go.
     field("gomaxprocs", Sum(|r| u64::from(!r.owns_routes))),
     field("leafnodes", Server(|_| 0.into())),
@@ -202,6 +203,10 @@ pub(super) const FIGURES: &[Figure] = &[
     .counter(
         "refused_logins",
         "Clients and routes closed because of their credentials.",
+    ),
+    field("dropped_requests", Sum(|r| r.engine.dropped_requests)).counter(
+        "dropped_requests",
+        "Imported requests forgotten because too many waited for a reply.",
     ),
     field("denied_operations", Server(denied_operations))
         .counter(
@@ -375,6 +380,11 @@ fn websocket(page: &Varz<'_>) -> Value {
 fn websocket_urls(page: &Varz<'_>) -> Value {
     let port = page.request.config.websocket.as_ref();
     port.map_or(Value::Null, |port| if_not_empty(&port.connect_urls))
+}
+
+fn system_account(page: &Varz<'_>) -> Value {
+    let account = page.request.config.accounts.system();
+    account.map(|account| &**account.name()).into()
 }
 
 fn metadata(page: &Varz<'_>) -> Value {

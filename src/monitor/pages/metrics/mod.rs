@@ -1,8 +1,8 @@
 //! `/metrics`: the figures of the server for Prometheus.
 //!
 //! The series of the server and of its shards come from the table in `figures.rs`, which also feeds
-//! `/varz`. Those of users and routes come from [`OWNER_SERIES`]. No label has the id of a
-//! connection or a text that a client can choose, so the number of series is limited.
+//! `/varz`. Those of users, accounts and routes come from [`OWNER_SERIES`]. No label has the id of
+//! a connection or a text that a client can choose, so the number of series is limited.
 
 mod exporter;
 mod exposition;
@@ -18,15 +18,15 @@ use super::figures::{Figure, Series, Source, Varz};
 use super::{Content, Kind, PageError, Request};
 use crate::monitor::history::busy_time;
 use crate::monitor::process;
-use crate::monitor::survey::{Survey, Usage, Usages};
+use crate::monitor::survey::{Survey, Usage, Usages, account_usages};
 use exposition::{Exposition, Type};
 
-/// Maximum number of users with series of their own.
+/// Maximum number of users with series of their own, and of such accounts.
 const USERS_MAX: usize = 1000;
 /// Value of the label `user` for clients without a user.
 pub(super) const NO_USER: &str = "(none)";
 
-/// Series of each user and each route: the end of the name, the type, the help and the value.
+/// Series of each user, account and route: the end of the name, the type, the help and the value.
 #[allow(clippy::type_complexity, reason = "the comment above names the parts")]
 const OWNER_SERIES: [(&str, Type, &str, fn(&Usage) -> u64); 8] = [
     ("connections", Type::Gauge, "Open connections.", |u| {
@@ -64,12 +64,12 @@ const OWNER_SERIES: [(&str, Type, &str, fn(&Usage) -> u64); 8] = [
     ),
 ];
 
-/// Users that have series of their own. A user keeps them, so that no counter falls.
+/// Users or accounts that have series of their own. They keep them, so that no counter falls.
 #[derive(Debug, Default)]
-pub(super) struct LabelledUsers(Mutex<HashSet<Arc<str>>>);
+pub(super) struct Labelled(Mutex<HashSet<Arc<str>>>);
 
-impl LabelledUsers {
-    /// Returns the figures for each value of the label `user`.
+impl Labelled {
+    /// Returns the figures for each value of the label.
     fn label<'a>(&self, users: &'a Usages) -> BTreeMap<&'a str, Usage> {
         let mut labelled = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut by_label: BTreeMap<&str, Usage> = BTreeMap::new();
@@ -108,6 +108,7 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
         "user",
         &request.pages.labelled_users.label(&survey.users),
     );
+    write_accounts(&mut out, request, &survey)?;
     let routes = survey
         .routes
         .iter()
@@ -224,7 +225,27 @@ fn write_turns(out: &mut Exposition, varz: &Varz<'_>) {
     }
 }
 
-/// Writes the series of users or routes. `label` also starts their names.
+/// Writes the series of the accounts that have been used, if accounts are configured.
+fn write_accounts(
+    out: &mut Exposition,
+    request: &Request<'_>,
+    survey: &Survey,
+) -> Result<(), PageError> {
+    let (pages, accounts) = (request.pages, &request.config.accounts);
+    if accounts.is_configured() {
+        let usages = account_usages(&*pages.shards, &survey.loads)?.into_iter();
+        let named =
+            usages.filter_map(|(id, usage)| Some((Arc::clone(accounts.get(id)?.name()), usage)));
+        write_owners(
+            out,
+            "account",
+            &pages.labelled_accounts.label(&named.collect()),
+        );
+    }
+    Ok(())
+}
+
+/// Writes the series of users, accounts or routes. `label` also starts their names.
 fn write_owners(out: &mut Exposition, label: &str, owners: &BTreeMap<&str, Usage>) {
     for (name, kind, help, read) in OWNER_SERIES {
         out.metric(&format!("{label}_{name}"), kind, help);

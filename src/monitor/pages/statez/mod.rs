@@ -312,6 +312,7 @@ fn search(request: &Request<'_>, reading: &Reading, text: &[u8]) -> Result<Vec<u
         let fields = [
             &*conn.name,
             &conn.user,
+            super::connz::account_name(request, conn).unwrap_or_default(),
             &conn.lang,
             &ip,
             type_name(conn),

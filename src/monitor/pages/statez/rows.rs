@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::monitor::format::{cut, rounded};
 use crate::monitor::history::per_second;
 use crate::monitor::pages::Request;
-use crate::monitor::pages::connz::{tls_names, type_name};
+use crate::monitor::pages::connz::{account_name, tls_names, type_name};
 use crate::monitor::survey::Usage;
 
 /// Traffic per second.
@@ -108,6 +108,8 @@ pub(super) struct ConnRow<'a> {
     cid: u64,
     name: Cow<'a, str>,
     user: Cow<'a, str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    account: Option<Cow<'a, str>>,
     lang: Cow<'a, str>,
     version: Cow<'a, str>,
     r#type: &'static str,
@@ -136,6 +138,7 @@ impl<'a> ConnRow<'a> {
             cid: conn.cid,
             name: cut(&conn.name),
             user: cut(&conn.user),
+            account: account_name(request, conn).map(cut),
             lang: cut(&conn.lang),
             version: cut(&conn.version),
             r#type: type_name(conn),

@@ -123,6 +123,10 @@ impl Connections {
         connection.misses_info |= is_new && accounts.is_configured();
         (connection.account, connection.is_translated) = (account.id(), account.translates());
         connection.home = Some(account);
+        if is_new {
+            self.add_new_login(key);
+        }
+        let connection = &self[key];
         if !connection.may_have_subscriptions(connection.subs.len()) {
             let text = ProtocolError::MaxSubscriptions.wire_text();
             self.refuse(cx, key, text, CloseReason::MaxSubscriptionsExceeded);

@@ -90,7 +90,10 @@ impl Connections {
             rights.drop_permits();
         }
         connection.leave_account();
-        cx.stats.connections -= 1;
+        match connection.is_internal() {
+            true => self.internal.end(connection),
+            false => cx.stats.connections -= 1,
+        }
         cx.stats.websocket_connections -=
             u64::from(connection.peer.transport == Transport::WebSocket);
         if !matches!(how, Farewell::AtOnce) {
@@ -195,7 +198,7 @@ impl Connections {
     #[cold]
     fn close_each_overfull(&mut self, cx: &mut Context) {
         while let Some(conn) = self.output.pop_overfull() {
-            if self.find_open(conn).is_some() {
+            if self.find_open(conn).is_some_and(|c| !c.is_internal()) {
                 #[cfg(feature = "mutants")]
                 self.record_output_peak(conn.key());
                 let max = cx.config.limits.pending_bytes_max;

@@ -103,18 +103,21 @@ impl Peer {
     }
 }
 
-/// Whether the other end of a connection is a client or a server of the cluster.
+/// What the other end of a connection is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PeerKind {
     Client,
+    /// Another server of the cluster.
     Route,
+    /// The [internal client](super::internal).
+    Internal,
 }
 
 impl fmt::Display for PeerKind {
     /// Writes the name that gnatsd 1.2.0 uses in its log.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            PeerKind::Client => "Client",
+            PeerKind::Client | PeerKind::Internal => "Client",
             PeerKind::Route => "Router",
         })
     }
@@ -130,8 +133,8 @@ impl fmt::Display for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = match (self.kind, self.transport) {
             (PeerKind::Route, _) => "rid",
-            (PeerKind::Client, Transport::Tcp) => "cid",
-            (PeerKind::Client, Transport::WebSocket) => "wid",
+            (_, Transport::Tcp) => "cid",
+            (_, Transport::WebSocket) => "wid",
         };
         write!(f, "{}:{} - {kind}:{}", self.ip, self.port, self.cid)
     }
@@ -215,7 +218,8 @@ pub(crate) struct Connection {
     pub(crate) peer: Peer,
     /// User that the client has logged in as. `None` without a login.
     pub(super) user: Option<Arc<User>>,
-    /// Account in which the client has a seat. `None` before the login, after the end, and for routes.
+    /// Account in which the client has a seat. `None` before the login, after the end, and for
+    /// routes.
     pub(super) home: Option<Arc<Account>>,
     /// Nonce sent in INFO, which the client signs to log in with an nkey.
     pub(super) nonce: Option<Box<Nonce>>,
@@ -392,7 +396,7 @@ impl Connection {
         self.last_activity = cx.now;
         cx.stats.in_msgs += messages;
         cx.stats.in_bytes += bytes;
-        if cx.subjects.is_due(cx.stats.in_msgs) {
+        if cx.subjects.is_due(cx.stats.in_msgs) && !self.is_internal() {
             cx.pick_subject(subject, messages, bytes);
         }
     }

@@ -94,7 +94,7 @@ impl Connections {
             if self.memory_bytes(interest) <= target || cx.quota.left() == 0 {
                 return;
             }
-            if self[key].is_open() {
+            if self[key].is_open() && !self[key].is_internal() {
                 cx.stats.closed_for_memory += 1;
                 let max = cx.config.limits.client_memory_max;
                 let text = format_args!(

@@ -9,9 +9,11 @@ mod close;
 mod connection;
 mod deadlines;
 mod input;
+mod internal;
 mod login;
 mod memory;
 mod moves;
+mod new_logins;
 mod output;
 mod reload;
 mod rights;
@@ -32,6 +34,8 @@ pub(crate) use close::{Ended, Farewell};
 pub(crate) use connection::{CatchUp, Connection, ConnectionState, Peer, PeerKind};
 use deadlines::Deadlines;
 pub(crate) use input::{HeldInput, InputBuffers, PARTIAL_INPUT_COPIED_BYTES_MAX};
+pub(crate) use internal::INTERNAL_LIMITS;
+use internal::InternalClients;
 pub(crate) use memory::Memory;
 pub use moves::MovedConnection;
 pub(crate) use output::Output;
@@ -53,6 +57,9 @@ pub(crate) struct Connections {
     /// Ends that the turn has not finished yet, oldest first.
     ended: VecDeque<Ended>,
     reload: Reload,
+    internal: InternalClients,
+    /// Clients that have logged in since the events were recorded. `None` if none are recorded.
+    new_logins: Option<VecDeque<ConnKey>>,
     /// Memory of the reply permits of all connections.
     permits: PermitMemory,
     /// Seed for hashing the subjects that permissions are checked for.
@@ -123,6 +130,8 @@ impl Connections {
             timers: Deadlines::default(),
             ended: VecDeque::new(),
             reload: Reload::default(),
+            internal: InternalClients::default(),
+            new_logins: None,
             permits: PermitMemory::default(),
             hash_seed,
             #[cfg(feature = "mutants")]
@@ -131,19 +140,23 @@ impl Connections {
     }
 
     /// Adds a new connection and starts its PING timer.
-    pub(crate) fn insert(&mut self, cx: &mut Context, mut connection: Connection) {
-        connection.revision = self.reload.revision();
+    pub(crate) fn insert(&mut self, cx: &mut Context, connection: Connection) {
         self.ping_timers.push(connection.ping.due(), connection.id);
+        cx.stats.websocket_connections +=
+            u64::from(connection.peer.transport == Transport::WebSocket);
+        cx.stats.connections += 1;
+        cx.stats.connections_total += 1;
+        self.store(connection);
+    }
+
+    fn store(&mut self, mut connection: Connection) {
+        connection.revision = self.reload.revision();
         let (slots, at) = (&mut self.table.slots, connection.id.key().0 as usize);
         if at >= slots.len() {
             slots.resize_with(at + 1, || None);
         }
         debug_assert!(slots[at].is_none(), "key given twice");
-        cx.stats.websocket_connections +=
-            u64::from(connection.peer.transport == Transport::WebSocket);
         slots[at] = Some(Box::new(connection));
-        cx.stats.connections += 1;
-        cx.stats.connections_total += 1;
     }
 
     /// Removes a connection, and shrinks the table if most of it is unused.
@@ -193,6 +206,14 @@ impl Connections {
     pub(crate) fn open_keys(&self, is_wanted: impl Fn(&Connection) -> bool) -> Vec<ConnKey> {
         let wanted = self.iter_from(0).filter(|c| c.is_open() && is_wanted(c));
         wanted.map(|c| c.id.key()).collect()
+    }
+
+    /// Returns the key of the open client with the id `cid`.
+    ///
+    /// # Cost
+    /// Visits all connections. Only an operator can cause this call.
+    pub(crate) fn find_client(&self, cid: u64) -> Option<ConnKey> {
+        self.open_keys(|c| c.is_client() && c.peer.cid == cid).pop()
     }
 
     #[inline]
@@ -247,7 +268,7 @@ impl Connections {
         let subscriptions = interest.stats().subscriptions - interest.shadow_count() as u64;
         assert_eq!(sum(|c| c.subs.len()) as u64, subscriptions, "subscriptions");
         assert_eq!(
-            sum(|c| c.is_open().into()) as u64,
+            sum(|c| (c.is_open() && !c.is_internal()).into()) as u64,
             cx.stats.connections,
             "open connections"
         );

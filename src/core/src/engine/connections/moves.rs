@@ -69,7 +69,8 @@ impl Connections {
     /// Visits at most [`SUBSCRIPTIONS_MAX`] subscriptions.
     pub(crate) fn may_move(&self, interest: &Interest, c: &Connection, has_routes: bool) -> bool {
         let is_settled = c.is_active()
-            && !c.peer.is_route()
+            && c.is_client()
+            && !self.has_new_logins()
             && c.client.is_connected
             && c.has_login()
             && !self.is_outdated(c)

@@ -214,6 +214,11 @@ impl Connections {
     }
 
     pub(crate) fn send_info(&mut self, cx: &mut Context, key: ConnKey) {
+        self.send_info_with(cx, key, false);
+    }
+
+    /// Sends INFO. With `is_lame_duck`, it asks the client to move to another server.
+    pub(crate) fn send_info_with(&mut self, cx: &mut Context, key: ConnKey, is_lame_duck: bool) {
         let (connection, accounts) = (&self[key], &cx.config.accounts);
         let Connection { peer, nonce, .. } = connection;
         let mut info = Cow::Borrowed(cx.config.info_for(peer.transport));
@@ -225,6 +230,9 @@ impl Connections {
                 remote_account: account.name().to_string(),
                 acc_is_sys: accounts.system().is_some_and(|it| it.id() == account.id()),
             });
+        }
+        if is_lame_duck {
+            info.to_mut().ldm = true;
         }
         let line = info.line(peer.cid, peer.ip, nonce.as_deref());
         self.send(cx, key, &line);
@@ -272,7 +280,7 @@ fn trace_sent(log: &mut Log, peer: &Peer, lines: &[u8]) {
         }
         let text = match peer.kind {
             PeerKind::Route => Printable(line).to_string(),
-            PeerKind::Client => {
+            PeerKind::Client | PeerKind::Internal => {
                 let line = line.strip_prefix(b"+").unwrap_or(line);
                 Printable(line).to_string().replace('\'', "")
             }

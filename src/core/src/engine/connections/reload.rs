@@ -161,7 +161,7 @@ impl Connections {
     }
 
     /// Applies the current timeouts to an outdated connection, and returns its old revision. The
-    /// caller must update the rest. Returns `None` if the connection is not outdated.
+    /// caller must update the rest. Returns `None` if there is nothing to update.
     pub(crate) fn begin_update(&mut self, cx: &mut Context, key: ConnKey) -> Option<u32> {
         if !self.is_outdated(&self[key]) {
             return None;
@@ -169,6 +169,9 @@ impl Connections {
         cx.quota.charge(UPDATE_WORK);
         let connection = self.table.at(key);
         let old_revision = mem::replace(&mut connection.revision, self.reload.revision);
+        if connection.is_internal() {
+            return None;
+        }
         let interval = ping_interval(cx, connection.peer.transport);
         if connection.ping.shorten(cx.now, interval) {
             self.ping_timers.push(connection.ping.due(), connection.id);

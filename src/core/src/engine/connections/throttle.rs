@@ -78,7 +78,7 @@ impl Connections {
         len: usize,
         reader: Option<ConnKey>,
     ) {
-        let Some(publisher) = self.find_open(conn) else {
+        let Some(publisher) = self.find_open(conn).filter(|c| !c.is_internal()) else {
             return;
         };
         if reader.is_none() && !publisher.is_throttled(cx.now) {
@@ -109,7 +109,7 @@ impl Connections {
     /// Handles the notice of another shard that a subscriber of `conn` lags, or has caught up.
     pub(crate) fn handle_lag_notice(&mut self, cx: &mut Context, conn: ConnRef, lags: bool) {
         // A route is never throttled, because its messages come from many publishers.
-        let Some(publisher) = self.find_open(conn).filter(|c| !c.peer.is_route()) else {
+        let Some(publisher) = self.find_open(conn).filter(|c| c.is_client()) else {
             return;
         };
         if !lags {

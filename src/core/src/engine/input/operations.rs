@@ -78,7 +78,9 @@ fn trace(cx: &mut Context, connection: &Connection, text: fmt::Arguments<'_>) {
 fn limit_error(limits: &Limits, connection: &Connection) -> Option<ProtocolError> {
     let subs = &connection.subs;
     let is_reached = |held, max| max > 0 && held >= max;
-    if is_reached(subs.len(), limits.subscriptions_max)
+    if connection.is_internal() {
+        None
+    } else if is_reached(subs.len(), limits.subscriptions_max)
         || !connection.may_have_subscriptions(subs.len() + 1)
     {
         Some(ProtocolError::MaxSubscriptions)
@@ -86,6 +88,24 @@ fn limit_error(limits: &Limits, connection: &Connection) -> Option<ProtocolError
         is_reached(subs.memory_bytes(), limits.subscription_bytes_max)
             .then_some(ProtocolError::MaxSubscriptionBytes)
     }
+}
+
+#[cold]
+fn trace_subscription(
+    cx: &mut Context,
+    connection: &Connection,
+    subject: &[u8],
+    queue: Option<&[u8]>,
+    sid: &[u8],
+) {
+    let queue = queue
+        .map(|queue| format!(" {}", Printable(queue)))
+        .unwrap_or_default();
+    trace(
+        cx,
+        connection,
+        format_args!("->> [SUB {}{queue} {}]", Printable(subject), Printable(sid)),
+    );
 }
 
 fn subscribe(
@@ -113,21 +133,14 @@ fn subscribe(
     peers.reserve(cx, interest, edge, needs)?;
     connection.last_activity = cx.now;
     if connection.is_traced() {
-        let queue = queue
-            .map(|queue| format!(" {}", Printable(queue)))
-            .unwrap_or_default();
-        trace(
-            cx,
-            connection,
-            format_args!("->> [SUB {}{queue} {}]", Printable(subject), Printable(sid)),
-        );
+        trace_subscription(cx, connection, subject, queue, sid);
     }
     let Some(filter) = subscription_filter(cx, connection, subject, queue) else {
         connections.refuse_subscription(cx, key, subject, queue, sid);
         return Ok(());
     };
     let tokens_max = cx.config.limits.subscription_tokens_max;
-    if tokens_max > 0 && tokens(subject).nth(tokens_max).is_some() {
+    if tokens_max > 0 && tokens(subject).nth(tokens_max).is_some() && !connection.is_internal() {
         connections.refuse_too_many_tokens(cx, key, subject, sid);
         return Ok(());
     }
@@ -154,6 +167,7 @@ fn subscribe(
             connection.update_shadows(interest, id, true);
             connections.confirm(cx, key);
         }
+        Ok(_) if connection.is_internal() => interest.waive_charge(&mut connection.subs),
         Ok(_) => connections.confirm(cx, key),
         Err(_) => connections.send_error(cx, key, ProtocolError::InvalidSubject.wire_text()),
     }

@@ -371,7 +371,11 @@ pub(super) fn deliver_special(
         is_special: wants_ok || publisher.is_throttled(now),
         ..message
     };
+    let unreceived = cx.stats.msgs_without_subscribers;
     deliveries.deliver(parts, edge, found, message, &mut feed);
+    if parts.connections[key].is_internal() {
+        parts.cx.stats.msgs_without_subscribers = unreceived;
+    }
     parts.connections[key].count_received(
         &mut parts.cx,
         publish.subject,

@@ -6,7 +6,9 @@ use super::translated::handle_translated;
 use super::{Handled, operations, publish};
 use crate::client::CloseReason;
 use crate::client::outbox::MESSAGE_BUFFER_BYTES_MAX;
-use crate::engine::connections::{CatchUp, Farewell, PARTIAL_INPUT_COPIED_BYTES_MAX, Wait};
+use crate::engine::connections::{
+    CatchUp, Farewell, INTERNAL_LIMITS, PARTIAL_INPUT_COPIED_BYTES_MAX, Wait,
+};
 use crate::engine::deliver::Blocked;
 use crate::engine::imports;
 use crate::engine::output::flush_large;
@@ -332,6 +334,9 @@ impl Engine {
     #[inline]
     fn parser_state(&self, key: ConnKey) -> (ParseLimits, bool) {
         let (cx, connection) = (&self.parts.cx, &self.parts.connections[key]);
+        if connection.is_internal() {
+            return (INTERNAL_LIMITS, true);
+        }
         let limits = ParseLimits {
             control_line_bytes_max: cx.config.limits.control_line_bytes_max,
             payload_bytes_max: connection.payload_bytes_max(&cx.config.limits),

@@ -2,6 +2,7 @@
 
 pub(super) mod config;
 pub(super) mod edge;
+pub(super) mod events;
 pub(super) mod lanes;
 pub(super) mod limits;
 pub(super) mod log;

@@ -9,9 +9,10 @@ use std::ops::{AddAssign, Sub};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::accounts::DEFAULT_ACCOUNT;
 use crate::client::{CloseReason, Transport};
-use crate::interest::ConnKey;
-pub use crate::interest::InterestStats;
+use crate::interest::{AccountId, ConnKey};
+pub use crate::interest::{InterestStats, SubCounts};
 pub use crate::proto::route::SubjectLists;
 use crate::time::Time;
 
@@ -57,7 +58,8 @@ pub struct ShardStats {
     pub refused_subscriptions: u64,
     /// Number of messages from clients for which no subscription was known.
     pub msgs_without_subscribers: u64,
-    /// Number of imported requests that were forgotten before their reply, because there were too many.
+    /// Number of imported requests that were forgotten before their reply, because there were too
+    /// many.
     pub dropped_requests: u64,
     /// Number of publishes that permissions have refused.
     pub denied_publishes: u64,
@@ -148,6 +150,8 @@ pub struct ConnLoad {
     pub place: (u16, ConnKey),
     /// Name of its owner, see [`OwnerTotals::name`].
     pub owner: Arc<str>,
+    /// Account of a client that has logged in.
+    pub account: Option<AccountId>,
     /// Whether the peer is another server.
     pub is_route: bool,
     /// Whether its socket is full and data piles up.
@@ -176,6 +180,41 @@ pub struct OwnerTotals {
     pub traffic: Traffic,
     /// Number of connections closed as slow consumers.
     pub slow_consumers: u64,
+}
+
+/// Totals of an account on a shard, with those of its closed connections.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AccountTotals {
+    /// Number of the account.
+    pub account: AccountId,
+    /// Traffic of its clients, up to the last [`ConnLoad`] of each, or up to its end.
+    pub traffic: Traffic,
+    /// Number of clients closed as slow consumers.
+    pub slow_consumers: u64,
+    /// Subscriptions of clients and other servers, and shadows of importers.
+    pub subscriptions: SubCounts,
+}
+
+/// Account of a connection. It keeps the name, which a reload can remove.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConnAccount {
+    /// The peer has not logged in, or is another server.
+    None,
+    /// The client is in `$G`.
+    Default,
+    /// The client is in the account with this name.
+    Named(Arc<str>),
+}
+
+impl ConnAccount {
+    /// Returns the name of the account.
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            ConnAccount::None => None,
+            ConnAccount::Default => Some(DEFAULT_ACCOUNT),
+            ConnAccount::Named(name) => Some(name),
+        }
+    }
 }
 
 /// Estimated traffic of a subject.
@@ -238,6 +277,8 @@ pub struct ConnSnapshot {
     pub version: Box<str>,
     /// Name of the user that logged in. Without a login, the user name from CONNECT.
     pub user: Box<str>,
+    /// Account that the client has logged in to.
+    pub account: ConnAccount,
     /// Subscribed subjects, if requested. They are not necessarily valid UTF-8. If there are
     /// thousands, only the oldest are included.
     pub subjects: Vec<Box<[u8]>>,
@@ -291,6 +332,7 @@ impl ConnSnapshot {
             lang: Box::default(),
             version: Box::default(),
             user: Box::default(),
+            account: ConnAccount::None,
             subjects: Vec::new(),
         }
     }
@@ -299,6 +341,10 @@ impl ConnSnapshot {
 /// State of a subscription, as shown in `/subsz?subs=1`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubSnapshot {
+    /// Account whose messages the subscription gets.
+    pub account: AccountId,
+    /// Account of the subscriber, if this is a shadow for one of its imports.
+    pub importer: Option<AccountId>,
     /// Subject of the subscription, which may contain wildcards.
     pub subject: Box<[u8]>,
     /// Queue group of the subscription, if it has one.
@@ -311,6 +357,13 @@ pub struct SubSnapshot {
     pub max: u64,
     /// Id of the connection that owns the subscription.
     pub cid: u64,
+}
+
+impl SubSnapshot {
+    /// Returns whether the subscription stands in an exporter's account for that of a client.
+    pub fn is_shadow(&self) -> bool {
+        self.importer.is_some()
+    }
 }
 
 /// One page of a paginated monitoring result.
@@ -329,6 +382,8 @@ pub struct ConnQuery {
     pub closed: bool,
     /// If set, only the connection with this id is returned.
     pub cid: Option<u64>,
+    /// If set, only the connections of this account are returned.
+    pub account: Option<AccountId>,
     /// Whether to include each connection's subscribed subjects.
     pub subjects: bool,
     /// Whether to send a PING to clients whose round-trip time is unknown. Clients that sent no

@@ -28,7 +28,7 @@ fn is_full(connection: &Connection) -> bool {
 pub(crate) fn check_write_deadline(parts: &mut Parts, edge: &mut impl Edge, key: ConnKey) {
     let (now, write_deadline) = (parts.cx.now, parts.cx.config.limits.write_deadline);
     let connection = &mut parts.connections[key];
-    if !is_full(connection) {
+    if !is_full(connection) || connection.is_internal() {
         return;
     }
     let full_since = connection.last_progress;

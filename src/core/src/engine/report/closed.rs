@@ -182,7 +182,7 @@ impl ClosedConnections {
         self.entries.len()
     }
 
-    /// Returns a copy of the entry at index `at` if its connection id satisfies `is_wanted`.
+    /// Returns a copy of the entry at index `at` if it satisfies `is_wanted`.
     ///
     /// # Cost
     /// Copies at most [`SUBJECT_BYTES_MAX`] bytes of subjects.
@@ -190,12 +190,12 @@ impl ClosedConnections {
         &self,
         at: usize,
         with_subjects: bool,
-        is_wanted: impl Fn(u64) -> bool,
+        is_wanted: impl Fn(&ConnSnapshot) -> bool,
     ) -> Option<ConnSnapshot> {
         let entry = self
             .entries
             .get(at)
-            .filter(|entry| is_wanted(entry.snapshot.cid))?;
+            .filter(|entry| is_wanted(&entry.snapshot))?;
         let subjects: &[u8] = if with_subjects { &entry.subjects } else { &[] };
         Some(ConnSnapshot {
             subjects: subjects

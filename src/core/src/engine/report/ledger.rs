@@ -1,4 +1,4 @@
-//! Totals for each user, or for each other server, that outlast their connections.
+//! Totals for each user and each account, or for each other server, that outlast their connections.
 //!
 //! A message is only counted for its connection. The ledger takes over what is new when monitoring
 //! asks, and when the connection ends. Its totals therefore never fall, and cost no work for each
@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use crate::engine::connections::Connection;
 use crate::engine::snapshot::{OTHER_OWNERS, OwnerTotals, Traffic};
+use crate::interest::AccountId;
 use crate::time::Time;
 
 /// Maximum number of users with totals of their own. Further ones share [`OTHER_OWNERS`].
@@ -22,6 +23,8 @@ const SERVERS_MAX: usize = 1000;
 pub(crate) struct Ledger {
     /// Totals by the name of the owner, with the time at which they were last updated.
     owners: BTreeMap<Arc<str>, (OwnerTotals, Time)>,
+    /// Traffic and number of slow consumers of each account that has had a client.
+    accounts: BTreeMap<AccountId, (Traffic, u64)>,
     /// Part of each open connection's traffic that is in `owners`, indexed by its key.
     booked: Vec<Traffic>,
 }
@@ -69,6 +72,11 @@ impl Ledger {
         (before, is_slow_consumer): (Traffic, bool),
         now: Time,
     ) -> Arc<str> {
+        if let Some(account) = connection.login_account_id() {
+            let (traffic, slow_consumers) = self.accounts.entry(account).or_default();
+            *traffic += connection.traffic - before;
+            *slow_consumers += u64::from(is_slow_consumer);
+        }
         let (totals, seen) = match self.owners.get_mut(owner) {
             Some(entry) => entry,
             None => self.insert(owner, connection.peer.is_route()),
@@ -97,6 +105,11 @@ impl Ledger {
             slow_consumers: 0,
         };
         self.owners.entry(name).or_insert((totals, Time::ZERO))
+    }
+
+    /// Returns the traffic of the clients of an account, and the number of its slow consumers.
+    pub(super) fn of_account(&self, account: AccountId) -> Option<(Traffic, u64)> {
+        self.accounts.get(&account).copied()
     }
 
     /// Returns the totals of all owners.

@@ -1,12 +1,15 @@
 //! Reports the state of a shard, for monitoring and for the simulator.
 
 mod closed;
+mod events;
 #[cfg(feature = "mutants")]
 pub mod held;
 mod ledger;
 mod pages;
+mod uncounted;
 
 pub(crate) use closed::ClosedConnections;
+pub(crate) use events::Events;
 pub(crate) use ledger::Ledger;
 
 use super::connections::Connection;
@@ -64,6 +67,7 @@ fn snapshot(
         lang: texts.lang,
         version: texts.version,
         user: connection.user_name().into(),
+        account: connection.login_account(),
         subjects: subjects.collect(),
         ..ConnSnapshot::new(peer.cid, peer.ip, peer.port, connection.start)
     }

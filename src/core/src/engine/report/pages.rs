@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use super::{owner_of, snapshot};
-use crate::engine::Engine;
+use super::{owner_of, snapshot, uncounted};
 use crate::engine::connections::Connection;
 use crate::engine::parts::Parts;
 use crate::engine::refs::ConnRef;
 use crate::engine::snapshot::{
-    ConnLoad, ConnQuery, ConnSnapshot, OwnerTotals, Page, RouteSnapshot, ShardStats, SubSnapshot,
-    SubjectCount,
+    AccountTotals, ConnLoad, ConnQuery, ConnSnapshot, OwnerTotals, Page, RouteSnapshot, ShardStats,
+    SubSnapshot, SubjectCount,
 };
+use crate::engine::{Engine, SystemEvent};
 use crate::interest::ConnKey;
 use crate::proto::encode;
 use crate::route::DownRoute;
@@ -87,13 +87,14 @@ impl Engine {
             interest,
             ..
         } = &self.parts;
-        let stats = ShardStats {
+        let mut stats = ShardStats {
             closed: self.closed.len() as u64,
             closes: self.closed.counts(),
             client_memory: connections.memory_bytes(interest) as u64,
             interest: interest.stats(),
             ..cx.stats
         };
+        uncounted::hide_in_stats(&self.parts, &mut stats);
         let Some(routes) = &self.routes else {
             return stats;
         };
@@ -121,7 +122,7 @@ impl Engine {
             ..
         } = &mut self.parts;
         cx.now = now;
-        let is_wanted = |cid| query.cid.is_none_or(|wanted| wanted == cid);
+        let has_cid = |cid| query.cid.is_none_or(|wanted| wanted == cid);
         if cx.is_cluster_shard {
             return Page {
                 items: Vec::new(),
@@ -129,6 +130,11 @@ impl Engine {
             };
         }
         if query.closed {
+            let name = |id| cx.config.accounts.get(id).map(|account| &**account.name());
+            let is_wanted = |conn: &ConnSnapshot| {
+                let is_in = |id| name(id).is_some_and(|name| conn.account.name() == Some(name));
+                has_cid(conn.cid) && query.account.is_none_or(is_in)
+            };
             let places = (query.from..self.closed.len() as u32).map(|at| (at, at as usize));
             return fill_page(places, query.limit, |at| {
                 self.closed.snapshot(at, query.subjects, is_wanted)
@@ -139,7 +145,12 @@ impl Engine {
             .iter_from(query.from)
             .map(|c| (c.id().key().0, c));
         let page = fill_page(places, query.limit, |connection| {
-            let is_listed = connection.is_open() && is_wanted(connection.peer.cid);
+            let is_listed = connection.is_open()
+                && connection.is_client()
+                && has_cid(connection.peer.cid)
+                && query
+                    .account
+                    .is_none_or(|id| connection.login_account_id() == Some(id));
             if is_listed && query.measure_rtt && needs_rtt_ping(connection, now) {
                 unmeasured.push(connection.id().key());
             }
@@ -163,13 +174,17 @@ impl Engine {
             cx, connections, ..
         } = &self.parts;
         let mut all = connections.iter_from(from);
-        let open = all.by_ref().take(limit as usize).filter(|c| c.is_open());
+        let open = all
+            .by_ref()
+            .take(limit as usize)
+            .filter(|c| c.is_open() && !c.is_internal());
         let items = open.filter_map(|connection| {
             let owner = owner_of(connection, self.routes.as_deref())?;
             Some(ConnLoad {
                 cid: connection.peer.cid,
                 place: (cx.shard, connection.id().key()),
                 owner: self.ledger.book(connection, owner, now),
+                account: connection.login_account_id(),
                 is_route: cx.is_cluster_shard,
                 is_slow: is_slow(connection, now),
                 start: connection.start,
@@ -191,6 +206,44 @@ impl Engine {
     /// Returns the totals of each user, or of each other server on the shard with the routes.
     pub fn owner_totals(&self) -> Vec<OwnerTotals> {
         self.ledger.totals()
+    }
+
+    /// Returns the totals of the accounts that have been used on this shard.
+    ///
+    /// # Cost
+    /// Linear in the number of accounts.
+    pub fn account_totals(&self) -> Vec<AccountTotals> {
+        let ids = self.parts.cx.config.accounts.iter().map(|it| it.id());
+        let totals = ids.filter_map(|account| {
+            let subscriptions = uncounted::subscriptions_of(&self.parts, account);
+            let booked = self.ledger.of_account(account);
+            let (traffic, slow_consumers) = booked.unwrap_or_default();
+            (booked.is_some() || subscriptions.inserts > 0).then_some(AccountTotals {
+                account,
+                traffic,
+                slow_consumers,
+                subscriptions,
+            })
+        });
+        totals.collect()
+    }
+
+    /// Starts recording the events for the system account.
+    pub fn record_events(&mut self) {
+        self.parts.connections.record_logins();
+    }
+
+    /// Returns whether [`poll_events`](Self::poll_events) may have something. Ask after each turn.
+    #[inline]
+    pub fn has_events(&self) -> bool {
+        let members = self.routes.as_ref().map(|routes| routes.member_count());
+        self.events.has_news(&self.parts.connections, members)
+    }
+
+    /// Removes and returns the events since the last call.
+    pub fn poll_events(&mut self) -> Vec<SystemEvent> {
+        let members = self.routes.as_ref().map(|routes| routes.member_count());
+        self.events.take(&mut self.parts, members)
     }
 
     /// Returns the open connections with these keys and ids. As
@@ -260,7 +313,10 @@ impl Engine {
         let items = ids
             .into_iter()
             .map(|id| interest.sub(id))
+            .filter(|sub| uncounted::is_counted(&self.parts, sub))
             .map(|sub| SubSnapshot {
+                account: sub.account(),
+                importer: sub.parent().map(|_| connections[sub.conn()].account()),
                 subject: sub.subject().into(),
                 queue: sub.queue().map(Into::into),
                 sid: sub.sid().into(),

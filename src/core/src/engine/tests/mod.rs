@@ -39,6 +39,7 @@ mod sockets;
 mod steps;
 mod stop;
 mod subscription_limit;
+mod system;
 mod test_shard;
 mod tickets;
 mod timers;

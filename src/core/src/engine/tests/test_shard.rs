@@ -370,7 +370,11 @@ impl TestShard {
                     connection.is_blocked && socket.is_write_armed,
                     "{key:?} has requested no write notification"
                 );
-                assert!(is_looked_at, "{key:?} has no write deadline");
+                let needs_deadline = !connection.is_internal();
+                assert!(
+                    is_looked_at || !needs_deadline,
+                    "{key:?} has no write deadline"
+                );
             }
         }
     }

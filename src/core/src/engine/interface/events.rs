@@ -1,0 +1,70 @@
+//! What a shard reports to the system account. Another thread turns it into messages.
+
+use std::sync::Arc;
+
+use super::snapshot::ConnSnapshot;
+use crate::interest::AccountId;
+
+/// Change on a shard that the system account publishes, or that it must know.
+#[derive(Clone, Debug)]
+pub enum SystemEvent {
+    /// A client has logged in or ended, and somebody subscribes to the event about it.
+    Client(Box<ClientEvent>),
+    /// The number of connections of this account has changed, and somebody subscribes to it.
+    Seats(AccountId),
+    /// A client has logged in to the system account.
+    SystemLogin,
+    /// A server has joined or left the cluster.
+    Members,
+}
+
+impl SystemEvent {
+    /// Returns the approximate memory of the event in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        let SystemEvent::Client(event) = self else {
+            return 2 * size_of::<Self>();
+        };
+        let client = &event.client;
+        let texts = client.name.len() + client.lang.len() + client.version.len();
+        2 * size_of::<ClientEvent>() + texts + client.user.len()
+    }
+}
+
+/// Content of an event about a client.
+#[derive(Clone, Debug)]
+pub struct ClientEvent {
+    /// Which event it is.
+    pub subject: EventSubject,
+    /// Name of the client's account. It is `$G` for a client that has not logged in.
+    pub account: Arc<str>,
+    /// State of the client, without its subjects.
+    pub client: ConnSnapshot,
+}
+
+/// Subject of an event about clients. Source: nats-server 2.15.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EventSubject {
+    /// A client has logged in.
+    Connect,
+    /// A client has ended.
+    Disconnect,
+    /// A client has sent wrong credentials.
+    RefusedLogin,
+    /// The number of connections of an account, for clients.
+    Seats,
+    /// The number of connections of an account, for other servers.
+    SeatsForServers,
+}
+
+impl EventSubject {
+    /// Returns the parts of the subject for an account and a server.
+    pub fn parts<'a>(self, account: &'a str, server_id: &'a str) -> [&'a str; 3] {
+        match self {
+            EventSubject::Connect => ["$SYS.ACCOUNT.", account, ".CONNECT"],
+            EventSubject::Disconnect => ["$SYS.ACCOUNT.", account, ".DISCONNECT"],
+            EventSubject::RefusedLogin => ["$SYS.SERVER.", server_id, ".CLIENT.AUTH.ERR"],
+            EventSubject::Seats => ["$SYS.ACCOUNT.", account, ".SERVER.CONNS"],
+            EventSubject::SeatsForServers => ["$SYS.SERVER.ACCOUNT.", account, ".CONNS"],
+        }
+    }
+}

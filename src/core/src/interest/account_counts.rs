@@ -1,0 +1,41 @@
+//! Number of subscriptions that have been added and removed in each account.
+
+use super::{AccountId, Interest};
+
+/// Counts of the subscriptions of one account on one shard, since the start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SubCounts {
+    /// Number of added subscriptions.
+    pub inserts: u64,
+    /// Number of removed subscriptions.
+    pub removes: u64,
+}
+
+impl SubCounts {
+    /// Returns the number of current subscriptions.
+    pub fn held(self) -> u64 {
+        self.inserts.saturating_sub(self.removes)
+    }
+}
+
+/// Counts by the number of the account. The list ends with the last account that has been used.
+#[derive(Debug, Default)]
+pub(super) struct AccountCounts(Vec<SubCounts>);
+
+impl AccountCounts {
+    #[inline]
+    pub(super) fn of(&mut self, account: AccountId) -> &mut SubCounts {
+        if self.0.len() <= account.index() {
+            self.0.resize(account.index() + 1, SubCounts::default());
+        }
+        &mut self.0[account.index()]
+    }
+}
+
+impl Interest {
+    /// Returns the counts of an account. They include shadows, but not the other shards.
+    pub fn counts_of(&self, account: AccountId) -> SubCounts {
+        let counts = self.counts.by_account.0.get(account.index());
+        counts.copied().unwrap_or_default()
+    }
+}

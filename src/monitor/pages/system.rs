@@ -1,0 +1,86 @@
+//! What the system account asks of the pages. JSON is written on one line, and an error is the text
+//! for the client.
+
+use std::collections::BTreeMap;
+
+use gnatsd_core::interest::AccountId;
+
+use super::{Content, PageError, Pages, Request, account_detail, accounts, statsz};
+use crate::monitor::query::Query;
+use crate::monitor::survey::Usage;
+use crate::shard::clock::Clock;
+
+impl Pages {
+    /// Creates the page at `path`. This does not count as an HTTP request.
+    ///
+    /// # Errors
+    /// Returns an error if a parameter is invalid, or a shard does not respond.
+    pub fn create_data(&self, path: &str, query: &Query) -> Result<Vec<u8>, String> {
+        let page = self.table.iter().find(|page| page.path == path);
+        self.run(query, |request| {
+            (page.ok_or(PageError::NotFound)?.make)(request)
+        })
+    }
+
+    /// Returns the details of the account in the parameter `acc`, as `/accountz` has them.
+    ///
+    /// # Errors
+    /// Returns an error if the account does not exist, or a shard does not respond.
+    pub fn account_detail(&self, query: &Query) -> Result<Vec<u8>, String> {
+        self.run(query, account_detail::bare)
+    }
+
+    /// Returns the statistics of the server, which knows `active_servers` including itself.
+    ///
+    /// # Errors
+    /// Returns an error if a shard does not respond.
+    pub fn statistics(&self, active_servers: usize) -> Result<Vec<u8>, String> {
+        self.run(&Query::default(), |request| {
+            statsz::page(request, active_servers)
+        })
+    }
+
+    /// Returns the figures of the accounts that have been used. `None` if a shard does not respond.
+    pub fn account_usages(&self) -> Option<BTreeMap<AccountId, Usage>> {
+        accounts::usages(&self.request(&Query::default())).ok()
+    }
+
+    /// Returns the id of the server at the end of each route. `None` if a shard does not respond.
+    pub fn member_ids(&self) -> Option<Vec<String>> {
+        let routes = self.shards.routes().ok()?.open;
+        Some(routes.into_iter().map(|route| route.remote_id).collect())
+    }
+
+    /// Returns the clock that converts the times of the shards.
+    pub fn clock(&self) -> &Clock {
+        &self.clock
+    }
+
+    fn run(
+        &self,
+        query: &Query,
+        make: impl FnOnce(&Request<'_>) -> Result<Content, PageError>,
+    ) -> Result<Vec<u8>, String> {
+        let process = self.process_use();
+        self.history().refresh_cpu(process);
+        let request = Request {
+            is_from_system: true,
+            ..self.request(query)
+        };
+        make(&request).map(|page| page.body).map_err(describe)
+    }
+}
+
+fn describe(error: PageError) -> String {
+    match error {
+        // nats-server 2.15 begins all of these texts but one with a small letter.
+        PageError::Invalid(mut text) => {
+            if !text.0.starts_with(b"Account ") {
+                text.0.iter_mut().take(1).for_each(u8::make_ascii_lowercase);
+            }
+            String::from_utf8_lossy(&text.0).into_owned()
+        }
+        PageError::Unavailable => "a shard does not respond".into(),
+        _ => "the page cannot be created".into(),
+    }
+}

@@ -1,0 +1,145 @@
+//! The content of the events about clients and accounts.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use gnatsd_core::accounts::Account;
+use gnatsd_core::client::CloseReason;
+use gnatsd_core::engine::snapshot::ConnSnapshot;
+use gnatsd_core::engine::{ClientEvent, EventSubject};
+use gnatsd_core::interest::AccountId;
+use serde::Serialize;
+
+use super::envelope::Envelopes;
+use super::link::Output;
+use crate::monitor::{AccountStats, ActiveConfig, Messages, Pages, Usage, type_name};
+use crate::shard::clock::Clock;
+
+/// Totals of accounts are used again for this multiple of the time that reading them took. A stream
+/// of logins therefore causes little work, however many connections there are.
+const TOTALS_REUSE: u32 = 20;
+
+/// The object `client` of an event.
+#[derive(Serialize)]
+struct Client<'a> {
+    start: String,
+    host: String,
+    id: u64,
+    acc: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    user: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    name: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    lang: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    ver: &'a str,
+    /// Round-trip time in nanoseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rtt: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stop: Option<String>,
+    name_tag: &'a str,
+    kind: &'static str,
+    client_type: &'static str,
+}
+
+/// Content of an event about a client.
+#[derive(Serialize)]
+struct Content<'a> {
+    client: Client<'a>,
+    #[serde(flatten)]
+    end: Option<End>,
+}
+
+/// What an event adds for a client that has ended. The directions are those of the client.
+#[derive(Serialize)]
+struct End {
+    sent: Messages,
+    received: Messages,
+    reason: &'static str,
+}
+
+impl<'a> Content<'a> {
+    fn new(conn: &'a ConnSnapshot, account: &'a str, clock: &Clock) -> Self {
+        let time = |at| clock.wall_at(at).timestamp().to_string();
+        let client = Client {
+            start: time(conn.start),
+            host: conn.ip.to_string(),
+            id: conn.cid,
+            acc: account,
+            user: &conn.user,
+            name: &conn.name,
+            lang: &conn.lang,
+            ver: &conn.version,
+            rtt: conn.rtt.and_then(|rtt| rtt.as_nanos().try_into().ok()),
+            stop: conn.stop.map(|(at, _)| time(at)),
+            name_tag: account,
+            kind: "Client",
+            client_type: type_name(conn),
+        };
+        let end = conn.stop.map(|(_, reason)| End {
+            sent: Messages::new(conn.in_msgs, conn.in_bytes),
+            received: Messages::new(conn.out_msgs, conn.out_bytes),
+            reason: match reason {
+                // `/connz` has the text of gnatsd 1.2.0, which had no events.
+                CloseReason::ClientClosed => "Client Closed",
+                _ => reason.text(),
+            },
+        });
+        Content { client, end }
+    }
+}
+
+/// Publishes the event about a client.
+pub(super) fn publish_client_event(
+    output: &mut Output,
+    envelopes: &mut Envelopes,
+    (config, clock): (&ActiveConfig, &Clock),
+    event: &ClientEvent,
+) {
+    let kind = match event.subject {
+        EventSubject::Connect => "client_connect",
+        _ => "client_disconnect",
+    };
+    let content = Content::new(&event.client, &event.account, clock);
+    let subject = event
+        .subject
+        .parts(&event.account, &config.info.server_id)
+        .concat();
+    output.publish(subject.as_bytes(), &envelopes.event(config, kind, content));
+}
+
+/// Creates the events with the number of connections of an account.
+#[derive(Debug, Default)]
+pub(super) struct ConnectionCounts {
+    totals: BTreeMap<AccountId, Usage>,
+    /// Time until which `totals` is used. `None` before the first reading.
+    fresh_until: Option<Instant>,
+}
+
+impl ConnectionCounts {
+    /// Returns the event for an account with `connections` clients. Its other figures may be
+    /// slightly older.
+    pub(super) fn event(
+        &mut self,
+        envelopes: &mut Envelopes,
+        pages: &Pages,
+        account: &Account,
+        connections: usize,
+    ) -> Vec<u8> {
+        let start = Instant::now();
+        if self.fresh_until.is_none_or(|until| until <= start) {
+            if let Some(totals) = pages.account_usages() {
+                self.totals = totals;
+            }
+            self.fresh_until = Some(Instant::now() + start.elapsed() * TOTALS_REUSE);
+        }
+        let usage = Usage {
+            connections: connections as u64,
+            ..self.totals.get(&account.id()).cloned().unwrap_or_default()
+        };
+        let content = AccountStats::new(account.name(), &usage);
+        envelopes.event(&pages.config(), "account_connections", content)
+    }
+}

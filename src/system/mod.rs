@@ -1,0 +1,127 @@
+//! The services of the system account: answers to `$SYS.REQ` requests, and events.
+//!
+//! The server takes part in that account through an *internal client*. This is a connection on
+//! shard 0 that speaks the client protocol over a socket pair, so its messages pass through the
+//! same pipeline as all others. Two threads serve it, and no shard waits for them:
+//!
+//! ```text
+//!   shard 0 ──> listener ──> requests of each account ──┐
+//!                  └───────> peers                      ├──> worker ──> shard 0
+//!   all shards ────────────> events ────────────────────┘      └─ asks the monitoring pages
+//! ```
+//!
+//! - `link` is the connection, and `listener` reads it. `queue` lets the accounts take turns.
+//! - `endpoints` lists the subjects, `options` decodes a request, and `answers` answers it.
+//! - `events` formats the events, and `envelope` adds what every message says about the server.
+//! - `peers` counts the other servers and their connections. `worker` decides what comes next.
+
+mod answers;
+mod endpoints;
+mod envelope;
+mod events;
+mod link;
+mod listener;
+mod options;
+mod peers;
+mod queue;
+mod worker;
+
+use std::sync::Arc;
+use std::time::Duration;
+use std::{io, thread};
+
+use crossbeam_channel::{Receiver, Sender, bounded, never, unbounded};
+use gnatsd_shards::Handle;
+
+use crate::monitor::Pages;
+use crate::shard::control::Control;
+use crate::shard::system::{SystemControl, event_queue};
+pub use answers::ReloadRequest;
+use link::Link;
+use listener::Listener;
+use worker::{Command, Shared, Worker};
+
+/// Longest wait for the subscriptions of the internal client at the start. The server then starts
+/// without waiting for them.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longest wait for the last event of a server that stops.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Handle of the main thread to the services of the system account.
+#[derive(Debug)]
+pub struct System {
+    /// `None` if the server has no system account.
+    shared: Option<Arc<Shared>>,
+    /// Receives the requests to reload the configuration.
+    pub reloads: Receiver<ReloadRequest>,
+    /// Receives a value whenever the engine has handled all that the internal client sent before a
+    /// PING.
+    pongs: Receiver<()>,
+}
+
+impl System {
+    /// Starts the services, and waits until they can be asked. Starts nothing if the server has no
+    /// system account.
+    ///
+    /// # Errors
+    /// Returns an error if the process runs out of threads or file descriptors.
+    pub fn start(pages: &Arc<Pages>, shards: &[Handle<Control>]) -> io::Result<System> {
+        let config = pages.config();
+        let Some(first) = shards
+            .first()
+            .filter(|_| config.accounts.system().is_some())
+        else {
+            return Ok(System {
+                shared: None,
+                reloads: never(),
+                pongs: never(),
+            });
+        };
+        let (to_queue, events) = event_queue();
+        for shard in shards {
+            // Sending fails only if the shard has ended, and then the process ends, too.
+            let _ = shard.send(Control::System(SystemControl::Report(to_queue.clone())));
+        }
+        let subjects = endpoints::subjects(&config.info.server_id, config.route_port.is_some());
+        let link = Link::open(first.clone(), &subjects)?;
+        let ((to_worker, commands), (to_main, reloads)) = (unbounded(), unbounded());
+        let shared = Arc::new(Shared::new(Arc::clone(pages), link, to_worker));
+        let (to_waiter, pongs): (Sender<()>, _) = bounded(1);
+        let listener = Listener::new(Arc::clone(&shared), to_waiter);
+        let worker = Worker::new(Arc::clone(&shared), shards, to_main);
+        let named = |name: &str| thread::Builder::new().name(name.to_owned());
+        named("system-in").spawn(move || listener.run())?;
+        named("system").spawn(move || worker.run(&commands, &events))?;
+        let _ = pongs.recv_timeout(START_TIMEOUT);
+        Ok(System {
+            shared: Some(shared),
+            reloads,
+            pongs,
+        })
+    }
+
+    /// Tells the services that a reload has been applied.
+    pub fn reconfigure(&self) {
+        self.send(Command::Reconfigure);
+    }
+
+    /// Sends the event that the server has entered lame duck mode.
+    pub fn announce_lame_duck(&self) {
+        self.send(Command::LameDuck);
+    }
+
+    /// Sends the event that the server stops, and waits until it is on its way.
+    pub fn announce_shutdown(&self) {
+        if self.shared.as_ref().is_some_and(|s| s.may_have_audience()) {
+            let _ = self.pongs.try_recv();
+            self.send(Command::Shutdown);
+            let _ = self.pongs.recv_timeout(SHUTDOWN_TIMEOUT);
+        }
+    }
+
+    fn send(&self, command: Command) {
+        if let Some(shared) = &self.shared {
+            shared.send(command);
+        }
+    }
+}
