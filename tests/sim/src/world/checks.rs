@@ -99,9 +99,7 @@ impl World {
                 findings.push(Finding { fault, text });
             }
             let listens = |shard: usize| {
-                let mut there = matching
-                    .iter()
-                    .filter(|s| last_shard(s) == shard);
+                let mut there = matching.iter().filter(|s| last_shard(s) == shard);
                 there.any(|s| !history.is_over(s, msg.sent))
             };
             let mut visited = (0..self.shards.len()).filter(|&shard| visits[shard] > 0);

@@ -17,7 +17,7 @@ fn prepare_sleep(s: &mut Shards) -> (bool, Vec<(u16, Lane)>) {
         peers,
         ..
     } = &mut shard.engine.parts;
-    let stays_awake = peers.request_room(cx, interest, &mut shard.sockets);
+    let stays_awake = peers.request_room(cx, interest, &mut shard.sockets, true);
     (stays_awake, shard.sockets.room_requests.clone())
 }
 

@@ -3,9 +3,11 @@
 //! Every shard is idle before the next step of a test. The simulator in `tests/sim` tests how the
 //! steps of several shards interleave.
 
+use std::rc::Rc;
+
 use super::sockets::LaneEnds;
 use super::test_shard::{TestShard, config, millis, setup};
-use crate::engine::{EngineConfig, Limits, Setup};
+use crate::engine::{EngineConfig, Limits, Move, Setup};
 use crate::interest::ConnKey;
 use crate::shard_set::ShardSet;
 
@@ -43,6 +45,7 @@ impl Shards {
         config: &EngineConfig,
     ) -> Self {
         let ends = LaneEnds::all(usize::from(shards), capacity);
+        let moving = Rc::default();
         let test_shards = (0..).zip(ends).map(|(shard, ends)| {
             let mut test_shard = TestShard::from(Setup {
                 shard,
@@ -52,6 +55,7 @@ impl Shards {
                 ..setup(config.clone())
             });
             test_shard.sockets.ends = Some(ends);
+            (test_shard.sockets.shard, test_shard.sockets.moving) = (shard, Rc::clone(&moving));
             test_shard
         });
         Shards(test_shards.collect())
@@ -74,6 +78,19 @@ impl Shards {
             }
         }
         panic!("the engines do not come to rest");
+    }
+
+    /// Moves a connection to shard `to`. Returns its new place, or `None` if it has stayed.
+    pub(super) fn move_to(&mut self, conn: Conn, to: u16) -> Option<Conn> {
+        let mut members = self.0[conn.0].engine.members().into_iter();
+        let member = members.find(|it| it.key == conn.1.0).expect("open");
+        for shard in &mut self.0 {
+            shard.engine.begin_moves(&[Move { member, to }], shard.now);
+        }
+        self.run_until_idle();
+        assert!(self.0.iter().all(|shard| !shard.engine.is_moving()));
+        let to = usize::from(to);
+        Some((to, self.0[to].sockets.arrived.take()?))
     }
 
     pub(super) fn test_shard(&mut self, at: usize) -> &mut TestShard {

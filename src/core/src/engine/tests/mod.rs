@@ -23,6 +23,7 @@ mod many_groups;
 mod memory;
 mod memory_charges;
 mod model;
+mod moves;
 mod permits;
 mod protocol;
 mod rechoice;

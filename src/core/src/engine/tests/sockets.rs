@@ -14,7 +14,9 @@ use std::sync::Arc;
 
 use crate::auth::{Credentials, Login, Nonce, Refusal};
 use crate::client::CloseReason;
-use crate::engine::{Batch, Edge, EngineConfig, Lane, Lanes, LogLine, Ready, Received, Sent};
+use crate::engine::{
+    Batch, Edge, EngineConfig, Lane, Lanes, LogLine, MovedConnection, Ready, Received, Sent,
+};
 use crate::interest::ConnKey;
 use crate::route::{ClientUrls, Dial};
 
@@ -150,6 +152,11 @@ pub(super) struct MockSockets {
     pub(super) log: Vec<LogLine>,
     /// Simulated client memory usage of the other shards, in bytes.
     pub(super) memory_elsewhere: usize,
+    /// Connection that the engine has sent away, or that it can take in.
+    pub(super) moving: Rc<RefCell<Option<(u16, MockSocket, MovedConnection)>>>,
+    pub(super) shard: u16,
+    /// Key of the connection that the engine has taken in last.
+    pub(super) arrived: Option<ConnKey>,
 }
 
 impl Default for MockSockets {
@@ -167,6 +174,9 @@ impl Default for MockSockets {
             cluster_name: String::new(),
             log: Vec::new(),
             memory_elsewhere: 0,
+            moving: Rc::default(),
+            shard: 0,
+            arrived: None,
         }
     }
 }
@@ -336,6 +346,27 @@ impl Lanes for MockSockets {
 }
 
 impl Edge for MockSockets {
+    fn send_connection(&mut self, key: ConnKey, to: u16, detach: impl FnOnce() -> MovedConnection) {
+        let vacant = MockSocket {
+            is_released: true,
+            ..MockSocket::new()
+        };
+        let socket = std::mem::replace(self.engine_socket(key), vacant);
+        self.moving.replace(Some((to, socket, detach())));
+    }
+
+    fn take_connection(&mut self) -> Option<(Option<ConnKey>, MovedConnection)> {
+        let (_, socket, moved) = self.moving.borrow_mut().take_if(|it| it.0 == self.shard)?;
+        let key = self.open();
+        *self.peer(key) = MockSocket {
+            is_read_armed: false,
+            is_write_armed: false,
+            ..socket
+        };
+        self.arrived = Some(key);
+        Some((Some(key), moved))
+    }
+
     fn is_turn_late(&self) -> bool {
         self.is_turn_late
     }
