@@ -74,7 +74,7 @@ pub(super) fn start_shards(
         driver: options.driver,
         pin: super::pin::pins_shards(options.pin, shards),
         thread_name: "shard".to_owned(),
-        lanes: lanes::configs(),
+        lanes: lanes::configs(shards),
     };
     let setup = Setup {
         shard: 0,

@@ -10,11 +10,14 @@ use std::time::{Duration, Instant};
 use gnatsd_core::engine::{Batch, Lane, Lanes};
 use gnatsd_shards::{self as rings, LaneConfig, ShardId};
 
-/// Capacity of a lane for messages, in batches.
+/// Largest capacity of a lane for messages, in batches.
 ///
 /// At about 32 KiB per batch, a message queue holds 256 KiB, which fits in both shards' CPU caches.
 /// A longer queue would only let publishers run further ahead of a slow shard or subscriber.
-const DATA_ENTRIES: usize = 8;
+const DATA_ENTRIES_MAX: usize = 8;
+/// Most batches in all lanes for messages of a server, which is 256 MiB. The number of lanes grows
+/// with the square of the shards, so each is shorter if there are more than 32.
+const SERVER_DATA_ENTRIES_MAX: usize = 8 * 1024;
 /// Capacity of a lane for subscription changes, in small batches. A full batch takes 8 entries.
 const INTEREST_ENTRIES: usize = 64;
 /// Number of queued subscription change batches that wakes a sleeping shard. A smaller backlog
@@ -28,18 +31,19 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 /// large message.
 const KEPT_BYTES_MAX: usize = 256 * 1024;
 
-/// Returns the capacity of the lanes of one kind, in batches.
-fn entries(lane: Lane) -> usize {
+/// Returns the capacity in batches of the lanes of one kind, on a server with this many shards.
+fn entries(lane: Lane, shards: usize) -> usize {
+    let share = SERVER_DATA_ENTRIES_MAX / (shards * shards.saturating_sub(1)).max(1);
     match lane {
         Lane::Interest => INTEREST_ENTRIES,
-        Lane::Data => DATA_ENTRIES,
+        Lane::Data => 1 << share.clamp(1, DATA_ENTRIES_MAX).ilog2(),
     }
 }
 
 /// Returns the configuration for each kind of inter-shard queue, in [`Lane::index`] order.
-pub fn configs() -> Vec<LaneConfig> {
+pub fn configs(shards: usize) -> Vec<LaneConfig> {
     let config = |lane| LaneConfig {
-        entries: entries(lane),
+        entries: entries(lane, shards),
         wakes_at: match lane {
             Lane::Interest => INTEREST_WAKES_AT,
             Lane::Data => DATA_WAKES_AT,
@@ -54,6 +58,8 @@ pub(super) struct ShardLanes {
     /// Index of this shard, which has no queue to itself.
     own: u16,
     rings: rings::Lanes<Batch>,
+    /// Capacity of each kind of lane, in [`Lane::index`] order.
+    entries: [usize; 2],
     trim: TrimTimer,
 }
 
@@ -62,6 +68,7 @@ impl ShardLanes {
     pub(super) fn new(own: u16, rings: rings::Lanes<Batch>) -> Self {
         ShardLanes {
             own,
+            entries: Lane::ALL.map(|lane| entries(lane, rings.shards().into())),
             rings,
             trim: TrimTimer::default(),
         }
@@ -104,7 +111,7 @@ impl ShardLanes {
 impl Lanes for ShardLanes {
     #[inline]
     fn entries(&self, lane: Lane) -> usize {
-        entries(lane)
+        self.entries[lane.index()]
     }
 
     #[inline]
@@ -174,6 +181,16 @@ impl TrimTimer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lanes_of_a_server_have_one_bound() {
+        for shards in 1..=usize::from(gnatsd_core::engine::SHARDS_MAX) {
+            let each = entries(Lane::Data, shards);
+            assert!(each * shards * (shards - 1) <= SERVER_DATA_ENTRIES_MAX);
+            // With a single batch, the two shards would wait for each other.
+            assert!(each >= 2 && (shards > 32 || each == DATA_ENTRIES_MAX));
+        }
+    }
     use crossbeam_channel::bounded;
     use gnatsd_shards::{Config, DriverChoice, Io, Next, Runtime, Service};
 
@@ -232,7 +249,7 @@ mod tests {
             driver: DriverChoice::Epoll,
             pin: false,
             thread_name: "lanes".to_owned(),
-            lanes: configs(),
+            lanes: configs(3),
         };
         let make = |id: ShardId, rings| TestShard {
             lanes: ShardLanes::new(id.0, rings),
@@ -309,7 +326,8 @@ mod tests {
         const BYTES: usize = 64;
         let runtime = start(2);
         let mut at = with(&runtime, 0, |lanes| lanes.trim(Instant::now()));
-        for (pushes, kept_buffers) in [(DATA_ENTRIES, DATA_ENTRIES), (1, 1), (3, 3), (0, 0)] {
+        for (pushes, kept_buffers) in [(DATA_ENTRIES_MAX, DATA_ENTRIES_MAX), (1, 1), (3, 3), (0, 0)]
+        {
             at = with(&runtime, 0, move |lanes| {
                 for _ in 0..pushes {
                     lanes.push(1, Lane::Data, &mut Vec::with_capacity(BYTES).into());
@@ -355,7 +373,7 @@ mod tests {
 
     #[test]
     fn interest_wakes_at_a_half_full_lane() {
-        let configs = configs();
+        let configs = configs(3);
         let wakes_at = |lane: Lane| configs[lane.index()].wakes_at;
         assert_eq!(configs.len(), Lane::ALL.len());
         assert_eq!(

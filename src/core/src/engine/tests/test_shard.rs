@@ -308,6 +308,10 @@ impl TestShard {
     /// Checks that an idle engine has not forgotten any work.
     fn check_idle(&mut self, until: Option<Time>) {
         self.engine.check_invariants();
+        // Input and timers wait for the end of a halt.
+        if self.engine.is_moving() {
+            return;
+        }
         let Parts {
             cx, connections, ..
         } = &self.engine.parts;
