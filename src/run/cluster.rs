@@ -257,12 +257,12 @@ fn mesh_config(
         service_addresses.extend(addresses(&options.http_host, port));
     }
     MeshConfig {
-        pinned_accounts: Default::default(),
         routes: cluster.routes.iter().map(route_url).collect(),
         has_backoff: cluster.connect_backoff,
         retries: cluster.connect_retries,
         own_addresses: addresses(listen_host(cluster), port),
         service_addresses,
+        pinned_accounts: cluster.pinned_accounts.clone(),
     }
 }
 

@@ -531,8 +531,8 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
     },
     Opt {
         keys: &["pool_size"],
-        about: "Smallest number of connections to a nats-server with a route pool, besides that for the system \
-                account. With -1, there is only one connection, as to all other servers.",
+        about: "Smallest number of connections to a nats-server with a route pool, besides those for single \
+                accounts. With -1, there is only one connection, as to all other servers.",
         default: "3",
         change: Change::Live,
         effect: Effect::Set(|cluster, value| {
@@ -555,9 +555,30 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
     },
     Opt {
         keys: &["accounts"],
-        effect: Effect::Missing(PINNED_ACCOUNTS),
+        about: "Accounts that have a connection of their own to each nats-server with a route pool. The system \
+                account always has one. Use the same list as these servers.",
+        change: Change::Live,
+        effect: Effect::Set(|cluster, value| {
+            let wanted = "a list of account names";
+            let names = values::array(value, wanted)?.iter();
+            let names = names.map(|item| values::item_text(&item.value, wanted).map(str::to_owned));
+            cluster.pinned_accounts = names.collect::<Result<_, _>>()?;
+            cluster.pinned_accounts.sort();
+            cluster.pinned_accounts.dedup();
+            Ok(())
+        }),
         #[cfg(test)]
-        tests: &[warns("cluster { accounts: [A] }", PINNED_ACCOUNTS)],
+        tests: &[
+            reads("cluster { port: 1, accounts: [B, A, B] }", |o| {
+                o.cluster
+                    .as_ref()
+                    .is_some_and(|c| c.pinned_accounts == ["A", "B"])
+            }),
+            fails(
+                "cluster { accounts: A }",
+                "1:21: accounts must be a list of account names, not a string",
+            ),
+        ],
         ..Opt::NEW
     },
     Opt {
@@ -581,10 +602,6 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
         ..Opt::NEW
     },
 ];
-
-/// Warning for the unsupported option that pins accounts.
-const PINNED_ACCOUNTS: &str =
-    "the server opens a connection of its own only for the system account";
 
 /// Sets the permissions of routes, and warns about the parts that have no effect.
 fn set_permissions(

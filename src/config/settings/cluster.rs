@@ -33,6 +33,8 @@ pub struct ClusterOptions {
     pub connect_backoff: bool,
     /// Size of the route pool that the server announces to nats-server. 0 means no pool.
     pub pool_size: u32,
+    /// Sorted names of the accounts that have their own connections to a nats-server with a pool.
+    pub pinned_accounts: Vec<String>,
     /// Time between two PINGs on a route. Defaults to the client setting. At most 30 s apply.
     pub ping_interval: Option<Duration>,
     /// Number of unanswered PINGs before a route is closed. Defaults to the client setting.
@@ -66,6 +68,7 @@ impl Default for ClusterOptions {
             connect_retries: 0,
             connect_backoff: false,
             pool_size: POOL_SIZE_DEFAULT,
+            pinned_accounts: Vec::new(),
             ping_interval: None,
             ping_max: None,
             write_deadline: None,

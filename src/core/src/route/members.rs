@@ -1,8 +1,8 @@
 //! Servers that this one is connected to, and the connections to each of them.
 //!
 //! There is one connection to most servers. nats-server 2.10 and later expect a *pool* of
-//! connections, and one more for each *pinned* account. The connection of the default account is the
-//! *main* one. A server has *joined* when it has that connection.
+//! connections, and one more for each *pinned* account. The connection of the default account is
+//! the *main* one. A server has *joined* when it has that connection.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

@@ -157,6 +157,7 @@ fn cluster_kind(name: &str) -> Option<Kind> {
         "cluster_advertise" => Word(&["\"h:8\"", "\"i\""]),
         "no_advertise" => BOOL,
         "name" => Word(&["c"]),
+        "accounts" => Word(&["[X]", "[]"]),
         "pool_size" => Word(&["-1", "0", "5"]),
         "connect_retries" => Word(&["0", "3"]),
         _ => return None,

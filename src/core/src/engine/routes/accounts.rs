@@ -225,6 +225,9 @@ impl Routes {
 
     /// Returns the lines that bring the interest in replies up to date on the connection `key`.
     /// `old` is what the other server knows.
+    ///
+    /// # Cost
+    /// Linear in the number of accounts with imported services.
     fn reply_lines(&self, old: (&Replies, &Carried), key: u32) -> Vec<u8> {
         let (session, mut lines) = (&self.sessions[&key], Vec::new());
         let new = (&self.replies, &session.carried);
@@ -286,6 +289,9 @@ impl Routes {
 
     /// Handles the notice of a nats-server that its reload pins `account`. Both servers drop the
     /// interest in it, and announce it again on the new connection.
+    ///
+    /// # Cost
+    /// Linear in the number of subscriptions of that server.
     pub(super) fn pin(&mut self, parts: &mut Parts, key: ConnKey, account: &str) {
         if !self.mesh.pin(key, account) {
             return;

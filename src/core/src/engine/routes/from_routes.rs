@@ -77,10 +77,8 @@ impl Routes {
             Some(tail) => tail,
             None => encode_tail(&mut self.line, routed, is_shared),
         };
-        let origin = Origin {
-            shard: parts.cx.shard,
-            conn,
-        };
+        let shard = parts.cx.shard;
+        let origin = Origin { shard, conn };
         let mut message = Envelope {
             headers_len: routed.headers_len.unwrap_or(0),
             shared_body: shared_body.as_ref(),
@@ -90,11 +88,10 @@ impl Routes {
             ..Envelope::plain(account, origin, routed.subject, tail, routed.body.len())
         };
         if let Some(shard) = requester.filter(|_| to_plain) {
-            let reply = Envelope {
-                groups: Groups::default(),
-                ..message
-            };
-            parts.peers.push_reply(&mut parts.cx, shard, &reply);
+            let groups = Groups::default();
+            parts
+                .peers
+                .push_reply(&mut parts.cx, shard, &Envelope { groups, ..message });
         }
         if let Some(via) = routed.via {
             message.request = RequestId::decode(via.request);

@@ -168,14 +168,8 @@ impl Routes {
             RouteOp::Message(ref routed) => {
                 match self.find_account(&cx.config.accounts, key, routed.account()) {
                     Some(account) => {
-                        self.handle_message(
-                            deliveries,
-                            parts,
-                            edge,
-                            (key, account),
-                            routed,
-                            bytes,
-                        )?;
+                        let from = (key, account);
+                        self.handle_message(deliveries, parts, edge, from, routed, bytes)?;
                     }
                     None => cx.quota.charge(bytes.len()),
                 }

@@ -62,6 +62,9 @@ impl Routes {
     }
 
     /// Handles an INFO on a registered route.
+    ///
+    /// # Cost
+    /// Linear in the number of connections to other servers.
     fn handle_further_info(&mut self, parts: &mut Parts, key: ConnKey, mut info: RouteInfo) {
         if !info.route_acc_add_reqid.is_empty() {
             // A reload of nats-server pins an account, and waits for the request to come back.

@@ -136,7 +136,7 @@ impl Routes {
         }
         let (line, revision) = (self.info.line(), self.info_revision);
         for (&key, session) in &mut self.sessions {
-            // nats-server has the permissions for each connection, but the addresses for the member.
+            // nats-server stores permissions for each connection, and addresses for each member.
             if (session.is_main || session.stage == Stage::Registered && !self.info.ldm)
                 && session.accepts_updates
                 && session.greeted.is_some_and(|greeted| greeted < revision)

@@ -85,6 +85,9 @@ impl UnknownInterest {
     }
 
     /// Removes all interest in `account`.
+    ///
+    /// # Cost
+    /// Linear in the number of its entries.
     pub(super) fn remove_account(&mut self, account: &[u8]) {
         while let Some(entry) = self.first(account) {
             self.remove(Wanted::of_entry(&entry));
