@@ -82,7 +82,7 @@ both_drivers! {
         for (path, field, value) in [
             ("/gatewayz", "outbound_gateways", "{}"),
             ("/leafz", "leafnodes", "0"),
-            ("/accountz", "accounts", "[\"$G\"]"),
+            ("/accountz", "accounts", "[\"$G\",\"$SYS\"]"),
             ("/accstatz", "account_statz", "[]"),
             ("/jsz?consumers=true&config=true", "disabled", "true"),
         ] {
