@@ -122,15 +122,20 @@ both_drivers! {
         let message = compressed(&publish("a", &vec![0; 1_000_000]).repeat(8));
         assert!(message.len() < 10_000);
         let before = server.rss_bytes();
-        sender.write(&message.repeat(12));
-        // Another client is served while the messages are inflated.
-        let mut counts = Vec::new();
-        wait_until(TIMEOUT, "all messages", || {
-            other.ping();
-            counts.extend(server.varz()["in_msgs"].as_u64());
-            counts.last() == Some(&96)
+        // The shard serves others in the middle of a compressed message.
+        let mut sent = 0;
+        wait_until(TIMEOUT, "an answer between two parts of a message", || {
+            sender.write(&message.repeat(4));
+            sent += 32;
+            let mut is_between = false;
+            wait_until(TIMEOUT, "all messages", || {
+                other.ping();
+                let count = server.varz()["in_msgs"].as_u64().unwrap();
+                is_between |= !count.is_multiple_of(8);
+                count == sent
+            });
+            is_between
         });
-        assert!(counts[0] < 96, "{counts:?}");
         assert!(process::rss_peak_bytes(server.pid()) < before + (24 << 20));
         sender.ping();
     }

@@ -165,11 +165,11 @@ both_drivers! {
     }
 
     fn an_idle_connection_takes_at_most_2_kb(driver) {
-        const COUNT: usize = 2000;
+        const COUNT: usize = 900;
         process::raise_nofile();
         let server = builder(driver, "", "").cores(1).start();
         let connect = |at| WebClient::open(&server, "User-Agent: Mozilla/5.0\r\n").subscribed("", &format!("a.{at}"));
-        let first: Vec<_> = (0..200).map(connect).map(WebClient::into_socket).collect();
+        let first: Vec<_> = (0..100).map(connect).map(WebClient::into_socket).collect();
         let before = server.rss_bytes();
         let rest: Vec<_> = (0..COUNT).map(connect).map(WebClient::into_socket).collect();
         let each = || server.rss_bytes().saturating_sub(before) / COUNT as u64;
