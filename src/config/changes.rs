@@ -66,6 +66,7 @@ impl Changes {
             // These are compared by `compare_limits`, `compare_lame_duck` and `compare_logs`.
             limits: _,
             max_client_memory: _,
+            moves_connections: _,
             lame_duck_duration: _,
             lame_duck_grace_period: _,
             log_file: _,
@@ -222,6 +223,8 @@ impl Changes {
     fn compare_limits(&mut self, old: &Options, new: &Options) {
         let name = "max_client_memory";
         self.value(name, &old.max_client_memory, &new.max_client_memory);
+        let name = "move_connections";
+        self.value(name, &old.moves_connections, &new.moves_connections);
         let (old, new) = (&old.limits, &new.limits);
         let Limits {
             control_line_bytes_max,

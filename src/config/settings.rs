@@ -122,6 +122,8 @@ with_defaults! {
         pub driver: DriverChoice,
         /// Whether each shard is pinned to a CPU.
         pub pin: Pin,
+        /// Whether connections move to the shard where their traffic is.
+        pub moves_connections: bool = true,
         /// Path of the configuration file, if any.
         pub config_file: Option<PathBuf>,
         /// Names of the configuration file and the included files that set nothing.

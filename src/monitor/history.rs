@@ -20,9 +20,7 @@ pub(super) const COLUMNS: [(&str, Column); 11] = [
     ("in_bytes", |step| step.rate(|r| r.engine.in_bytes)),
     ("out_bytes", |step| step.rate(|r| r.engine.out_bytes)),
     ("opened", |step| step.rate(|r| r.engine.connections_total)),
-    ("closed", |step| {
-        step.rate(|r| r.engine.connections_total - r.engine.connections)
-    }),
+    ("closed", |step| step.rate(|r| r.engine.closes.iter().sum())),
     ("connections", |step| {
         sum(step.after, |r| r.engine.connections) as f64
     }),
@@ -71,6 +69,17 @@ impl Step<'_> {
         pairs
             .map(|(before, after)| shard_rate(before, after, read))
             .sum()
+    }
+
+    /// Returns the share of the received messages that were sent to another shard, at most 1.
+    fn crossing_share(&self) -> f64 {
+        let received = self.rate(|r| r.engine.in_msgs);
+        let crossed = self.rate(|r| r.engine.crossed_out).min(received);
+        if received > 0.0 {
+            crossed / received
+        } else {
+            0.0
+        }
     }
 
     fn shards(&self) -> impl Iterator<Item = ShardRates> {
@@ -133,6 +142,7 @@ pub(super) struct History {
     reports: Vec<ShardReport>,
     process: Option<ProcessUse>,
     cpu_percent: f64,
+    crossing_share: f64,
     shards: Vec<ShardRates>,
 }
 
@@ -158,6 +168,7 @@ impl History {
                 values: COLUMNS.map(|(_, column)| column(&step)),
             });
         }
+        self.crossing_share = step.crossing_share();
         self.shards = step.shards().collect();
         self.reports = reports;
     }
@@ -179,6 +190,12 @@ impl History {
     /// Returns the CPU use of the last second in percent of one CPU, to one decimal place.
     pub(super) fn cpu_percent(&self) -> f64 {
         self.cpu_percent
+    }
+
+    /// Returns the share of the last second's messages that went to another shard, to three
+    /// decimal places. A message counts once for each shard, but the share is at most 1.
+    pub(super) fn crossing_share(&self) -> f64 {
+        (self.crossing_share * 1000.0).round() / 1000.0
     }
 
     /// Returns the load of a shard in the last second. It is 0 in the first one.
@@ -206,6 +223,7 @@ mod tests {
         ];
         for (report, (rate, parked_ms)) in reports.iter_mut().zip([(10, 1000), (5, 750)]) {
             report.engine.in_msgs = rate * seconds;
+            report.engine.crossed_out = seconds;
             report.run.parked = Duration::from_millis(parked_ms * seconds);
         }
         let process = ProcessUse {
@@ -231,6 +249,7 @@ mod tests {
         record(&mut history, 5, true);
         let values = ["in_msgs", "busiest_shard", "cpu", "mem"].map(|name| last(&history, name));
         assert_eq!(values, [15.0, 0.25, 25.5, 7.0]);
+        assert_eq!(history.crossing_share(), 0.133);
         assert_eq!(
             (history.shard(0).busy, history.shard(1).in_msgs),
             (0.0, 5.0)

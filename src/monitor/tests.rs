@@ -38,6 +38,7 @@ pub(super) fn conn(cid: u64) -> ConnSnapshot {
         encryption: None,
         start: Time(1_000),
         last_activity: Time(2_000),
+        shard: None,
         stop: None,
         rtt: None,
         pending_bytes: 0,

@@ -13,6 +13,7 @@ mod notify;
 mod open_files;
 mod pid_file;
 pub mod pin;
+mod placement;
 mod ports_file;
 mod process_table;
 mod reload;
@@ -52,6 +53,7 @@ use monitoring::{Monitor, active_config, log_monitoring_port, open_monitoring_po
 use notify::ServiceManager;
 use open_files::{log_open_files_limit, raise_open_files_limit};
 use pid_file::{remove_pid_file, write_pid_file};
+use placement::PlacementThread;
 use ports_file::{OpenPorts, PortsFile};
 use reload::Reloads;
 use shards::{ShardCounts, start_shards};
@@ -145,6 +147,8 @@ struct Server {
     ports_file: Option<PortsFile>,
     /// Thread that watches the configured TLS certificates for changes and expiry.
     certificates: Option<WatchThread>,
+    /// Thread that decides which connections move. `None` with one shard for clients.
+    placement: Option<PlacementThread>,
     lame_duck: LameDuck,
     service_manager: ServiceManager,
 }
@@ -159,28 +163,25 @@ impl Server {
         signals: Receiver<Signal>,
         reloads: Reloads,
     ) -> Result<Server, String> {
-        let options = &prepared.options;
-        let clock = Clock::start();
-        log_start(&prepared.warnings);
-        log_open_files_limit(options);
+        let (options, clock) = (&prepared.options, Clock::start());
+        log_start(prepared);
         let monitoring_port = open_monitoring_port(options, None)?;
         log_monitoring_port(options, monitoring_port.as_ref());
         let bound = bind_client_port(options)?;
         let port = bound.port();
         let websocket = WebSocketPort::open(options, None)?;
         let own_client_urls = cluster::own_client_urls(options, port, websocket.as_ref());
+        let shards = ShardCounts::new(options);
         let config = ShardConfig::new(prepared, &new_server_id(), port)
+            .with_client_shards(shards.clients)
             .with_websocket(prepared, websocket.as_ref().map(WebSocketPort::port));
         let (config, route_port) = prepare_routes(prepared, config, port, &own_client_urls)?;
         let config = Arc::new(config);
         let info = &config.engine.info;
-        let shards = ShardCounts::new(options);
-        let counts = Arc::new(OpenCounts::new(shards.clients));
-        counts.set_max(options.max_connections);
+        let counts = open_counts(options, shards);
         let logins = Arc::new(LoginService::default());
-        let (runtime, _samples) = start_shards(options, shards, &config, &clock, &counts, &logins)?;
-        #[cfg(feature = "mutants")]
-        forced_moves::start(runtime.handles().to_vec());
+        let (runtime, samples) = start_shards(options, shards, &config, &clock, &counts, &logins)?;
+        let placement = PlacementThread::start(runtime.handles(), shards.clients, samples)?;
         logins.set_shards(runtime.handles());
         log_shards(&runtime, shards.total());
         let mut active = active_config(prepared, &config.engine, Time::ZERO);
@@ -216,6 +217,7 @@ impl Server {
             port,
             other_servers,
             certificates: watch_certificates(prepared, runtime.handles()),
+            placement,
             runtime,
             signals,
             listener,
@@ -295,6 +297,13 @@ impl Server {
     }
 }
 
+/// Returns the counters of open connections, with their limit.
+fn open_counts(options: &Options, shards: ShardCounts) -> Arc<OpenCounts> {
+    let counts = OpenCounts::new(shards.clients);
+    counts.set_max(options.max_connections);
+    Arc::new(counts)
+}
+
 /// Starts the services of the system account. Call this before the first client can connect.
 fn start_system(monitor: &Monitor, shards: &[Handle<Control>]) -> Result<System, String> {
     System::start(&monitor.pages, shards)
@@ -336,14 +345,15 @@ fn listen_for_clients(bound: BoundSocket, options: &Options) -> Result<Arc<TcpLi
     bound.listen().map(Arc::new).map_err(refuse)
 }
 
-fn log_start(warnings: &[String]) {
+fn log_start(prepared: &Prepared) {
     info!("Starting nats-server version {}", config::VERSION);
     debug!("Rust build version {}", env!("CARGO_PKG_RUST_VERSION"));
     let commit = option_env!("GNATSD_COMMIT").unwrap_or("not set");
     info!("Git commit [{commit}]");
-    for warning in warnings {
+    for warning in &prepared.warnings {
         warn!("{warning}");
     }
+    log_open_files_limit(&prepared.options);
 }
 
 fn log_shards(runtime: &Runtime<Control>, shards: usize) {

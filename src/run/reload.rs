@@ -339,7 +339,10 @@ impl Server {
     /// Builds the new shard configuration for a reload, preserving the server's identity.
     fn replaced_config(&mut self, prepared: &Prepared) -> ShardConfig {
         let server_id = &self.config.engine.info.server_id;
+        let client_shards =
+            self.runtime.handles().len() - usize::from(self.options.cluster.is_some());
         let config = ShardConfig::new(prepared, server_id, self.port)
+            .with_client_shards(client_shards)
             .with_websocket(prepared, self.websocket.as_ref().map(WebSocketPort::port));
         self.own_client_urls =
             own_client_urls(&prepared.options, self.port, self.websocket.as_ref());

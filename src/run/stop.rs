@@ -38,6 +38,7 @@ impl Server {
         // This fails only if the socket is already shut down.
         let _ = SockRef::from(&self.listener).shutdown(Shutdown::Both);
         self.websocket.iter().for_each(WebSocketPort::close);
+        drop(self.placement);
         self.system.announce_shutdown();
         for shard in self.runtime.handles() {
             let _ = shard.send(Control::Stop);

@@ -107,7 +107,7 @@ impl ShardConfig {
                 trace: options.trace,
                 traced_bytes_max: options.traced_bytes_max,
                 samples_subjects: options.monitoring.samples_subjects,
-                moves_connections: false,
+                moves_connections: options.moves_connections,
                 accounts: Arc::clone(&prepared.accounts),
             }),
             tcp: PortConfig {
@@ -118,6 +118,12 @@ impl ShardConfig {
             websocket: None,
             routes: None,
         }
+    }
+
+    /// Switches moves and their samples off unless there are several shards for clients.
+    pub fn with_client_shards(mut self, count: usize) -> Self {
+        Arc::make_mut(&mut self.engine).moves_connections &= count > 1;
+        self
     }
 
     /// Adds the configuration for WebSocket clients, who connect to `port`. Does nothing if there
@@ -195,6 +201,8 @@ impl ShardConfig {
             auth: authenticator.rules(),
             websocket: None,
             cluster: Some(cluster),
+            // Routes never move, so nobody asks this shard for a sample.
+            moves_connections: false,
             ..(*self.engine).clone()
         };
         let routes = ShardConfig {

@@ -11,6 +11,7 @@ mod fanout;
 mod flood;
 mod large;
 mod many_groups;
+mod moves;
 mod no_responders;
 mod probe;
 mod queues;
@@ -31,12 +32,16 @@ use crate::support::{Driver, Server, TIMEOUT};
 /// Timeout for expected messages and other events.
 const LIMIT: Duration = TIMEOUT;
 
+/// Option that keeps clients on the shards where a test has put them, so that messages cross.
+const NO_MOVES: &str = "move_connections: false";
+
 fn server(driver: Driver, cores: usize) -> Server {
-    Server::with(driver).cores(cores).monitor().start()
+    server_with(driver, cores, "")
 }
 
 fn server_with(driver: Driver, cores: usize, conf: &str) -> Server {
-    let builder = Server::with(driver).cores(cores).conf(conf);
+    let conf = format!("{NO_MOVES}\n{conf}");
+    let builder = Server::with(driver).cores(cores).conf(&conf);
     builder.monitor().start()
 }
 

@@ -6,6 +6,7 @@ mod cluster;
 mod delivery;
 mod logins;
 mod monitoring;
+mod moves;
 mod reload;
 
 use std::net::SocketAddr;

@@ -1,8 +1,9 @@
 //! Statistics of the shards, and clients on selected shards.
 //!
-//! The server does not report the shard of a connection. It assigns a new connection to the shard
-//! with the fewest connections, and `/varz` shows the number for each shard. A test that opens one
-//! connection at a time can therefore determine its shard.
+//! The server assigns a new connection to the shard with the fewest connections, and `/varz` shows
+//! the number for each shard. A test that opens one connection at a time can therefore determine
+//! its shard without `/connz`, which sends PINGs. Under lasting traffic, a client only stays there
+//! with `move_connections: false`.
 
 use serde_json::Value;
 

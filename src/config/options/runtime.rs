@@ -136,6 +136,23 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
     Opt {
+        keys: &["move_connections"],
+        about: "Move connections that talk to each other to the same shard, and away from a busy one. \
+                With `false`, each connection stays on its shard.",
+        default: "true",
+        change: Change::Live,
+        effect: Effect::Set(|draft, value| {
+            draft.options.moves_connections = values::bool(value)?;
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[
+            reads("cores: 2", |o| o.moves_connections),
+            reads("move_connections: false", |o| !o.moves_connections),
+        ],
+        ..Opt::NEW
+    },
+    Opt {
         keys: &["driver"],
         flag: Some(Flag::new(
             &["driver"],

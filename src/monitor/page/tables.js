@@ -2,7 +2,17 @@
 
 import { name, number, share, text } from "./columns.js";
 import { byId } from "./dom.js";
-import { address, byteRate, bytes, count, counted, duration, exact, micros } from "./format.js";
+import {
+  address,
+  byteRate,
+  bytes,
+  count,
+  counted,
+  duration,
+  exact,
+  micros,
+  percent,
+} from "./format.js";
 import { SPAN_MS } from "./history.js";
 import { BUSY_MAX } from "./status.js";
 import { Table, by } from "./table.js";
@@ -65,6 +75,9 @@ function clientName({ openConnection }) {
   });
 }
 
+const crossings = (totals) =>
+  `, ${percent(totals.crossing_share)} of messages cross, ${counted(totals.moves, "move")}`;
+
 const shards = () => ({
   title: "Shards",
   limit: SHARDS_LIMIT,
@@ -80,18 +93,22 @@ const shards = () => ({
     from("medium", CLIENTS),
     MSGS_IN,
     MSGS_OUT,
+    number("Moved in", field("moves"), count, {
+      from: "wide",
+      hint: "Connections that have moved to this shard since the start",
+    }),
     number("Longest turn", field("longest_turn_us"), micros, {
       width: 8,
       from: "large",
       hint: "Longest pass of the shard's loop since the start",
     }),
   ],
-  select: ({ shards, server }) => ({
+  select: ({ shards, server, totals }) => ({
     rows: shards.map((row) => ({
       ...row,
       rank: shards.length > SHARDS_LIMIT ? -row.busy : row.shard,
     })),
-    note: `on ${counted(server.cores, "CPU")}`,
+    note: `on ${counted(server.cores, "CPU")}${shards.length > 1 ? crossings(totals) : ""}`,
     empty: "",
   }),
 });

@@ -259,6 +259,8 @@ struct ConnInfo {
     subscriptions_list: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     subscriptions_list_detail: Vec<SubInfo>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shard: Option<u16>,
 }
 
 impl<'a> Connz<'a> {
@@ -335,7 +337,7 @@ fn select(
     let (window, user) = (parameters.window, request.query.text("user"));
     let candidates_max = window.end().saturating_mul(2).max(CANDIDATES_MIN);
     let mut candidates: Vec<ConnSnapshot> = Vec::new();
-    // A connection that closes between the two queries would otherwise be listed twice.
+    // A connection that closes or moves between two queries would otherwise be listed twice.
     let mut seen = HashSet::new();
     let subscribers = subscribers(request, parameters.account)?;
     // No client uses MQTT.
@@ -507,6 +509,7 @@ impl ConnInfo {
             account,
             subscriptions_list,
             subscriptions_list_detail,
+            shard: conn.shard,
         }
     }
 }

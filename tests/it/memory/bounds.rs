@@ -29,7 +29,9 @@ struct Measurement {
 
 fn measure(code: &str, driver: Driver, cores: usize, input: Input) -> Measurement {
     let _alone = heavy();
-    let server = inputs::builder(driver, cores, &format!("max_pending: {MAX_PENDING}")).start();
+    // Some inputs are meant to fill the lanes.
+    let conf = format!("max_pending: {MAX_PENDING}\nmove_connections: false");
+    let server = inputs::builder(driver, cores, &conf).start();
     let mut clients = Clients::new(&server, 1);
     assert_eq!(server.shard_connections(), vec![1; cores]);
     let count = input(&mut clients);

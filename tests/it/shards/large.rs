@@ -11,7 +11,8 @@ on_shards! {
     fn large_message_is_held_once(driver, cores) on one, four {
         let _alone = heavy();
         let builder = Server::with(driver).cores(cores).monitor();
-        let server = builder.conf("max_payload: 32mb\nwrite_deadline: \"10m\"").start();
+        let conf = format!("max_payload: 32mb\nwrite_deadline: \"10m\"\n{}", super::NO_MOVES);
+        let server = builder.conf(&conf).start();
         let mut readers = server.clients_on(&(0..8).map(|n| n % cores).collect::<Vec<_>>());
         for reader in &mut readers {
             reader.subscribe("large", 1);

@@ -63,7 +63,7 @@ fn run_s5(driver: Driver, cores: usize, bytes: usize) {
         .cores(cores)
         .monitor()
         .ulimit_nofile(4096);
-    let builder = builder.conf(&format!("max_pending: {max_pending}"));
+    let builder = builder.conf(&format!("max_pending: {max_pending}\n{}", super::NO_MOVES));
     let server = limit_memory(builder).start();
     let base = server.rss_bytes();
     let mut publishers = server.clients_on(&(0..cores).collect::<Vec<_>>());

@@ -41,7 +41,7 @@ fn run_x2(driver: Driver, cores: usize, connections: usize, payload: usize) {
     let _alone = heavy();
     process::raise_nofile();
     let server = Server::with(driver).cores(cores).ulimit_nofile(4096);
-    let server = server.monitor().start();
+    let server = server.conf(super::NO_MOVES).monitor().start();
     let sids = SUBSCRIPTIONS / connections;
     let mut readers = if connections == 1 {
         server.clients_on(&[cores - 1])

@@ -39,6 +39,8 @@ mod lanes;
 mod memory;
 mod moves;
 pub mod oracle;
+#[cfg(test)]
+mod placement;
 mod plots;
 mod reader;
 mod rng;

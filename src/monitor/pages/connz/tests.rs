@@ -310,3 +310,21 @@ fn optional_fields_are_omitted() {
     let (_, _, body) = get(addr, "/connz?cid=77");
     assert!(body.ends_with("\"connections\": []\n}"), "{body}");
 }
+
+#[test]
+fn connection_that_two_shards_report_is_listed_once() {
+    let on = |shard| ConnSnapshot {
+        shard: Some(shard),
+        ..conn(1)
+    };
+    let (addr, _) = serve(FakeShards {
+        conns: vec![on(2), on(3)],
+        ..FakeShards::default()
+    });
+    let shown: Value = serde_json::from_str(&get(addr, "/connz").2).unwrap();
+    assert_eq!(
+        (&shown["total"], &shown["num_connections"]),
+        (&1.into(), &1.into())
+    );
+    assert_eq!(shown["connections"][0]["shard"], 2);
+}

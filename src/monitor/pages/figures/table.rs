@@ -247,6 +247,23 @@ pub(super) const FIGURES: &[Figure] = &[
         "crossed_out",
         "Messages sent to other shards, once for each.",
     ),
+    field(
+        "crossing_share",
+        Server(|v| v.request.pages.history().crossing_share().into()),
+    )
+    .gauge(
+        "crossing_share",
+        "Share of the last second's messages that went to another shard.",
+    ),
+    field("moves", SumAndEachShard(|r| r.engine.moved_in)).counter(
+        "moves",
+        "Connections that have moved in from another shard.",
+    ),
+    field("halts", EachShard(|r| r.engine.halts))
+        .counter("halts", "Pauses of the input while connections moved."),
+    field("halted_us", EachShard(|r| micros(r.engine.halted)))
+        .counter("halted_seconds", "Total time of the pauses for moves.")
+        .divided_by(1e6),
     field("lane_depth", EachShard(|r| r.lane_depth)).gauge(
         "lane_depth",
         "Batches that wait in the lanes to other shards.",

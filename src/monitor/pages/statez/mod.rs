@@ -42,7 +42,7 @@ const USERS_MAX: usize = 100;
 /// Number of subjects in the list.
 const SUBJECTS_MAX: usize = 50;
 /// Fields of `/varz` that are repeated as `totals`.
-const TOTALS: [&str; 12] = [
+const TOTALS: [&str; 14] = [
     "connections",
     "total_connections",
     "subscriptions",
@@ -55,6 +55,8 @@ const TOTALS: [&str; 12] = [
     "refused_logins",
     "client_memory",
     "mem",
+    "moves",
+    "crossing_share",
 ];
 
 /// Last sample of the server. `None` before the first request.
@@ -216,6 +218,7 @@ fn shard_rows(varz: &Varz<'_>) -> Vec<Value> {
             "connections": report.engine.connections,
             "in_msgs_rate": rounded(rates.in_msgs),
             "out_msgs_rate": rounded(rates.out_msgs),
+            "moves": report.engine.moved_in,
             "lane_depth": report.lane_depth,
             "lane_stalls": report.engine.lane_stalls,
             "longest_turn_us": report.run.longest_turn.as_micros() as u64,

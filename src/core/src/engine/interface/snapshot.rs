@@ -250,6 +250,8 @@ pub struct ConnSnapshot {
     /// Time of the last CONNECT, SUB, UNSUB or message from the client, or of the last message to
     /// it.
     pub last_activity: Time,
+    /// Shard that has the connection. `None` if it is closed.
+    pub shard: Option<u16>,
     /// When and why the connection closed. `None` if it is still open.
     pub stop: Option<(Time, CloseReason)>,
     /// Last measured round-trip time. `None` if there has been no measurement.
@@ -319,6 +321,7 @@ impl ConnSnapshot {
             encryption: None,
             start,
             last_activity: start,
+            shard: None,
             stop: None,
             rtt: None,
             pending_bytes: 0,

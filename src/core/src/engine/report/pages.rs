@@ -155,7 +155,10 @@ impl Engine {
                 unmeasured.push(connection.id().key());
             }
             let subject_bytes_max = if query.subjects { SUBJECT_BYTES_MAX } else { 0 };
-            is_listed.then(|| snapshot(connection, interest, subject_bytes_max))
+            is_listed.then(|| ConnSnapshot {
+                shard: Some(cx.shard),
+                ..snapshot(connection, interest, subject_bytes_max)
+            })
         });
         for key in unmeasured {
             connections[key].ping.handle_probe(now);
