@@ -97,7 +97,8 @@ both_drivers! {
         let server = start(driver, "move_connections: false");
         let mut pair = Pair::new(&server, || server.raw_client());
         let begin = Instant::now();
-        while begin.elapsed() < LONG_ENOUGH || server.varz()["crossing_share"].as_f64() < Some(0.9) {
+        let crossing_share = || server.varz()["crossing_share"].as_f64();
+        while begin.elapsed() < LONG_ENOUGH || crossing_share() < Some(0.9) {
             assert!(begin.elapsed() < LIMIT, "/varz does not show that the messages cross");
             pair.talk();
         }
