@@ -26,8 +26,10 @@ Load for NATS servers, and comparison of several.
   perf SHAPE [options]           put load on a running server, say what it cost
   perf compare [options]         start several servers in turn and compare them
   perf crossing --server PATH    what it costs to cross from shard to shard of one server
+  perf moves --server PATH       one shard against two, with and without moves
+  perf scale --server PATH       the rate with 1 to N shards, on a larger machine
   perf floor --port P            a relay without protocol work, for comparison
-  perf help compare              the options of compare; crossing likewise
+  perf help compare              the options of compare; the others likewise
 
 For a start, in the root of the repository, with the release build:
   perf compare --set quick
@@ -51,6 +53,7 @@ Shapes (N stands right behind the name, or in an option as --subs; it may be lef
   reqrepN      N requesters, each with a responder and one request in flight
   pacedRxN     R messages per second over N publishers, each with its own subscriber
   burstsRxN    the same, but 50 messages at once
+  partnersRxN  like paced, but each publisher has another subscriber every second
   pacedfanoutRxN
                R messages per second from one publisher to N subscribers
   openN        N requests per second, whether answers come or not
@@ -85,6 +88,15 @@ pub(crate) enum Command {
         /// Options of the measurement, the same as for `perf compare`.
         plan: Box<Plan>,
     },
+    /// Compare one shard of a server with two, with and without moves of connections.
+    Moves {
+        /// Path or name of the server program.
+        program: String,
+        /// Options of the measurement, the same as for `perf compare`.
+        plan: Box<Plan>,
+    },
+    /// Measure the rate of a server with more and more shards.
+    Scale(Box<Scale>),
     /// Run a relay that forwards bytes without parsing them, as a baseline for the cost of a
     /// server.
     Floor {
@@ -104,6 +116,21 @@ pub(crate) struct Run {
     pub(crate) cpu: Option<usize>,
     /// Print the result as JSON instead of text.
     pub(crate) is_json: bool,
+}
+
+/// Options of `perf scale`.
+#[derive(Debug)]
+pub(crate) struct Scale {
+    /// Path or name of the server program.
+    pub(crate) program: String,
+    /// Largest number of shards. `None` means half of the CPUs.
+    pub(crate) shards_max: Option<usize>,
+    /// What each load generator sends.
+    pub(crate) scenarios: Vec<Scenario>,
+    /// Number of measurements, of which the median counts.
+    pub(crate) rounds: usize,
+    /// Load settings of each measurement.
+    pub(crate) load: Load,
 }
 
 /// Options of a comparison between servers.

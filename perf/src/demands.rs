@@ -58,6 +58,8 @@ pub(crate) enum User {
 /// TLS and login requirements that a server imposes on its clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Demands {
+    /// Whether connections must stay on their shards. Only gnatsd has this option.
+    pub(crate) forbids_moves: bool,
     /// Whether clients must use TLS.
     pub(crate) requires_tls: bool,
     /// Kind of user that clients must log in as.
@@ -75,6 +77,7 @@ impl Demands {
     /// Merges two sets of client requirements. If both require a login, `self` takes precedence.
     pub(crate) fn and(self, others: Self) -> Self {
         Self {
+            forbids_moves: self.forbids_moves || others.forbids_moves,
             requires_tls: self.requires_tls || others.requires_tls,
             websocket: self.websocket.or(others.websocket),
             user: match self.user {
@@ -96,6 +99,9 @@ impl Demands {
     /// in `folder`.
     pub(crate) fn configuration(&self, folder: &Path) -> String {
         let mut text = String::new();
+        if self.forbids_moves {
+            text.push_str("move_connections: false\n");
+        }
         if self.requires_tls {
             let path = |name| folder.join(name).display().to_string();
             let (certificate, key) = (path(CERTIFICATE), path(KEY));

@@ -81,6 +81,8 @@ fn run() -> Result<()> {
         }
         Command::Compare(plan) => compare::run(&plan)?,
         Command::Crossing { program, plan } => compare::crossing::run(&program, *plan)?,
+        Command::Moves { program, plan } => compare::crossing::run_moves(&program, *plan)?,
+        Command::Scale(scale) => compare::scale::run(&scale)?,
         Command::Floor { port } => floor::serve(port)?,
     }
     Ok(())

@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use crate::scenario::Scenario;
 
+/// Result label for a server with one shard.
+pub(crate) const ONE_SHARD: &str = "one shard";
+
 /// Result label for a two-shard server with all connections on the same shard.
 pub(crate) const SAME_SHARD: &str = "same shard";
 
@@ -53,6 +56,26 @@ pub(crate) const CROSSING: Set = Set {
     measured_time: Duration::from_secs(1),
     warmup: Duration::from_millis(300),
     time_max: None,
+};
+
+/// Scenarios and options for `perf moves`. The connections find their places during the warm-up.
+pub(crate) const MOVES: Set = Set {
+    scenarios: &[
+        "reqrep:16",
+        "reqrep16:16",
+        "paced8000x7:128",
+        "partners8000x7:128",
+    ],
+    references: &[ONE_SHARD],
+    measured_time: Duration::from_secs(2),
+    warmup: Duration::from_secs(2),
+    ..DEFAULT
+};
+
+/// Scenarios and options for `perf scale`.
+pub(crate) const SCALE: Set = Set {
+    scenarios: &["pairs4:128", "fanout8:128", "reqrep8:16"],
+    ..MOVES
 };
 
 const SETS: [Set; 4] = [
@@ -151,6 +174,15 @@ pub(crate) fn named(name: &str) -> Option<&'static Set> {
 }
 
 impl Set {
+    /// Returns `chosen`, or the scenarios of this set if that list is empty.
+    pub(crate) fn scenarios_or(&self, chosen: Vec<Scenario>) -> Vec<Scenario> {
+        if chosen.is_empty() {
+            self.scenarios()
+        } else {
+            chosen
+        }
+    }
+
     /// Returns the scenarios in this set, in display order.
     pub(crate) fn scenarios(&self) -> Vec<Scenario> {
         let scenarios = self.scenarios.iter().map(|name| name.parse());
@@ -164,7 +196,7 @@ mod tests {
 
     #[test]
     fn set_scenarios_are_valid() {
-        for set in SETS.iter().chain([&DEFAULT, &CROSSING]) {
+        for set in SETS.iter().chain([&DEFAULT, &CROSSING, &MOVES, &SCALE]) {
             assert_eq!(set.scenarios().len(), set.scenarios.len(), "{}", set.name);
         }
     }

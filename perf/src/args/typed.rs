@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 
-use super::{Command, Plan, Run, SHAPES, from_clap_error, help};
+use super::{Command, Plan, Run, SHAPES, Scale, from_clap_error, help};
 use crate::Result;
 use crate::demands::{ENTRIES_MAX, ENTRIES_MIN};
 use crate::figure::Figure;
@@ -35,6 +35,32 @@ enum CliCommand {
         server: String,
         #[command(flatten)]
         plan: CompareArgs,
+    },
+    /// Compare one shard of a server with two, with and without moves of connections.
+    Moves {
+        /// Server program.
+        #[arg(long, value_name = "PATH")]
+        server: String,
+        #[command(flatten)]
+        plan: CompareArgs,
+    },
+    /// Measure the rate of a server with 1 to N shards.
+    Scale {
+        /// Server program.
+        #[arg(long, value_name = "PATH")]
+        server: String,
+        /// Largest number of shards [default: half of the CPUs, the others generate the load]
+        #[arg(long, value_name = "N")]
+        shards: Option<usize>,
+        /// Scenarios that each generator runs, as SHAPE:BYTES [default:
+        /// pairs4:128,fanout8:128,reqrep8:16]
+        #[arg(long, value_name = "S,S", value_delimiter = ',', value_parser = scenario)]
+        scenario: Vec<Scenario>,
+        /// Number of measurements, of which the median counts.
+        #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
+        rounds: u16,
+        #[command(flatten)]
+        load: LoadArgs,
     },
     /// Run a relay that forwards bytes without parsing them, as a baseline for comparisons.
     Floor {
@@ -211,9 +237,28 @@ impl CliCommand {
     fn resolve(self) -> Result<Command> {
         Ok(match self {
             CliCommand::Compare(args) => Command::Compare(Box::new(args.comparison())),
-            CliCommand::Crossing { plan, .. } if plan.policy.is_some() => {
-                return Err("--policy does not go with crossing".into());
+            CliCommand::Crossing { plan, .. } | CliCommand::Moves { plan, .. }
+                if plan.policy.is_some() =>
+            {
+                return Err("--policy does not go with crossing and moves".into());
             }
+            CliCommand::Moves { server, plan } => Command::Moves {
+                program: server,
+                plan: Box::new(plan.plan(&sets::MOVES)),
+            },
+            CliCommand::Scale {
+                server,
+                shards,
+                scenario,
+                rounds,
+                load,
+            } => Command::Scale(Box::new(Scale {
+                program: server,
+                shards_max: shards,
+                scenarios: sets::SCALE.scenarios_or(scenario),
+                rounds: rounds.into(),
+                load: load.resolve_for(&sets::SCALE),
+            })),
             CliCommand::Crossing { server, plan } => Command::Crossing {
                 program: server,
                 plan: Box::new(plan.plan(&sets::CROSSING)),
@@ -280,6 +325,15 @@ impl ShapeArgs {
 }
 
 impl LoadArgs {
+    /// Like [`resolve`](Self::resolve), with the times of `set` as defaults.
+    fn resolve_for(&self, set: &Set) -> Load {
+        Load {
+            stop: Stop::After(self.secs.unwrap_or(set.measured_time)),
+            warmup: self.warmup.unwrap_or(set.warmup),
+            ..self.resolve()
+        }
+    }
+
     fn resolve(&self) -> Load {
         let default = Load::default();
         Load {
@@ -312,13 +366,7 @@ impl CompareArgs {
     /// selected. Servers and CPUs that were not given stay empty.
     fn plan(self, unnamed: &'static Set) -> Plan {
         let set = self.set.unwrap_or(unnamed);
-        let mut load = self.load.resolve();
-        if self.load.secs.is_none() {
-            load.stop = Stop::After(set.measured_time);
-        }
-        if self.load.warmup.is_none() {
-            load.warmup = set.warmup;
-        }
+        let load = self.load.resolve_for(set);
         let names = |names: &[&str]| names.iter().map(|&name| name.to_owned()).collect();
         let allows_missing = self.only.is_empty();
         Plan {
@@ -329,11 +377,7 @@ impl CompareArgs {
                 self.only
             },
             allows_missing,
-            scenarios: if self.scenario.is_empty() {
-                set.scenarios()
-            } else {
-                self.scenario
-            },
+            scenarios: set.scenarios_or(self.scenario),
             rounds: self.rounds.map_or(set.rounds, usize::from),
             load,
             requires_tls: self.tls,

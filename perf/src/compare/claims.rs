@@ -22,7 +22,7 @@ use crate::sets::{ACROSS_SHARDS, SAME_SHARD};
 
 /// Maximum CPU cost of a cross-shard message relative to a same-shard message. Each entry pairs a
 /// payload size in bytes with its maximum ratio.
-const CROSSING_MAX: [(usize, f64); 2] = [(16, 2.0), (128, 1.6)];
+const CROSSING_MAX: [(usize, f64); 2] = [(16, 2.0), (128, 1.4)];
 
 /// Maximum CPU cost per delivery with publishers on two shards, relative to the mean cost with a
 /// single publisher.
@@ -232,7 +232,7 @@ pub(crate) mod tests {
             .collect();
         let expected = [
             (2.0, Some(2.0), Some(true)),
-            (1.8, Some(1.6), Some(false)),
+            (1.8, Some(1.4), Some(false)),
             (1.2, None, None),
         ];
         assert_eq!(found, expected);
@@ -241,7 +241,7 @@ pub(crate) mod tests {
         assert_eq!((claims[0].ratio.min, claims[0].ratio.max), (1.5, 2.5));
         assert_eq!(claims[0].to_json()["holds"], true);
         let text = table(&claims).to_string();
-        assert!(text.contains("1.6 (missed)"), "{text}");
+        assert!(text.contains("1.4 (missed)"), "{text}");
     }
 
     #[test]

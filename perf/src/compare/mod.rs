@@ -18,6 +18,7 @@ mod program;
 mod record;
 mod result_files;
 mod rivals;
+pub(crate) mod scale;
 mod summary;
 mod tested_server;
 

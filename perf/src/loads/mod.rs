@@ -12,7 +12,7 @@
 //! | `everyday` | `telemetry`, `workers` and others, based on `flow` |
 //! | `request_reply`, `request_pairs` | `reqrep`, based on `conversation` |
 //! | `open_loop` | `open`, based on `conversation` |
-//! | `paced` | `paced`, `bursts`, `pacedfanout` |
+//! | `paced` | `paced`, `bursts`, `partners`, `pacedfanout` |
 //! | `flooded` | `flooded`, based on `flow` and `conversation` |
 //! | `connection_churn` | `connect`, based on `client` |
 //! | `arrivals` | `handshakes`, `logins`, based on `client` |

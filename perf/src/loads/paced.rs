@@ -1,4 +1,4 @@
-//! Messages at a fixed rate over many connections: `paced`, `bursts` and `pacedfanout`.
+//! Messages at a fixed rate over many connections: `paced`, `bursts`, `partners` and `pacedfanout`.
 //!
 //! Each message has a due time, and its latency is counted from then, see `open_loop`. Subscribers
 //! receive the messages of a publisher in order. The number of a received message therefore
@@ -42,12 +42,16 @@ struct Clients {
     subscribers: Vec<Connection>,
     readiness: Readiness,
     pattern: Pattern,
+    start: Instant,
     is_stamping: bool,
     buffer: Vec<u8>,
 }
 
 /// Runs a workload that publishes at a fixed rate.
 pub(super) fn run(scenario: &Scenario, paced: Paced, load: &Load) -> Result<Outcome> {
+    if load.is_verified && paced.pattern == Pattern::Partners {
+        return Err("partners: messages of different publishers have no order to verify".into());
+    }
     let per_second = load.rate.unwrap_or(paced.per_second as f64);
     let mut clients = Clients::connect(scenario, paced, load)?;
     clients.run_phase(per_second, load.warm_up(), &mut None)?;
@@ -70,13 +74,15 @@ impl Clients {
     fn connect(scenario: &Scenario, paced: Paced, load: &Load) -> Result<Self> {
         let publishers = match paced.pattern {
             Pattern::FanOut => 1,
-            Pattern::Pairs | Pattern::Bursts => paced.subscribers,
+            Pattern::Pairs | Pattern::Bursts | Pattern::Partners => paced.subscribers,
         };
         let opened = publishers + paced.subscribers;
         cpu::raise_descriptor_limit(opened as u64 + OTHER_DESCRIPTORS)?;
         let subject = |index: usize| match paced.pattern {
             Pattern::FanOut => load.subject.clone(),
-            Pattern::Pairs | Pattern::Bursts => format!("{}.{index}", load.subject),
+            Pattern::Pairs | Pattern::Bursts | Pattern::Partners => {
+                format!("{}.{index}", load.subject)
+            }
         };
         let payload_bytes = scenario.payload_bytes;
         let mut clients = Self {
@@ -84,6 +90,7 @@ impl Clients {
             subscribers: Vec::with_capacity(paced.subscribers),
             readiness: Readiness::new()?,
             pattern: paced.pattern,
+            start: Instant::now(),
             is_stamping: load.is_verified,
             buffer: vec![0; SMALL_READ_BYTES],
         };
@@ -126,7 +133,7 @@ impl Clients {
         };
         let copies = match self.pattern {
             Pattern::FanOut => self.subscribers.len() as u64,
-            Pattern::Pairs | Pattern::Bursts => 1,
+            Pattern::Pairs | Pattern::Bursts | Pattern::Partners => 1,
         };
         let before: Vec<u64> = self
             .subscribers
@@ -174,7 +181,7 @@ impl Clients {
     fn due_time(&self, schedule: &Schedule, index: u64) -> Instant {
         schedule.due_time(match self.pattern {
             Pattern::Bursts => index - index % BURST,
-            Pattern::Pairs | Pattern::FanOut => index,
+            Pattern::Pairs | Pattern::Partners | Pattern::FanOut => index,
         })
     }
 
@@ -190,7 +197,14 @@ impl Clients {
             publisher.message.stamp_all(|_| stamp);
         }
         publisher.sent += 1;
-        publisher.connection.send(&publisher.message.bytes)
+        if self.pattern != Pattern::Partners {
+            return publisher.connection.send(&publisher.message.bytes);
+        }
+        let bytes = publisher.message.bytes.clone();
+        let sender = (stream + self.start.elapsed().as_secs()) % self.publishers.len() as u64;
+        self.publishers[usize::try_from(sender)?]
+            .connection
+            .send(&bytes)
     }
 
     /// Reads once from a connection and records the latency of each message received. `before`
@@ -215,7 +229,7 @@ impl Clients {
         for number in known..arrived {
             let index = match self.pattern {
                 Pattern::FanOut => number,
-                Pattern::Pairs | Pattern::Bursts => {
+                Pattern::Pairs | Pattern::Bursts | Pattern::Partners => {
                     number * self.publishers.len() as u64 + key as u64
                 }
             };

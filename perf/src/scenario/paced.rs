@@ -24,11 +24,14 @@ pub(crate) enum Pattern {
     Pairs,
     /// Publishers send in bursts, 50 publishers at a time. Each has its own subject and subscriber.
     Bursts,
+    /// Like `Pairs`, but each publisher takes over the subject of the next one every second.
+    Partners,
     /// One publisher sends to all subscribers at regular intervals.
     FanOut,
 }
 
-const NAMES: [(&str, Pattern); 3] = [
+const NAMES: [(&str, Pattern); 4] = [
+    ("partners", Pattern::Partners),
     ("paced", Pattern::Pairs),
     ("bursts", Pattern::Bursts),
     ("pacedfanout", Pattern::FanOut),
