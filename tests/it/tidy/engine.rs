@@ -6,8 +6,9 @@ use super::{TextFile, assert_no_findings, sources};
 const FOLDER: &str = "src/core/src/engine/";
 
 /// Files that may have methods of `Engine`, which can reach all state.
-const FILES_WITH_ENGINE: [&str; 10] = [
+const FILES_WITH_ENGINE: [&str; 11] = [
     "control.rs",
+    "halt.rs",
     "input/lanes.rs",
     "input/read.rs",
     "mod.rs",

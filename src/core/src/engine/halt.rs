@@ -10,13 +10,15 @@
 //!
 //! # Ordering rules
 //!
-//! - **M1: No input from the drain to the end.** Otherwise a message would be matched while a
+//! These continue the rules in `peers/mod.rs`.
+//!
+//! - **K6: No input from the drain to the end.** Otherwise a message would be matched while a
 //!   subscription is on no shard, or on two.
-//! - **M2: Nothing leaves before a round in which no shard has sent anything.** Otherwise a message
+//! - **K7: Nothing leaves before a round in which no shard has sent anything.** Otherwise a message
 //!   or a status 503 would arrive after its receiver has left, or be overtaken by a later one.
-//! - **M3: Nothing arrives before all shards have reported that their connections have left.**
+//! - **K8: Nothing arrives before all shards have reported that their connections have left.**
 //!   Otherwise a shard could go on without a connection that is still on its way to it.
-//! - **M4: A report follows the shard's interest changes.** Otherwise a publisher would go on
+//! - **K9: A report follows the shard's interest changes.** Otherwise a publisher would go on
 //!   before it knows the new place of a subscription.
 
 use std::mem;
@@ -167,7 +169,7 @@ impl Engine {
         false
     }
 
-    /// Returns whether the report of the present round is due (rules M2 and M4).
+    /// Returns whether the report of the present round is due (rules K7 and K9).
     fn may_report(&mut self, stage: Stage) -> bool {
         let Parts {
             cx,

@@ -190,6 +190,9 @@ impl Engine {
     }
 
     /// Returns all open connections, for tests that force moves.
+    ///
+    /// # Cost
+    /// Visits all connections.
     #[cfg(any(test, feature = "mutants"))]
     pub fn members(&self) -> Vec<Member> {
         let (shard, all) = (self.shard(), self.parts.connections.iter_from(0));

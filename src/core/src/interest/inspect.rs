@@ -177,6 +177,15 @@ impl Interest {
             (self.subs.len() - self.remotes.len()) as u64,
             "counts"
         );
+        self.check_derived_state();
+    }
+
+    /// Checks the cache and the announcements against the subscriptions.
+    ///
+    /// # Cost
+    /// Visits all subscriptions for each cached result.
+    fn check_derived_state(&self) {
+        let hash_of = |account, subject: &[u8]| fold(self.hashes.name(account, subject));
         self.cache
             .check_invariants(&self.change_log, |account, subject| {
                 let (mut set, mut buffers) = (MatchSet::default(), BuildBuffers::default());

@@ -51,6 +51,9 @@ pub(super) struct Tracking {
 }
 
 /// Returns the tracing headers of a request, if they ask for a sample.
+///
+/// # Cost
+/// Linear in the size of the headers, which the request is charged for.
 fn sampled_headers(headers: &[u8]) -> Option<BTreeMap<&'static str, [&str; 1]>> {
     let known = lines(headers).filter_map(|line| {
         let (name, value) = str::from_utf8(line).ok()?.split_once(':')?;

@@ -3,7 +3,7 @@
 /// Fault that a simulation can inject to test its own checks. A real server never enables these
 /// faults.
 ///
-/// The rules K1 to K5 are defined in `engine/peers/mod.rs`.
+/// The rules K1 to K5 are defined in `engine/peers/mod.rs`, and K6 to K9 in `engine/halt.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
     /// An operation does not wait until earlier messages from other shards have been delivered, if
@@ -104,12 +104,12 @@ pub enum Mutant {
     PermitForEachStep,
     /// A verbose publisher gets its `+OK` after its own copy of a multi-turn delivery.
     LateOk,
-    /// A shard handles input while connections move (breaks rule M1).
+    /// A shard handles input while connections move (breaks rule K6).
     BusyHalt,
-    /// Connections leave their shards although messages may be on their way (breaks rule M2).
+    /// Connections leave their shards although messages may be on their way (breaks rule K7).
     HastyMove,
-    /// A shard takes in connections before all have left their old shards (breaks rule M3).
+    /// A shard takes in connections before all have left their old shards (breaks rule K8).
     EarlyArrival,
-    /// A shard ends its part of a halt before it has sent its interest changes (breaks rule M4).
+    /// A shard ends its part of a halt before it has sent its interest changes (breaks rule K9).
     UnannouncedMove,
 }

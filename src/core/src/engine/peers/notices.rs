@@ -66,6 +66,9 @@ impl Notices {
     }
 
     /// Returns whether some shard has not been sent the report of the present round.
+    ///
+    /// # Cost
+    /// Linear in the number of shards.
     pub(super) fn has_reports(&self) -> bool {
         let has_report = |shard| self.unsent[usize::from(shard)].report.is_some();
         self.shards.iter().any(has_report)

@@ -309,9 +309,12 @@ impl TestShard {
     fn check_idle(&mut self, until: Option<Time>) {
         self.engine.check_invariants();
         // Input and timers wait for the end of a halt.
-        if self.engine.is_moving() {
-            return;
+        if !self.engine.is_moving() {
+            self.check_no_work_is_left(until);
         }
+    }
+
+    fn check_no_work_is_left(&mut self, until: Option<Time>) {
         let Parts {
             cx, connections, ..
         } = &self.engine.parts;
