@@ -3,6 +3,7 @@
 //! The expected behaviour is that of gnatsd 1.4.1 and nats-server 2.x. The conformance of the
 //! protocol between servers is tested in `src/core/src/engine/tests`.
 
+mod accounts;
 mod breaks;
 mod delivery;
 mod dials;

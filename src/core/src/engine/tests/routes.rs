@@ -1,6 +1,7 @@
 //! Tests of the routes between servers. Each server has two shards with clients and a cluster
 //! shard.
 
+mod accounts;
 mod duplicates;
 mod full_lanes;
 mod go_members;
