@@ -54,6 +54,9 @@ impl Replies {
 }
 
 /// Returns the options of the mesh. The system account is always pinned, and a missing one never.
+///
+/// # Cost
+/// Linear in the number of configured routes and pinned accounts.
 pub(super) fn mesh_config(config: &EngineConfig) -> Option<MeshConfig> {
     let mut mesh = config.cluster.as_ref()?.mesh.clone();
     mesh.pinned_accounts
