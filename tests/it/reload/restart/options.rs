@@ -67,9 +67,6 @@ fn kind(path: &str, name: &str, default: &str) -> Option<Kind> {
         ("tls", "verify_cert_and_check_known_urls") => Word(&["false"]),
         ("tls", "handshake_first") => Word(&["true", "false", "auto"]),
         ("", "websocket") => WEBSOCKET,
-        ("", "accounts") => ACCOUNTS,
-        ("", "mappings") => Word(&["{ foo: bar }", "{ \"req.*\": \"foo\", bar: inbox }", "{}"]),
-        ("", "jetstream") => Word(&["disabled", "{ enabled: false, domain: hub }"]),
         // The daemon of this machine must not get the log of a test.
         ("", "syslog") => Word(&["true; remote_syslog: \"unix://@DIR@/syslog\""]),
         _ if ["true", "false"].contains(&default) => BOOL,
@@ -130,6 +127,7 @@ fn kind(path: &str, name: &str, default: &str) -> Option<Kind> {
         ("tls", "curve_preferences") => Word(&["[X25519]", "[CurveP384, CurveP256]"]),
         ("tls", "min_version") => Word(&["\"1.2\"", "\"1.3\""]),
 
+        ("", "accounts" | "mappings" | "jetstream") => return account_kind(name),
         ("cluster", _) => return cluster_kind(name),
         _ => return monitoring_kind(path, name),
     })
@@ -145,6 +143,16 @@ fn monitoring_kind(path: &str, name: &str) -> Option<Kind> {
         ("", "server_metadata") => Word(&["{ a: b }", "{}"]),
         ("", "http_authorization") => Word(&["{ token: s3cret }", "{ user: a, password: s3cret }"]),
         ("http_authorization", "token") => Word(&PASSWORDS),
+        _ => return None,
+    })
+}
+
+/// Returns the kind of value that a top-level option for accounts takes.
+fn account_kind(name: &str) -> Option<Kind> {
+    Some(match name {
+        "accounts" => ACCOUNTS,
+        "mappings" => Word(&["{ foo: bar }", "{ \"req.*\": foo, bar: inbox }", "{}"]),
+        "jetstream" => Word(&["disabled", "{ enabled: false, domain: hub }"]),
         _ => return None,
     })
 }
