@@ -15,8 +15,8 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   main > run, search > cluster > server, world > client, oracle, plots, schedule, shard >
-//!   coverage, scenario, users > shared > moves >
+//!   main > run, search > accounts > cluster > server, world >
+//!   client, oracle, plots, schedule, shard > coverage, scenario, users > shared > moves >
 //!   body, bursts, history, lanes, memory, reader, sockets > rng
 //! ```
 //!
@@ -26,9 +26,10 @@
 //! [`run()`] simulates one seed, and [`run_many`] simulates many. [`run_each_step`] repeats a
 //! simulation and tells the server to stop or to reload its options at each of its steps.
 //! [`Search`] looks for inputs that need much memory. With [`Options::clusters`], a seed simulates
-//! several servers and the network between them.
+//! several servers and the network between them, and with [`Options::accounts`] several accounts.
 #![forbid(unsafe_code)]
 
+mod accounts;
 mod body;
 mod bursts;
 mod client;
@@ -107,6 +108,8 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant::UnreportedRequest,
     Mutant::PermitForEachStep,
     Mutant::LateOk,
+    Mutant::AccountlessCache,
+    Mutant::AccountlessLane,
 ];
 
 /// Looks up one of the [`MUTANTS`] by name, ignoring case.

@@ -8,7 +8,7 @@ use gnatsd_sim::{MUTANTS, Moment, Options, Search, Summary, mutant_named, run, r
 const USAGE: &str = "\
 usage: gnatsd-sim [--seeds N] [--from N] [--threads N] [--failures N] [--mutant NAME | --mutants]
        gnatsd-sim --seed N [--mutant NAME] [--trace]
-       gnatsd-sim --clusters [--seeds N | --seed N [--trace]] [--mutant NAME]
+       gnatsd-sim --clusters | --accounts [--seeds N | --seed N [--trace]] [--mutant NAME]
        gnatsd-sim --search [--minutes N | --seeds N | --seed N] [--from N]
 
   --seeds N      worlds to run (1000)
@@ -19,6 +19,7 @@ usage: gnatsd-sim [--seeds N] [--from N] [--threads N] [--failures N] [--mutant 
   --mutants      each rule in turn: the first seed that finds it, within --seeds
   --seed N       this world alone
   --clusters     simulate several servers and a network with faults
+  --accounts     simulate accounts with imports and mappings, on 1 to 3 servers
   --shards N     so many shards instead of what the seed says
   --split        give all shards the smallest work budget
   --moves        move connections between the shards at random steps
@@ -76,6 +77,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
             "--minutes" => args.minutes = Some(number(value()?)?),
             "--clusters" => args.options.clusters = true,
             "--moves" => args.options.moves = true,
+            "--accounts" => args.options.accounts = true,
             "--split" => args.options.split = true,
             "--trace" => args.options.trace = true,
             "--mutants" => args.all_mutants = true,
@@ -94,6 +96,11 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
     let is_for_one_server = options.shards.is_some() || options.stop.or(options.reload).is_some();
     if options.clusters && (is_for_one_server || args.search || args.all_mutants) {
         return Err("a cluster has no --shards, --stops, --reloads, --search or --mutants".into());
+    }
+    if options.accounts
+        && (is_for_one_server || options.clusters || args.search || args.all_mutants)
+    {
+        return Err("--accounts goes only with --split, --mutant and the choice of seeds".into());
     }
     Ok(args)
 }
@@ -216,8 +223,13 @@ fn print_summary(args: &Args, summary: &Summary) {
     if args.options.moves {
         println!("{} moves", tally.moved);
     }
-    if args.options.clusters {
-        let [copies, group_messages, statuses] = tally.promised;
+    let [copies, group_messages, statuses] = tally.promised;
+    if args.options.accounts {
+        let [streamed, requests, replies] = tally.imported;
+        println!(
+            "promised: {copies} copies, {group_messages} queue messages, {statuses} statuses; imported: {streamed} by streams, {requests} requests, {replies} replies"
+        );
+    } else if args.options.clusters {
         println!(
             "{} dials, {} lost routes; promised: {copies} copies to other servers, {group_messages} queue messages, {statuses} statuses",
             tally.dials, tally.lost_routes

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::accounts;
 use crate::cluster::Cluster;
 use crate::history::Finding;
 use crate::world::{Moment, Options, Tally, World};
@@ -55,8 +56,10 @@ fn flags(options: &Options) -> String {
     ];
     let split = options.split.then(|| " --split".to_owned());
     let clusters = options.clusters.then(|| " --clusters".to_owned());
+    let accounts = options.accounts.then(|| " --accounts".to_owned());
     clusters
         .into_iter()
+        .chain(accounts)
         .chain(mutant)
         .chain(shards)
         .chain(split)
@@ -83,7 +86,9 @@ struct Runner {
 impl Runner {
     fn run(&mut self, seed: u64, options: &Options) -> Result<Tally, Failure> {
         let stacks = &mut self.stacks;
-        let result = if options.clusters {
+        let result = if options.accounts {
+            accounts::run(seed, options, stacks)
+        } else if options.clusters {
             Cluster::new(seed, options, stacks).run()
         } else {
             World::new(seed, options, stacks).run(stacks)

@@ -435,6 +435,9 @@ impl Edge for ShardEdge<'_> {
     }
 
     fn log_in(&mut self, _: ConnKey, credentials: &Credentials, _: Option<&Nonce>) -> Login {
+        if let Some(user) = credentials.user.as_deref().and_then(users::of_account) {
+            return Login::Granted(user);
+        }
         let mut users = self.users.iter();
         let user = users.find(|user| credentials.user.as_ref() == Some(&user.name));
         match user.or(self.temporary_user.as_ref()) {

@@ -22,6 +22,24 @@ pub(crate) fn name_for(kind: ConnKind, is_temporary: bool) -> Option<&'static st
         .or(is_temporary.then_some("temporary"))
 }
 
+/// Start of the name of a user without permissions. The name of its account follows.
+const IN_ACCOUNT: &str = "in-";
+
+/// Returns the name of the user of an account.
+pub(crate) fn name_in(account: &str) -> String {
+    format!("{IN_ACCOUNT}{account}")
+}
+
+/// Returns the user with a name that [`name_in`] has made.
+pub(crate) fn of_account(name: &str) -> Option<Arc<User>> {
+    let account = name.strip_prefix(IN_ACCOUNT)?;
+    Some(Arc::new(User {
+        name: name.into(),
+        permissions: None,
+        account: Some(account.into()),
+    }))
+}
+
 /// Creates the users.
 pub(crate) fn all() -> [Arc<User>; 3] {
     let all_but = |subject: Option<String>| AccessLists {

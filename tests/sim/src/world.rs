@@ -39,6 +39,8 @@ pub struct Options {
     pub mutant: Option<Mutant>,
     /// Whether to simulate a cluster of several servers instead of one server.
     pub clusters: bool,
+    /// Whether to simulate several accounts, on one to three servers.
+    pub accounts: bool,
     /// Whether to print every step of the simulation.
     pub trace: bool,
     /// Whether all shards have the smallest work budget, which suspends long operations at every
@@ -77,8 +79,10 @@ impl Options {
             mutant,
             Mutant::BusyHalt | Mutant::HastyMove | Mutant::EarlyArrival | Mutant::UnannouncedMove
         );
+        let needs_accounts = matches!(mutant, Mutant::AccountlessCache | Mutant::AccountlessLane);
         Options {
             mutant: Some(mutant),
+            accounts: self.accounts || needs_accounts,
             moves: self.moves || needs_moves,
             clusters: self.clusters || needs_cluster,
             stop: self.stop.or(needs_stop.then_some(Moment::Random)),
@@ -122,6 +126,9 @@ pub struct Tally {
     /// Number of deliveries to other servers, of deliveries to queue groups and of statuses 503
     /// that a cluster had promised.
     pub promised: [u64; 3],
+    /// Number of promised deliveries through a stream import, of requests through a service import,
+    /// and of their replies.
+    pub imported: [u64; 3],
     /// Number of turns that left a delivery, a batch, a search and a removal unfinished.
     pub splits: [u64; 4],
     /// Situations in which new options took effect, or in which another shard (thread) began to
@@ -145,6 +152,7 @@ impl Tally {
         self.dials += other.dials;
         self.lost_routes += other.lost_routes;
         self.promised = std::array::from_fn(|at| self.promised[at] + other.promised[at]);
+        self.imported = std::array::from_fn(|at| self.imported[at] + other.imported[at]);
         self.splits = std::array::from_fn(|at| self.splits[at] + other.splits[at]);
         self.coverage.add(&other.coverage);
         self.digest ^= other.digest;

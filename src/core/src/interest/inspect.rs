@@ -54,6 +54,16 @@ pub struct InterestStats {
 }
 
 impl Interest {
+    /// Returns the account of the result that `hint` leads to, if that is for `subject`.
+    #[cfg(feature = "mutants")]
+    pub fn hinted_account(
+        &self,
+        hint: super::MatchHint,
+        subject: &[u8],
+    ) -> Option<super::AccountId> {
+        self.cache.account_of(hint.slot, subject)
+    }
+
     /// Returns subscription statistics for the `/subsz` endpoint.
     ///
     /// # Cost

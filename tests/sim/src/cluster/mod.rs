@@ -7,6 +7,7 @@
 //!            rests:        records which routes are in place
 //!            promises:     checks the deliveries and the statuses 503
 //!            liveness:     checks that routes stay open and come back
+//!            stage:        lends the servers to a simulation with other clients
 //! ```
 //!
 //! Each server has real engines, and its own lanes and sockets. One schedule chooses among the
@@ -23,6 +24,7 @@ mod plan;
 mod process;
 mod promises;
 mod rests;
+mod stage;
 mod timeline;
 mod traffic;
 
@@ -45,6 +47,7 @@ use network::Network;
 use plan::{Event, HOSTS_MAX, Plan, SHARDS_MAX};
 use process::{Process, ProcessId};
 use rests::Rest;
+pub(crate) use stage::{Cue, Stage};
 
 /// Maximum number of steps before a simulation is considered livelocked.
 const STEPS_MAX: u64 = 3_000_000;
@@ -100,7 +103,16 @@ impl<'a> Cluster<'a> {
     /// Plans the cluster of a seed. `stacks` lends call stacks to the shards.
     pub(crate) fn new(seed: u64, options: &Options, stacks: &'a mut Vec<DefaultStack>) -> Self {
         let mut rng = Rng::new(seed);
-        let mut plan = timeline::create_plan(rng.split());
+        let plan = timeline::create_plan(rng.split());
+        Cluster::with_plan(rng, plan, options, stacks)
+    }
+
+    fn with_plan(
+        mut rng: Rng,
+        mut plan: Plan,
+        options: &Options,
+        stacks: &'a mut Vec<DefaultStack>,
+    ) -> Self {
         let events = std::mem::take(&mut plan.events).into_iter();
         let clients = plan.clients.iter().enumerate();
         let clients = clients.map(|(id, (_, client))| Client::new(id, client.clone()));
@@ -222,11 +234,18 @@ impl<'a> Cluster<'a> {
     /// Returns the time of the next timer or event of an idle cluster, or `None` at the end.
     fn next_time(&self) -> Option<Time> {
         let (event, _) = self.events.front()?;
+        Some(self.next_timer().map_or(*event, |timer| timer.min(*event)))
+    }
+
+    /// Returns the time at which a shard, a dial or a link goes on next.
+    fn next_timer(&self) -> Option<Time> {
         let servers = self.processes.iter();
         let timers = servers.filter_map(|server| server.next_time(self.now));
         let dials = self.attempts.iter().map(|attempt| attempt.due);
-        let others = timers.chain(dials).chain(self.network.next_time(self.now));
-        Some(others.fold(*event, Time::min))
+        timers
+            .chain(dials)
+            .chain(self.network.next_time(self.now))
+            .min()
     }
 
     /// Runs an actor. `due` lists the directions of links that have data to move.

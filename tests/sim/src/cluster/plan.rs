@@ -139,6 +139,11 @@ impl Plan {
     /// Chooses the hosts and their options. The plan has no clients and no events yet.
     pub(super) fn new(rng: &mut Rng) -> Self {
         let count = *rng.pick(&[2, 2, 3, 3, 3, 3, 3, 4, 4, HOSTS_MAX]);
+        Plan::with_hosts(rng, count)
+    }
+
+    /// Chooses the options of `count` hosts. A single one has no routes.
+    pub(super) fn with_hosts(rng: &mut Rng, count: usize) -> Self {
         let topology = Topology::random(rng);
         let has_host_names = rng.once_in(2);
         let named_hosts = *rng.pick(&[0, 1, count, count]);
@@ -163,6 +168,11 @@ impl Plan {
             clients: Vec::new(),
             events: Vec::new(),
         }
+    }
+
+    /// Returns the number of shards with clients. Without routes, that is every shard.
+    pub(super) fn client_shards(&self, host: HostId) -> usize {
+        self.hosts[host].client_shards + usize::from(self.hosts.len() == 1)
     }
 
     pub(super) fn add(&mut self, at: Duration, event: Event) {

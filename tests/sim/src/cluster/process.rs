@@ -42,8 +42,8 @@ pub(super) struct Process {
     pub(super) paused_until: [Time; SHARDS_MAX],
     /// Number of times that the options were reloaded.
     reloads: usize,
-    /// Options that no reload changes.
-    base_config: EngineConfig,
+    /// Options without those of the routes.
+    pub(super) base_config: EngineConfig,
 }
 
 impl Process {
@@ -88,12 +88,13 @@ impl Process {
         let configs = [self.base_config.clone(), self.route_config(plan)].map(Arc::new);
         let cluster_shard = u16::try_from(plan.hosts[self.host].client_shards).expect("few shards");
         let (hash_seed, mutant) = (rng.next(), self.shared.borrow().mutant);
+        let has_routes = plan.hosts.len() > 1;
         for shard in 0..=cluster_shard {
             let setup = Setup {
                 shard,
                 shards: cluster_shard + 1,
-                cluster_shard: Some(cluster_shard),
-                config: Arc::clone(&configs[usize::from(shard == cluster_shard)]),
+                cluster_shard: has_routes.then_some(cluster_shard),
+                config: Arc::clone(&configs[usize::from(has_routes && shard == cluster_shard)]),
                 seed: rng.next(),
                 hash_seed,
                 closed_max: 4,

@@ -228,3 +228,13 @@ fn recognizing_the_steps_of_a_request_is_needed() {
 fn confirming_before_the_own_copy_is_needed() {
     assert_found(Mutant::LateOk, 810, &[Fault::Reorder]);
 }
+
+#[test]
+fn account_in_the_match_cache_is_needed() {
+    assert_found(Mutant::AccountlessCache, 1, &[Fault::Unexpected]);
+}
+
+#[test]
+fn account_in_a_lane_is_needed() {
+    assert_found(Mutant::AccountlessLane, 1, &[Fault::Unexpected]);
+}

@@ -60,6 +60,14 @@ impl Deliveries {
             Source::Conn(conn) => &mut parts.connections[conn.key()].hint,
             Source::Lane(from) => parts.peers.hint(from),
         };
+        #[cfg(feature = "mutants")]
+        let account = match parts.cx.is_mutant(Mutant::AccountlessCache) {
+            true => parts
+                .interest
+                .hinted_account(*hint, subject)
+                .unwrap_or(account),
+            false => account,
+        };
         let result =
             parts
                 .interest

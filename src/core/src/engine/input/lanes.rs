@@ -170,11 +170,18 @@ impl Engine {
         let mut preloaded = if needs_preload { 0 } else { u64::MAX };
         let mut message = feed.reader.placeholder();
         loop {
+            let before = (message.origin, message.account);
             if !feed.reader.read(&mut message) {
                 match handle_other((imports, deliveries), parts, edge, from, feed.reader) {
                     true => continue,
                     false => break,
                 }
+            }
+            if parts.cx.is_mutant(Mutant::AccountlessLane)
+                && feed.messages > 0
+                && before.0 == message.origin
+            {
+                message.account = before.1;
             }
             if feed.messages >= preloaded {
                 preloaded = feed.messages + PRELOADED_SUBJECTS as u64;

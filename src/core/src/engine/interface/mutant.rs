@@ -112,4 +112,8 @@ pub enum Mutant {
     EarlyArrival,
     /// A shard ends its part of a halt before it has sent its interest changes (breaks rule K9).
     UnannouncedMove,
+    /// The last match result of a publisher or a lane is used for its subject in any account.
+    AccountlessCache,
+    /// A message in a lane keeps the account of the one before if both have the same publisher.
+    AccountlessLane,
 }

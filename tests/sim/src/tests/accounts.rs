@@ -1,0 +1,44 @@
+//! Tests with many seeds of servers with several accounts.
+
+use gnatsd_tiers::by_tier;
+
+use crate::{Options, run, run_many};
+
+fn accounts() -> Options {
+    Options {
+        accounts: true,
+        ..Options::default()
+    }
+}
+
+#[test]
+fn deliveries_follow_the_model_of_the_accounts() {
+    for (split, seeds) in [(false, by_tier(40, 1_000)), (true, by_tier(10, 200))] {
+        let options = Options {
+            split,
+            ..accounts()
+        };
+        let summary = run_many(1, seeds, 2, 3, &options);
+        let failures: Vec<String> = summary.failures.iter().map(ToString::to_string).collect();
+        assert!(failures.is_empty(), "{}", failures.join("\n"));
+        // The simulations must contain the situations that they are meant to test.
+        let tally = summary.tally;
+        let mut due = tally.promised.iter().chain(&tally.imported);
+        assert!(due.all(|&count| count > seeds), "{tally:?}");
+        assert!(tally.lane_stalls > seeds, "{tally:?}");
+    }
+}
+
+#[test]
+fn a_seed_with_accounts_replays_exactly_with_and_without_a_trace() {
+    for seed in 1..by_tier(3, 10) {
+        let [first, second] = [false, true].map(|trace| {
+            let options = Options {
+                trace,
+                ..accounts()
+            };
+            run(seed, &options).map(|tally| tally.digest)
+        });
+        assert_eq!(first.unwrap(), second.unwrap(), "seed {seed}");
+    }
+}
