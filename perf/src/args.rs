@@ -58,6 +58,8 @@ Shapes (N stands right behind the name, or in an option as --subs; it may be lef
                R messages per second from one publisher to N subscribers
   openN        N requests per second, whether answers come or not
   flooded      one request in flight at a time, beside a 1to1 at full speed
+  stream       a 1to1 through a stream import, in perf compare
+  serviceN     N requests in flight through a service import, in perf compare
   idleN        N connections with one subscription each, and nothing else
   connectN     N connections at a time that come, are answered and go
   subchurnN    N times a second SUB and UNSUB, beside requests of others; 0 is without

@@ -1,7 +1,7 @@
 //! Client requirements of a server (TLS, login and permissions), and the configuration that sets
 //! them.
 //!
-//! All servers get the same configuration. Except for WebSocket, it only uses options that the
+//! All servers get the same configuration. Except for WebSocket and accounts, it only uses options that the
 //! first NATS releases already had. It is written to a temporary folder with a self-signed ECDSA
 //! P-256 certificate, see [`ConfigFiles`].
 
@@ -18,6 +18,8 @@ use crate::wire::websocket::Mode;
 
 /// Username configured on the servers under test.
 const USER: &str = "perf";
+/// End of the name of the user in the exporting account.
+const EXPORTER_SUFFIX: &str = "-exporter";
 /// Password configured on the servers under test.
 const PASSWORD: &str = "perf-password";
 
@@ -66,6 +68,32 @@ pub(crate) struct Demands {
     pub(crate) user: User,
     /// Kind of WebSocket connections, if clients use them instead of TCP.
     pub(crate) websocket: Option<Mode>,
+    /// Whether the account of the user imports a stream and a service from a second account.
+    pub(crate) has_imports: bool,
+}
+
+/// Returns the login for the account from which that of `importer` imports.
+pub(crate) fn exporter_login(importer: &Login) -> Login {
+    Login {
+        user: format!("{}{EXPORTER_SUFFIX}", importer.user),
+        password: importer.password.clone(),
+    }
+}
+
+/// Returns the start of the block `accounts`, up to the list of the importer's users.
+fn accounts_start() -> String {
+    format!(
+        r#"accounts {{
+EXPORTER {{
+  users: [{{user: "{USER}{EXPORTER_SUFFIX}", password: "{PASSWORD}"}}]
+  exports: [{{stream: "foo"}}, {{service: "foo.service"}}]
+}}
+IMPORTER {{
+  imports: [
+    {{stream: {{account: EXPORTER, subject: "foo"}}}}
+    {{service: {{account: EXPORTER, subject: "foo.service"}}}}
+  ]"#
+    )
 }
 
 impl Demands {
@@ -80,6 +108,7 @@ impl Demands {
             forbids_moves: self.forbids_moves || others.forbids_moves,
             requires_tls: self.requires_tls || others.requires_tls,
             websocket: self.websocket.or(others.websocket),
+            has_imports: self.has_imports || others.has_imports,
             user: match self.user {
                 User::Anonymous => others.user,
                 user => user,
@@ -115,10 +144,11 @@ impl Demands {
             User::Plain | User::Policy(_) => PASSWORD,
             User::Anonymous => return text,
         };
-        let _ = writeln!(
-            text,
-            "authorization {{\n  timeout: {LOGIN_SECONDS}\n  users: [\n    {{"
-        );
+        let (start, end) = match self.has_imports {
+            true => (accounts_start(), "}\n"),
+            false => (format!("authorization {{\n  timeout: {LOGIN_SECONDS}"), ""),
+        };
+        let _ = writeln!(text, "{start}\n  users: [\n    {{");
         let _ = writeln!(
             text,
             "      user: \"{USER}\"\n      password: \"{password}\""
@@ -134,7 +164,7 @@ impl Demands {
             let _ = writeln!(text, "      }}");
         }
         text.push_str("    }\n  ]\n}\n");
-        text
+        text + end
     }
 
     /// Converts the client requirements to JSON. The result is null if there are none.
@@ -216,7 +246,7 @@ mod tests {
         Demands {
             requires_tls,
             user,
-            websocket: None,
+            ..Demands::default()
         }
         .configuration(Path::new("/x"))
     }
@@ -281,9 +311,12 @@ mod tests {
             requires_tls: true,
             user: User::Policy(7),
             websocket: Some(Mode::Deflate),
+            has_imports: true,
         };
         let text = fs::read_to_string(files.configuration(&demands, 81).unwrap()).unwrap();
         assert!(text.contains("listen: \"127.0.0.1:81\"") && text.contains("compression: true"));
+        assert!(text.contains("\"perf-exporter\"") && !text.contains("authorization"));
+        assert_eq!(text.matches('{').count(), text.matches('}').count());
         for name in [CERTIFICATE, KEY] {
             let path = folder.join(name);
             assert!(text.contains(&path.display().to_string()));

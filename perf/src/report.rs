@@ -183,6 +183,7 @@ impl Outcome {
             Shape::RequestReply
             | Shape::RequestPairs(_)
             | Shape::Open(_)
+            | Shape::Service(_)
             | Shape::SubscriptionChurn(_) => "round trips",
             Shape::Connect(_) => "connections",
             Shape::Handshakes(_) => "handshakes",

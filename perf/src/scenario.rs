@@ -26,6 +26,9 @@ const SUBSCRIPTIONS_MAX: usize = 4_000_000;
 /// Maximum number of subjects in the `mixed` workload, where every batch must cover all subjects.
 const MIXED_SUBJECTS_MAX: usize = 10_000;
 
+/// Maximum number of requests in flight in the load `service`.
+const REQUESTS_MAX: usize = 10_000;
+
 /// Type of workload: which clients connect and what they send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
@@ -76,6 +79,11 @@ pub(crate) enum Shape {
     Zipf(usize),
     /// Several publishers whose subjects, sizes or headers change with every message.
     Everyday(Everyday),
+    /// One publisher, and one subscriber in another account that imports its messages.
+    Stream,
+    /// One requester with the given number of requests in flight, and a responder in another account
+    /// that exports its service.
+    Service(usize),
 }
 
 /// Workload type whose name takes a numeric suffix, such as `fanout10`.
@@ -121,13 +129,20 @@ impl CountedShape {
     }
 }
 
-const COUNTED_SHAPES: [CountedShape; 15] = [
+const COUNTED_SHAPES: [CountedShape; 16] = [
     CountedShape {
         name: "mixed",
         of: Shape::Mixed,
         default: 8,
         min: 1,
         max: MIXED_SUBJECTS_MAX,
+    },
+    CountedShape {
+        name: "service",
+        of: Shape::Service,
+        default: 100,
+        min: 1,
+        max: REQUESTS_MAX,
     },
     CountedShape::connections("fanout", Shape::FanOut, 10),
     CountedShape::connections("fanin", Shape::FanIn, 8),
@@ -154,6 +169,7 @@ impl FromStr for Shape {
             "1to1" => return Ok(Shape::OneToOne),
             "reqrep" => return Ok(Shape::RequestReply),
             "flooded" => return Ok(Shape::Flooded),
+            "stream" => return Ok(Shape::Stream),
             _ => {}
         }
         if let Some(everyday) = Everyday::parse(text) {
@@ -198,6 +214,8 @@ impl fmt::Display for Shape {
             Shape::Everyday(everyday) => everyday.fmt(f),
             Shape::Open(rate) => write!(f, "open{rate}"),
             Shape::Flooded => f.write_str("flooded"),
+            Shape::Stream => f.write_str("stream"),
+            Shape::Service(count) => write!(f, "service{count}"),
             Shape::Idle(count) => write!(f, "idle{count}"),
             Shape::Connect(count) => write!(f, "connect{count}"),
             Shape::SubscriptionChurn(rate) => write!(f, "subchurn{rate}"),
@@ -226,6 +244,11 @@ impl Shape {
             },
             Shape::Logins(_) => Demands {
                 user: User::Hashed,
+                ..nothing
+            },
+            Shape::Stream | Shape::Service(_) => Demands {
+                user: User::Plain,
+                has_imports: true,
                 ..nothing
             },
             _ => nothing,
@@ -285,6 +308,8 @@ mod tests {
             "reqrep8:16",
             "open10000:16",
             "flooded:16",
+            "stream:128",
+            "service100:16",
             "idle1000",
             "connect8",
             "subchurn0:16",

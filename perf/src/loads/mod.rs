@@ -14,6 +14,7 @@
 //! | `open_loop` | `open`, based on `conversation` |
 //! | `paced` | `paced`, `bursts`, `partners`, `pacedfanout` |
 //! | `flooded` | `flooded`, based on `flow` and `conversation` |
+//! | `imports` | `stream`, based on `flow`, and `service` |
 //! | `connection_churn` | `connect`, based on `client` |
 //! | `arrivals` | `handshakes`, `logins`, based on `client` |
 //! | `subscription_churn`, `idle` | `subchurn`, `idle` |
@@ -27,6 +28,7 @@ mod everyday;
 mod flooded;
 mod flow;
 mod idle;
+mod imports;
 mod latency;
 mod many_subjects;
 mod meter;
@@ -153,6 +155,8 @@ pub(crate) fn run(scenario: &Scenario, load: &Load) -> Result<Outcome> {
         Shape::Paced(paced) => paced::run(scenario, paced, load),
         Shape::Open(count) => open_loop::run(scenario, per_second(count), load),
         Shape::Flooded => flooded::run(scenario, load),
+        Shape::Stream => imports::run_stream(scenario, load),
+        Shape::Service(window) => imports::run_service(scenario, window, load),
         Shape::Idle(count) => idle::run(scenario, count, load),
         Shape::Connect(count) => connection_churn::run(scenario, count, load),
         Shape::SubscriptionChurn(count) => {
@@ -188,8 +192,8 @@ fn check_verifiable(scenario: &Scenario) -> Result<()> {
         )
         .into());
     }
-    if let Shape::Everyday(everyday) = scenario.shape {
-        return Err(format!("{everyday}: its messages are only counted").into());
+    if let shape @ (Shape::Everyday(_) | Shape::Stream | Shape::Service(_)) = scenario.shape {
+        return Err(format!("{shape}: its messages are only counted").into());
     }
     if scenario.payload_bytes < STAMP_BYTES {
         let least = STAMP_BYTES;

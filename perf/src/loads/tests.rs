@@ -257,6 +257,25 @@ fn everyday_shapes_count_deliveries() {
 }
 
 #[test]
+fn shapes_with_imports_count_deliveries_and_need_a_login() {
+    for (name, published) in [
+        ("stream:16", 500),
+        ("service1:0", 1000),
+        ("service64:300", 1000),
+    ] {
+        let (scenario, mut load) = (name.parse().unwrap(), load(serve(Fault::None), 500, false));
+        assert!(run(&scenario, &load).is_err_and(|e| e.to_string().contains("perf compare")));
+        load.server.login = scenario.shape.demands().login();
+        let outcome = run(&scenario, &load).unwrap();
+        assert_eq!(
+            (outcome.counted, outcome.published),
+            (500, published),
+            "{name}"
+        );
+    }
+}
+
+#[test]
 fn shapes_with_a_fixed_rate() {
     let outcome = run(
         &"open2000:16".parse().unwrap(),

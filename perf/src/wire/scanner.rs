@@ -42,6 +42,8 @@ pub(crate) struct Scanner {
     missing_bytes: usize,
     /// Whether messages of any length are expected.
     reads_sizes: bool,
+    /// Reply subjects that have arrived, each followed by a blank. `None` if they are not kept.
+    reply_subjects: Option<Vec<u8>>,
     /// Whether bytes were skipped since the scanner last saw the start of a message.
     needs_realignment: bool,
     /// Buffer for a partially received control line.
@@ -66,6 +68,21 @@ impl Scanner {
     /// Expects messages of any length, with or without headers.
     pub(crate) fn read_sizes(&mut self) {
         self.reads_sizes = true;
+    }
+
+    /// Expects messages of any length, and keeps their reply subjects.
+    pub(crate) fn read_reply_subjects(&mut self) {
+        self.read_sizes();
+        self.reply_subjects = Some(Vec::new());
+    }
+
+    /// Calls `visit` for each reply subject that has arrived since the last call.
+    pub(crate) fn take_reply_subjects(&mut self, visit: impl FnMut(&[u8])) {
+        if let Some(subjects) = &mut self.reply_subjects {
+            let each = subjects.split(|byte| *byte == b' ');
+            each.filter(|subject| !subject.is_empty()).for_each(visit);
+            subjects.clear();
+        }
     }
 
     /// Enables verification of all subsequent messages.
@@ -227,6 +244,13 @@ impl Scanner {
             {
                 let size = line.rsplit(|byte| *byte == b' ').next().unwrap_or_default();
                 self.missing_bytes = str::from_utf8(size)?.parse::<usize>()? + 2;
+                if let Some(subjects) = &mut self.reply_subjects {
+                    let sizes = 1 + usize::from(line.starts_with(b"H"));
+                    let mut words = line.split(|byte| *byte == b' ').skip(3);
+                    let reply = words.next().filter(|_| words.count() == sizes);
+                    subjects.extend_from_slice(reply.ok_or("a request has no reply subject")?);
+                    subjects.push(b' ');
+                }
             }
             line => {
                 let line = line[..line.len().min(200)].escape_ascii();

@@ -9,6 +9,7 @@
 //! cargo run --release -p gnatsd-core -F measurements --example counts -- --time turn/1to1/16
 //! ```
 
+mod accounts;
 mod enqueue;
 mod frame;
 mod matching;
@@ -31,6 +32,7 @@ fn main() {
         .chain(enqueue::CASES)
         .chain(turns::CASES)
         .chain(subjects::CASES)
+        .chain(accounts::CASES)
         .collect();
     frame::run(&cases);
 }

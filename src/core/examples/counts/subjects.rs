@@ -38,12 +38,12 @@ pub(crate) const CASES: [Case; 12] = [
     }),
 ];
 
-fn site(number: usize) -> String {
+pub(crate) fn site(number: usize) -> String {
     format!("site.{number}.>")
 }
 
 /// Returns a message of one of the `devices` at one of 10 sites.
-fn reading(random: &mut Random, devices: usize) -> String {
+pub(crate) fn reading(random: &mut Random, devices: usize) -> String {
     let (site, device) = (random.pick(0..=9), random.pick(1..=devices));
     let subject = format!("site.{site}.device.{device}.temperature");
     message(&subject, random.pick(40..=200))
@@ -146,7 +146,7 @@ fn queue_group(repeats: u32) -> Measured {
 }
 
 /// Linear congruential generator with the constants of Knuth's MMIX.
-struct Random(u64);
+pub(crate) struct Random(u64);
 
 impl Random {
     fn pick(&mut self, range: RangeInclusive<usize>) -> usize {
@@ -171,7 +171,7 @@ fn changing(
 
 /// Spreads subscriptions over new clients. `arguments` returns the subject and the queue group of
 /// each.
-fn subscribe(
+pub(crate) fn subscribe(
     test_server: &mut TestServer,
     shard: usize,
     (receivers, subscriptions): (usize, usize),
@@ -184,7 +184,7 @@ fn subscribe(
     }
 }
 
-fn publish(
+pub(crate) fn publish(
     mut test_server: TestServer,
     publisher: Client,
     repeats: u32,

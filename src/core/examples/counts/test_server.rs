@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gnatsd_core::accounts::{AccountSpec, Accounts, AccountsSpec};
 use gnatsd_core::auth::{AuthRules, Login, User};
 use gnatsd_core::engine::{ClusterConfig, Engine, EngineConfig, NewConnection, Next, Ready, Setup};
 use gnatsd_core::interest::ConnKey;
@@ -77,23 +78,46 @@ impl TestServer {
         TestServer::with_user(1, Some(Arc::new(user)))
     }
 
+    /// Creates a server with one shard and these accounts.
+    pub(crate) fn with_accounts(specs: impl IntoIterator<Item = AccountSpec>) -> Self {
+        let accounts = Accounts::compile(AccountsSpec::of(specs), &Accounts::default());
+        let mut config = config(true, false);
+        config.accounts = Arc::new(accounts.expect("valid accounts"));
+        TestServer::start(1, None, config)
+    }
+
+    /// Lets the clients that connect from now on log in to `account`.
+    pub(crate) fn enter(&mut self, account: &str) -> &mut Self {
+        let user = Arc::new(User {
+            name: "u".into(),
+            permissions: None,
+            account: Some(account.into()),
+        });
+        for shard in &mut self.shards {
+            shard.edge.login = Login::Granted(Arc::clone(&user));
+        }
+        self
+    }
+
     /// Creates a member of a cluster. Shard 0 is for clients, and shard 1 for routes.
     pub(crate) fn in_cluster() -> Self {
-        TestServer::start(2, None, true)
+        TestServer::start(2, None, config(false, true))
     }
 
     fn with_user(shards: u16, user: Option<Arc<User>>) -> Self {
-        TestServer::start(shards, user, false)
+        let config = config(user.is_some(), false);
+        TestServer::start(shards, user, config)
     }
 
-    fn start(shards: u16, user: Option<Arc<User>>, is_member: bool) -> Self {
+    fn start(shards: u16, user: Option<Arc<User>>, config: EngineConfig) -> Self {
+        let config = Arc::new(config);
         let shard = |(own, ends)| {
             let mut edge = MockSockets::default();
             edge.ends = (shards > 1).then_some(ends);
             if let Some(user) = &user {
                 edge.login = Login::Granted(Arc::clone(user));
             }
-            let engine = Engine::new(setup(own, shards, user.is_some(), is_member), Time::ZERO);
+            let engine = Engine::new(setup(own, shards, &config), Time::ZERO);
             Shard { engine, edge }
         };
         let ends = LaneEnds::all(shards.into(), LANE_ENTRIES);
@@ -168,6 +192,16 @@ impl TestServer {
         self.turn(client.shard, &[ready]);
     }
 
+    /// Returns what a client has received since the last call. Before the first one, that is not
+    /// kept.
+    pub(crate) fn take_output(&mut self, client: Client) -> String {
+        let socket = self.shards[client.shard].edge.peer(client.key);
+        socket.is_output_dropped = false;
+        let output = String::from_utf8_lossy(&socket.outgoing).into_owned();
+        socket.outgoing.clear();
+        output
+    }
+
     /// Runs a shard's event loop until it is idle.
     pub(crate) fn settle(&mut self, shard: usize) {
         while self.turn(shard, &[]) == Next::Again {}
@@ -222,7 +256,7 @@ pub(crate) fn info() -> ServerInfo {
     }
 }
 
-fn setup(shard: u16, shards: u16, is_required: bool, is_member: bool) -> Setup {
+fn config(is_required: bool, is_member: bool) -> EngineConfig {
     let cluster = ClusterConfig {
         info: RouteInfo {
             server_id: "A".into(),
@@ -234,20 +268,24 @@ fn setup(shard: u16, shards: u16, is_required: bool, is_member: bool) -> Setup {
         },
         ..ClusterConfig::default()
     };
+    EngineConfig {
+        info: info(),
+        cluster: is_member.then_some(cluster),
+        auth: AuthRules {
+            is_required,
+            timeout: Duration::from_secs(1),
+            ..AuthRules::default()
+        },
+        ..EngineConfig::default()
+    }
+}
+
+fn setup(shard: u16, shards: u16, config: &Arc<EngineConfig>) -> Setup {
     Setup {
         shard,
         shards,
-        cluster_shard: is_member.then_some(shards - 1),
-        config: Arc::new(EngineConfig {
-            info: info(),
-            cluster: is_member.then_some(cluster),
-            auth: AuthRules {
-                is_required,
-                timeout: Duration::from_secs(1),
-                ..AuthRules::default()
-            },
-            ..EngineConfig::default()
-        }),
+        cluster_shard: config.cluster.is_some().then_some(shards - 1),
+        config: Arc::clone(config),
         seed: u64::from(shard) + 1,
         hash_seed: 1,
         closed_max: 0,

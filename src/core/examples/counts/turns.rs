@@ -67,7 +67,11 @@ pub(crate) const fn flood(
     }
 }
 
-const fn single(name: &'static str, unit: &'static str, run: fn(u32) -> Measured) -> Case {
+pub(crate) const fn single(
+    name: &'static str,
+    unit: &'static str,
+    run: fn(u32) -> Measured,
+) -> Case {
     Case {
         name,
         unit,
@@ -82,14 +86,14 @@ pub(crate) fn message(subject: &str, size: usize) -> String {
 
 /// Returns messages to publish, with payloads of 5 to 260 bytes, 128 on average. The size changes
 /// with every message.
-fn varied(subject: &str) -> String {
+pub(crate) fn varied(subject: &str) -> String {
     (0..256)
         .map(|n| message(subject, 5 + n * 167 % 256))
         .collect()
 }
 
 /// Repeats `messages` until there is enough input to fill one event loop iteration.
-fn flood_of(messages: &str) -> Vec<u8> {
+pub(crate) fn flood_of(messages: &str) -> Vec<u8> {
     let times = FLOOD_BYTES.div_ceil(messages.len());
     messages.repeat(times).into_bytes()
 }
@@ -159,7 +163,11 @@ fn flood_in(
 }
 
 /// Measures the deliveries of a publisher that has data for every turn.
-fn flood_from(test_server: &mut TestServer, publisher: Client, repeats: u32) -> Measured {
+pub(crate) fn flood_from(
+    test_server: &mut TestServer,
+    publisher: Client,
+    repeats: u32,
+) -> Measured {
     flooded(
         test_server,
         publisher,
@@ -188,7 +196,7 @@ fn wildcard(repeats: u32) -> Measured {
     flood_to(repeats, 1, "SUB foo.* 1\r\n", subjects())
 }
 
-fn subjects() -> String {
+pub(crate) fn subjects() -> String {
     let stream = (0..64).map(|n| message(&format!("foo.{n:02}"), 16));
     stream.collect()
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corosensei::stack::DefaultStack;
+use gnatsd_core::auth::AuthRules;
 use gnatsd_core::engine::{ClusterConfig, EngineConfig, Setup};
 use gnatsd_core::proto::route::RouteInfo;
 use gnatsd_core::route::{Address, MeshConfig, RouteUrl};
@@ -145,6 +146,7 @@ impl Process {
         }
         let own_address = Some((self.address, ROUTE_PORT).into());
         let mut config = self.base_config.clone();
+        config.auth = AuthRules::default();
         config.limits.ping_interval = plan.ping_interval;
         config.limits.write_deadline = ROUTE_WRITE_DEADLINE;
         config.cluster = Some(ClusterConfig {

@@ -340,6 +340,7 @@ impl Imports {
                 .charge(tail.len() + headers.len() * PATTERN_BYTE_WORK);
             let message = Envelope {
                 headers_len,
+                is_no_echo: !parts.connections[key].client.echo,
                 is_special: parts.connections[key].is_throttled(parts.cx.now),
                 ..Envelope::plain(
                     account,
