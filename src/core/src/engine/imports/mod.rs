@@ -111,8 +111,8 @@ impl Imports {
         (detour, message): (Detour, &Envelope<'_>),
     ) -> Result<(), Blocked> {
         let source = Source::Lane(from);
-        if detour == Detour::Publish {
-            return publish(deliveries, parts, edge, source, *message, true).map(drop);
+        if detour != Detour::Reply {
+            return publish(deliveries, parts, edge, source, *message, detour).map(drop);
         }
         if !self.answer(deliveries, parts, edge, source, message)?
             && let Some(reply) = message.line().reply.filter(|_| message.wants_no_responders)
@@ -166,7 +166,7 @@ impl Imports {
                 message.body_len,
             )
         };
-        let is_received = publish(deliveries, parts, edge, source, reply, false)?;
+        let is_received = publish(deliveries, parts, edge, source, reply, Detour::Reply)?;
         let is_last = request.import.response == ResponseType::Singleton || message.body_len == 0;
         if let Some(tracking) = self.replies.count_reply(id, is_last) {
             let status = if is_received {
@@ -209,14 +209,14 @@ impl Imports {
 /// Delivers a reply or a report on all shards. Returns whether it has receivers.
 ///
 /// A connection waits for room in its lanes. A lane must never do that, so its message is
-/// postponed. `was_postponed` tells whether that has happened before.
+/// postponed. `taken` tells which kind of record it has come from.
 fn publish(
     deliveries: &mut Deliveries,
     parts: &mut Parts,
     edge: &mut impl Edge,
     source: Source,
     message: Envelope<'_>,
-    was_postponed: bool,
+    taken: Detour,
 ) -> Result<bool, Blocked> {
     let found = deliveries.find_receivers(parts, source, message.account, message.subject)?;
     let (shards, is_received) = (parts.interest.shards(found), has_receivers(parts, found));
@@ -225,20 +225,17 @@ fn publish(
     let goes_on = reply_shard(parts, message.subject) == Some(parts.cx.shard);
     if let Source::Conn(_) = source {
         deliveries.reserve(parts, edge, source, found)?;
-    } else if let Some(full) = parts.peers.find_full(edge, shards, was_postponed) {
-        parts
-            .peers
-            .postpone(&mut parts.cx, full, Detour::Publish, &message);
+    } else if parts
+        .peers
+        .postpone_if_blocked(&mut parts.cx, edge, shards, (taken, &message))
+    {
         return Ok(true);
     }
     if is_received {
         deliveries.deliver(parts, edge, found, message, &mut Single(source));
     }
     if goes_on {
-        let own = parts.cx.shard;
-        parts
-            .peers
-            .postpone(&mut parts.cx, own, Detour::Reply, &message);
+        parts.peers.postpone(&mut parts.cx, Detour::Reply, &message);
     }
     Ok(is_received || goes_on)
 }
@@ -259,5 +256,5 @@ fn publish_report(parts: &mut Parts, account: AccountId, subject: &[u8], body: &
     let message = Envelope::plain(account, origin, subject, tail, body.len());
     parts
         .peers
-        .postpone(&mut parts.cx, origin.shard, Detour::Publish, &message);
+        .postpone(&mut parts.cx, Detour::Report, &message);
 }

@@ -2,8 +2,12 @@
 //!
 //! A shard always receives what the others send, even if it has no room to pass a message on. Three
 //! kinds of records can therefore be left over: forwarded messages for queue groups, replies for
-//! another account, and reports about requests that nobody received. They wait here and are never dropped. When their lane has
-//! room, the shard receives them from itself and decides again, because members may have moved.
+//! another account, and reports about requests that nobody received. They wait here and are never
+//! dropped. When their lane has room, the shard receives them from itself and decides again, because
+//! members may have moved.
+//!
+//! A reply can need several lanes, and must not overtake the other parts of its response. All
+//! replies therefore wait in one queue.
 //!
 //! Their memory is limited on the side of the publishers. If too much is waiting, the shard tells
 //! the others that it is *congested*. Clients that publish to it then wait as if its lane were
@@ -18,12 +22,27 @@ use crate::shard_set::ShardSet;
 /// Memory in bytes above which a shard is congested. It stays so until half of that is left.
 const DELAYED_BYTES_MAX: usize = 1024 * 1024;
 
+/// Where a new record waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    /// Behind the other records for its lane.
+    ByLane,
+    /// Before all replies, because it has been the first one and needs another lane.
+    FirstReply,
+    /// Behind all replies.
+    LastReply,
+}
+
 /// Delayed records. Each is a batch of its own.
 #[derive(Debug)]
 pub(super) struct DelayedRecords {
     /// One queue for each destination, oldest first.
     queues: Vec<VecDeque<Batch>>,
     shards: ShardSet,
+    /// Replies for other accounts, oldest first.
+    replies: VecDeque<Batch>,
+    /// The shard for which `replies` wait. It is empty if there are none.
+    reply_lane: ShardSet,
     bytes: usize,
     is_congested: bool,
 }
@@ -38,6 +57,8 @@ impl DelayedRecords {
         DelayedRecords {
             queues: (0..shards).map(|_| VecDeque::new()).collect(),
             shards: ShardSet::NONE,
+            replies: VecDeque::new(),
+            reply_lane: ShardSet::NONE,
             bytes: 0,
             is_congested: false,
         }
@@ -46,7 +67,7 @@ impl DelayedRecords {
     /// Returns the shards for which records wait.
     #[inline]
     pub(super) fn shards(&self) -> ShardSet {
-        self.shards
+        self.shards | self.reply_lane
     }
 
     /// Returns the memory of all records in bytes.
@@ -55,11 +76,24 @@ impl DelayedRecords {
         self.bytes
     }
 
+    pub(super) fn has_replies(&self) -> bool {
+        !self.replies.is_empty()
+    }
+
     /// Adds a record for shard `to`. Returns whether this begins a congestion.
-    pub(super) fn push(&mut self, to: u16, record: Batch) -> bool {
+    pub(super) fn push(&mut self, to: u16, place: Place, record: Batch) -> bool {
         self.bytes += memory_bytes(&record);
-        self.queues[usize::from(to)].push_back(record);
-        self.shards.insert(to);
+        if place == Place::FirstReply || place == Place::LastReply && !self.has_replies() {
+            self.reply_lane = ShardSet::one(to);
+        }
+        match place {
+            Place::FirstReply => self.replies.push_front(record),
+            Place::LastReply => self.replies.push_back(record),
+            Place::ByLane => {
+                self.queues[usize::from(to)].push_back(record);
+                self.shards.insert(to);
+            }
+        }
         let begins = !self.is_congested && self.bytes > DELAYED_BYTES_MAX;
         self.is_congested |= begins;
         begins
@@ -67,12 +101,15 @@ impl DelayedRecords {
 
     /// Takes the oldest record for shard `to`. Also returns whether this ends a congestion.
     pub(super) fn pop(&mut self, to: u16) -> Option<(Batch, bool)> {
-        let queue = &mut self.queues[usize::from(to)];
+        let (queue, shards) = match self.reply_lane.contains(to) {
+            true => (&mut self.replies, &mut self.reply_lane),
+            false => (&mut self.queues[usize::from(to)], &mut self.shards),
+        };
         let record = queue.pop_front()?;
         self.bytes -= memory_bytes(&record);
         if queue.is_empty() {
             *queue = VecDeque::new();
-            self.shards.remove(to);
+            shards.remove(to);
         }
         let ends = self.is_congested && self.bytes <= DELAYED_BYTES_MAX / 2;
         self.is_congested &= !ends;

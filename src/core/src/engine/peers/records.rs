@@ -76,8 +76,10 @@ pub(crate) enum Record<'a> {
 pub(crate) enum Detour {
     /// The message answers an imported request of this shard, and belongs into another account.
     Reply,
-    /// The shard must publish the message for all shards.
+    /// The shard must publish the reply for all shards. It is the oldest one that has had to wait.
     Publish,
+    /// The shard must publish a report of the server for all shards.
+    Report,
 }
 
 /// What one shard tells another about its state.
@@ -561,7 +563,8 @@ impl<'a> Reader<'a> {
                     _ => self.read_message(&mut message)?,
                 }
                 (self.subject, message.forwarded) = (subject, None);
-                let detour = [Detour::Reply, Detour::Publish].get(usize::from(kind))?;
+                let detours = [Detour::Reply, Detour::Publish, Detour::Report];
+                let detour = detours.get(usize::from(kind))?;
                 Some(Record::Detour(*detour, message))
             }
             UNANSWERED => Unanswered::read(&mut self.rest).map(Record::Unanswered),

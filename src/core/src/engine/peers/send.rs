@@ -1,5 +1,6 @@
 //! Sends messages, notices and interest changes to the other shards (rules K2 and K4).
 
+use super::delayed::Place;
 use super::envelope::Groups;
 use super::outbound::BUFFER_BYTES_MAX;
 use super::{Detour, Envelope, Peers, Unanswered};
@@ -68,7 +69,7 @@ impl Peers {
         } else {
             let mut record = Batch::default();
             super::records::push_message(&mut record, message, false);
-            self.delay(cx, to, record);
+            self.delay(cx, (to, Place::ByLane), record);
         }
         // A delayed message counts as sent from this shard to itself.
         cx.stats.crossed_out += 1;
@@ -81,35 +82,49 @@ impl Peers {
         cx.stats.crossed_out += 1;
     }
 
-    /// Returns one of `shards` that a message must wait for if nothing was reserved for it. Unless
-    /// the message `was_delayed`, it must also not overtake the delayed ones.
+    /// Postpones a message for `shards` that is `taken` from a lane, if it must wait: for room, or
+    /// behind earlier replies. Returns whether it must.
     ///
     /// # Cost
     /// Linear in the number of shards.
-    pub(crate) fn find_full(
-        &self,
-        edge: &mut impl Edge,
-        shards: ShardSet,
-        was_delayed: bool,
-    ) -> Option<u16> {
-        shards.iter().find(|&shard| {
-            !was_delayed && self.delayed.shards().contains(shard)
-                || !self.outbound.has_room(edge, shard)
-        })
-    }
-
-    /// Lets this shard receive a message from itself when the lane to shard `to` has room, or soon
-    /// if that is its own number.
-    pub(crate) fn postpone(
+    pub(crate) fn postpone_if_blocked(
         &mut self,
         cx: &mut Context,
-        to: u16,
+        edge: &mut impl Edge,
+        shards: ShardSet,
+        (taken, message): (Detour, &Envelope<'_>),
+    ) -> bool {
+        let (place, detour) = match taken {
+            Detour::Reply => (Place::LastReply, Detour::Publish),
+            Detour::Publish => (Place::FirstReply, Detour::Publish),
+            Detour::Report => (Place::ByLane, Detour::Report),
+        };
+        // A parked record may be a reply whose delivery is not finished.
+        let is_behind =
+            place == Place::LastReply && (self.delayed.has_replies() || self.is_parked(self.own));
+        let to = match is_behind {
+            true => Some(self.own),
+            false => shards.iter().find(|&to| !self.outbound.has_room(edge, to)),
+        };
+        to.inspect(|&to| self.delay_detour(cx, (to, place), detour, message))
+            .is_some()
+    }
+
+    /// Lets this shard receive a message from itself soon.
+    pub(crate) fn postpone(&mut self, cx: &mut Context, detour: Detour, message: &Envelope<'_>) {
+        self.delay_detour(cx, (self.own, Place::ByLane), detour, message);
+    }
+
+    fn delay_detour(
+        &mut self,
+        cx: &mut Context,
+        place: (u16, Place),
         detour: Detour,
         message: &Envelope<'_>,
     ) {
         let mut record = Batch::default();
         super::records::push_detour(&mut record, detour, message);
-        self.delay(cx, to, record);
+        self.delay(cx, place, record);
         cx.stats.crossed_out += 1;
     }
 
@@ -127,13 +142,13 @@ impl Peers {
         } else {
             let mut record = Batch::default();
             report.write(&mut record.bytes);
-            self.delay(cx, to, record);
+            self.delay(cx, (to, Place::ByLane), record);
         }
     }
 
-    fn delay(&mut self, cx: &mut Context, to: u16, record: Batch) {
+    fn delay(&mut self, cx: &mut Context, (to, place): (u16, Place), record: Batch) {
         cx.quota.charge(record.bytes.len());
-        if self.delayed.push(to, record) {
+        if self.delayed.push(to, place, record) {
             cx.stats.congestions += 1;
             self.notices.set_congestion(self.others, true);
         }

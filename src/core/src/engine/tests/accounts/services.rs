@@ -131,6 +131,49 @@ fn requests_and_streamed_replies_keep_their_order() {
     assert!(has_all(&replies) && replies.ends_with("MSG inbox 1 0\r\n\r\n"));
 }
 
+/// The first reply waits for the lane to shard 2, and then for that to shard 3.
+#[test]
+fn reply_that_waits_for_two_lanes_is_not_overtaken() {
+    let mut s = Server::new(4, &accounts(streamed()), Limits::default());
+    let (requester, responder) = (s.connect("A", ""), s.connect("P", "SUB svc 1\r\n"));
+    let readers = [2, 3].map(|n| s.connect("A", &format!("SUB inbox 1\r\nSUB fill{n} 2\r\n")));
+    s.send(requester, "PUB ask inbox 0\r\n\r\n");
+    let reply = reply_subjects(&s.received(responder)).remove(0);
+    let send_alone = |s: &mut Server, (shard, key): Conn, text: String| {
+        s.shards.test_shard(shard).send(key, text);
+        s.shards.test_shard(0).run_until_idle();
+    };
+    let fill = |n: usize| format!("PUB fill{n} 0\r\n\r\n");
+    send_alone(&mut s, requester, fill(2) + &fill(3));
+    send_alone(&mut s, responder, format!("PUB {reply} 1\r\n1\r\n"));
+    send_alone(&mut s, responder, format!("PUB {reply} 1\r\n2\r\n"));
+    // Both move on to the second lane. A third reply then finds the first lane full again.
+    s.shards.test_shard(2).run_until_idle();
+    send_alone(&mut s, requester, fill(2));
+    send_alone(&mut s, responder, format!("PUB {reply} 1\r\n3\r\n"));
+    s.shards.test_shard(3).run_until_idle();
+    s.shards.test_shard(0).run_until_idle();
+    s.shards.run_until_idle();
+    for reader in readers {
+        let received = s.received(reader);
+        let bodies: String = received.lines().filter(|line| line.len() == 1).collect();
+        assert_eq!(bodies, "123");
+    }
+}
+
+#[test]
+fn client_without_echo_does_not_get_its_own_request() {
+    let [p, a, _] = accounts(service());
+    let p = p.exporting(ExportSpec::stream("svc"));
+    on_each_server(&[p, a.importing(ImportSpec::stream("P", "svc"))], |s| {
+        let other = s.connect("A", "SUB svc 1\r\n");
+        let connect = "CONNECT {\"verbose\":false,\"echo\":false}\r\n";
+        let requester = s.connect("A", &format!("{connect}SUB svc 1\r\nPUB ask 0\r\n\r\n"));
+        let counts = [other, requester].map(|client| s.received(client).matches("MSG").count());
+        assert_eq!(counts, [1, 0]);
+    });
+}
+
 #[test]
 fn request_and_reply_pass_a_chain_of_imports() {
     let [p, a, _] = accounts(service());
