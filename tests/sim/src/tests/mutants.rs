@@ -9,6 +9,9 @@ use crate::{MUTANTS, Options, run_many};
 /// Maximum number of seeds within which an injected bug must be detected.
 const SEEDS_MAX: u64 = 1_000;
 
+/// A message in the wrong account arrives where it must not, or is missing in its own.
+const FAULTS_OF_ACCOUNTS: [Fault; 2] = [Fault::Unexpected, Fault::Gap];
+
 /// Asserts that the simulator reports the injected bug `mutant` as one of `faults`. The search
 /// starts at seed `from`, which is close to a seed known to expose the bug.
 #[track_caller]
@@ -231,10 +234,10 @@ fn confirming_before_the_own_copy_is_needed() {
 
 #[test]
 fn account_in_the_match_cache_is_needed() {
-    assert_found(Mutant::AccountlessCache, 1, &[Fault::Unexpected]);
+    assert_found(Mutant::AccountlessCache, 1, &FAULTS_OF_ACCOUNTS);
 }
 
 #[test]
 fn account_in_a_lane_is_needed() {
-    assert_found(Mutant::AccountlessLane, 1, &[Fault::Unexpected]);
+    assert_found(Mutant::AccountlessLane, 1, &FAULTS_OF_ACCOUNTS);
 }
