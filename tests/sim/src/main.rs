@@ -100,7 +100,10 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
     if options.accounts
         && (is_for_one_server || options.clusters || args.search || args.all_mutants)
     {
-        return Err("--accounts goes only with --split, --mutant and the choice of seeds".into());
+        return Err(
+            "--accounts has no --clusters, --shards, --stops, --reloads, --search or --mutants"
+                .into(),
+        );
     }
     Ok(args)
 }
