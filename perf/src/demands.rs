@@ -1,9 +1,9 @@
 //! Client requirements of a server (TLS, login and permissions), and the configuration that sets
 //! them.
 //!
-//! All servers get the same configuration. Except for WebSocket and accounts, it only uses options that the
-//! first NATS releases already had. It is written to a temporary folder with a self-signed ECDSA
-//! P-256 certificate, see [`ConfigFiles`].
+//! All servers get the same configuration. Except for WebSocket and accounts, it only uses options
+//! that the first NATS releases already had. It is written to a temporary folder with a self-signed
+//! ECDSA P-256 certificate, see [`ConfigFiles`].
 
 use std::fmt::Write as _;
 use std::fs;

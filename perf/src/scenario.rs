@@ -81,8 +81,8 @@ pub(crate) enum Shape {
     Everyday(Everyday),
     /// One publisher, and one subscriber in another account that imports its messages.
     Stream,
-    /// One requester with the given number of requests in flight, and a responder in another account
-    /// that exports its service.
+    /// One requester with the given number of requests in flight, and a responder in another
+    /// account that exports its service.
     Service(usize),
 }
 

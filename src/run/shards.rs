@@ -55,8 +55,8 @@ impl ShardCounts {
     }
 }
 
-/// Starts the shards and waits until all of them are running. The channel gets a message when one of
-/// them has a new sample of its traffic.
+/// Starts the shards and waits until all of them are running. The channel gets a message when one
+/// of them has a new sample of its traffic.
 pub(super) fn start_shards(
     options: &Options,
     counts_of_shards: ShardCounts,

@@ -57,8 +57,8 @@ pub enum Control {
     Summary(Summary),
     /// Takes the sample of who has sent to whom.
     Flows(Sender<FlowReport>),
-    /// Moves connections to other shards. One thread must send it to all shards. Later messages wait
-    /// until it is done.
+    /// Moves connections to other shards. One thread must send it to all shards. Later messages
+    /// wait until it is done.
     Move(Arc<[Move]>),
     /// Requests all open connections, in order to force moves.
     #[cfg(feature = "mutants")]

@@ -1,5 +1,5 @@
-//! Cost of messages that cross between the shards of a server, and gain of moving their connections:
-//! `perf crossing` and `perf moves`.
+//! Cost of messages that cross between the shards of a server, and gain of moving their
+//! connections: `perf crossing` and `perf moves`.
 //!
 //! `perf crossing` measures a load three times: with one shard, with two shards but all connections
 //! on one of them, and with two shards and messages that cross. The server assigns a new connection

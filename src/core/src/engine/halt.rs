@@ -57,8 +57,8 @@ pub(super) struct Halt {
 }
 
 impl Engine {
-    /// Begins a halt in which connections move. Every shard of the server must get the same `moves`.
-    /// A connection that cannot move at that moment stays.
+    /// Begins a halt in which connections move. Every shard of the server must get the same
+    /// `moves`. A connection that cannot move at that moment stays.
     ///
     /// While [`is_moving`](Self::is_moving), the caller may only run turns, ask for the state and
     /// call [`stop`](Self::stop). In particular, new options must wait.

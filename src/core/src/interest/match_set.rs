@@ -666,7 +666,8 @@ impl MatchSet {
         self.shards.insert(members.shard);
     }
 
-    /// Like [`add_prefix`](Self::add_prefix). Also returns `None` if `filter` withholds the subject.
+    /// Like [`add_prefix`](Self::add_prefix). Also returns `None` if `filter` withholds the
+    /// subject.
     #[inline(never)]
     fn add_filtered_prefix(
         &mut self,

@@ -26,8 +26,8 @@ impl Interest {
         !self.shadows.of(id).is_empty()
     }
 
-    /// Removes all subscriptions of a connection, oldest first. The statistics count them as if they
-    /// had never been on this shard.
+    /// Removes all subscriptions of a connection, oldest first. The statistics count them as if
+    /// they had never been on this shard.
     ///
     /// # Cost
     /// Each removal is charged.

@@ -5,9 +5,9 @@
 //!                  └────────> model, replies ────────────────────> judge
 //! ```
 //!
-//! A simulation has several *rounds*, each of which ends with a rest. In a round the clients publish
-//! and answer. In some rounds they also change their subscriptions, come and go, or the servers
-//! reload their accounts.
+//! A simulation has several *rounds*, each of which ends with a rest. In a round the clients
+//! publish and answer. In some rounds they also change their subscriptions, come and go, or the
+//! servers reload their accounts.
 
 mod client;
 mod judge;

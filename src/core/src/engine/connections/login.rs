@@ -238,8 +238,8 @@ impl Connections {
         true
     }
 
-    /// Opens the gate of a connection, and gives it the account and the permissions of `user`. Returns
-    /// `false` if the connection has been closed.
+    /// Opens the gate of a connection, and gives it the account and the permissions of `user`.
+    /// Returns `false` if the connection has been closed.
     fn set_user(
         &mut self,
         cx: &mut Context,

@@ -130,8 +130,8 @@ impl Connections {
         }
     }
 
-    /// Takes the connections that have left out of the queues. One that returns can get its old key,
-    /// and would then be queued twice.
+    /// Takes the connections that have left out of the queues. One that returns can get its old
+    /// key, and would then be queued twice.
     ///
     /// # Cost
     /// Linear in the length of the queues, once for each halt.

@@ -203,8 +203,8 @@ impl Imports {
         Ok(true)
     }
 
-    /// Sends a reply to the shard of its request. Returns whether that is open, or will report if it
-    /// is not.
+    /// Sends a reply to the shard of its request. Returns whether that is open, or will report if
+    /// it is not.
     fn send_reply(
         &mut self,
         deliveries: &mut Deliveries,
@@ -378,8 +378,8 @@ impl Imports {
         Some(start..journey.text.len()).filter(|range| !range.is_empty())
     }
 
-    /// Remembers a request that `may_be_answered`, and adds its new reply subject to the text of the
-    /// journey. The result is empty if no reply can come.
+    /// Remembers a request that `may_be_answered`, and adds its new reply subject to the text of
+    /// the journey. The result is empty if no reply can come.
     fn remember(
         &mut self,
         parts: &mut Parts,

@@ -4,8 +4,8 @@
 //! numbers. Its last token is the key of the request. Nobody can guess the secret, and only the
 //! exporter's account can use it.
 //!
-//! The memory is limited for each importing account, and for the shard. A new request beyond a limit
-//! replaces those of its own account that would expire first.
+//! The memory is limited for each importing account, and for the shard. A new request beyond a
+//! limit replaces those of its own account that would expire first.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -67,8 +67,8 @@ fn admit(parts: &mut Parts, key: ConnKey, publish: &Publish<'_>, subject: &[u8])
     is_allowed
 }
 
-/// Makes the legs of a journey, and then delivers the message in its own account. Returns `false` if
-/// the connection or its share cannot go on before that.
+/// Makes the legs of a journey, and then delivers the message in its own account. Returns `false`
+/// if the connection or its share cannot go on before that.
 fn travel(
     (imports, deliveries): (&mut Imports, &mut Deliveries),
     parts: &mut Parts,

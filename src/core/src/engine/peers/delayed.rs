@@ -3,8 +3,8 @@
 //! A shard always receives what the others send, even if it has no room to pass a message on. Three
 //! kinds of records can therefore be left over: forwarded messages for queue groups, replies for
 //! another account, and reports about requests that nobody received. They wait here and are never
-//! dropped. When their lane has room, the shard receives them from itself and decides again, because
-//! members may have moved.
+//! dropped. When their lane has room, the shard receives them from itself and decides again,
+//! because members may have moved.
 //!
 //! A reply can need several lanes, and must not overtake the other parts of its response. All
 //! replies therefore wait in one queue.

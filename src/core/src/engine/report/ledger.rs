@@ -49,8 +49,8 @@ impl Ledger {
         &mut self.booked[at]
     }
 
-    /// Adds the rest of the traffic of a connection that ends or leaves. `owner` is `None` for a route
-    /// to a server that has not joined.
+    /// Adds the rest of the traffic of a connection that ends or leaves. `owner` is `None` for a
+    /// route to a server that has not joined.
     pub(crate) fn close(
         &mut self,
         connection: &Connection,

@@ -1,5 +1,5 @@
-//! Tests of moves and of the sample of who sends to whom. The simulator tests how the steps of a halt
-//! interleave with traffic.
+//! Tests of moves and of the sample of who sends to whom. The simulator tests how the steps of a
+//! halt interleave with traffic.
 
 use super::lanes::{Conn, Shards};
 use super::test_shard::{config, millis};
