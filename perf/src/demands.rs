@@ -312,6 +312,7 @@ mod tests {
             user: User::Policy(7),
             websocket: Some(Mode::Deflate),
             has_imports: true,
+            forbids_moves: true,
         };
         let text = fs::read_to_string(files.configuration(&demands, 81).unwrap()).unwrap();
         assert!(text.contains("listen: \"127.0.0.1:81\"") && text.contains("compression: true"));

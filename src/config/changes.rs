@@ -51,8 +51,6 @@ impl Changes {
             http_port,
             https_port,
             monitoring,
-            pid_file,
-            ports_file_dir,
             debug,
             trace,
             logtime,
@@ -63,7 +61,9 @@ impl Changes {
             driver: _,
             pin: _,
             no_header_support: _,
-            // These are compared by `compare_limits`, `compare_lame_duck` and `compare_logs`.
+            // These are compared by the methods for files, limits, lame duck mode and logs.
+            pid_file: _,
+            ports_file_dir: _,
             limits: _,
             max_client_memory: _,
             moves_connections: _,
@@ -76,9 +76,8 @@ impl Changes {
             remote_syslog: _,
             traced_bytes_max: _,
             error_reports: _,
-            // The flag that names the file cannot change.
+            // The flag that names the file cannot change, and the other field is no option.
             config_file: _,
-            // This is no option.
             empty_files: _,
             max_connections,
             authorization,
@@ -108,12 +107,16 @@ impl Changes {
         self.value("https_port", &old.https_port, https_port);
         self.compare_monitoring(&old.monitoring, monitoring);
         self.compare_clusters(old.cluster.as_ref(), cluster.as_ref());
-        self.path("pid_file", old.pid_file.as_ref(), pid_file.as_ref());
-        let (old_dir, dir) = (old.ports_file_dir.as_ref(), ports_file_dir.as_ref());
-        self.path("ports_file_dir", old_dir, dir);
+        self.compare_files(old, new);
         self.compare_lame_duck(old, new);
         self.compare_logs(old, new);
         self.compare_transports(old, new);
+    }
+
+    fn compare_files(&mut self, old: &Options, new: &Options) {
+        self.path("pid_file", old.pid_file.as_ref(), new.pid_file.as_ref());
+        let (old_dir, dir) = (old.ports_file_dir.as_ref(), new.ports_file_dir.as_ref());
+        self.path("ports_file_dir", old_dir, dir);
     }
 
     fn compare_transports(&mut self, old: &Options, new: &Options) {

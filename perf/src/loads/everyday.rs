@@ -124,7 +124,7 @@ pub(super) fn run(scenario: &Scenario, everyday: Everyday, load: &Load) -> Resul
             lengths.push(bytes.len() - start);
         }
         message_bytes = bytes.len() / lengths.len();
-        let lengths = MessageLengths::repeating(lengths.into_iter());
+        let lengths = MessageLengths::repeating(lengths);
         let publisher = Publisher::new(connection, Batch { bytes, lengths });
         publishers.push(publisher.writing_at_most(WRITE_BYTES_MAX));
     }

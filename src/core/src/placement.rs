@@ -19,9 +19,9 @@
 //!
 //! | step | what moves | when |
 //! | --- | --- | --- |
-//! | gather | a group: connections that mostly talk to each other | together they fit into [`ROOM`] |
-//! | follow | one connection of any other group | most of its traffic is with a shard that has room |
-//! | relieve | the part of a group that is on one shard | the shard stays busier than the others |
+//! | gather | a group: connections that mostly talk to each other | it fits into [`ROOM`] |
+//! | follow | one connection of any other group | most of its traffic is with a shard with room |
+//! | relieve | the part of a group that is on one shard | the shard stays busier than others |
 //! | split | half of a group of three or more | it keeps its shard [`SATURATED`] |
 //!
 //! A shard with a flood is always busier than the others, so quiet clients leave it. A pair is

@@ -85,7 +85,7 @@ fn change_options_of_live_shards(driver: DriverChoice) {
     let logins = Arc::new(LoginService::default());
     let counts = Arc::new(OpenCounts::new(2));
     let first = config(options.clone());
-    let runtime = start_shards(&options, shards, &first, &Clock::start(), &counts, &logins)
+    let (runtime, _) = start_shards(&options, shards, &first, &Clock::start(), &counts, &logins)
         .expect("running shards");
     logins.set_shards(runtime.handles());
     let mut stays = Client::connect(&runtime, 0, "right");

@@ -45,7 +45,11 @@ const LONG_FUNCTIONS: &[(&str, &str)] = &[
 const HOMES: &[(&str, &[&str])] = &[
     (
         "ahash",
-        &["src/core/src/interest/", "src/core/src/permissions"],
+        &[
+            "src/core/src/engine/imports/",
+            "src/core/src/interest/",
+            "src/core/src/permissions",
+        ],
     ),
     (
         "aws_lc_rs",

@@ -15,7 +15,7 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   main > run, search > accounts > cluster > server, world >
+//!   main > placement, run, search > accounts > cluster > server, world >
 //!   client, oracle, plots, schedule, shard > coverage, scenario, users > shared > moves >
 //!   body, bursts, history, lanes, memory, reader, sockets > rng
 //! ```

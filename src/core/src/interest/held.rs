@@ -51,7 +51,7 @@ impl StillReceives<'_> {
     pub fn contains(&self, subs: &Subs, id: SubId) -> bool {
         let filter = || self.filters.get(id, &subs[id]);
         !self.removals.has_left(self.held, id)
-            && !filter().is_some_and(|f| f.apply(self.held.set.subject()).is_none())
+            && filter().is_none_or(|f| f.apply(self.held.set.subject()).is_some())
     }
 }
 

@@ -10,7 +10,7 @@ use super::latency::{Status, Tracking};
 use super::replies::Request;
 use super::request_info::{RequestInfo, write_headers};
 use super::{Imports, Single, has_receivers, reply_shard};
-use crate::accounts::{Account, SERVICE_CHAIN_MAX, ServiceImport};
+use crate::accounts::{Account, AccountId, SERVICE_CHAIN_MAX, ServiceImport};
 use crate::engine::Edge;
 use crate::engine::deliver::{Blocked, Deliveries};
 use crate::engine::parts::{Parts, send_batches};
@@ -287,14 +287,9 @@ impl Imports {
         let found = deliveries.find_receivers(parts, Source::Conn(conn), account, text)?;
         deliveries.reserve(parts, edge, Source::Conn(conn), found)?;
         let is_received = has_receivers(parts, found);
-        let goes_on = hop.depth + 1 < SERVICE_CHAIN_MAX
-            && parts
-                .cx
-                .config
-                .accounts
-                .services(&exporter, text)
-                .next()
-                .is_some();
+        let accounts = &parts.cx.config.accounts;
+        let is_imported = || accounts.services(&exporter, text).next().is_some();
+        let goes_on = hop.depth + 1 < SERVICE_CHAIN_MAX && is_imported();
         let (headers, payload) = publish
             .body
             .split_at(publish.headers.map_or(0, |it| it.len));
@@ -303,56 +298,45 @@ impl Imports {
         let tracking = Tracking::sample(&hop.import, &info, headers, &mut self.rng, parts.cx.now);
         self.headers.clear();
         write_headers(&mut self.headers, headers, &info);
-        let reply = self.remember(
-            parts,
-            edge,
-            journey,
-            (key, hop),
-            tracking,
-            is_received || goes_on,
-        );
+        let may_be_answered = is_received || goes_on;
+        let reply = self.remember(parts, edge, journey, (key, hop), tracking, may_be_answered);
         if goes_on {
-            journey.add_requests(
-                parts,
-                &exporter,
-                [subject.clone(), reply.clone()],
-                (hop.depth + 1, hop.shares),
-            );
+            let subjects = [subject.clone(), reply.clone()];
+            journey.add_requests(parts, &exporter, subjects, (hop.depth + 1, hop.shares));
         }
         if is_received {
-            self.tail.clear();
-            let (headers_len, origin) = (
-                self.headers.len(),
-                Origin {
-                    shard: parts.cx.shard,
-                    conn,
-                },
-            );
-            let tail = write_tail(
-                &mut self.tail,
-                &journey.text[reply],
-                headers_len,
-                [&self.headers, payload],
-            );
+            let subjects = [&journey.text[subject], &journey.text[reply]];
+            let message = self.request(parts, (key, account), subjects, payload);
             parts
                 .cx
                 .quota
-                .charge(tail.len() + headers.len() * PATTERN_BYTE_WORK);
-            let message = Envelope {
-                headers_len,
-                is_no_echo: !parts.connections[key].client.echo,
-                is_special: parts.connections[key].is_throttled(parts.cx.now),
-                ..Envelope::plain(
-                    account,
-                    origin,
-                    &journey.text[subject],
-                    tail,
-                    headers_len + payload.len(),
-                )
-            };
+                .charge(message.tail.len() + headers.len() * PATTERN_BYTE_WORK);
             deliveries.deliver(parts, edge, found, message, &mut Single(Source::Conn(conn)));
         }
         Ok(is_received)
+    }
+
+    /// Builds the request of the connection `key` for the exporter's `account`. Its headers must be
+    /// in their buffer.
+    #[inline]
+    fn request<'a>(
+        &'a mut self,
+        parts: &Parts,
+        (key, account): (ConnKey, AccountId),
+        [subject, reply]: [&'a [u8]; 2],
+        payload: &[u8],
+    ) -> Envelope<'a> {
+        let (requester, headers_len) = (&parts.connections[key], self.headers.len());
+        let (shard, conn) = (parts.cx.shard, requester.id());
+        self.tail.clear();
+        let tail = write_tail(&mut self.tail, reply, headers_len, [&self.headers, payload]);
+        let body_len = headers_len + payload.len();
+        Envelope {
+            headers_len,
+            is_no_echo: !requester.client.echo,
+            is_special: requester.is_throttled(parts.cx.now),
+            ..Envelope::plain(account, Origin { shard, conn }, subject, tail, body_len)
+        }
     }
 
     /// Adds the subject of a request in the exporter's account to the text of the journey. Returns

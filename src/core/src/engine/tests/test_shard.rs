@@ -315,9 +315,7 @@ impl TestShard {
     }
 
     fn check_no_work_is_left(&mut self, until: Option<Time>) {
-        let Parts {
-            cx, connections, ..
-        } = &self.engine.parts;
+        let (cx, connections) = (&self.engine.parts.cx, &self.engine.parts.connections);
         assert!(connections.output().is_empty() && cx.ready.is_empty() && cx.jobs.is_empty());
         for connection in connections.iter_from(0) {
             let key = connection.id().key();
