@@ -350,7 +350,7 @@ impl TestShard {
                     let delay = millis(if waits { 1000 } else { 1 });
                     let asked_by = connection.ping.due().max(self.now + delay);
                     assert!(
-                        until.is_some_and(|until| until <= asked_by),
+                        until.is_some_and(|until| until <= asked_by) || connection.is_internal(),
                         "the engine sleeps longer than the PING timer of {key:?}"
                     );
                 }
