@@ -141,7 +141,7 @@ impl Crowd {
             self.all.iter().map(|own| (own.cid, own.counts)).collect()
         );
 
-        // A sample is at most a second old, and its users are read before its totals.
+        // A sample is renewed after about a second, and its users are read before its totals.
         let state = wait_state(server, "a new sample", |page| {
             sum(page["users"].as_array().unwrap().iter().map(read)) == all
         });

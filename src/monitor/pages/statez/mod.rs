@@ -31,8 +31,14 @@ use causes::{Cause, Facts};
 use readings::{LISTED_MAX, Reading};
 use rows::{ConnRow, Link, OwnerRow, Rates};
 
-/// Age from which a sample is renewed. A single page that asks every second always gets a new one.
-const SAMPLE_AGE_MAX: Duration = Duration::from_millis(900);
+/// Age from which the sample of a server without clients is renewed. A single page that asks every
+/// second then always gets a new one.
+const SAMPLE_AGE_MIN: Duration = Duration::from_millis(900);
+/// Time by which each client makes a sample last longer. Reading one costs up to 2 µs, so sampling
+/// takes less than 1 % of a CPU.
+const SAMPLE_AGE_PER_CLIENT: Duration = Duration::from_micros(300);
+/// Age from which a sample is renewed, however many clients there are.
+const SAMPLE_AGE_MAX: Duration = Duration::from_secs(10);
 /// Number of closed connections in the list.
 const CLOSED_MAX: usize = 50;
 /// Number of slow consumers that the list of closed connections has even if they are older.
@@ -75,7 +81,6 @@ struct Sample {
 /// Part of the response that does not depend on its parameters.
 #[derive(Serialize)]
 struct Overview<'a> {
-    now: i64,
     server: Value,
     state: &'static str,
     causes: Vec<Cause>,
@@ -96,12 +101,13 @@ struct Lists<'a> {
 
 /// Creates the `/statez` page.
 pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
-    let history = history(request, request.query.int("since")?)?;
+    let since = request.query.int("since")?;
     let sample = request.pages.sample.current(request)?;
     let found = match request.query.text("search") {
         Some(text) => Some(search(request, &sample.reading, text)?),
         None => None,
     };
+    let history = history(request, since)?;
     let mut body = Vec::new();
     for object in [
         &sample.overview,
@@ -120,7 +126,7 @@ impl SharedSample {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = request.pages.clock.now();
         let sample = match last.as_ref() {
-            Some(last) if now.since(last.reading.at) < SAMPLE_AGE_MAX => {
+            Some(last) if now.since(last.reading.at) < last.lifetime() => {
                 return Ok(Arc::clone(last));
             }
             Some(last) => Sample::take(request, &last.reading)?,
@@ -131,6 +137,12 @@ impl SharedSample {
 }
 
 impl Sample {
+    /// Returns the age from which this sample is renewed.
+    fn lifetime(&self) -> Duration {
+        let clients = u32::try_from(self.reading.client_count()).unwrap_or(u32::MAX);
+        SAMPLE_AGE_MAX.min(SAMPLE_AGE_MIN + SAMPLE_AGE_PER_CLIENT * clients)
+    }
+
     /// Asks the shards. Rates are those since the `previous` reading.
     fn take(request: &Request<'_>, previous: &Reading) -> Result<Self, PageError> {
         let shards = &*request.pages.shards;
@@ -152,7 +164,6 @@ impl Sample {
             false => None,
         };
         let overview = serde_json::to_vec(&Overview {
-            now: request.millis(varz.now),
             server: server(&varz),
             state,
             causes,
@@ -346,7 +357,8 @@ fn search(request: &Request<'_>, reading: &Reading, text: &[u8]) -> Result<Vec<u
     Ok(lists(request, reading, &open, &newest(closed))?)
 }
 
-/// Encodes the field `history`, with the points after the time `since`.
+/// Encodes the fields that are always current: `now`, and `history` with the points after the time
+/// `since`.
 fn history(request: &Request<'_>, since: i64) -> serde_json::Result<Vec<u8>> {
     let history = request.pages.history();
     let points = history.points().iter().rev();
@@ -364,5 +376,6 @@ fn history(request: &Request<'_>, since: i64) -> serde_json::Result<Vec<u8>> {
                 .collect(),
         );
     }
-    serde_json::to_vec(&BTreeMap::from([("history", columns)]))
+    let now = request.millis(request.pages.clock.now());
+    serde_json::to_vec(&json!({"now": now, "history": columns}))
 }

@@ -70,6 +70,11 @@ impl Reading {
         (reading, select(&all))
     }
 
+    /// Returns the number of open client connections.
+    pub(super) fn client_count(&self) -> usize {
+        self.connections.len()
+    }
+
     /// Returns the rates of an open connection, and whether it is slow.
     pub(super) fn of_connection(&self, cid: u64) -> (Rates, bool) {
         let activity = self.connections.get(&cid).copied().unwrap_or_default();
