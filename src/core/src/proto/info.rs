@@ -52,6 +52,9 @@ pub struct ServerInfo {
     /// Name of the cluster, or an empty string if none is configured.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cluster: String,
+    /// JetStream domain of the cluster, or an empty string if none is configured.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub domain: String,
     /// Addresses of the servers in the cluster, in the form `host:port`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub connect_urls: Vec<String>,
@@ -117,6 +120,7 @@ mod tests {
             max_payload: 1_048_576,
             ldm: false,
             cluster: String::new(),
+            domain: String::new(),
             connect_urls: Vec::new(),
         };
         let line = String::from_utf8(info.line(7, Ipv4Addr::LOCALHOST.into(), None)).unwrap();
