@@ -42,7 +42,7 @@ complete -c gnatsd -s s -l syslog -d 'Whether to log to the syslog daemon of the
 complete -c gnatsd -s T -l logtime -d 'Whether log lines start with the time.'
 complete -c gnatsd -l logtime_utc -d 'Whether the time in log lines is UTC instead of local time.'
 complete -c gnatsd -s D -l debug -d 'Whether to log when connections start and end.'
-complete -c gnatsd -s V -l trace -l VV -d 'Whether to log every protocol line, which is slow. There is no system account, so trace_verbose adds nothing.'
+complete -c gnatsd -s V -l trace -l VV -d 'Whether to log every protocol line, which is slow. The key trace_verbose adds nothing.'
 complete -c gnatsd -l DV -l DVV -d 'Sets debug and trace, whatever other flags say.'
 complete -c gnatsd -l no_advertise -d 'Whether clients are not told the addresses of other servers.'
 complete -c gnatsd -s t -d 'Checks the configuration file and exits.'

@@ -214,7 +214,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             "-V, --trace",
             "Trace the raw protocol",
         )),
-        about: "Whether to log every protocol line, which is slow. There is no system account, so \
+        about: "Whether to log every protocol line, which is slow. The key \
                 trace_verbose adds nothing.",
         default: "false",
         change: Change::Live,
