@@ -53,7 +53,8 @@ Shapes (N stands right behind the name, or in an option as --subs; it may be lef
   reqrepN      N requesters, each with a responder and one request in flight
   pacedRxN     R messages per second over N publishers, each with its own subscriber
   burstsRxN    the same, but 50 messages at once
-  partnersRxN  like paced, but each publisher has another subscriber every second
+  partnersRxN
+               like paced, but each publisher has another subscriber every second
   pacedfanoutRxN
                R messages per second from one publisher to N subscribers
   openN        N requests per second, whether answers come or not

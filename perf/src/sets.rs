@@ -59,6 +59,7 @@ pub(crate) const CROSSING: Set = Set {
 };
 
 /// Scenarios and options for `perf moves`. The connections find their places during the warm-up.
+/// With an odd number of pairs, each publisher starts on another shard than its subscriber.
 pub(crate) const MOVES: Set = Set {
     scenarios: &[
         "reqrep:16",

@@ -338,7 +338,11 @@ fn server_info(options: &Options, server_id: &str, port: u16) -> ServerInfo {
             .is_some_and(|tls| tls.verify || tls.verify_and_map),
         max_payload: options.limits.payload_bytes_max,
         cluster: cluster.and_then(|c| c.name.clone()).unwrap_or_default(),
-        domain: options.accounts.jetstream_domain.clone().unwrap_or_default(),
+        domain: options
+            .accounts
+            .jetstream_domain
+            .clone()
+            .unwrap_or_default(),
         ..ServerInfo::default()
     }
 }

@@ -37,13 +37,17 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
   SHOP: {
     users: [{user: "shop", password: "x"}]
     limits: {max_connections: 100, max_subscriptions: 1000, max_payload: 64KB}
-    exports: [{stream: "orders.>"}, {service: "stock.*", accounts: [BILLING]}]
+    exports: [
+      {stream: "orders.>"}
+      {service: "stock.*", accounts: [BILLING], response_type: singleton, response_threshold: "2m"}
+      {service: "price", latency: {sampling: 100, subject: "latency.price"}}
+    ]
   }
   BILLING: {
     users: [{user: "billing", password: "x"}]
     imports: [
       {stream: {account: SHOP, subject: "orders.>"}, prefix: "shop"}
-      {service: {account: SHOP, subject: "stock.*"}, to: "shop.stock.*"}
+      {service: {account: SHOP, subject: "stock.*"}, to: "shop.stock.*", share: false}
     ]
   }
 }"#,

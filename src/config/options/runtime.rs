@@ -147,7 +147,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         }),
         #[cfg(test)]
         tests: &[
-            reads("cores: 2", |o| o.moves_connections),
+            reads("move_connections: true", |o| o.moves_connections),
             reads("move_connections: false", |o| !o.moves_connections),
         ],
         ..Opt::NEW

@@ -27,8 +27,12 @@ fn closed_max_is_divided_among_shards() {
     assert!((1..=usize::from(SHARDS_MAX)).contains(&default_shards()));
 }
 
-fn config(options: Options) -> Arc<ShardConfig> {
-    let prepared = Prepared::new(options, Vec::new()).expect("valid options");
+/// Returns the configuration for `options`. As in a reload, it keeps the accounts of `previous`.
+fn config(options: Options, previous: Option<&ShardConfig>) -> Arc<ShardConfig> {
+    let mut prepared = Prepared::new(options, Vec::new()).expect("valid options");
+    if let Some(previous) = previous {
+        prepared.accounts = Arc::clone(&previous.engine.accounts);
+    }
     Arc::new(ShardConfig::new(&prepared, "S", 4222))
 }
 
@@ -84,7 +88,7 @@ fn change_options_of_live_shards(driver: DriverChoice) {
     let shards = ShardCounts::new(&options);
     let logins = Arc::new(LoginService::default());
     let counts = Arc::new(OpenCounts::new(2));
-    let first = config(options.clone());
+    let first = config(options.clone(), None);
     let (runtime, _) = start_shards(&options, shards, &first, &Clock::start(), &counts, &logins)
         .expect("running shards");
     logins.set_shards(runtime.handles());
@@ -95,7 +99,7 @@ fn change_options_of_live_shards(driver: DriverChoice) {
     options.limits.payload_bytes_max = 7;
     options.authorization.user = "u".to_owned();
     options.authorization.password = Secret::new("right");
-    let is_done = roll_out(runtime.handles(), &config(options));
+    let is_done = roll_out(runtime.handles(), &config(options, Some(&first)));
     let done = is_done.recv_timeout(TIMEOUT);
     assert_eq!(done, Err(RecvTimeoutError::Disconnected), "not in time");
     for client in [&mut stays, &mut leaves] {

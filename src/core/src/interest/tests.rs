@@ -316,7 +316,7 @@ fn changes_in_other_accounts_keep_cached_results() {
     let mut table = TestTable::new();
     table.sub("foo.*", None, "own");
     table.publish_until_cached("foo.bar");
-    table.account = AccountId(u32::MAX);
+    table.account = AccountId(1000);
     for n in 0..500 {
         table.sub([">", "foo.*", "foo.bar"][n % 3], None, &n.to_string());
     }

@@ -240,6 +240,11 @@ impl Config {
         }
     }
 
+    /// Returns a text that differs if the block `accounts` does.
+    pub(super) fn accounts(&self) -> String {
+        format!("{:?}", self.find("accounts"))
+    }
+
     /// Returns the literal value of option `name` in `block`. Pass an empty `block` for top-level
     /// options.
     pub(super) fn word(&self, block: &str, name: &str) -> Option<&'static str> {

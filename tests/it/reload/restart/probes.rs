@@ -355,6 +355,8 @@ pub(super) struct EarlyClient {
     /// to sign.
     has_signature: bool,
     has_tls: bool,
+    /// Accounts at the time of the login. A client is closed if its user gets another account.
+    accounts: String,
     client: RawClient,
 }
 
@@ -375,6 +377,7 @@ pub(super) fn early_clients(subject: &Subject, files: &Files) -> Vec<EarlyClient
                 credentials,
                 has_signature,
                 has_tls: subject.has_tls(),
+                accounts: subject.config.accounts(),
                 client,
             });
         }
@@ -396,6 +399,7 @@ pub(super) fn difference_of_early(
         credentials,
         has_signature,
         has_tls,
+        accounts,
         mut client,
     } = early;
     // With `recheck`, the server closes a client without TLS soon after a reload that requires TLS.
@@ -414,6 +418,7 @@ pub(super) fn difference_of_early(
         let may_close = *expected != before[&credentials]
             || subject.config.word("", "max_connections") == Some("4")
             || subject.config.has_option("tls", "verify_and_map")
+            || subject.config.accounts() != accounts
             || !has_signature;
         return (!may_close).then(|| format!("client {credentials} was closed: {news}"));
     }

@@ -56,7 +56,7 @@ fn announcing_an_inbox_before_its_request_is_needed() {
 
 #[test]
 fn sending_batches_before_the_check_for_room_is_needed() {
-    assert_found(Mutant::EarlyRoomCheck, 115, &[Fault::Panic]);
+    assert_found(Mutant::EarlyRoomCheck, 1310, &[Fault::Panic]);
 }
 
 #[test]

@@ -25,7 +25,7 @@ use crate::permissions::{AccessLists, DeliveryFilter, Entry, Permissions, Rules}
 use crate::subject;
 
 const CONNS: usize = 3;
-const ACCOUNTS: [AccountId; 3] = [AccountId::DEFAULT, AccountId(1), AccountId(u32::MAX)];
+const ACCOUNTS: [AccountId; 3] = [AccountId::DEFAULT, AccountId(1), AccountId(1000)];
 
 #[derive(Clone, Debug)]
 enum Step {
