@@ -226,10 +226,12 @@ impl Interest {
         None
     }
 
-    /// Returns a non-queue subscription on `conn` among the receivers in `found`.
+    /// Returns a non-queue subscription on `conn` among the receivers in `found`. A shadow does not
+    /// count, because its client expects another subject.
     pub fn own_receiver(&mut self, found: MatchRef, conn: ConnKey) -> Option<SubId> {
         let plain = &self.cache.set(found.slot).plain;
-        let at = plain.position(&mut self.meter, |target| target.conn == conn)?;
+        let is_own = |it: &Target| it.conn == conn && self.subs[it.sub].parent().is_none();
+        let at = plain.position(&mut self.meter, is_own)?;
         Some(plain[at].sub)
     }
 

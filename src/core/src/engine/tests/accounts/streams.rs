@@ -101,3 +101,16 @@ fn shadows_end_with_their_connection() {
         }
     });
 }
+
+#[test]
+fn status_503_is_not_sent_to_a_shadow_in_the_own_account() {
+    let account = AccountSpec::named("A")
+        .exporting(ExportSpec::stream("box.>"))
+        .importing(ImportSpec::stream("A", "box.>").prefixed("p"));
+    on_each_server(&[account], |s| {
+        let client = s.connect("A", "SUB p.> 1\r\nPUB nobody box.1 0\r\n\r\n");
+        assert_eq!(s.received(client), "");
+        s.send(client, "SUB box.* 2\r\nPUB nobody box.2 0\r\n\r\n");
+        assert!(s.received(client).starts_with("HMSG box.2 2 "));
+    });
+}
