@@ -1,7 +1,7 @@
 //! Digest of a configuration file, which `/varz` shows as `config_digest`.
 //!
-//! It is computed as in nats-server 2.11: from the parsed values as JSON with sorted keys. Comments
-//! and the order of keys do not change it. Included files and variables do.
+//! As in nats-server 2.11, the digest is a hash of the parsed values, written as JSON with sorted
+//! keys. Comments and the order of keys do not change it. Included files and variables do.
 
 use std::io::{self, Write};
 

@@ -9,7 +9,8 @@ pub(crate) struct Everyday {
     pub(crate) way: Way,
 }
 
-/// Who sends what to whom. `loads/everyday.rs` has the details.
+/// Kind of application that an everyday load imitates. `loads/everyday.rs` builds its subjects,
+/// publishers and subscribers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Traffic {
     Telemetry,

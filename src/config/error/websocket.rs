@@ -11,14 +11,14 @@ pub enum WebSocketError {
     Origin {
         /// The URL as it was written.
         text: String,
-        /// What is wrong with it.
+        /// Reason why the URL is not a valid origin.
         why: &'static str,
     },
     /// A header field cannot be sent.
     Header {
         /// Name of the field.
         name: String,
-        /// What is wrong with it.
+        /// Reason why the header field cannot be sent.
         why: &'static str,
     },
     /// The `authorization` block has this key, which would have no effect there.

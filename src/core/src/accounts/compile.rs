@@ -81,7 +81,8 @@ pub(super) fn compile(
     Ok(accounts.collect())
 }
 
-/// Takes the accounts from `spec`, adds those that always exist, and orders them by number.
+/// Moves the configured accounts out of `spec`, adds the built-in ones, and sorts them by their
+/// `AccountId`.
 fn number(
     spec: &mut AccountsSpec,
     names: &mut Names,

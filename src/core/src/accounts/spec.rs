@@ -261,7 +261,7 @@ pub struct MappingSpec {
     pub destinations: Vec<DestinationSpec>,
 }
 
-/// One of the new subjects of a mapping.
+/// Destination of a subject mapping: a subject that replaces the published one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DestinationSpec {
     /// New subject, which may contain `$1` and functions such as `{{partition(4,1)}}`.

@@ -130,7 +130,8 @@ impl Client {
         }
     }
 
-    /// Takes the user, the password and the token from `cookies` if CONNECT has left them empty.
+    /// Fills in the user, the password and the token that CONNECT has left empty, with the values
+    /// from the cookies of the WebSocket handshake.
     pub fn fill_credentials(&mut self, cookies: Credentials) {
         let own = self.credentials.get_or_insert_default();
         own.user = (own.user.take().filter(|user| !user.is_empty())).or(cookies.user);

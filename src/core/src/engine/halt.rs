@@ -90,6 +90,7 @@ impl Engine {
         self.halt.is_some()
     }
 
+    /// Runs one turn of a halt, and puts `halt` back into the engine unless it is over.
     #[cold]
     #[inline(never)]
     pub(super) fn turn_while_moving(
@@ -99,9 +100,11 @@ impl Engine {
         work_max: usize,
     ) -> Next {
         let deadline = self.stopping.as_ref().map(|stop| stop.deadline());
-        let is_served = halt.stage == Stage::RollCall || self.parts.cx.is_mutant(Mutant::BusyHalt);
+        let is_served = deadline.is_none()
+            && (halt.stage == Stage::RollCall || self.parts.cx.is_mutant(Mutant::BusyHalt));
         let mut next = Next::Park(deadline);
-        if is_served && deadline.is_none() {
+        if is_served {
+            // This is an ordinary turn, because `halt` is not in the engine at the moment.
             next = self.turn_within(edge, &[], self.parts.cx.now, work_max);
         } else {
             // The jobs must see the halt, so that they read no input.
@@ -128,7 +131,7 @@ impl Engine {
             }
             return Next::Again;
         }
-        let has_work = self.has_work_in_halt(edge, halt.stage, is_served && deadline.is_none());
+        let has_work = self.has_work_in_halt(edge, halt.stage, is_served);
         self.halt = Some(halt);
         if has_work { Next::Again } else { next }
     }
@@ -255,7 +258,8 @@ impl Engine {
         } = &self.parts;
         let connection = connections.find(conn)?;
         let has_routes = peers.route_shard(cx).is_some();
-        // The reply would take a longer way than the later ones.
+        // The reply to an open imported request would pass this shard, and later replies would
+        // overtake it.
         let is_free = connections.may_move(interest, connection, has_routes)
             && !self.imports.may_owe_reply(connection);
         is_free.then(|| connection.subs.memory_bytes().max(1))

@@ -53,7 +53,8 @@ impl Connection {
         max.is_none_or(|max| count <= max)
     }
 
-    /// Gives the subscription `id` the shadows for the imports of the client's account.
+    /// Lets the subscription `id` receive the streams that the client's account imports. For each,
+    /// it gets a *shadow*: a subscription in the exporting account.
     #[inline]
     pub(crate) fn update_shadows(&mut self, interest: &mut Interest, id: SubId, is_urgent: bool) {
         let imports = self.home.as_ref().map_or(&[][..], |it| it.streams());

@@ -1,8 +1,8 @@
 //! The *internal client*, through which the server takes part in the system account.
 //!
-//! It is a connection like any other for the delivery of messages. But it is logged in from the
-//! start, has no PINGs, limits or traces, and monitoring does not count it. If it reads too slowly,
-//! it loses the messages beyond `max_pending` and stays open.
+//! The internal client receives messages like any connection. Unlike others, it is logged in from
+//! the start, has no PINGs, limits or traces, and monitoring does not count it. If it reads too
+//! slowly, it loses the messages beyond `max_pending` and stays open.
 
 use std::net::Ipv4Addr;
 
@@ -95,7 +95,7 @@ impl Connections {
         (self.uncounted().inserts, held)
     }
 
-    /// Takes the messages from and to the internal clients out of `stats`.
+    /// Subtracts the traffic of the internal clients from the message and byte counters in `stats`.
     pub(crate) fn hide_internal_traffic(&self, stats: &mut ShardStats) {
         let uncounted = self.uncounted().traffic;
         stats.in_msgs = stats.in_msgs.saturating_sub(uncounted.in_msgs);

@@ -1,4 +1,5 @@
-//! Takes a connection out of a shard as plain data, and puts it into another one.
+//! Moves a connection between shards: the old shard turns it into a [`MovedConnection`], which can
+//! be sent to another thread, and the new shard restores it.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -130,8 +131,8 @@ impl Connections {
         }
     }
 
-    /// Takes the connections that have left out of the queues. One that returns can get its old
-    /// key, and would then be queued twice.
+    /// Removes detached connections from the queues for reads and writes. A connection that moves
+    /// back can get its old key, and would otherwise be queued twice.
     ///
     /// # Cost
     /// Linear in the length of the queues, once for each halt.

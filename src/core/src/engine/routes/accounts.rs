@@ -18,7 +18,7 @@ use crate::route::{Carried, MeshConfig};
 
 /// Number of remembered subjects that take effect in one turn after a reload.
 const RECALLS_PER_TURN: usize = 1024;
-/// Time after which they continue if a lane was full.
+/// Time after which the remembered subjects continue to take effect if a lane was full.
 const RECALL_PAUSE: Duration = Duration::from_millis(1);
 
 /// Interest of this server in the replies to the requests that its clients send through imports.
