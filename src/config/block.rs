@@ -32,6 +32,9 @@ pub(super) struct Opt<T: 'static> {
     /// Whether the value is a duration. If so, an unquoted number with a suffix, such as `2m`,
     /// triggers a warning.
     pub(super) is_duration: bool,
+    /// Whether an invalid value causes a warning instead of an error. This is for options that
+    /// earlier versions have ignored, and that restrict nobody.
+    pub(super) ignores_invalid: bool,
     /// Returns whether a value means that the option is not set. Templates write such values, for
     /// example `""`. The entry is then treated as absent, so it does not replace an earlier one.
     pub(super) is_unset: fn(&Value) -> bool,
@@ -56,6 +59,7 @@ impl<T> Opt<T> {
         example: "",
         is_secret: false,
         is_duration: false,
+        ignores_invalid: false,
         is_unset: |_| false,
         inside: None,
         change: Change::Restart,

@@ -45,6 +45,9 @@ pub(super) fn apply<T>(
                 let first = findings.errors.len();
                 apply_option(option, entry, into, findings);
                 findings.name_key(first, &entry.key);
+                if option.ignores_invalid {
+                    findings.ignore_errors(first);
+                }
             }
             None if entry.is_variable => {}
             None => unknown.report(entry, tables, findings),

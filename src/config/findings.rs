@@ -78,6 +78,13 @@ impl Findings {
         }
     }
 
+    /// Turns the errors from number `first` on into warnings.
+    pub(super) fn ignore_errors(&mut self, first: usize) {
+        let errors = self.errors.drain(first..);
+        self.warnings
+            .extend(errors.map(|error| format!("{error}; the value is ignored")));
+    }
+
     /// Converts `result` to an `Option`, recording any error at `position`.
     pub(super) fn take<T>(&mut self, position: &Position, result: Result<T, Reason>) -> Option<T> {
         result.map_err(|reason| self.refuse(position, reason)).ok()

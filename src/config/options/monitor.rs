@@ -13,7 +13,7 @@ use crate::config::findings::Findings;
 use crate::config::flag::{Flag, Section};
 use crate::config::settings::monitoring::CLOSED_MAX_DEFAULT;
 #[cfg(test)]
-use crate::config::test_support::{fails, reads};
+use crate::config::test_support::{fails, reads, warns};
 use crate::config::values::{self, int, listen, port, text};
 
 /// Options for the monitoring port.
@@ -113,6 +113,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         keys: &["http_base_path"],
+        ignores_invalid: true,
         about: "Path in front of all monitoring pages, for a reverse proxy.",
         example: "\"/nats\"",
         is_unset: values::is_zero_value,
@@ -200,6 +201,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         keys: &["max_closed_clients"],
+        ignores_invalid: true,
         about: "Number of closed connections that /connz lists. Each takes about 350 bytes.",
         default: "10000",
         is_unset: values::is_empty_or_false,
@@ -212,15 +214,16 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         #[cfg(test)]
         tests: &[
             reads("max_closed_clients: 8", |o| o.monitoring.closed_max == 8),
-            fails(
+            warns(
                 "max_closed_clients: -1",
-                "1:21: max_closed_clients: -1 is negative",
+                "-1 is negative; the value is ignored",
             ),
         ],
         ..Opt::NEW
     },
     Opt {
         keys: &["server_tags"],
+        ignores_invalid: true,
         about: "Tags that /varz shows, in lowercase.",
         example: "[\"region:north\"]",
         is_unset: values::is_zero_value,
@@ -232,11 +235,13 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
                 o.monitoring.tags == ["a", "b", "1.50"]
             }),
             reads("server_tags: a", |o| o.monitoring.tags == ["a"]),
+            warns("server_tags { a: 1 }", "the value is ignored"),
         ],
         ..Opt::NEW
     },
     Opt {
         keys: &["server_metadata"],
+        ignores_invalid: true,
         about: "Names and values that /varz shows.",
         example: "{ rack: \"r7\" }",
         is_unset: values::is_zero_value,

@@ -195,7 +195,9 @@ fn numbers_and_booleans_have_the_same_effect_in_quotes() {
     for (path, key, _) in keys_with_a_value() {
         let options = |value: &str| {
             let read = resolve(file(path, &format!("{key}: {value}")));
-            read.ok().map(|read| read.options)
+            let is_ignored = |line: &String| line.ends_with("the value is ignored");
+            let read = read.ok().filter(|it| !it.warnings.iter().any(is_ignored));
+            read.map(|read| read.options)
         };
         let answer = file_answer(path, &format!("{key}: {DATE}"));
         if wanted_and_found(&answer, key).is_some_and(|(wanted, _)| wanted == "a string") {

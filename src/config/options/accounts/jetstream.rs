@@ -1,5 +1,6 @@
 //! Options for the use of the JetStream of other members of the cluster.
 
+use gnatsd_core::accounts::check_domain;
 use gnatsd_core::conf::{Entry, Map, Position, Value};
 
 use crate::config::block::{self, Change, Effect, Opt};
@@ -12,7 +13,7 @@ use crate::config::options::services::JETSTREAM;
 use crate::config::settings::Options;
 use crate::config::spelling::nearest;
 #[cfg(test)]
-use crate::config::test_support::{does_nothing, fails, reads, warns};
+use crate::config::test_support::{does_nothing, reads, warns};
 use crate::config::values;
 
 /// Top-level option `jetstream`.
@@ -22,6 +23,7 @@ pub(super) const SERVER: Opt<Draft> = Opt {
             an effect.",
     is_unset: values::is_zero_value,
     change: Change::Live,
+    ignores_invalid: true,
     effect: Effect::Read(read_server),
     #[cfg(test)]
     tests: &[
@@ -30,6 +32,7 @@ pub(super) const SERVER: Opt<Draft> = Opt {
             "1:1: \"jetstream\" is not supported: ",
         ),
         warns("jetstream: enabled", "\"jetstream\" is not supported: "),
+        warns("jetstream: maybe", "the value is ignored"),
         does_nothing("jetstream: false"),
         does_nothing("jetstream: disabled"),
     ],
@@ -87,7 +90,11 @@ pub(in crate::config) const BLOCK: &[Opt<JetStreamDraft>] = &[
         change: Change::Live,
         effect: Effect::Read(|jetstream, entry, findings| {
             let position = &entry.value.position;
-            let domain = findings.take(position, values::text(&entry.value.value));
+            let domain = values::text(&entry.value.value).and_then(|domain| {
+                check_domain(domain).map_err(Reason::Account)?;
+                Ok(domain)
+            });
+            let domain = findings.take(position, domain);
             jetstream.domain = domain.map(|domain| (domain.to_owned(), position.clone()));
         }),
         #[cfg(test)]
@@ -95,9 +102,9 @@ pub(in crate::config) const BLOCK: &[Opt<JetStreamDraft>] = &[
             reads("jetstream { enabled: false, domain: hub }", |o| {
                 o.accounts.jetstream_domain.as_deref() == Some("hub")
             }),
-            fails(
-                "jetstream { domain: a.b }",
-                "1:21: the domain \"a.b\" is not a token of a subject",
+            warns(
+                "jetstream { enabled: false, domain: a.b }",
+                "the domain \"a.b\" is not a token of a subject; the value is ignored",
             ),
         ],
         ..Opt::NEW

@@ -72,11 +72,20 @@ pub(super) struct DomainMappings {
     jetstream: Vec<(String, Arc<Mapping>)>,
 }
 
+/// Checks the name of a JetStream domain.
+///
+/// # Errors
+/// Returns the reason if the name is not a single token of a subject.
+pub fn check_domain(domain: &str) -> Result<(), String> {
+    match is_clean_literal(domain.as_bytes()) && !domain.contains('.') {
+        true => Ok(()),
+        false => Err(format!("the domain {domain:?} is not a token of a subject")),
+    }
+}
+
 impl DomainMappings {
     pub(super) fn new(domain: &str) -> Result<Self, String> {
-        if !is_clean_literal(domain.as_bytes()) || domain.contains('.') {
-            return Err(format!("the domain {domain:?} is not a token of a subject"));
-        }
+        check_domain(domain)?;
         let mapping = |prefix: &str, rest: &str| {
             let source = format!("$JS.{domain}.API.{rest}");
             let spec = AccountSpec::default().mapping(&source, &format!("{prefix}{rest}"));

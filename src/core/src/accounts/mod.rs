@@ -32,6 +32,7 @@ mod tests;
 mod transform;
 
 pub use account::Account;
+pub use built_in::check_domain;
 pub use chains::SERVICE_CHAIN_MAX;
 pub use error::{AccountError, Part};
 pub use id::{AccountId, DEFAULT_ACCOUNT, DEFAULT_SYSTEM_ACCOUNT};
