@@ -131,7 +131,13 @@ impl Engine {
             buffers.discard(&mut connection.input);
             self.prepare_input(edge);
             let input = &buffer[..held + n];
-            if let rest @ [_, ..] = &input[self.handle_input(edge, key, input)..] {
+            self.parts
+                .cx
+                .quota
+                .advance_pick(n / RECEIVED_BYTES_PER_WORK);
+            let handled = self.handle_input(edge, key, input);
+            self.parts.cx.quota.end_advance(n / RECEIVED_BYTES_PER_WORK);
+            if let rest @ [_, ..] = &input[handled..] {
                 self.parts
                     .connections
                     .keep_input(&mut self.parts.cx, key, rest);

@@ -63,7 +63,7 @@ pub(crate) struct Quota {
     /// Value of `spent` at which the edge is asked next whether the turn is late.
     time_check_at: usize,
     /// Value of `spent` from which a delivery is added to the sample of who sends to whom.
-    pick_at: usize,
+    pick_at: isize,
     /// Work after which a search is suspended.
     search_work: usize,
     written: usize,
@@ -83,7 +83,7 @@ impl Quota {
             spent: 0,
             end: total,
             time_check_at: policy::time_check_work(total),
-            pick_at: usize::MAX,
+            pick_at: isize::MAX,
             search_work: policy::search_work(total),
             written: 0,
             is_late: false,
@@ -93,7 +93,10 @@ impl Quota {
 
     #[inline]
     pub(crate) fn begin_turn(&mut self, total: usize) {
-        let (turn, pick_at) = (self.turn + 1, self.pick_at.saturating_sub(self.spent));
+        let (turn, pick_at) = (
+            self.turn + 1,
+            (self.pick_at - self.spent.cast_signed()).max(0),
+        );
         *self = Quota {
             turn,
             pick_at,
@@ -103,16 +106,29 @@ impl Quota {
 
     /// Makes the next pick due after `work`, also in a later turn. `None` means never.
     pub(crate) fn pick_after(&mut self, work: Option<usize>) {
-        self.pick_at = work.map_or(usize::MAX, |work| self.spent + work);
+        self.pick_at = work.map_or(isize::MAX, |work| (self.spent + work).cast_signed());
+    }
+
+    /// Lets the sample count `work` that is only charged after the deliveries that it belongs to.
+    /// [`end_advance`](Self::end_advance) must follow these. Otherwise the next pick would blame
+    /// another connection.
+    #[inline(always)]
+    pub(crate) fn advance_pick(&mut self, work: usize) {
+        self.pick_at -= work.cast_signed();
+    }
+
+    #[inline(always)]
+    pub(crate) fn end_advance(&mut self, work: usize) {
+        self.pick_at = self.pick_at.saturating_add_unsigned(work);
     }
 
     #[inline(always)]
     pub(crate) fn is_pick_due(&self) -> bool {
-        self.spent >= self.pick_at
+        self.spent.cast_signed() >= self.pick_at
     }
 
     pub(crate) fn work_since_pick_was_due(&self) -> usize {
-        self.spent.saturating_sub(self.pick_at)
+        self.spent.saturating_add_signed(-self.pick_at)
     }
 
     /// Ends the current share and begins the next one.
