@@ -12,11 +12,12 @@ use gnatsd_shards::{self as rings, LaneConfig, ShardId};
 
 /// Largest capacity of a lane for messages, in batches.
 ///
-/// At about 32 KiB per batch, a message queue holds 256 KiB, which fits in both shards' CPU caches.
+/// With batches of up to 64 KiB, a lane holds 512 KiB, which fits in the CPU caches of its shards.
 /// A longer queue would only let publishers run further ahead of a slow shard or subscriber.
 const DATA_ENTRIES_MAX: usize = 8;
-/// Most batches in all lanes for messages of a server, which is 256 MiB. The number of lanes grows
-/// with the square of the shards, so each is shorter if there are more than 32.
+/// Most batches in all lanes for messages of a server. The number of lanes grows with the square of
+/// the shards, so each is shorter if there are more than 32. Batches then have 32 KiB, which makes
+/// 256 MiB.
 const SERVER_DATA_ENTRIES_MAX: usize = 8 * 1024;
 /// Capacity of a lane for subscription changes, in small batches. A full batch takes 8 entries.
 const INTEREST_ENTRIES: usize = 64;

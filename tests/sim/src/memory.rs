@@ -96,10 +96,10 @@ impl Accounts {
         }
     }
 
-    /// Returns the maximum length of a batch in bytes. It is sent at 32 KiB, and its last record is
+    /// Returns the maximum length of a batch in bytes. It is sent at 64 KiB, and its last record is
     /// a run or a message with its queue groups.
     fn batch_bytes_max(&self) -> usize {
-        64 * KIB + self.operation_bytes + 8 * self.members
+        96 * KIB + self.operation_bytes + 8 * self.members
     }
 
     /// Returns the maximum length of all batches in a lane in bytes. A large batch takes an entry

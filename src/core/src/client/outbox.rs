@@ -480,19 +480,19 @@ impl Outbox {
     /// Same as [`Run::append_to`]. Allocates only if the pool is empty.
     #[inline]
     pub fn push_run(&mut self, pool: &mut ChunkPool, head: &[u8], run: &Run<'_>) {
-        let each = head.len() + run.tail_len();
-        self.pending += each * run.count();
-        self.is_busy |= each * run.count() > SMALL_CHUNK_BYTES;
+        let len = run.len_with(head.len());
+        self.pending += len;
+        self.is_busy |= len > SMALL_CHUNK_BYTES;
         let mut left = Some(*run);
         while let Some(run) = left {
-            let fitting = run.first((self.tail.capacity() - self.tail.len()) / each);
-            if fitting.count() > 0 {
+            if let Some(fitting) = run.fitting(head.len(), self.tail.capacity() - self.tail.len()) {
                 fitting.append_to(&mut self.tail, head);
-                left = run.skip(fitting.count());
-            } else if let Some(tail) = run.tails().next() {
+                left = run.after(&fitting);
+            } else {
+                let first = run.first(1);
                 self.push_across_chunks(pool, head);
-                self.push_across_chunks(pool, tail);
-                left = run.skip(1);
+                self.push_across_chunks(pool, first.span().0);
+                left = run.after(&first);
             }
         }
     }
@@ -583,6 +583,7 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::proto::{RunLens, RunShape};
     use proptest::prelude::*;
 
     fn drain(outbox: &mut Outbox, pool: &mut ChunkPool, at_most: usize) -> Vec<u8> {
@@ -659,10 +660,10 @@ mod tests {
                     (0..n).map(|_| { next = next.wrapping_add(1); next }).collect()
                 };
                 let (head, rest) = (piece(head), piece(rest));
-                let tail_len = rest.len() / count;
-                if let Some(run) = Run::new(&rest, tail_len, tail_len, 0, count) {
+                let lens = RunLens::Equal { tail: rest.len() / count, body: 0 };
+                if let Some(run) = Run::new(&rest, RunShape { count, gap: 0, lens }) {
                     outbox.push_run(&mut pool, &head, &run);
-                    for tail in run.tails() {
+                    for (tail, _) in run.messages() {
                         want.extend_from_slice(&head);
                         want.extend_from_slice(tail);
                     }

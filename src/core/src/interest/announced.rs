@@ -8,7 +8,7 @@
 //! A SUB that begins interest and an UNSUB that ends it are encoded at once, because clients rely
 //! on them. The operation waits until all lanes have room (rule K1). All other changes, mainly the
 //! subscriptions of closed connections, are only marked as pending (rule K4). Their latest value is
-//! encoded when there is room. The rules are defined in `engine/crossing.rs`.
+//! encoded when there is room. The rules are defined in `engine/peers/mod.rs`.
 
 use super::arena::Arena;
 use super::hash::{Hashes, fold, spread};

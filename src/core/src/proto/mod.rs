@@ -19,7 +19,7 @@ pub use canonical::{parse_publish, parse_repeat};
 pub use error::{ParseError, ProtocolError};
 pub use op::{Headers, Op, Publish};
 pub use parser::{ParseLimits, Parsed, parse};
-pub use run::{Run, count_repeats};
+pub use run::{Run, RunLens, RunShape, count_repeats};
 
 #[cfg(test)]
 mod tests;

@@ -430,7 +430,8 @@ impl<'a> Fanout<'a> {
     /// Delivers up to `count` messages to one subscription. Returns `false` if it cannot receive
     /// any.
     ///
-    /// `push` writes as many messages as its last argument says, and returns the size of one body.
+    /// `push` writes as many messages as its last argument says, and returns the size of their
+    /// bodies.
     #[inline(always)]
     pub(super) fn append(
         &mut self,
@@ -468,8 +469,7 @@ impl<'a> Fanout<'a> {
                 (self.has_effects, self.stop_at) = (true, self.stop_at.saturating_sub(work));
             }
         }
-        let payload_bytes =
-            push(connection, output.pool(), self.scratch, count as usize) as u64 * count;
+        let payload_bytes = push(connection, output.pool(), self.scratch, count as usize) as u64;
         connection.traffic.out_msgs += count;
         connection.traffic.out_bytes += payload_bytes;
         connection.last_activity = self.cx.now;

@@ -58,7 +58,7 @@ pub(super) fn copy_to_only_receiver<'a, F: Feed<'a>>(
             .outbox
             .push_message(output.pool(), start, subject, sid, tail);
         (copies, payload_bytes, work) = (copies + 1, payload_bytes + message.body_len as u64, next);
-        feed.consume(message, 1);
+        feed.consume(message);
         if !has_series || !feed.next(message) {
             break true;
         }
@@ -151,7 +151,7 @@ pub(super) fn send_to_shards_only<'a, F: Feed<'a>>(
         parts.cx.stats.crossed_out += 1;
     }
     parts.cx.stats.msgs_without_subscribers += u64::from(has_here && shards.is_empty());
-    feed.consume(message, 1);
+    feed.consume(message);
     if parts.peers.has_full_batch() {
         send_batches(parts, edge);
     }

@@ -32,18 +32,28 @@ pub(crate) trait Feed<'a> {
         false
     }
 
-    /// Returns whether the current message may begin a run. This must cost almost nothing.
+    /// Returns whether the current message may begin a run of equal messages, or is in a known run.
+    /// This must cost almost nothing.
     fn may_have_run(&self) -> bool {
         false
     }
 
-    /// Returns `message` and the equal ones after it, at most `count_max`.
-    fn run(&self, _message: &Envelope<'a>, _count_max: usize) -> Option<Run<'a>> {
+    /// Returns whether the next message probably forms a run with `message`.
+    fn has_run(&self, _message: &Envelope<'a>) -> bool {
+        false
+    }
+
+    /// Returns the run that `message` begins. With `head_len` bytes before each tail, it has at
+    /// most `bytes_max` bytes.
+    fn run(&self, _message: &Envelope<'a>, _head_len: usize, _bytes_max: usize) -> Option<Run<'a>> {
         None
     }
 
-    /// Moves past `count` messages, of which `message` is the first.
-    fn consume(&mut self, _message: &Envelope<'a>, _count: usize) {}
+    /// Moves past `message`.
+    fn consume(&mut self, _message: &Envelope<'a>) {}
+
+    /// Moves past a run that begins with the current message.
+    fn consume_run(&mut self, _run: &Run<'a>) {}
 
     /// Returns the number of consumed messages if a client of this shard has published them.
     fn published(&self) -> u64 {

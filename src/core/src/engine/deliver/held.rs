@@ -29,7 +29,7 @@ use crate::engine::schedule::policy::early_flush_bytes;
 use crate::engine::schedule::{Class, Job, Step};
 use crate::engine::{Edge, Mutant};
 use crate::interest::{HeldMatch, MatchRef, Receivers, SearchId};
-use crate::proto::Run;
+use crate::proto::{Run, RunShape};
 
 /// Most runs and searches of connections that are under way at once.
 const PLACES_MAX: usize = 4;
@@ -46,8 +46,9 @@ struct Held {
     /// The tail of the message, or all messages of its run.
     bytes: HeldInput,
     shared_body: Option<Bytes>,
-    /// Distance between the messages in `bytes`, the length of their tails, and their number.
-    shape: [usize; 3],
+    /// Length of the first tail in `bytes`.
+    tail_len: usize,
+    run: Option<RunShape>,
     receivers: HeldMatch,
     /// Memory of `receivers` at the start, in bytes.
     receiver_bytes: usize,
@@ -333,7 +334,7 @@ impl HeldDeliveries {
                 return false;
             }
         }
-        self.places -= usize::from(held.shape[2] > 1);
+        self.places -= usize::from(held.run.is_some());
         self.receiver_bytes -= held.receiver_bytes;
         held.release(parts);
         true
@@ -392,7 +393,7 @@ impl Held {
             shared_body = Some(connections.input().share_body(cx, tail, message.body_len));
             tail = &tail[..message.line_len()];
         }
-        let (bytes, stride) = run.map_or((tail, tail.len()), Run::span);
+        let (bytes, run) = run.map(Run::span).unzip();
         let input = connections.input_mut();
         input.count_shared(shared_body.as_ref().map_or(0, Bytes::len), true);
         let receivers = interest.hold(found);
@@ -404,9 +405,10 @@ impl Held {
                 groups: Groups::default(),
                 ..*message
             },
-            bytes: input.hold_large(bytes),
+            bytes: input.hold_large(bytes.unwrap_or(tail)),
             shared_body,
-            shape: [stride, tail.len(), run.map_or(1, Run::count)],
+            tail_len: tail.len(),
+            run,
             receiver_bytes: receivers.set().bytes(),
             receivers,
             progress,
@@ -419,15 +421,14 @@ impl Held {
     /// Copies the message to some more receivers, settles that, and writes their outboxes if they
     /// are large. Returns whether the delivery is finished.
     fn step(&mut self, scratch: &mut Scratch, parts: &mut Parts, edge: &mut impl Edge) -> bool {
-        let ([stride, tail_len, count], set) = (self.shape, self.receivers.set());
+        let set = self.receivers.set();
         let mut message = Envelope {
             subject: set.subject(),
-            tail: &self.bytes[..tail_len],
+            tail: &self.bytes[..self.tail_len],
             shared_body: self.shared_body.as_ref(),
             ..self.head
         };
-        let run =
-            Run::new(&self.bytes, stride, tail_len, message.body_len, count).filter(|_| count > 1);
+        let run = self.run.and_then(|shape| Run::new(&self.bytes, shape));
         if run.is_some() {
             // A client may react to a direct write (rule K2), and log lines explain it.
             send_batches(parts, edge);

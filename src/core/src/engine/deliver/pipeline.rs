@@ -116,13 +116,21 @@ impl Deliveries {
         // For a single message, these fast paths need neither a loop nor the feed in memory.
         let single = message.borrow_mut();
         pick_if_due(parts, single.origin, found);
-        if !feed.has_series(single)
+        let has_series = feed.has_series(single);
+        if !has_series
             && (copy_to_only_receiver(parts, found, single, feed, false)
                 || send_to_shards_only(parts, edge, found, single, feed))
         {
             return Outcome::Plain;
         }
-        self.deliver_series(parts, edge, found, { message }.borrow_mut(), feed)
+        self.deliver_series(
+            parts,
+            edge,
+            found,
+            { message }.borrow_mut(),
+            feed,
+            has_series,
+        )
     }
 
     #[inline(never)]
@@ -133,6 +141,7 @@ impl Deliveries {
         found: Receivers,
         message: &mut Envelope<'a>,
         feed: &mut F,
+        has_series: bool,
     ) -> Outcome {
         if !feed.may_have_run() && copy_to_only_receiver(parts, found, message, feed, true) {
             pick_if_due(parts, message.origin, found);
@@ -155,7 +164,14 @@ impl Deliveries {
         let (set, subs) = interest.matched(found);
         let owners = (cx, &mut parts.connections, subs, &mut self.scratch);
         let mut fanout = Fanout::new(owners, set, message, F::REACH);
-        let stop = copy_series(&mut fanout, peers, edge, message, feed, allowance);
+        let stop = copy_series(
+            &mut fanout,
+            peers,
+            edge,
+            message,
+            (feed, has_series),
+            allowance,
+        );
         if F::REACH == Reach::AllShards && fanout.set.is_empty() {
             fanout.cx.stats.msgs_without_subscribers += feed.published();
         }
@@ -209,25 +225,27 @@ fn copy_series<'a, F: Feed<'a>>(
     peers: &mut Peers,
     edge: &mut impl Edge,
     message: &mut Envelope<'a>,
-    feed: &mut F,
+    (feed, has_series): (&mut F, bool),
     allowance: Allowance,
 ) -> Stop<'a> {
     let is_local = F::REACH == Reach::ThisShard
         || F::REACH == Reach::AllShards && fanout.set.shards().is_empty();
     let (mut may_run, mut is_repeat) = (fanout.may_run(message, is_local), false);
+    // Nothing cheap announces a mixed run, so a series is only examined until that fails once.
+    let mut may_mix = has_series;
     loop {
         fanout.begin(message, F::REACH);
         let mut plan = Plan::Single;
-        if may_run && feed.may_have_run() {
+        if may_run && (may_mix || feed.may_have_run()) {
             plan = fanout.plan_run(peers, feed, message, allowance);
-            may_run = fanout.accepts_runs != Some(false);
+            (may_run, may_mix) = (fanout.accepts_runs != Some(false), plan.run().is_some());
         }
         if let Some(run) = plan.run() {
             if matches!(plan, Plan::Long(_)) && !allowance.may_hold_run {
                 return Stop::BeforeLongRun;
             }
             is_repeat = !is_local && spread_run(fanout, peers, message, run);
-            feed.consume(message, run.count());
+            feed.consume_run(run);
             match feed.wire() {
                 Some(wire) => wire.copy(fanout, message, Some(run)),
                 None if fanout.copy_planned(edge, message, &plan) => {}
@@ -235,7 +253,7 @@ fn copy_series<'a, F: Feed<'a>>(
             }
         } else {
             is_repeat = !is_local && spread(fanout, peers, message, F::REACH, is_repeat);
-            feed.consume(message, 1);
+            feed.consume(message);
             match feed.wire() {
                 Some(wire) => wire.copy(fanout, message, None),
                 None if fanout.copy(message, None) => {}

@@ -1,6 +1,6 @@
 //! Delivers a run of messages to each receiver at once.
 //!
-//! A *run* is a series of publishes whose protocol lines are equal byte for byte. Finding the
+//! A [*run*](Run) is a series of publishes that lie one after the other in a buffer. Finding the
 //! connection, counting and choosing the memory are done once for each run and receiver. The lines
 //! of several receivers often start with the same text, because similar clients use the same sids.
 //! The bytes are then written to memory once for all of them, and a large run is sent to their
@@ -34,6 +34,8 @@ const DIRECT_BYTES_MIN: usize = 8 * 1024;
 const DIRECT_BYTES_MAX: usize = 256 * 1024;
 /// Fewest receivers for which a run is worth holding, which copies it once more.
 const LONG_RUN_RECEIVERS_MIN: usize = 8;
+/// Fewest messages of different sizes for which a run is cheaper than single copies.
+const MIXED_MESSAGES_MIN: usize = 4;
 
 /// What the first step of a delivery may do.
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +46,16 @@ pub(super) struct Allowance {
     pub(super) may_write: bool,
     /// Whether there is a place for a long run.
     pub(super) may_hold_run: bool,
+}
+
+/// Most bytes for each receiver in each kind of [`Plan`]. With 0, that kind is not possible.
+#[derive(Clone, Copy, Debug, Default)]
+struct Sizes {
+    copied: usize,
+    direct: usize,
+    long: usize,
+    /// Whether the largest direct writes to all receivers would never fit into one turn.
+    is_wide: bool,
 }
 
 /// How the current message and those after it are delivered.
@@ -96,79 +108,88 @@ impl Fanout<'_> {
             Default::default()
         };
         if message.wants_no_responders
-            || self.accepts_runs.is_none() && feed.run(message, 2).is_none_or(|run| run.count() < 2)
+            || !feed.has_run(message)
+            || !shards.is_empty() && !check_permit(self.connections, message)
         {
             return Plan::Single;
         }
-        if !shards.is_empty() && !check_permit(self.connections, message) {
-            return Plan::Single;
-        }
-        let each = set.prefix_len() + message.tail.len();
-        let work =
-            allowance.work.saturating_sub(self.work()) / (receivers + shards.iter().count()).max(1);
-        let mut plan = None;
-        if F::REACH == Reach::AllShards && shards.is_empty() && receivers > 1 {
-            plan = self.plan_direct(feed, message, each, work, allowance.may_write);
-        }
-        let plan = plan.or_else(|| {
-            let bytes = work.min(RUN_BYTES_MAX).min(self.pending_bytes_max / 8);
-            let count = bytes.min(peers.batch_bytes_min(shards)) / each;
-            let run = feed.run(message, if set.is_empty() { usize::MAX } else { count });
-            run.filter(|run| run.count() > 1).map(Plan::Copied)
-        });
-        if plan.is_some() && self.accepts_runs.is_none() {
+        if self.accepts_runs.is_none() {
             self.accepts_runs = Some(self.check_receivers(message.headers_len > 0));
         }
-        plan.filter(|_| self.accepts_runs == Some(true))
-            .unwrap_or(Plan::Single)
+        if self.accepts_runs == Some(false) {
+            return Plan::Single;
+        }
+        let work =
+            allowance.work.saturating_sub(self.work()) / (receivers + shards.iter().count()).max(1);
+        let mut sizes = match F::REACH == Reach::AllShards && shards.is_empty() && receivers > 1 {
+            true => self.direct_sizes(work, allowance.may_write),
+            false => Sizes::default(),
+        };
+        let copied = work.min(RUN_BYTES_MAX).min(self.pending_bytes_max / 8);
+        sizes.copied = match set.is_empty() {
+            true => usize::MAX,
+            false => copied.min(peers.batch_bytes_min(shards)),
+        };
+        let bytes_max = sizes.copied.max(sizes.direct).max(sizes.long);
+        let all = feed.run(message, set.prefix_len(), bytes_max);
+        let Some(all) = all.filter(|run| run.count() > 1) else {
+            return Plan::Single;
+        };
+        let plan = self.choose_plan(all, sizes);
+        // The rest is examined again.
+        if let Some(rest) = plan.run().map_or(Some(all), |run| all.after(run)) {
+            self.meter.charge(match rest.is_mixed() {
+                true => rest.input_len() / RECEIVED_BYTES_PER_WORK,
+                false => rest.count() * VISIT_WORK,
+            });
+        }
+        plan
     }
 
-    /// Plans direct writes of messages with `each` bytes. This turn has `work` for each receiver.
-    fn plan_direct<'a>(
-        &mut self,
-        feed: &impl Feed<'a>,
-        message: &Envelope<'a>,
-        each: usize,
-        work: usize,
-        may_write: bool,
-    ) -> Option<Plan<'a>> {
-        let (receivers, bytes_max) = (
-            self.set.plain.len(),
-            DIRECT_BYTES_MAX.min(self.pending_bytes_max / 4),
-        );
-        let is_large_enough = |run: &Run<'_>| run.count() * each >= DIRECT_BYTES_MIN;
-        let run = |bytes: usize| {
-            feed.run(message, bytes.min(bytes_max) / each)
-                .filter(is_large_enough)
-        };
+    /// Returns the limits for direct writes, if this turn has `work` for each receiver.
+    fn direct_sizes(&mut self, work: usize, may_write: bool) -> Sizes {
+        let bytes_max = DIRECT_BYTES_MAX.min(self.pending_bytes_max / 4);
+        let receivers = self.set.plain.len();
         let is_wide = receivers * direct_work(bytes_max) > self.cx.config.limits.turn_work;
         let bytes = work
             .saturating_sub(direct_work(0))
             .saturating_mul(DIRECT_BYTES_PER_WORK);
-        // A long run cannot stop for a subscriber that lags. A refused run is examined again at
-        // each of its messages, so only its start is counted before that check.
-        if (is_wide || receivers >= LONG_RUN_RECEIVERS_MIN)
-            && run(DIRECT_BYTES_MIN + each).is_some()
-            && !self.has_lagging_receiver()
-        {
-            let all = run(bytes_max)?;
-            let len = all.count() * each;
-            if is_wide
-                || receivers * direct_work(len) + len / RECEIVED_BYTES_PER_WORK
-                    > self.cx.quota.planned()
-            {
-                return Some(Plan::Long(all));
-            }
-            let some =
-                Some(all.first(bytes / each)).filter(|run| may_write && is_large_enough(run));
-            self.meter.charge(if some.is_some() {
-                0
-            } else {
-                all.count() * VISIT_WORK
-            });
-            return some.map(Plan::Direct);
+        // A long run cannot stop for a subscriber that lags.
+        let may_be_long =
+            (is_wide || receivers >= LONG_RUN_RECEIVERS_MIN) && !self.has_lagging_receiver();
+        Sizes {
+            copied: 0,
+            direct: if may_write { bytes.min(bytes_max) } else { 0 },
+            long: if may_be_long { bytes_max } else { 0 },
+            is_wide,
         }
-        may_write.then(|| run(bytes)).flatten().map(Plan::Direct)
+    }
+
+    /// Decides how much of the run `all` is delivered now, and how.
+    fn choose_plan<'a>(&self, all: Run<'a>, sizes: Sizes) -> Plan<'a> {
+        let head_len = self.set.prefix_len();
+        let len = all.len_with(head_len);
+        let work = self.set.plain.len() * direct_work(len) + len / RECEIVED_BYTES_PER_WORK;
+        if (DIRECT_BYTES_MIN..=sizes.long).contains(&len)
+            && (sizes.is_wide || work > self.cx.quota.planned())
+        {
+            return Plan::Long(all);
+        }
+        if len.min(sizes.direct) >= DIRECT_BYTES_MIN
+            && let Some(run) = all.fitting(head_len, sizes.direct)
+            && run.len_with(head_len) >= DIRECT_BYTES_MIN
+        {
+            return Plan::Direct(run);
+        }
+        let count_min = if all.is_mixed() {
+            MIXED_MESSAGES_MIN
+        } else {
+            2
+        };
+        match all.fitting(head_len, sizes.copied) {
+            Some(run) if run.count() >= count_min => Plan::Copied(run),
+            _ => Plan::Single,
+        }
     }
 
     /// Returns whether a receiver has so much pending data that a long run would make it lag.
@@ -235,11 +256,7 @@ impl Fanout<'_> {
             if !block.starts_with(prefix) {
                 let is_shared = next.is_some_and(|next| set.prefix(next)[from..] == *prefix);
                 if !is_direct && !is_shared {
-                    fanout.append(target, run.count() as u64, |connection, pool, _, count| {
-                        connection.outbox.push_run(pool, prefix, &run.first(count));
-                        run.body_len()
-                    });
-                    return;
+                    return fanout.append_run(target, prefix, run);
                 }
                 block.clear();
                 run.append_to(block, prefix);
@@ -250,18 +267,29 @@ impl Fanout<'_> {
                 target,
                 run.count() as u64,
                 |connection, pool, scratch, count| {
-                    let mut bytes = &scratch.block[..(prefix.len() + run.tail_len()) * count];
+                    let run = run.first(count);
+                    let mut bytes = &scratch.block[..run.len_with(prefix.len())];
                     if is_direct && may_write(connection) {
                         work = direct_work(bytes.len());
                         bytes = &bytes
                             [write_to_socket(edge, target.conn, connection, pool, bytes, now)..];
                     }
                     connection.outbox.push(pool, &[], bytes);
-                    run.body_len()
+                    run.bodies_len()
                 },
             );
             fanout.meter.charge(work);
         })
+    }
+
+    /// Copies a run to the outbox of one receiver, with `head` before each tail.
+    #[inline(always)]
+    pub(crate) fn append_run(&mut self, target: &Target, head: &[u8], run: &Run<'_>) {
+        self.append(target, run.count() as u64, |connection, pool, _, count| {
+            let run = run.first(count);
+            connection.outbox.push_run(pool, head, &run);
+            run.bodies_len()
+        });
     }
 }
 

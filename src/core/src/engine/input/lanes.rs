@@ -42,14 +42,25 @@ impl<'a> Feed<'a> for Records<'a, '_> {
     }
 
     #[inline]
-    fn run(&self, _: &Envelope<'a>, count_max: usize) -> Option<Run<'a>> {
-        self.reader.run().map(|run| run.first(count_max))
+    fn has_run(&self, _: &Envelope<'a>) -> bool {
+        self.reader.run().is_some_and(|run| run.count() > 1)
+    }
+
+    #[inline]
+    fn run(&self, _: &Envelope<'a>, head_len: usize, bytes_max: usize) -> Option<Run<'a>> {
+        self.reader.run()?.fitting(head_len, bytes_max)
     }
 
     #[inline(always)]
-    fn consume(&mut self, _: &Envelope<'a>, count: usize) {
-        self.reader.consume(count);
-        self.messages += count as u64;
+    fn consume(&mut self, _: &Envelope<'a>) {
+        self.reader.consume();
+        self.messages += 1;
+    }
+
+    #[inline]
+    fn consume_run(&mut self, run: &Run<'a>) {
+        self.reader.consume_run(run);
+        self.messages += run.count() as u64;
     }
 
     #[inline(always)]

@@ -12,7 +12,8 @@ use crate::engine::schedule::prices::{QUOTED_BYTE_WORK, TRACE_WORK};
 use crate::engine::{Edge, Level, Mutant};
 use crate::interest::{ConnKey, Receivers};
 use crate::proto::{
-    self, Headers, ParseLimits, Parsed, ProtocolError, Publish, Run, count_repeats, parse_repeat,
+    self, Headers, ParseLimits, Parsed, ProtocolError, Publish, Run, RunLens, RunShape,
+    count_repeats, parse_repeat,
 };
 use crate::quote::Printable;
 use crate::subject;
@@ -20,6 +21,9 @@ use crate::subject;
 /// Most bytes of a message that are formatted for the trace log. This is more than fits into a
 /// line.
 const TRACED_BYTES_MAX: usize = 64 * 1024;
+/// Fewest equal messages that form a run of their own. Fewer are often equal by chance, and begin a
+/// mixed run.
+const EQUAL_MESSAGES_MIN: usize = 8;
 
 /// Parsed publish of a client.
 #[derive(Clone, Copy)]
@@ -266,23 +270,41 @@ impl<'a> Feed<'a> for Publishes<'a> {
     }
 
     #[inline]
-    fn run(&self, message: &Envelope<'a>, count_max: usize) -> Option<Run<'a>> {
-        let (stride, tail_len) = (self.op.len(), message.tail.len());
-        let count = 1 + self.count_equal(message, &self.input[stride..], count_max.checked_sub(1)?);
-        Run::new(
-            &self.input[stride - tail_len..],
-            stride,
-            tail_len,
-            message.body_len,
-            count,
-        )
+    fn has_run(&self, message: &Envelope<'a>) -> bool {
+        match self.has_reply {
+            true => self.count_equal(message, &self.input[self.op.len()..], 1) == 1,
+            false => self.has_series(message),
+        }
+    }
+
+    #[inline]
+    fn run(&self, message: &Envelope<'a>, head_len: usize, bytes_max: usize) -> Option<Run<'a>> {
+        let (tail, body) = (message.tail.len(), message.body_len);
+        let (gap, count_max) = (self.op.len() - tail, bytes_max / (head_len + tail));
+        let rest = &self.input[self.op.len()..];
+        let count = 1 + self.count_equal(message, rest, count_max.checked_sub(1)?);
+        let lens = RunLens::Equal { tail, body };
+        let equal = Run::new(&self.input[gap..], RunShape { count, gap, lens });
+        if count >= EQUAL_MESSAGES_MIN.min(count_max) || self.has_reply {
+            return equal;
+        }
+        let kind = (message.subject, message.headers_len > 0);
+        let mixed = Run::parse_mixed(self.input, kind, self.limits, (head_len, bytes_max));
+        mixed.filter(|run| run.count() > count).or(equal)
     }
 
     #[inline(always)]
-    fn consume(&mut self, message: &Envelope<'a>, count: usize) {
-        self.input = &self.input[self.op.len() * count..];
-        self.messages += count as u32;
-        self.body_bytes += (message.body_len * count) as u64;
+    fn consume(&mut self, message: &Envelope<'a>) {
+        self.input = &self.input[self.op.len()..];
+        self.messages += 1;
+        self.body_bytes += message.body_len as u64;
+    }
+
+    #[inline]
+    fn consume_run(&mut self, run: &Run<'a>) {
+        self.input = &self.input[run.input_len()..];
+        self.messages += run.count() as u32;
+        self.body_bytes += run.bodies_len() as u64;
     }
 
     fn published(&self) -> u64 {

@@ -6,12 +6,12 @@
 use std::mem;
 
 use super::checkpoints::{Checkpoints, Waiter};
-use super::outbound::{BATCH_BYTES, BATCH_BYTES_INITIAL};
+use super::outbound::BATCH_BYTES_INITIAL;
 use super::records::Position;
 use super::{Peers, Reader};
 use crate::client::ChunkPool;
 use crate::engine::context::Context;
-use crate::engine::schedule::policy::batch_work;
+use crate::engine::schedule::policy::{batch_bytes_max, batch_work};
 use crate::engine::{Batch, Edge, Lane, Mutant};
 use crate::interest::{Interest, MatchHint};
 use crate::shard_set::ShardSet;
@@ -275,9 +275,10 @@ impl Peers {
     /// The sender cannot judge this itself, because it does not know the number of receivers.
     #[inline]
     fn request_batch_size(&mut self, cx: &Context, from: u16, len: usize, work: usize) {
+        let bytes_max = batch_bytes_max(self.inbox.lanes.len(), &cx.config.limits);
         let requested = &mut self.inbox.lanes[usize::from(from)].requested_bytes;
         let wanted = len * batch_work(cx.quota.planned(), &cx.config.limits) / work.max(1);
-        let wanted = wanted.clamp(1, BATCH_BYTES);
+        let wanted = wanted.clamp(1, bytes_max);
         // Request larger batches only if the sender makes use of the present size.
         if wanted * 2 <= *requested || (wanted > *requested && len * 2 >= *requested) {
             *requested = wanted;

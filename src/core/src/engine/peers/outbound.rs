@@ -4,17 +4,16 @@ use super::envelope::{Envelope, Groups};
 use super::records::{self, Detour};
 use crate::bytes::bytes_equal;
 use crate::engine::refs::{ConnRef, Origin};
+use crate::engine::schedule::policy::BATCH_BYTES_MAX;
 use crate::engine::{Batch, Edge, Lane};
 use crate::interest::AccountId;
 use crate::proto::Run;
 use crate::shard_set::ShardSet;
 
-/// Largest size in bytes at which a batch of messages is sent.
-pub(super) const BATCH_BYTES: usize = 32 * 1024;
 /// Size in bytes at which a batch is sent until the receiving shard requests another one.
 pub(super) const BATCH_BYTES_INITIAL: usize = 4 * 1024;
 /// Largest capacity in bytes of a buffer that is kept for the next batch.
-pub(super) const BUFFER_BYTES_MAX: usize = 4 * BATCH_BYTES;
+pub(super) const BUFFER_BYTES_MAX: usize = 2 * BATCH_BYTES_MAX;
 /// Number of bytes for each slot of a lane. A batch with a larger message takes several slots,
 /// which limits the memory of the lane.
 const ENTRY_BYTES: usize = 256 * 1024;
@@ -222,11 +221,12 @@ impl Outbound {
     /// Appends a run whose first message is the plain `first`, and returns the number of new bytes.
     pub(super) fn push_run(&mut self, to: u16, first: &Envelope<'_>, run: &Run<'_>) -> usize {
         self.append(to, |batch| {
-            let is_continued = batch.is_continued_by(first);
-            if !is_continued {
+            let mut rest = Some(*run);
+            if !batch.is_continued_by(first) {
                 batch.push_copy(first, true, Groups::default());
+                rest = run.after_first();
             }
-            if let Some(rest) = run.skip(usize::from(!is_continued)) {
+            if let Some(rest) = rest {
                 records::push_run(&mut batch.content.bytes, &rest);
             }
         })
@@ -254,7 +254,7 @@ impl Outbound {
     }
 
     pub(super) fn set_full_bytes(&mut self, to: u16, bytes: usize) {
-        self.batches[usize::from(to)].full_bytes = bytes.min(BATCH_BYTES);
+        self.batches[usize::from(to)].full_bytes = bytes.min(BATCH_BYTES_MAX);
     }
 
     /// Returns whether a record can be sent to shard `to`, whoever else waits for that lane.

@@ -10,7 +10,8 @@
 //!                  forwarded: tried u64 | forwards u16 | origin | account u32
 //!                  groups: request u64 | count u32 | (hash of the name u64)*
 //! repeat       3 | tail u32 | body u32 | tail                  one more message like the last one
-//! run          4 | count u32 | tail u32 | body u32 | tails     several messages like the last one
+//! run          4 | shape | tails                               several messages like the last one
+//!                  shape: kind | count u32 | gap u32 | tail u32 | body u32, see `RunShape`
 //! shared       5 | index u32 | message                         the body is beside the records
 //! unanswered   6 | origin | request u64 | lengths | subject | reply       nobody received it
 //! notice       7 | kind | value u64                            see `Notice`
@@ -35,7 +36,7 @@ use crate::bytes::take;
 use crate::engine::Batch;
 use crate::engine::refs::{ConnRef, Origin};
 use crate::interest::{AccountId, ClientChange, client_changes};
-use crate::proto::Run;
+use crate::proto::{Run, RunLens, RunShape};
 use crate::shard_set::ShardSet;
 
 const PUBLISHER: u8 = 1;
@@ -172,13 +173,24 @@ pub(super) fn push_repeat(out: &mut Vec<u8>, tail: &[u8], body_len: usize) {
     out.extend_from_slice(tail);
 }
 
-/// Appends several messages with the publisher and the subject of the previous one.
+/// Appends several messages with the publisher and the subject of the previous one. They must have
+/// no headers.
 pub(super) fn push_run(out: &mut Vec<u8>, run: &Run<'_>) {
-    out.push(RUN);
-    for len in [run.count(), run.tail_len(), run.body_len()] {
+    let (span, RunShape { count, gap, lens }) = run.span();
+    // One long copy is faster than one for each tail, unless the gaps add many bytes.
+    let has_gaps = gap * count <= run.len_with(0) / 4;
+    let (tail, body) = match lens {
+        RunLens::Equal { tail, body } => (tail, body),
+        RunLens::Mixed { tails, bodies, .. } => (tails, bodies),
+    };
+    out.extend_from_slice(&[RUN, run.is_mixed().into()]);
+    for len in [count, if has_gaps { gap } else { 0 }, tail, body] {
         push_len(out, len);
     }
-    run.append_to(out, &[]);
+    match has_gaps {
+        true => out.extend_from_slice(span),
+        false => run.append_to(out, &[]),
+    }
 }
 
 /// Appends a message. Its subject is left out if `is_same_subject` is set.
@@ -265,8 +277,8 @@ pub(super) struct Position {
     subject: Range<usize>,
     origin: Origin,
     account: AccountId,
-    /// Number, tail length and body length of the messages that are left of the run before `at`.
-    run: [usize; 3],
+    /// Messages that are left of the run before `at`.
+    run: Option<RunShape>,
 }
 
 impl Position {
@@ -279,13 +291,13 @@ impl Position {
             subject: 0..0,
             origin: Origin { shard: from, conn },
             account: AccountId::DEFAULT,
-            run: [0; 3],
+            run: None,
         }
     }
 
     #[inline]
     pub(super) fn is_end_of(&self, batch: &Batch) -> bool {
-        self.at == batch.bytes.len() && self.run[0] == 0
+        self.at == batch.bytes.len() && self.run.is_none()
     }
 }
 
@@ -308,8 +320,8 @@ pub(crate) struct Reader<'a> {
 impl<'a> Reader<'a> {
     #[inline]
     pub(super) fn new(batch: &'a Batch, position: &Position) -> Self {
-        let ([count, tail_len, body_len], bytes) = (position.run, &batch.bytes[..]);
-        let tails = &bytes[position.at - count * tail_len..];
+        let bytes = &batch.bytes[..];
+        let run = |shape: RunShape| Run::new(&bytes[position.at - shape.span_len()..], shape);
         Reader {
             batch,
             rest: &bytes[position.at..],
@@ -317,7 +329,7 @@ impl<'a> Reader<'a> {
             subject: &bytes[position.subject.clone()],
             origin: position.origin,
             account: position.account,
-            run: Run::new(tails, tail_len, tail_len, body_len, count),
+            run: position.run.and_then(run),
             flags: 0,
         }
     }
@@ -326,13 +338,12 @@ impl<'a> Reader<'a> {
     pub(super) fn position(&self) -> Position {
         let bytes = &self.batch.bytes;
         let subject_at = self.subject.as_ptr().addr() - bytes.as_ptr().addr();
-        let lens = |run: Run<'_>| [run.count(), run.tail_len(), run.body_len()];
         Position {
             at: bytes.len() - self.rest.len(),
             subject: subject_at..subject_at + self.subject.len(),
             origin: self.origin,
             account: self.account,
-            run: self.run.map_or([0; 3], lens),
+            run: self.run.map(|run| run.span().1),
         }
     }
 
@@ -398,12 +409,23 @@ impl<'a> Reader<'a> {
         self.run.as_ref()
     }
 
-    /// Records that `count` messages of the current run are delivered.
+    /// Records that the message that was read last is delivered.
     #[inline]
-    pub(crate) fn consume(&mut self, count: usize) {
-        if let Some(run) = &self.run {
-            self.run = run.skip(count);
+    pub(crate) fn consume(&mut self) {
+        if self.run.is_some() {
+            self.consume_first_of_run();
         }
+    }
+
+    #[inline(never)]
+    fn consume_first_of_run(&mut self) {
+        self.run = self.run.and_then(|run| run.after_first());
+    }
+
+    /// Records that `start`, with which the current run begins, is delivered.
+    #[inline]
+    pub(crate) fn consume_run(&mut self, start: &Run<'_>) {
+        self.run = self.run.and_then(|run| run.after(start));
     }
 
     /// Returns whether more messages with the publisher and the subject of the last one follow.
@@ -467,22 +489,29 @@ impl<'a> Reader<'a> {
                 _ => return None,
             }
         }
-        let run = self.run.as_ref()?;
-        Some((run.first_tail(), run.body_len()))
+        self.first_of_run()
+    }
+
+    #[inline(never)]
+    fn first_of_run(&self) -> Option<(&'a [u8], usize)> {
+        self.run?.messages().next()
     }
 
     #[inline(never)]
     fn read_run(&mut self) -> Option<Run<'a>> {
         let bytes = &mut self.rest;
-        take(bytes, 1)?;
-        let (count, tail_len, body_len) = (take_len(bytes)?, take_len(bytes)?, take_len(bytes)?);
-        Run::new(
-            take(bytes, count * tail_len)?,
-            tail_len,
-            tail_len,
-            body_len,
-            count,
-        )
+        let [_, is_mixed] = take_array(bytes)?;
+        let (count, gap) = (take_len(bytes)?, take_len(bytes)?);
+        let lens = match (take_len(bytes)?, take_len(bytes)?) {
+            (tail, body) if is_mixed == 0 => RunLens::Equal { tail, body },
+            (tails, bodies) => RunLens::Mixed {
+                tails,
+                bodies,
+                has_headers: false,
+            },
+        };
+        let shape = RunShape { count, gap, lens };
+        Run::new(take(bytes, shape.span_len())?, shape)
     }
 
     #[inline]
@@ -725,21 +754,37 @@ mod tests {
 
     #[test]
     fn run_continues_after_its_consumed_messages() {
-        let tails = b"1\r\na\r\n1\r\nb\r\n1\r\nc\r\n";
-        let mut batch = Batch::default();
-        push_run(
-            &mut batch.bytes,
-            &Run::new(tails, 6, 6, 1, 3).expect("a run"),
-        );
-        let mut position = Position::start(1);
-        for tail in tails.chunks(6) {
-            assert!(!position.is_end_of(&batch));
-            let mut reader = Reader::new(&batch, &position);
-            assert_eq!(read_message(&mut reader).tail, tail);
-            reader.consume(1);
-            position = reader.position();
+        let tails = ["1\r\na\r\n", "1\r\nb\r\n", "1\r\nc\r\n"];
+        let equal = RunLens::Equal { tail: 6, body: 1 };
+        let mixed = RunLens::Mixed {
+            tails: 18,
+            bodies: 3,
+            has_headers: false,
+        };
+        // The short gap is copied, and the long one is left out.
+        for (lens, gap) in [(equal, 1), (equal, 20), (mixed, 1), (mixed, 20)] {
+            let (input, mut batch) = (tails.join(&"-".repeat(gap)), Batch::default());
+            let run = Run::new(
+                input.as_bytes(),
+                RunShape {
+                    count: 3,
+                    gap,
+                    lens,
+                },
+            );
+            push_run(&mut batch.bytes, &run.expect("a run"));
+            assert_eq!(batch.bytes.contains(&b'-'), gap == 1);
+            let mut position = Position::start(1);
+            for tail in tails {
+                assert!(!position.is_end_of(&batch));
+                let mut reader = Reader::new(&batch, &position);
+                let message = read_message(&mut reader);
+                assert_eq!((message.tail, message.body_len), (tail.as_bytes(), 1));
+                reader.consume();
+                position = reader.position();
+            }
+            assert!(position.is_end_of(&batch));
         }
-        assert!(position.is_end_of(&batch));
     }
 
     #[test]

@@ -51,9 +51,7 @@ impl Wire for Routes {
         }
         match run {
             None => self.send(fanout, message),
-            Some(run) => run
-                .tails()
-                .for_each(|tail| self.send(fanout, &Envelope { tail, ..*message })),
+            Some(run) => self.send_run(fanout, message, run),
         }
     }
 }
@@ -117,6 +115,39 @@ impl Routes {
                 info.via || !may_return && is_exact()
             })
         })
+    }
+
+    /// Sends the `run` that begins with the plain `message` to the selected receivers.
+    ///
+    /// # Cost
+    /// Each copy is charged by the fan-out.
+    #[inline(never)]
+    fn send_run(&mut self, fanout: &mut Fanout<'_>, message: &Envelope<'_>, run: &Run<'_>) {
+        let mut receivers = std::mem::take(&mut self.receivers);
+        receivers.retain(|Receiver { target, .. }| {
+            let mut buffer = None;
+            let start = self.start_of_line(target.conn, message.account, false, &mut buffer);
+            let Some(start) = start.filter(|_| !fanout.split(target).1.is_traced()) else {
+                return true;
+            };
+            self.line.clear();
+            for part in [start, message.subject, b" "] {
+                self.line.extend_from_slice(part);
+            }
+            fanout.append_run(target, &self.line, run);
+            false
+        });
+        self.receivers = receivers;
+        if !self.receivers.is_empty() {
+            for (tail, body_len) in run.messages() {
+                let message = Envelope {
+                    tail,
+                    body_len,
+                    ..*message
+                };
+                self.send(fanout, &message);
+            }
+        }
     }
 
     /// Sends a message to the selected receivers.

@@ -150,6 +150,21 @@ pub(super) const QUIET_CLIENTS_TIME: Duration = Duration::from_millis(20);
 /// Most batches that a turn takes from one other shard.
 pub(crate) const BATCHES_PER_TURN: usize = 4;
 
+/// Largest size in bytes at which a batch of messages is sent.
+pub(crate) const BATCH_BYTES_MAX: usize = 64 * 1024;
+
+/// Returns the largest size in bytes that a shard requests for its batches.
+///
+/// Larger batches cause fewer wake-ups. But the lanes grow with the square of the `shards`, and a
+/// subscriber that begins to lag must have room for what is in them.
+#[inline]
+pub(crate) fn batch_bytes_max(shards: usize, limits: &Limits) -> usize {
+    match shards <= 16 && limits.pending_bytes_max >= 256 * BATCH_BYTES_MAX {
+        true => BATCH_BYTES_MAX,
+        false => BATCH_BYTES_MAX / 2,
+    }
+}
+
 /// Returns the work that the delivery of one batch should take, if turns have the budget `planned`.
 ///
 /// A lane holds 8 batches, and a PING may have to wait for all of them. With less than 768 KiB of

@@ -62,6 +62,12 @@ fn writes_that_a_late_turn_omits_follow_in_the_next_one() {
 
 #[test]
 fn shard_that_is_always_late_loses_nothing_and_answers_pings() {
+    // Without a reply subject, the messages are delivered as runs, which takes fewer turns.
+    check_late_shard(" r", 20);
+    check_late_shard("", 4);
+}
+
+fn check_late_shard(reply: &str, turns: usize) {
     let limits = Limits {
         pending_bytes_max: 256 * 1024,
         ..Limits::default()
@@ -69,15 +75,15 @@ fn shard_that_is_always_late_loses_nothing_and_answers_pings() {
     let (mut w, publisher, readers) = with_subscribers(limits, 50);
     let other = w.connect();
     w.sockets.is_turn_late = true;
-    w.add_input(publisher, messages("PUB a", 5000));
+    w.add_input(publisher, messages(&format!("PUB a{reply}"), 5000));
     w.turn();
-    for _ in 0..20 {
+    for _ in 0..turns {
         w.add_input(other, "PING\r\n");
         assert_eq!(w.turn(), Next::Again);
         assert_eq!(w.received(other), "PONG\r\n");
     }
     w.run_until_idle();
-    let expected = messages("MSG a 1", 5000);
+    let expected = messages(&format!("MSG a 1{reply}"), 5000);
     for key in readers {
         assert!(w.received(key) == expected);
     }

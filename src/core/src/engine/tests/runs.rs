@@ -23,13 +23,14 @@ struct Subscription {
     max: Option<u8>,
 }
 
-/// Consecutive publishes that differ only in their payloads.
+/// Consecutive publishes that differ only in their payloads, and in their sizes by up to `spread`.
 #[derive(Clone, Debug)]
 struct Repeated {
     subject: &'static str,
     reply: Option<&'static str>,
     is_headed: bool,
     size: usize,
+    spread: usize,
     count: usize,
 }
 
@@ -64,15 +65,25 @@ fn repeated() -> impl Strategy<Value = Repeated> {
         prop_oneof![4 => Just("foo"), 1 => Just("foo.bar.baz.of.some.length"), 1 => Just("none")];
     let reply = prop_oneof![4 => Just(None), 1 => Just(Some("reply"))];
     let size = prop_oneof![8 => 0..40usize, 1 => 40..3000usize];
-    (subject, reply, prop::bool::weighted(0.2), size, 1..300usize).prop_map(
-        |(subject, reply, is_headed, size, count)| Repeated {
-            subject,
-            reply,
-            is_headed,
-            size,
-            count,
-        },
+    let spread = prop_oneof![Just(0), 1..3usize, 1..200usize];
+    (
+        subject,
+        reply,
+        prop::bool::weighted(0.2),
+        size,
+        spread,
+        1..300usize,
     )
+        .prop_map(
+            |(subject, reply, is_headed, size, spread, count)| Repeated {
+                subject,
+                reply,
+                is_headed,
+                size,
+                spread,
+                count,
+            },
+        )
 }
 
 /// Encodes every publish as a separate operation.
@@ -88,12 +99,13 @@ fn operations(repeats: &[Repeated]) -> Vec<Vec<u8>> {
             } else {
                 ("PUB", "")
             };
-            let mut sizes = (header.len() + repeat.size).to_string();
+            let size = repeat.size + (number as usize).pow(2) / 7 % (repeat.spread + 1);
+            let mut sizes = (header.len() + size).to_string();
             if repeat.is_headed {
                 sizes.insert_str(0, &format!("{} ", header.len()));
             }
-            let text = number.to_string().repeat(repeat.size);
-            let body = &text[text.len() - repeat.size..];
+            let text = number.to_string().repeat(size);
+            let body = &text[text.len() - size..];
             let subject = repeat.subject;
             operations.push(
                 format!("{verb} {subject} {reply}{sizes}\r\n{header}{body}\r\n").into_bytes(),
