@@ -17,8 +17,8 @@ use crate::support::load::{
     read_slowly, reader,
 };
 use crate::support::{
-    Checker, Driver, RawClient, Report, Server, TIMEOUT, WatchId, both_drivers, heavy, long,
-    process, wait_until,
+    Checker, Driver, RawClient, Report, Server, TIMEOUT, WatchId, assert_has_lasted, both_drivers,
+    heavy, long, process, wait_until,
 };
 
 const KIB: usize = 1024;
@@ -251,7 +251,7 @@ both_drivers! {
             let published = begin.elapsed();
             let entry = closed_entry(&server, slow.cid());
             // The socket became full after `begin`, so the deadline cannot pass earlier.
-            assert!(begin.elapsed() >= deadline.mul_f64(0.8), "cut after {:?}", begin.elapsed());
+            assert_has_lasted(begin, deadline);
             (entry["reason"].clone(), begin.elapsed() - published)
         });
         println!("S3 {}: write_deadline {deadline:?}, cut after {took:.2?}: {reason}", driver.name());

@@ -1,4 +1,4 @@
-//! Repeats timing-dependent tests that failed while the machine was too busy.
+//! Keeps tests of timeouts reliable on a busy machine.
 //!
 //! For example, a client must log in before a short timeout. On a busy machine, its thread may get
 //! no CPU for longer than that.
@@ -15,6 +15,19 @@ const ATTEMPTS: usize = 8;
 
 /// Sleep interval of the thread that measures scheduling delays.
 const SLEEP: Duration = Duration::from_millis(5);
+
+/// Checks that a timeout of the server has not ended early. The test has caused it after `begin`.
+///
+/// The server counts from the start of the turn in which it sees the cause. That turn may have
+/// started before `begin`, so the check allows a fifth less.
+#[track_caller]
+pub(crate) fn assert_has_lasted(begin: Instant, timeout: Duration) {
+    let took = begin.elapsed();
+    assert!(
+        took >= timeout.mul_f64(0.8),
+        "a timeout of {timeout:?} has ended after {took:?}"
+    );
+}
 
 /// Runs `attempt`, retrying if it panics while the machine is overloaded. The machine counts as
 /// overloaded if this process sees a scheduling delay above `delay_max`.

@@ -75,7 +75,7 @@ pub(crate) use builder::{Builder, FailedStart};
 pub(crate) use certs::{Authority, Identity};
 pub(crate) use checker::{Body, Checker, Counts, Report, WatchId};
 pub(crate) use client::RawClient;
-pub(crate) use delays::repeat_if_delayed;
+pub(crate) use delays::{assert_has_lasted, repeat_if_delayed};
 pub(crate) use driver::Driver;
 pub(crate) use heavy::heavy;
 pub(crate) use http::Response;

@@ -3,7 +3,9 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Driver, RawClient, Server, TIMEOUT, both_drivers, repeat_if_delayed};
+use crate::support::{
+    Driver, RawClient, Server, TIMEOUT, assert_has_lasted, both_drivers, repeat_if_delayed,
+};
 
 /// Server ping interval used by most tests in this module.
 const PING_INTERVAL: Duration = Duration::from_millis(300);
@@ -36,12 +38,10 @@ both_drivers! {
         let mut client = server.bare_client();
         for seconds in 1..=2 {
             client.expect("PING\r\n");
-            let elapsed = start.elapsed();
-            assert!(elapsed >= Duration::from_secs(seconds), "PING after {elapsed:?}");
+            assert_has_lasted(start, Duration::from_secs(seconds));
         }
         client.expect_last("-ERR 'Stale Connection'\r\n");
-        let elapsed = start.elapsed();
-        assert!(elapsed >= Duration::from_secs(3), "stale after {elapsed:?}");
+        assert_has_lasted(start, Duration::from_secs(3));
         server.wait_log("Stale Client Connection - Closing", TIMEOUT);
     }
 

@@ -6,7 +6,9 @@ use super::{
     AUTH_TIMEOUT_ERROR, EVENT_TIMEOUT, connect_line, expect_in_any_order, expect_login_refused,
     login_json, wait_log_line,
 };
-use crate::support::{Builder, Server, both_drivers, repeat_if_delayed, wait_until};
+use crate::support::{
+    Builder, Server, assert_has_lasted, both_drivers, repeat_if_delayed, wait_until,
+};
 
 /// Message logged for a failed login when no user list is configured.
 const LOGIN_ERROR: &str = "Authorization Error";
@@ -146,8 +148,7 @@ fn start_server(builder: Builder, case: &LoginCase) -> Server {
 fn expect_login_timeout(server: &Server, timeout: Duration) {
     let begin = Instant::now();
     server.bare_client().expect_last(AUTH_TIMEOUT_ERROR);
-    let took = begin.elapsed();
-    assert!(took >= timeout, "{took:?}");
+    assert_has_lasted(begin, timeout);
 }
 
 both_drivers! {
@@ -198,8 +199,7 @@ both_drivers! {
         half.send("CONNECT {\"user\":\"u\",");
         for client in [&mut silent, &mut half] {
             client.expect_last(AUTH_TIMEOUT_ERROR);
-            let took = begin.elapsed();
-            assert!(took >= Duration::from_millis(500), "{took:?}");
+            assert_has_lasted(begin, Duration::from_millis(500));
             wait_log_line(&server, client, "DBG", "Authentication Timeout");
         }
         // This client is logged in and stays connected, although its login timeout has passed.

@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use super::{EVENT_TIMEOUT, login_json};
-use crate::support::{Driver, Message, RawClient, Server, on_shards, repeat_if_delayed};
+use crate::support::{
+    Driver, Message, RawClient, Server, assert_has_lasted, on_shards, repeat_if_delayed,
+};
 
 /// Starts a server with the users `service` and `asker`. `service` may only publish replies.
 ///
@@ -118,9 +120,8 @@ on_shards! {
                 asker.message();
                 count += 1;
             }
-            let took = begin.elapsed();
-            assert!(took >= Duration::from_secs(2), "refused after {took:.0?}");
-            assert!(count > 0, "no answer in {took:.0?}");
+            assert_has_lasted(begin, Duration::from_secs(2));
+            assert!(count > 0, "no reply was allowed");
             send_request(&mut asker, &mut service, "_INBOX.1");
             assert!(try_reply(&mut service, "_INBOX.1"), "asked again");
             asker.message();

@@ -25,8 +25,8 @@ use crate::support::watched_connections::{
     WatchedConnection, bounds, read_all_available, wait_until_all_closed,
 };
 use crate::support::{
-    Authority, Driver, RawClient, Server, TlsClient, heavy, is_soak_run, long, on_shards, process,
-    repeat_if_delayed, wait_until,
+    Authority, Driver, RawClient, Server, TlsClient, assert_has_lasted, heavy, is_soak_run, long,
+    on_shards, process, repeat_if_delayed, wait_until,
 };
 
 /// TLS handshake timeout used by most tests in this module.
@@ -220,7 +220,7 @@ on_shards! {
             println!("T1 {} x{cores}: {}: {took:.1?}, {}", driver.name(), fault.name, lines.trim_end());
             assert!(lines.contains("[ERR]") && lines.contains(fault.log_text), "{}: {lines}", fault.name);
             if fault.log_text == TIMED_OUT {
-                assert!(took >= HANDSHAKE_TIMEOUT, "{}: {took:?}", fault.name);
+                assert_has_lasted(begin, HANDSHAKE_TIMEOUT);
             }
         }
         wait_until(EVENT_TIMEOUT, "nothing left", || {

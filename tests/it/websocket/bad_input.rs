@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use super::client::{DEFLATE, WebClient, compressed, dial, frame, publish, read_head, request};
 use super::{TLS, address, builder, with_certificates};
-use crate::support::{Authority, Server, TIMEOUT, TlsClient, both_drivers, process, wait_until};
+use crate::support::{
+    Authority, Server, TIMEOUT, TlsClient, assert_has_lasted, both_drivers, process, wait_until,
+};
 
 /// Sends `bytes` without TLS, and returns all that arrives until the server closes the socket in
 /// order.
@@ -81,7 +83,7 @@ both_drivers! {
         let server = with_certificates(builder(driver, "handshake_timeout: \"300ms\"", &rest), &authority).cores(1).start();
         let (_waiting, start) = (server.bare_client(), Instant::now());
         assert_eq!(exchange(&server, b"GET / HTTP/1.1\r\n"), "");
-        assert!(start.elapsed() >= Duration::from_millis(300));
+        assert_has_lasted(start, Duration::from_millis(300));
         server.wait_log("websocket handshake error: i/o timeout", TIMEOUT);
     }
 
