@@ -1,6 +1,6 @@
 //! `perf`: load generator and comparison tool for NATS servers.
 //!
-//! The README of this crate describes the measurements and how to run them. The modules are:
+//! `measuring.md` in this crate describes the measurements and how to run them. The modules are:
 //!
 //! | module | content |
 //! | --- | --- |
