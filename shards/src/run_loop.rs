@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::Receiver;
 
 use crate::driver::{Driver, WakeReason};
-use crate::spin::{self, WaitEstimate};
+use crate::spin::{self, Spinning};
 use crate::wake::Wake;
 use crate::yielding::Yielding;
 use crate::{Io, LONG_TURN, LoopStats, Next, Ready, Service, SocketWrite, TURN_LIMITS, Token};
@@ -56,7 +56,7 @@ struct ShardIo<D> {
     driver: D,
     now: Instant,
     stats: LoopStats,
-    estimate: WaitEstimate,
+    spinning: Spinning,
     yielding: Yielding,
 }
 
@@ -131,21 +131,19 @@ impl LoopStats {
 
 /// Runs the main loop of a shard until `service` returns [`Next::Stop`].
 ///
-/// With `may_spin`, the shard may busy-wait before sleeping.
-///
 /// # Errors
 /// Returns the driver's error if the driver fails.
 pub(crate) fn run_loop<S: Service, D: Driver>(
     mut service: S,
     driver: D,
     inbox: Inbox<S::Control>,
-    may_spin: bool,
+    spinning: Spinning,
 ) -> io::Result<()> {
     let mut io = ShardIo {
         driver,
         now: Instant::now(),
         stats: LoopStats::default(),
-        estimate: WaitEstimate::new(may_spin),
+        spinning,
         yielding: Yielding::new(Instant::now()),
     };
     loop {
@@ -197,10 +195,12 @@ fn park<S: Service, D: Driver>(
         return poll(service, io, now);
     }
     let mut asleep_since = now;
-    if io.estimate.should_spin(until - now) {
+    if io.spinning.should_spin(until - now) {
         let waited = spin_for_work(&mut io.driver, has_work, now)?;
+        let spent = waited.until - now;
+        io.spinning.record_spin(spent, waited.found_work);
+        io.stats.parked += spent;
         if waited.found_work {
-            io.estimate.record_spin(waited.until - now);
             return Ok(waited.until);
         }
         asleep_since = waited.until;
@@ -223,10 +223,7 @@ fn park<S: Service, D: Driver>(
     io.yielding.record_sleep(up);
     io.stats.parks += 1;
     io.stats.parked += up - asleep_since;
-    match woken {
-        WakeReason::Ready | WakeReason::Signal => io.estimate.record_sleep(up - now),
-        WakeReason::Deadline => io.estimate.record_timeout(up - now),
-    }
+    io.spinning.record_sleep();
     Ok(up)
 }
 

@@ -14,6 +14,7 @@ use crate::placement::{self, Plan};
 use crate::probe::{self, Refusal};
 use crate::run_loop::Inbox;
 use crate::shard::{Report, ShardThread, panic_message};
+use crate::spin::Spinning;
 use crate::wake::Wake;
 use crate::{
     Config, DriverChoice, DriverKind, Handle, Lanes, Service, ShardFailure, ShardId, StartError,
@@ -147,7 +148,7 @@ impl<C: Send + 'static> Launch<C> {
     {
         let cpus = placement::allowed_cpus();
         let plan = Plan::new(config.shards, config.pin, &cpus);
-        let wakes: Vec<_> = (0..config.shards)
+        let wakes: Arc<[_]> = (0..config.shards)
             .map(|_| Wake::new().map(Arc::new))
             .collect::<Result<_, _>>()
             .map_err(StartError::Resources)?;
@@ -165,8 +166,9 @@ impl<C: Send + 'static> Launch<C> {
             },
             permits: Vec::new(),
         };
-        for ((number, cpu), (wake, lanes)) in
-            (0_u16..).zip(plan.cpus).zip(wakes.into_iter().zip(mesh))
+        for ((number, cpu), (wake, lanes)) in (0_u16..)
+            .zip(plan.cpus)
+            .zip(wakes.iter().cloned().zip(mesh))
         {
             let id = ShardId(number);
             let (control_sender, control) = unbounded();
@@ -175,8 +177,7 @@ impl<C: Send + 'static> Launch<C> {
                 id,
                 kind,
                 cpu,
-                // Without a spare CPU, a spinning shard would occupy the CPU that its sender needs.
-                may_spin: config.shards < cpus.len(),
+                spinning: Spinning::new(Arc::clone(&wakes), cpus.len()),
                 inbox: Inbox {
                     control,
                     wake: Arc::clone(&wake),

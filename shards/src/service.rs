@@ -167,7 +167,7 @@ pub struct LoopStats {
     pub turns: u64,
     /// Number of times the shard went to sleep.
     pub parks: u64,
-    /// Total time the shard has spent asleep.
+    /// Total time the shard has waited for work, asleep or spinning.
     pub parked: Duration,
     /// Duration of the longest event loop iteration, including control message handling.
     pub longest_turn: Duration,

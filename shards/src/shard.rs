@@ -21,6 +21,7 @@ use crate::driver::epoll::EpollDriver;
 use crate::driver::executor::Executor;
 use crate::placement;
 use crate::run_loop::{Inbox, run_loop};
+use crate::spin::Spinning;
 use crate::{DriverKind, Lanes, Service, ShardFailure, ShardId};
 
 /// Progress report from a shard to the thread that started it.
@@ -42,7 +43,7 @@ pub(crate) struct ShardThread<S: Service, F> {
     pub(crate) id: ShardId,
     pub(crate) kind: DriverKind,
     pub(crate) cpu: Option<usize>,
-    pub(crate) may_spin: bool,
+    pub(crate) spinning: Spinning,
     pub(crate) inbox: Inbox<S::Control>,
     pub(crate) lanes: Lanes<S::Batch>,
     pub(crate) make: Arc<F>,
@@ -118,7 +119,7 @@ where
             let is_wanted =
                 self.reports.send((self.id, Report::Ready)).is_ok() && self.permits.recv().is_ok();
             if is_wanted {
-                run_loop(service, driver, self.inbox, self.may_spin)
+                run_loop(service, driver, self.inbox, self.spinning)
             } else {
                 Ok(())
             }

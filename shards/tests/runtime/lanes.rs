@@ -248,8 +248,8 @@ fn a_token_goes_round_sleeping_shards(driver: DriverChoice) {
     };
     let stats = flood(with_lanes(3, driver, &KINDS), plan);
     eprintln!("{driver:?}: {stats:?}");
-    // The shards without the token sleep.
-    assert!(stats.iter().map(|figures| figures.parks).sum::<u64>() > 2_000);
+    // The shards without the token sleep. With enough CPUs, each one can spin after 200 sleeps.
+    assert!(stats.iter().map(|figures| figures.parks).sum::<u64>() > 300);
 }
 
 fn three_shards_flood_each_other(driver: DriverChoice) {
