@@ -27,9 +27,9 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   runtime > shard > run_loop > config, driver, handle, lanes, scheduling_trial >
+//!   runtime > shard > run_loop > config, driver, handle, lanes, scheduling_trial, spin >
 //!   ring, time_slice, wake >
-//!   error, memory, placement, probe, send_queue, service, spin, sync, yielding
+//!   error, memory, placement, probe, send_queue, service, sync, yielding
 //! ```
 //!
 //! - `runtime.rs`, `shard.rs` and `handle.rs`: starting and stopping the threads, and sending
