@@ -11,8 +11,8 @@ use crate::shared::Pause;
 const TURN_STEPS_BASE: u64 = 2_000;
 
 impl World {
-    /// Checks that messages to queue groups are distributed evenly among the members, within five
-    /// standard deviations.
+    /// Checks that messages to queue groups are distributed evenly among the members, within six
+    /// standard deviations. A run of 30 000 seeds can exceed five by chance.
     pub(super) fn check_distributions(&mut self, findings: &mut Vec<Finding>) {
         for share in &self.scenario.distributions {
             let (Some((_, publisher)), queue) = (
@@ -37,7 +37,7 @@ impl World {
             let weights: usize = share.weights.iter().sum();
             for (shard, &count) in counts.iter().enumerate() {
                 let p = share.weights[shard] as f64 / weights as f64;
-                let slack = 5.0 * (all * p * (1.0 - p)).sqrt();
+                let slack = 6.0 * (all * p * (1.0 - p)).sqrt();
                 if (f64::from(count) - all * p).abs() > slack {
                     let text = format!(
                         "{} was shared as {counts:?} by shard, the weights are {:?}",
