@@ -26,7 +26,7 @@ pub struct FlowReport {
     pub owns_routes: bool,
     /// Time at which the shard has made this report.
     pub at: Time,
-    /// Time that the shard has spent asleep since its start.
+    /// Time that the shard has waited for work since its start, asleep or spinning.
     pub parked: Duration,
     /// Sample of its deliveries.
     pub flows: Vec<Flow>,
