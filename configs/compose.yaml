@@ -1,4 +1,4 @@
-# Cluster of three servers, for `docker compose -f configs/compose.yaml up`. See install.md for the image.
+# Cluster of three servers, for `docker compose -f configs/compose.yaml up`. See manual/guide/install.md for the image.
 #
 # Each server connects to the first one, and learns the addresses of the others from it. Clients can
 # use any of the ports 4222 to 4224.

@@ -1,9 +1,8 @@
 //! Pages for operators that are generated from the definitions of the options, and tests of all
 //! definitions.
 //!
-//! `UPDATE_PAGES=1 cargo test -p gnatsd --lib pages` writes `configs/full.conf`,
-//! `configs/options.md`, `configs/options-accounts.md`, `configs/options-missing.md` and files in
-//! `configs/package`.
+//! `UPDATE_PAGES=1 cargo test -p gnatsd --lib pages` writes `configs/full.conf`, the pages
+//! about options in `configs/manual/reference`, and files in `configs/package`.
 
 use std::collections::HashSet;
 use std::fmt::Write as _;
@@ -269,11 +268,11 @@ fn wrapped(text: &str, width: usize) -> Vec<String> {
     lines
 }
 
-/// Text at the top of `configs/options.md`.
+/// Text at the top of `configs/manual/reference/options.md`.
 const OPTIONS_PAGE_HEAD: &str = "\
 # Options
 
-This page lists every flag and key that works, and [full.conf](full.conf) shows the keys as a file. The other options of
+This page lists every flag and key that works, and [full.conf](../../full.conf) shows the keys as a file. The other options of
 gnatsd 1.2.0 and nats-server 2.15 cause a warning or are refused, see [options-missing.md](options-missing.md).
 The keys for accounts, imports, exports and mappings are in [options-accounts.md](options-accounts.md).
 
@@ -287,7 +286,7 @@ The column \"reload\" says whether a new value applies after `gnatsd -sl reload`
 not at all. In the last case, the reload fails, and the log names the option.
 ";
 
-/// Text at the top of `configs/options-accounts.md`.
+/// Text at the top of `configs/manual/reference/options-accounts.md`.
 const ACCOUNTS_PAGE_HEAD: &str = "\
 # Options for accounts
 
@@ -417,9 +416,9 @@ fn pages_are_up_to_date() {
     check_page("tests/it/reload/options.txt", &reloadable_options());
     check_page("configs/full.conf", &full_conf());
     let [working, accounts, missing] = options_pages();
-    check_page("configs/options-accounts.md", &accounts);
-    check_page("configs/options.md", &working);
-    check_page("configs/options-missing.md", &missing);
+    check_page("configs/manual/reference/options-accounts.md", &accounts);
+    check_page("configs/manual/reference/options.md", &working);
+    check_page("configs/manual/reference/options-missing.md", &missing);
     for (path, text) in command_files::files() {
         check_page(path, &text);
     }

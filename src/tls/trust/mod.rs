@@ -2,7 +2,7 @@
 //!
 //! The rules follow Go's crypto/x509, because the certificates of existing clients must keep
 //! working. But whatever this module does not understand is refused, also where Go ignores it.
-//! `configs/certificates.md` lists the differences.
+//! `configs/manual/reference/certificates.md` lists the differences.
 //!
 //! Each certificate in a `ca_file` keeps its own limits. An expired authority is not trusted, for
 //! example. A certificate that is not an authority is trusted only as an exact, byte-for-byte

@@ -154,7 +154,7 @@ fn series_of_users_are_limited_and_none_falls() {
 
 #[test]
 fn manual_names_every_series_and_their_number() {
-    let manual = include_str!("../../../../configs/monitoring.md");
+    let manual = include_str!("../../../../configs/manual/reference/monitoring.md");
     let series = |shards: u16| {
         let report = |shard| ShardReport {
             shard,
