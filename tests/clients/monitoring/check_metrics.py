@@ -1,4 +1,3 @@
-#!/usr/bin/env -S python3 -B
 """Checks /metrics, the Grafana board and the alert rules in configs/ with a real Prometheus.
 
   scripts/check-metrics SERVER
@@ -29,7 +28,7 @@ from sample_clients import HOSTILE_NAMES, Client, Stream, Traffic, authorization
 from sample_servers import ConfiguredServer, cluster, wait_for
 from server_process import TIMEOUT
 
-CONFIGS = pathlib.Path(__file__).resolve().parent.parent / "configs"
+CONFIGS = pathlib.Path(__file__).resolve().parents[3] / "configs"
 # Series of the board "NATS Servers" of prometheus-nats-exporter, behind PREFIX_varz_.
 STOCK_BOARD = [
     *["cpu", "mem", "in_bytes", "in_msgs", "out_bytes", "out_msgs"],
@@ -179,7 +178,9 @@ def check_alerts(prometheus: Prometheus, servers: list[ConfiguredServer], folder
 
 def main() -> None:
     """Starts the cluster, its clients and Prometheus, and runs the checks."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        "check-metrics", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("program", metavar="SERVER")
     program = parser.parse_args().program
     debian_program("promtool", "prometheus")

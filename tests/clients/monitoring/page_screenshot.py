@@ -1,6 +1,6 @@
 """Takes the picture of the monitoring page for the README.
 
-  scripts/browser scripts/page_screenshot.py [--minutes 10] SERVER configs/manual/page.png
+  scripts/browser tests/clients/monitoring/page_screenshot.py [--minutes 10] SERVER configs/manual/page.png
 
 The page shows a member of a cluster with the traffic of a small shop, and one client that has stopped reading.
 """

@@ -12,7 +12,7 @@ import re
 import subprocess
 from collections.abc import Iterator
 
-MODULE = pathlib.Path(__file__).resolve().parent.parent / "tests/clients"
+MODULE = pathlib.Path(__file__).resolve().parents[3] / "tests/clients"
 BUILT = MODULE.parent.parent / "target/clients"
 
 # Packages with tests that need a server.

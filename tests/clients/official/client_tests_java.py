@@ -17,7 +17,7 @@ import xml.etree.ElementTree
 import zipfile
 from collections.abc import Iterator
 
-PROJECT = pathlib.Path(__file__).resolve().parent.parent / "tests/clients/java/pom.xml"
+PROJECT = pathlib.Path(__file__).resolve().parents[3] / "tests/clients/java/pom.xml"
 BUILT = PROJECT.parents[3] / "target/clients/java"
 LIBRARIES = BUILT / "libraries"
 CLASSES = BUILT / "classes"

@@ -19,7 +19,7 @@ from collections.abc import Iterator
 # Last version of nats-py whose source package contains the tests.
 VERSION = "2.14.0"
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+ROOT = pathlib.Path(__file__).resolve().parents[3]
 FIXTURES = ROOT / "tests/clients/python"
 BUILT = ROOT / "target/clients/python"
 PYTHON = ROOT / "target/client-tests-venv/bin/python"

@@ -1,7 +1,7 @@
 """Servers for the official tests of nats.py, which import this module as `tests.utils`.
 
 The source package of nats-py contains the tests without that module. The tests determine the names,
-ports and credentials here. scripts/client_tests_python.py sets the environment variables.
+ports and credentials here. ../official/client_tests_python.py sets the environment variables.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Usage: scripts/interop_lame_duck.py SERVER [ARGUMENT...] -- tests lame duck mode with nats-py; see scripts/interop.
+"""Usage: interop_lame_duck.py SERVER [ARGUMENT...] -- tests lame duck mode with nats-py; see scripts/interop.
 
 The clients know only the first of two servers. They must learn of the second one, be told when the first one ends,
 and move. Each client publishes numbered messages. Those that a PONG has confirmed must arrive exactly once.

@@ -18,7 +18,7 @@ from installs import npm_packages
 from playwright.sync_api import Browser, Page, expect
 from server_process import TIMEOUT, Server
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+ROOT = pathlib.Path(__file__).resolve().parents[3]
 PACKAGES = ["@nats-io/nats-core@3.5.0", "esbuild@0.28.2"]
 
 # Connects, subscribes to `to.page`, and answers the requests for `page.reverse`.
