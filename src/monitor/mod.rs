@@ -5,7 +5,7 @@
 //! queries to the shards and from [`ActiveConfig`].
 //!
 //! - `http` is the HTTP server, and `website.rs` gives it the pages.
-//! - `pages` creates the pages, also for the system account. `page` has the files of the start
+//! - `pages` creates the pages, also for the system account. `assets` has the files of the start
 //!   page.
 //! - `history.rs` keeps the rates of ten minutes, and `survey.rs` adds up users and routes.
 //! - `shards.rs` queries the shards. Long lists come in parts.

@@ -1,11 +1,11 @@
-//! `/`: the start page. Its files are in `src/monitor/page`, and are embedded in the program.
+//! `/`: the start page. Its files are in `src/monitor/assets`, and are embedded in the program.
 
 use super::{Content, Kind};
 
 /// Lists files of the start page with their content.
 macro_rules! embed {
     ($($name:literal,)*) => {
-        &[$(($name, include_bytes!(concat!("../page/", $name))),)*]
+        &[$(($name, include_bytes!(concat!("../assets/", $name))),)*]
     };
 }
 
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn all_files_are_embedded_and_have_at_most_150_kb() {
-        let folder = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/monitor/page"));
+        let folder = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/monitor/assets"));
         let names = folder.unwrap().map(|entry| entry.unwrap().file_name());
         let embedded: BTreeSet<_> = FILES.iter().map(|(name, _)| name.into()).collect();
         assert_eq!(names.collect::<BTreeSet<_>>(), embedded);
