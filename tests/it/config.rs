@@ -54,36 +54,45 @@ fn warnings(server: &Server) -> Vec<String> {
     texts.map(|(_, text)| message(text)).collect()
 }
 
-both_drivers! {
-    /// The container image's configuration must work. It defines a cluster with no routes, which
-    /// other servers can join.
-    fn file_of_the_container_image_works(driver) {
+/// The container image's configuration must work. It defines a cluster with no routes, which
+/// other servers can join.
+#[test]
+fn file_of_the_container_image_works() {
+    both_drivers(|driver| {
         let server = Server::with(driver).cores(1).conf(CONTAINER).start();
         server.wait_log("Server is ready", TIMEOUT);
         assert_eq!(warnings(&server), [""; 0]);
         let mut client = server.raw_client();
         client.send("SUB a 1\r\nPUB a 2\r\nhi\r\n");
         client.expect("MSG a 1 2\r\nhi\r\n");
-    }
+    });
+}
 
-    fn default_timeouts_are_those_of_nats_server(driver) {
+#[test]
+fn default_timeouts_are_those_of_nats_server() {
+    both_drivers(|driver| {
         let conf = "cluster { listen: \"127.0.0.1:-1\" }";
         let server = Server::with(driver).cores(1).conf(conf).monitor().start();
         let varz = server.varz();
         assert_eq!(varz["write_deadline"], 10_000_000_000_u64);
         assert_eq!(varz["auth_timeout"], 2);
         assert_eq!(varz["cluster"]["auth_timeout"], 2);
-    }
+    });
+}
 
-    fn missing_services_cause_one_warning_each(driver) {
+#[test]
+fn missing_services_cause_one_warning_each() {
+    both_drivers(|driver| {
         let server = Server::with(driver).cores(1).conf(SERVICES).start();
         server.wait_log("Server is ready", TIMEOUT);
         let warnings = warnings(&server);
-        let names = warnings.iter().map(|text| text.split(' ').next().unwrap_or_default());
+        let names = warnings
+            .iter()
+            .map(|text| text.split(' ').next().unwrap_or_default());
         let expected = ["\"jetstream\"", "\"leafnodes\"", "\"mqtt\""];
         assert_eq!(names.collect::<Vec<_>>(), expected, "{warnings:?}");
         assert!(warnings[0].contains("key-value stores"), "{}", warnings[0]);
-    }
+    });
 }
 
 #[test]

@@ -125,23 +125,28 @@ fn server_with_nofile(driver: Driver, count: u32) -> Server {
     Server::with(driver).ulimit_nofile(count).monitor().start()
 }
 
-both_drivers! {
-    /// Connections must not leak file descriptors or memory, no matter how they are closed.
-    fn x3_churn(driver) {
+/// Connections must not leak file descriptors or memory, no matter how they are closed.
+#[test]
+fn x3_churn() {
+    both_drivers(|driver| {
         let _alone = heavy();
         let server = Server::start(driver);
         server.wait_log("Server is ready", LIMIT);
         let fds = server.fd_count();
         // This fills the list of closed connections, which has 10 000 entries.
         churn(server.address(), 10_500);
-        wait_until(LIMIT, "descriptors of the first churn closed", || server.fd_count() == fds);
+        wait_until(LIMIT, "descriptors of the first churn closed", || {
+            server.fd_count() == fds
+        });
         let base = server.rss_bytes();
         let begin = Instant::now();
         churn(server.address(), 2000);
         let took = begin.elapsed();
         let back = wait_until(LIMIT, "descriptors closed", || server.fd_count() == fds);
         let allowed = base + (base / 20).max(SLACK_BYTES);
-        wait_until(LIMIT, "memory at its base", || server.rss_bytes() <= allowed);
+        wait_until(LIMIT, "memory at its base", || {
+            server.rss_bytes() <= allowed
+        });
         println!(
             "X3 {}: 2000 connections in {took:.2?}, {fds} descriptors again after {back:.1?}, RSS {} KiB, was {} KiB",
             driver.name(),
@@ -149,11 +154,14 @@ both_drivers! {
             base / 1024,
         );
         server.raw_client();
-    }
+    });
+}
 
-    /// When the server runs out of file descriptors, existing connections must keep working. New
-    /// ones must be served once descriptors are available again.
-    fn e1_out_of_file_descriptors(driver) {
+/// When the server runs out of file descriptors, existing connections must keep working. New
+/// ones must be served once descriptors are available again.
+#[test]
+fn e1_out_of_file_descriptors() {
+    both_drivers(|driver| {
         let _alone = heavy();
         let server = Server::with(driver).cores(2).ulimit_nofile(64).start();
         let mut old: Vec<RawClient> = (0..8).map(|_| server.raw_client()).collect();
@@ -187,12 +195,17 @@ both_drivers! {
             is_served
         };
         let served = dials.iter().take_while(|stream| is_served(stream)).count();
-        assert!(served > 0 && served < dials.len(), "{served} of 100 dials served");
+        assert!(
+            served > 0 && served < dials.len(),
+            "{served} of 100 dials served"
+        );
         let mut waiting = dials.split_off(served);
         let log = server.log_mark();
         let begin = Instant::now();
         drop(dials);
-        waiting[0].set_read_timeout(Some(LIMIT)).expect("set a read timeout");
+        waiting[0]
+            .set_read_timeout(Some(LIMIT))
+            .expect("set a read timeout");
         read_until(&mut waiting[0], b"\r\n");
         let took = begin.elapsed();
         println!(
@@ -207,29 +220,41 @@ both_drivers! {
             client.ping();
         }
         let errors = server.log()[log..].matches("Accept Error").count();
-        assert!(errors < 10, "{errors} accept errors after descriptors came back");
-    }
+        assert!(
+            errors < 10,
+            "{errors} accept errors after descriptors came back"
+        );
+    });
+}
 
-    /// Idle connections must use little memory and CPU time, and must still receive messages (test
-    /// case X6).
-    fn idle_connections_need_little_memory_and_cpu(driver) {
+/// Idle connections must use little memory and CPU time, and must still receive messages (test
+/// case X6).
+#[test]
+fn idle_connections_need_little_memory_and_cpu() {
+    both_drivers(|driver| {
         let _alone = heavy();
         process::raise_nofile();
         let server = server_with_nofile(driver, 20_000);
-        let mut clients: Vec<TcpStream> =
-            (IDLE_CONNECTIONS..).take(50).map(|number| idle_connection(server.address(), number)).collect();
+        let mut clients: Vec<TcpStream> = (IDLE_CONNECTIONS..)
+            .take(50)
+            .map(|number| idle_connection(server.address(), number))
+            .collect();
         for client in &mut clients {
             read_until(client, b"PONG\r\n");
         }
         let base = server.rss_bytes();
         let begin = Instant::now();
-        let mut idle: Vec<TcpStream> =
-            (0..IDLE_CONNECTIONS).map(|number| idle_connection(server.address(), number)).collect();
+        let mut idle: Vec<TcpStream> = (0..IDLE_CONNECTIONS)
+            .map(|number| idle_connection(server.address(), number))
+            .collect();
         for client in &mut idle {
             read_until(client, b"PONG\r\n");
         }
         let made = begin.elapsed();
-        assert_eq!(server.varz()["connections"], IDLE_CONNECTIONS + clients.len());
+        assert_eq!(
+            server.varz()["connections"],
+            IDLE_CONNECTIONS + clients.len()
+        );
         let each = server.rss_bytes().saturating_sub(base) as f64 / IDLE_CONNECTIONS as f64;
 
         // CPU time is measured here, so the duration is fixed.
@@ -257,9 +282,11 @@ both_drivers! {
             quantile(&delays, 1.0),
         );
         drop(idle);
-        wait_until(LIMIT, "all of them gone", || server.varz()["connections"] == clients.len() + 1);
+        wait_until(LIMIT, "all of them gone", || {
+            server.varz()["connections"] == clients.len() + 1
+        });
         assert!(each <= 2048.0, "{each} bytes for an idle connection");
         assert!(load <= 0.01, "{load} of a core");
         assert_eq!(server.rescues(), 0, "a shard was not woken for a message");
-    }
+    });
 }

@@ -11,8 +11,9 @@ use crate::support::{RawClient, Server, both_drivers, on_shards, wait_until};
 /// Timeout for asynchronous state changes in the server.
 const LIMIT: Duration = Duration::from_secs(30);
 
-on_shards! {
-    fn clients_with_the_most_memory_are_closed(driver, cores) on one, two {
+#[test]
+fn clients_with_the_most_memory_are_closed() {
+    on_shards(&[1, 2], |driver, cores| {
         const CLIENTS: u64 = 40;
         let server = Server::with(driver)
             .cores(cores)
@@ -31,7 +32,9 @@ on_shards! {
         }
         // 20 of them fit.
         let closed = || server.varz()["closed_for_memory"].as_u64().unwrap();
-        wait_until(LIMIT, "enough clients are closed", || closed() >= CLIENTS - 23);
+        wait_until(LIMIT, "enough clients are closed", || {
+            closed() >= CLIENTS - 23
+        });
         let varz = server.varz();
         assert!(closed() < CLIENTS - 15, "{varz}");
         assert!(varz["client_memory"].as_u64().unwrap() < 22 << 20, "{varz}");
@@ -39,18 +42,21 @@ on_shards! {
         assert!(connz.contains("Maximum Client Memory Exceeded"), "{connz}");
         server.wait_log("This one uses the most", LIMIT);
         other.ping();
-    }
+    });
 }
 
-both_drivers! {
-    fn subscriptions_of_a_client_are_limited_in_bytes(driver) {
+#[test]
+fn subscriptions_of_a_client_are_limited_in_bytes() {
+    both_drivers(|driver| {
         let server = Server::with(driver)
             .monitor()
             .conf("max_subscription_bytes: 10kb\n")
             .start();
         let mut client = server.raw_client();
         let subject = "s".repeat(1000);
-        let subs: String = (0..20).map(|sid| format!("SUB {subject} {sid}\r\n")).collect();
+        let subs: String = (0..20)
+            .map(|sid| format!("SUB {subject} {sid}\r\n"))
+            .collect();
         client.send(subs + "PING\r\n");
         let got = client.read_until_pong();
         let error = "-ERR 'Maximum Subscriptions Exceeded: max_subscription_bytes'\r\n";
@@ -61,5 +67,5 @@ both_drivers! {
         assert_eq!(varz["max_subscription_bytes"], 10 * 1024, "{varz}");
         server.raw_client().send("SUB a 1\r\n");
         client.ping();
-    }
+    });
 }

@@ -44,10 +44,11 @@ fn login_as(user: &str, name: &str) -> String {
     json!({"verbose": false, "user": user, "pass": "p", "name": name}).to_string()
 }
 
-both_drivers! {
-    /// Every endpoint that the netdata collector reads must work, because it gives up if any of
-    /// them fails.
-    fn collector_of_netdata_finds_all_pages(driver) {
+/// Every endpoint that the netdata collector reads must work, because it gives up if any of
+/// them fails.
+#[test]
+fn collector_of_netdata_finds_all_pages() {
+    both_drivers(|driver| {
         let server = Server::with(driver).monitor().start();
         let mut client = server.raw_client();
         client.send("SUB a 1\r\nPUB a 3\r\nabc\r\n");
@@ -65,18 +66,25 @@ both_drivers! {
         }
         let account = &server.http("/accstatz").json()["account_statz"][0];
         assert_eq!(account["acc"], "$G");
-        for (field, value) in [("conns", 1), ("num_subscriptions", 1), ("slow_consumers", 0)] {
+        for (field, value) in [
+            ("conns", 1),
+            ("num_subscriptions", 1),
+            ("slow_consumers", 0),
+        ] {
             assert_eq!(account[field], value, "{field} in {account}");
         }
         for direction in ["sent", "received"] {
             assert_eq!(account[direction]["msgs"], 1, "{account}");
             assert_eq!(account[direction]["bytes"], 3, "{account}");
         }
-    }
+    });
+}
 
-    /// Endpoints that the Prometheus exporter reads for unimplemented nats-server 2.x features must
-    /// still return JSON.
-    fn pages_of_missing_services_are_json(driver) {
+/// Endpoints that the Prometheus exporter reads for unimplemented nats-server 2.x features must
+/// still return JSON.
+#[test]
+fn pages_of_missing_services_are_json() {
+    both_drivers(|driver| {
         let server = Server::with(driver).monitor().start();
         let server_id = &server.varz()["server_id"];
         for (path, field, value) in [
@@ -88,21 +96,32 @@ both_drivers! {
         ] {
             let response = server.http(path);
             assert_eq!(response.status, 200, "{path}");
-            assert_eq!(response.header("Content-Type"), Some("application/json"), "{path}");
+            assert_eq!(
+                response.header("Content-Type"),
+                Some("application/json"),
+                "{path}"
+            );
             let page = response.json();
             assert_eq!(page[field].to_string(), value, "{path}");
             assert_eq!(&page["server_id"], server_id, "{path}");
         }
-    }
+    });
+}
 
-    /// `/connz` must list all of a client's subjects, even when there are too many for a shard to
-    /// copy in one pass.
-    fn connz_lists_all_subjects_of_a_large_client(driver) {
+/// `/connz` must list all of a client's subjects, even when there are too many for a shard to
+/// copy in one pass.
+#[test]
+fn connz_lists_all_subjects_of_a_large_client() {
+    both_drivers(|driver| {
         let server = Server::with(driver).monitor().start();
         let counts = [20_000, 3];
         let _clients = counts.map(|count| {
             let mut client = server.raw_client();
-            client.send((0..count).map(|n| format!("SUB s.{n:05} {n}\r\n")).collect::<String>());
+            client.send(
+                (0..count)
+                    .map(|n| format!("SUB s.{n:05} {n}\r\n"))
+                    .collect::<String>(),
+            );
             client.ping();
             client
         });
@@ -111,11 +130,18 @@ both_drivers! {
             let list = page["connections"][at]["subscriptions_list"].clone();
             let mut subjects: Vec<String> = serde_json::from_value(list).unwrap();
             subjects.sort();
-            assert!(subjects.into_iter().eq((0..count).map(|n| format!("s.{n:05}"))));
+            assert!(
+                subjects
+                    .into_iter()
+                    .eq((0..count).map(|n| format!("s.{n:05}")))
+            );
         }
-    }
+    });
+}
 
-    fn varz_shows_the_configured_options(driver) {
+#[test]
+fn varz_shows_the_configured_options() {
+    both_drivers(|driver| {
         let conf = "max_connections: 5\nmax_payload: 2000\nmax_subscriptions: 7\nping_max: 3\n\
             client_advertise: \"example.org:4333\"\nauthorization { timeout: 4 }\n";
         let server = Server::with(driver).conf(conf).monitor().start();
@@ -132,5 +158,5 @@ both_drivers! {
             assert_eq!(varz[field], value, "{field}");
         }
         assert_eq!(varz["config_load_time"], varz["start"]);
-    }
+    });
 }

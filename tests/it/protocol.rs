@@ -31,8 +31,9 @@ fn wait_error_line(server: &Server, client: &RawClient, text: &str) {
     );
 }
 
-both_drivers! {
-    fn readme_telnet_session(driver) {
+#[test]
+fn readme_telnet_session() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut telnet = server.bare_client();
         telnet.send("SUB foo 1\r\n");
@@ -41,5 +42,5 @@ both_drivers! {
         telnet.send("Hello World\r\n");
         telnet.expect("+OK\r\nMSG foo 1 11\r\nHello World\r\n");
         telnet.ping();
-    }
+    });
 }

@@ -189,10 +189,11 @@ fn run_fast_producer(driver: Driver, is_off: bool, attempt: usize) -> (u64, u64)
     (stalls, slow_consumers)
 }
 
-both_drivers! {
-    /// A subscriber that never reads must not delay the publisher or cause a healthy subscriber to
-    /// lose messages.
-    fn s1_dead_and_healthy_reader(driver) {
+/// A subscriber that never reads must not delay the publisher or cause a healthy subscriber to
+/// lose messages.
+#[test]
+fn s1_dead_and_healthy_reader() {
+    both_drivers(|driver| {
         let _alone = heavy();
         let count = 200;
         let server = server(driver, &format!("{NO_WRITE_DEADLINE}max_pending: 1048576"));
@@ -220,9 +221,12 @@ both_drivers! {
         server.wait_log_count("Slow Consumer Detected: MaxPending of 1048576 Exceeded", 1);
         assert_not_stalled(stall);
         healthy.ping();
-    }
+    });
+}
 
-    fn the_log_names_a_slow_consumer(driver) {
+#[test]
+fn the_log_names_a_slow_consumer() {
+    both_drivers(|driver| {
         let conf = "max_pending: 1mb\nauthorization { user: ann, password: p }\n";
         let server = server(driver, conf);
         let mut stuck = server.login(r#"{"user":"ann","pass":"p","name":"a\nb","verbose":false}"#);
@@ -231,12 +235,18 @@ both_drivers! {
         while server.varz()["slow_consumers"] == 0 {
             publish_with_pongs(&mut publisher, 1, "s", 16, 64 * KIB);
         }
-        server.wait_log(r#"MaxPending of 1048576 Exceeded - Name "a\nb", User "ann""#, LIMIT);
-    }
+        server.wait_log(
+            r#"MaxPending of 1048576 Exceeded - Name "a\nb", User "ann""#,
+            LIMIT,
+        );
+    });
+}
 
-    /// A subscriber reading at 1 KiB/s must be closed when it cannot drain its pending data within
-    /// `write_deadline`.
-    fn s3_write_deadline(driver) {
+/// A subscriber reading at 1 KiB/s must be closed when it cannot drain its pending data within
+/// `write_deadline`.
+#[test]
+fn s3_write_deadline() {
+    both_drivers(|driver| {
         let _alone = heavy();
         let deadline = Duration::from_secs(1);
         let server = server(driver, "write_deadline: \"1s\"");
@@ -254,19 +264,28 @@ both_drivers! {
             assert_has_lasted(begin, deadline);
             (entry["reason"].clone(), begin.elapsed() - published)
         });
-        println!("S3 {}: write_deadline {deadline:?}, cut after {took:.2?}: {reason}", driver.name());
+        println!(
+            "S3 {}: write_deadline {deadline:?}, cut after {took:.2?}: {reason}",
+            driver.name()
+        );
         assert_eq!(reason, "Slow Consumer (Write Deadline)");
-        server.wait_log("Slow Consumer Detected: WriteDeadline of 1s Exceeded", LIMIT);
+        server.wait_log(
+            "Slow Consumer Detected: WriteDeadline of 1s Exceeded",
+            LIMIT,
+        );
         assert_eq!(server.varz()["slow_consumers"], 1);
         // A busy machine may notice it later.
         let allowed = deadline.mul_f64(long(10.0, 1.2));
         assert!(took <= allowed, "cut only after {took:?}");
         publisher.ping();
-    }
+    });
+}
 
-    /// A subscriber reading at 1 KiB/s must be closed when it exceeds `max_pending`, long before
-    /// the write deadline.
-    fn s3_max_pending(driver) {
+/// A subscriber reading at 1 KiB/s must be closed when it exceeds `max_pending`, long before
+/// the write deadline.
+#[test]
+fn s3_max_pending() {
+    both_drivers(|driver| {
         let _alone = heavy();
         let server = server(driver, &format!("{NO_WRITE_DEADLINE}max_pending: 1048576"));
         let slow = dead_reader(&server, "s3");
@@ -280,25 +299,40 @@ both_drivers! {
             let entry = closed_entry(&server, slow.cid());
             (entry["reason"].clone(), begin.elapsed())
         });
-        println!("S3 {}: max_pending 1 MiB, cut after {took:.2?}: {reason}", driver.name());
+        println!(
+            "S3 {}: max_pending 1 MiB, cut after {took:.2?}: {reason}",
+            driver.name()
+        );
         assert_eq!(reason, "Slow Consumer (Pending Bytes)");
         assert_eq!(server.varz()["slow_consumers"], 1);
         publisher.ping();
-    }
+    });
+}
 
-    /// Checks the amount of pending data when a slow client is closed, for messages of different
-    /// sizes and for PONGs.
-    fn s4_pending_bytes_of_closed_connections(driver) {
+/// Checks the amount of pending data when a slow client is closed, for messages of different
+/// sizes and for PONGs.
+#[test]
+fn s4_pending_bytes_of_closed_connections() {
+    both_drivers(|driver| {
         let _alone = heavy();
         let (max_pending, max_payload) = (2 * MIB, MIB);
-        let server = server(driver, &format!("{NO_WRITE_DEADLINE}max_pending: {max_pending}"));
+        let server = server(
+            driver,
+            &format!("{NO_WRITE_DEADLINE}max_pending: {max_pending}"),
+        );
         let check = |what: &str, cid: u64| {
             let entry = closed_entry(&server, cid);
             let pending = pending_bytes(&entry);
-            println!("S4 {}: {what}: cut at {pending} pending bytes", driver.name());
+            println!(
+                "S4 {}: {what}: cut at {pending} pending bytes",
+                driver.name()
+            );
             assert_eq!(entry["reason"], "Slow Consumer (Pending Bytes)");
             assert!(pending > max_pending, "{what}: cut too early");
-            assert!(pending <= max_pending + max_payload + 64 * KIB, "{what}: cut too late");
+            assert!(
+                pending <= max_pending + max_payload + 64 * KIB,
+                "{what}: cut too late"
+            );
         };
         for bytes in [32, 1000, 64 * KIB, max_payload] {
             let dead = dead_reader(&server, "s4");
@@ -312,31 +346,40 @@ both_drivers! {
         while not_reading.try_send(&pings).is_ok() {}
         check("PONGs", not_reading.cid());
         assert_eq!(server.varz()["slow_consumers"], 5);
-    }
+    });
+}
 
-    /// Subscribers that read at half the publisher's rate must stay connected and lose no messages.
-    fn s9_readers_at_half_speed(driver) {
+/// Subscribers that read at half the publisher's rate must stay connected and lose no messages.
+#[test]
+fn s9_readers_at_half_speed() {
+    both_drivers(|driver| {
         let _alone = heavy();
         // The returned count is not checked. On a busy machine, the publisher may be slow enough
         // already.
         let stalls = (0..ATTEMPTS).find_map(|_| run_s9(driver, f64::INFINITY));
         assert!(stalls.is_some(), "the machine was too busy in all attempts");
-    }
+    });
+}
 
-    /// The server must throttle a publisher whose subscribers would otherwise be closed as slow
-    /// consumers.
-    fn s9_publisher_is_slowed(driver) {
+/// The server must throttle a publisher whose subscribers would otherwise be closed as slow
+/// consumers.
+#[test]
+fn s9_publisher_is_slowed() {
+    both_drivers(|driver| {
         let _alone = heavy();
         // On a busy machine, the publisher may be too slow or the subscribers may stop for too
         // long. Each attempt therefore halves their speed.
         let pace_max = |attempt: usize| ((by_tier(32, 80) * MIB) >> attempt) as f64;
         let is_slowed = (0..ATTEMPTS).any(|attempt| run_s9(driver, pace_max(attempt)) > Some(0));
         assert!(is_slowed, "the publisher was never slowed");
-    }
+    });
+}
 
-    /// A subscriber must stay connected even if it reads so slowly that its socket is rarely
-    /// reported as writable.
-    fn s9_very_slow_reader_stays_connected(driver) {
+/// A subscriber must stay connected even if it reads so slowly that its socket is rarely
+/// reported as writable.
+#[test]
+fn s9_very_slow_reader_stays_connected() {
+    both_drivers(|driver| {
         let _alone = heavy();
         let (bytes, max_pending) = (4 * KIB, 2 * MIB);
         let count = (16 * MIB / bytes) as u64;
@@ -365,22 +408,34 @@ both_drivers! {
         let (report, varz) = finished.expect("an attempt in which the machine was not too busy");
         report.assert_six_zeros("S9");
         assert_eq!(varz["slow_consumers"], 0);
-    }
+    });
+}
 
-    /// Compares the server with and without `no_fast_producer_stall`. With this option, the
-    /// publisher is not slowed down, and the slow subscriber is closed.
-    fn no_fast_producer_stall(driver) {
+/// Compares the server with and without `no_fast_producer_stall`. With this option, the
+/// publisher is not slowed down, and the slow subscriber is closed.
+#[test]
+fn no_fast_producer_stall() {
+    both_drivers(|driver| {
         let _alone = heavy();
         // On a busy machine, the publisher may be too slow or the subscriber may stop for too long.
         let is_slowed = |(stalls, slow_consumers): (u64, u64)| stalls > 0 && slow_consumers == 0;
         let is_closed = |(stalls, slow_consumers): (u64, u64)| stalls == 0 && slow_consumers == 1;
-        assert!((0..ATTEMPTS).any(|n| is_slowed(run_fast_producer(driver, false, n))), "with stalls");
-        assert!((0..ATTEMPTS).any(|n| is_closed(run_fast_producer(driver, true, n))), "without stalls");
-    }
+        assert!(
+            (0..ATTEMPTS).any(|n| is_slowed(run_fast_producer(driver, false, n))),
+            "with stalls"
+        );
+        assert!(
+            (0..ATTEMPTS).any(|n| is_closed(run_fast_producer(driver, true, n))),
+            "without stalls"
+        );
+    });
+}
 
-    /// Floods subscribers that never read. Memory must stay within the limit for pending messages
-    /// and must be released afterwards.
-    fn overload_memory_is_bounded(driver) {
+/// Floods subscribers that never read. Memory must stay within the limit for pending messages
+/// and must be released afterwards.
+#[test]
+fn overload_memory_is_bounded() {
+    both_drivers(|driver| {
         let _alone = heavy();
         let (readers, max_pending) = (20, 4 * MIB);
         let server = server(driver, &format!("max_pending: {max_pending}"));
@@ -391,7 +446,9 @@ both_drivers! {
             let dead: Vec<RawClient> = (0..readers).map(|_| dead_reader(&server, "over")).collect();
             publish_all(server.address(), 6, "over", (16 * MIB / KIB) as u64, KIB);
             let cut = (round + 1) * readers;
-            wait_until(LIMIT, "all stalled readers cut", || server.varz()["slow_consumers"] == cut);
+            wait_until(LIMIT, "all stalled readers cut", || {
+                server.varz()["slow_consumers"] == cut
+            });
             peak = process::rss_peak_bytes(server.pid());
             let allowed = base + (readers * max_pending) as u64 + SLACK_BYTES;
             assert!(peak <= allowed, "{peak} bytes of memory, {allowed} allowed");
@@ -406,10 +463,13 @@ both_drivers! {
             peak.saturating_sub(base) / 1024,
             server.rss_bytes().saturating_sub(base) / 1024,
         );
-    }
+    });
+}
 
-    /// Many connections with many subscriptions receive all messages in order.
-    fn l2_fanout_in_order(driver) {
+/// Many connections with many subscriptions receive all messages in order.
+#[test]
+fn l2_fanout_in_order() {
+    both_drivers(|driver| {
         let _alone = heavy();
         let (connections, subs, count) = (100, 100, 20);
         let server = Server::start(driver);
@@ -441,11 +501,18 @@ both_drivers! {
             checker.finish().assert_six_zeros("L2");
             publishing.join().expect("the publisher")
         });
-        println!("L2 {}: published in {took:.1?}, read in {:.1?}", driver.name(), begin.elapsed());
-    }
+        println!(
+            "L2 {}: published in {took:.1?}, read in {:.1?}",
+            driver.name(),
+            begin.elapsed()
+        );
+    });
+}
 
-    /// An auto-unsubscribe limit must be exact, even while other clients publish at full speed.
-    fn l5_exactly_max(driver) {
+/// An auto-unsubscribe limit must be exact, even while other clients publish at full speed.
+#[test]
+fn l5_exactly_max() {
+    both_drivers(|driver| {
         let _alone = heavy();
         let (rounds, max) = (40, 250);
         let server = Server::start(driver);
@@ -486,10 +553,13 @@ both_drivers! {
             rounds * max,
             published.load(Ordering::Relaxed),
         );
-    }
+    });
+}
 
-    /// Sends the largest messages that the default limits allow.
-    fn l8_large_messages(driver) {
+/// Sends the largest messages that the default limits allow.
+#[test]
+fn l8_large_messages() {
+    both_drivers(|driver| {
         let _alone = heavy();
         let (count, bytes) = (500, MIB);
         let server = server(driver, "");
@@ -513,5 +583,5 @@ both_drivers! {
         );
         taken.checker.finish().assert_six_zeros("L8");
         assert_eq!(varz["slow_consumers"], 0);
-    }
+    });
 }

@@ -600,7 +600,7 @@ fn codes_are_a_letter_and_a_number() {
         ["S3", "X10", "K1", "D1", "D8"]
     );
     assert_eq!(
-        code_in_function_name("    fn s3_max_pending(driver) {").as_deref(),
+        code_in_function_name("fn s3_max_pending() {").as_deref(),
         Some("S3")
     );
     assert_eq!(code_in_function_name("fn start_server() {"), None);

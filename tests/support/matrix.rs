@@ -4,6 +4,7 @@
 //! tests alternate and a failure repeats. The second tier and soak runs use all combinations, one
 //! after the other.
 
+use std::any::type_name_of_val;
 use std::env;
 
 use gnatsd_tiers::is_second_tier;
@@ -25,43 +26,26 @@ const SHARD_COUNTS: [(&str, usize); 3] = [("one", 1), ("two", 2), ("four", 4)];
 /// Driver and shard count for one run of a test. The count is `None` if the test names no counts.
 type Combination = (Driver, Option<usize>);
 
-/// Creates a test that runs with io_uring and with epoll as the server's I/O driver.
-///
-/// The form is `both_drivers! { fn name(driver) { … } }`. A block can contain several functions.
-macro_rules! both_drivers {
-    ($($(#[$meta:meta])* fn $name:ident($driver:ident) $body:block)+) => {$(
-        #[test]
-        $(#[$meta])*
-        fn $name() {
-            let name = concat!(module_path!(), "::", stringify!($name));
-            $crate::support::matrix::run(name, &[], |$driver, _| $body);
-        }
-    )+};
+/// Runs `body` with io_uring and with epoll as the server's I/O driver.
+pub(crate) fn both_drivers(body: impl Fn(Driver)) {
+    run(test_name(&body), &[], &|driver, _| body(driver));
 }
 
-/// Creates a test that runs with both I/O drivers and with several shard counts.
-///
-/// The form is `on_shards! { fn name(driver, cores) on one, two, four { … } }`. A block can contain
-/// several functions.
-macro_rules! on_shards {
-    ($($(#[$meta:meta])* fn $name:ident($driver:ident, $cores:ident) on $($count:ident),+ $body:block)+) => {$(
-        #[test]
-        $(#[$meta])*
-        fn $name() {
-            let name = concat!(module_path!(), "::", stringify!($name));
-            $crate::support::matrix::run(name, &[$(stringify!($count)),+], |$driver, cores| {
-                let $cores: usize = cores.expect("a shard count");
-                $body
-            });
-        }
-    )+};
+/// Runs `body` with both I/O drivers and with each of the shard `counts`, which are 1, 2 or 4.
+pub(crate) fn on_shards(counts: &[usize], body: impl Fn(Driver, usize)) {
+    run(test_name(&body), counts, &|driver, cores| {
+        body(driver, cores.expect("a shard count"));
+    });
 }
 
-pub(crate) use {both_drivers, on_shards};
+/// Returns the path of the test function that contains the closure `body`.
+fn test_name<F>(body: &F) -> &'static str {
+    type_name_of_val(body).trim_end_matches("::{{closure}}")
+}
 
 /// Runs the test `name` with the selected combinations of the available drivers and of `counts`.
 /// Prints each combination first, so that the output of a failure shows it.
-pub(crate) fn run(name: &str, counts: &[&str], body: fn(Driver, Option<usize>)) {
+fn run(name: &str, counts: &[usize], body: &dyn Fn(Driver, Option<usize>)) {
     let mut chosen = combinations(counts);
     chosen.retain(|(driver, _)| driver.is_available());
     if let Some(only) = env::var(ONLY_VARIABLE).ok().filter(|only| !only.is_empty()) {
@@ -86,9 +70,12 @@ fn shard_count(name: &str) -> usize {
     found.1
 }
 
-/// Returns all combinations of the drivers and the named shard counts.
-fn combinations(counts: &[&str]) -> Vec<Combination> {
-    let mut counts: Vec<_> = counts.iter().map(|name| Some(shard_count(name))).collect();
+/// Returns all combinations of the drivers and the shard counts. Panics if [`ONLY_VARIABLE`] could
+/// not select one of the counts.
+fn combinations(counts: &[usize]) -> Vec<Combination> {
+    let is_named = |count: &usize| SHARD_COUNTS.iter().any(|(_, named)| named == count);
+    assert!(counts.iter().all(is_named), "{counts:?}: use 1, 2 or 4");
+    let mut counts: Vec<_> = counts.iter().copied().map(Some).collect();
     if counts.is_empty() {
         counts.push(None);
     }
@@ -121,7 +108,7 @@ mod tests {
 
     #[test]
     fn first_tier_uses_all_combinations_about_equally() {
-        let all = combinations(&["one", "two", "four"]);
+        let all = combinations(&[1, 2, 4]);
         assert_eq!(all.len(), 6);
         let choice = |number| first_tier_choice(&format!("it::test_{number}"), &all);
         for combination in &all {
@@ -131,14 +118,20 @@ mod tests {
     }
 
     #[test]
+    fn closure_has_the_name_of_its_test() {
+        let name = concat!(module_path!(), "::closure_has_the_name_of_its_test");
+        assert_eq!(test_name(&|| ()), name);
+    }
+
+    #[test]
     fn words_select_drivers_and_shard_counts() {
-        let only = |counts: &[&str], words| {
+        let only = |counts: &[usize], words| {
             let mut all = combinations(counts);
             keep_only(&mut all, words);
             all
         };
-        assert_eq!(only(&["one", "two"], "two,epoll"), [(Epoll, Some(2))]);
-        assert_eq!(only(&["one", "two"], "four"), []);
+        assert_eq!(only(&[1, 2], "two,epoll"), [(Epoll, Some(2))]);
+        assert_eq!(only(&[1, 2], "four"), []);
         assert_eq!(only(&[], "four"), [(Uring, None), (Epoll, None)]);
         assert_eq!(only(&[], "uring"), [(Uring, None)]);
     }

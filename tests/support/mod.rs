@@ -8,7 +8,7 @@
 //! | `server`, `builder` | start and stop the real binary on free ports, read its log |
 //! | `cluster` | members of a cluster, and waits for their routes and interest |
 //! | `driver` | the drivers, and whether this machine allows them |
-//! | `matrix` | macros that run a test with several drivers and shard counts |
+//! | `matrix` | runs a test with several drivers and shard counts |
 //! | `client` | [`RawClient`], which sends and expects literal protocol text |
 //! | `wire` | client socket with optional TLS |
 //! | `certs`, `nkey` | certificate authorities, certificates and nkeys |

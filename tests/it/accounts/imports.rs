@@ -26,8 +26,9 @@ fn senders(request: &Message) -> Vec<Value> {
         .collect()
 }
 
-on_shards! {
-    fn permissions_apply_to_the_local_subject_of_a_stream(driver, cores) on one, four {
+#[test]
+fn permissions_apply_to_the_local_subject_of_a_stream() {
+    on_shards(&[1, 4], |driver, cores| {
         let a = restricted(STREAM, "a", r#"subscribe: {deny: ["in.secret.*", "ev.>"]}"#);
         let conf = accounts(&[("P", EXPORTS), ("A", &a), ("B", "")]);
         let server = Server::with(driver).cores(cores).conf(&conf).start();
@@ -38,9 +39,12 @@ on_shards! {
         publish(&mut a, &["in.open.5", "ev.5.open"]);
         assert_eq!(received(&mut p), NOTHING);
         assert_eq!(received(&mut b), NOTHING);
-    }
+    });
+}
 
-    fn a_subscription_counts_imported_and_own_messages_together(driver, cores) on one, four {
+#[test]
+fn a_subscription_counts_imported_and_own_messages_together() {
+    on_shards(&[1, 4], |driver, cores| {
         let conf = accounts(&[("P", EXPORTS), ("A", STREAM)]);
         let server = Server::with(driver).cores(cores).conf(&conf).start();
         let (mut a, mut p) = (login(&server, "a", &["in.>"]), login(&server, "p", &[]));
@@ -49,44 +53,70 @@ on_shards! {
         publish(&mut p, &["ev.a.b"; 10]);
         assert_eq!(received(&mut a), ["in.b.a"; 2]);
         assert_eq!(publish(&mut a, &["in.own"]), NOTHING);
-    }
+    });
+}
 
-    fn a_queue_group_follows_the_imports_of_each_reload(driver, cores) on one, four {
+#[test]
+fn a_queue_group_follows_the_imports_of_each_reload() {
+    on_shards(&[1, 4], |driver, cores| {
         let conf = |imports| accounts(&[("P", EXPORTS), ("A", imports)]);
         let server = Server::with(driver).cores(cores).conf(&conf("")).start();
         let mut members = [(); 3].map(|()| login(&server, "a", &["*.> workers"]));
         let mut p = login(&server, "p", &[]);
         let prefixed = r#"imports: [{stream: {account: P, subject: "ev.>"}, prefix: p}]"#;
-        for (imports, local) in [(STREAM, "in.b.a"), (STREAM, "in.b.a"), (prefixed, "p.ev.a.b"), ("", "")] {
+        for (imports, local) in [
+            (STREAM, "in.b.a"),
+            (STREAM, "in.b.a"),
+            (prefixed, "p.ev.a.b"),
+            ("", ""),
+        ] {
             reload(&server, &conf(imports));
             publish(&mut p, &["ev.a.b"; 30]);
             let all: Vec<String> = members.iter_mut().flat_map(received).collect();
             assert_eq!(all, vec![local; if local.is_empty() { 0 } else { 30 }]);
         }
-    }
+    });
+}
 
-    fn a_restricted_responder_answers_a_restricted_client(driver, cores) on one, four {
+#[test]
+fn a_restricted_responder_answers_a_restricted_client() {
+    on_shards(&[1, 4], |driver, cores| {
         let p = restricted(EXPORTS, "p", r#"subscribe: "svc.*", allow_responses: true"#);
         let a = restricted(SERVICE, "a", r#"publish: "ask.open", subscribe: inbox"#);
         let conf = accounts(&[("P", &p), ("A", &a)]);
         let server = Server::with(driver).cores(cores).conf(&conf).start();
-        let (mut a, mut p) = (login(&server, "a", &["inbox"]), login(&server, "p", &["svc.*"]));
+        let (mut a, mut p) = (
+            login(&server, "a", &["inbox"]),
+            login(&server, "p", &["svc.*"]),
+        );
         a.send("PUB ask.closed inbox 0\r\n\r\nPUB ask.open inbox 1\r\n?\r\n");
         a.expect("-ERR 'Permissions Violation for Publish to \"ask.closed\"'\r\n");
         let request = p.message();
-        assert_eq!((&*request.subject, &*request.payload), ("svc.open", &b"?"[..]));
+        assert_eq!(
+            (&*request.subject, &*request.payload),
+            ("svc.open", &b"?"[..])
+        );
         let reply = request.reply.unwrap();
         assert!(reply.starts_with("_R_."), "{reply}");
         p.send(format!("PUB {reply} 1\r\n!\r\n").repeat(2));
         assert!(p.line().contains("Permissions Violation for Publish"));
         a.expect("MSG inbox 1 1\r\n!\r\n");
         a.ping();
-    }
+    });
+}
 
-    fn only_the_exporter_can_respond_even_after_a_reload(driver, cores) on one, four {
+#[test]
+fn only_the_exporter_can_respond_even_after_a_reload() {
+    on_shards(&[1, 4], |driver, cores| {
         let conf = |imports| accounts(&[("P", EXPORTS), ("A", imports), ("B", "")]);
-        let server = Server::with(driver).cores(cores).conf(&conf(SERVICE)).start();
-        let (mut a, mut p) = (login(&server, "a", &["inbox"]), login(&server, "p", &["svc.*"]));
+        let server = Server::with(driver)
+            .cores(cores)
+            .conf(&conf(SERVICE))
+            .start();
+        let (mut a, mut p) = (
+            login(&server, "a", &["inbox"]),
+            login(&server, "p", &["svc.*"]),
+        );
         a.send("PUB ask.1 inbox 0\r\n\r\n");
         let reply = p.message().reply.unwrap();
         reload(&server, &conf(""));
@@ -96,19 +126,23 @@ on_shards! {
         a.send("PUB ask.2 inbox 0\r\n\r\n");
         assert!(a.message().headers.starts_with(b"NATS/1.0 503"));
         assert_eq!(received(&mut p), NOTHING);
-    }
+    });
 }
 
-both_drivers! {
-    fn an_account_gets_one_more_copy_of_its_own_stream(driver) {
+#[test]
+fn an_account_gets_one_more_copy_of_its_own_stream() {
+    both_drivers(|driver| {
         let a = r#"exports: [{stream: ">"}], imports: [{stream: {account: A, subject: ">"}, prefix: p}]"#;
         let server = Server::with(driver).conf(&accounts(&[("A", a)])).start();
         let mut copies = publish(&mut login(&server, "a", &[">"]), &["x"]);
         copies.sort();
         assert_eq!(copies, ["p.x", "x"]);
-    }
+    });
+}
 
-    fn the_server_says_who_sent_a_request(driver) {
+#[test]
+fn the_server_says_who_sent_a_request() {
+    both_drivers(|driver| {
         let shared = SERVICE.replace("to:", "share: true, to:");
         let conf = accounts(&[("P", EXPORTS), ("A", SERVICE), ("B", &shared)]);
         let server = Server::with(driver).conf(&conf).start();
@@ -116,10 +150,16 @@ both_drivers! {
         let forged = "NATS/1.0\r\nnats-request-info: {\"acc\":\"P\"}\r\n\r\n";
         for (name, account, user) in [("a", "A", None), ("b", "B", Some("b"))] {
             let mut client = login(&server, name, &[]);
-            client.send(format!("HPUB ask.1 inbox {0} {0}\r\n{forged}\r\n", forged.len()));
+            client.send(format!(
+                "HPUB ask.1 inbox {0} {0}\r\n{forged}\r\n",
+                forged.len()
+            ));
             let senders = senders(&p.message());
-            let shown: Vec<_> = senders.iter().map(|s| (s["acc"].as_str(), s["user"].as_str())).collect();
+            let shown: Vec<_> = senders
+                .iter()
+                .map(|s| (s["acc"].as_str(), s["user"].as_str()))
+                .collect();
             assert_eq!(shown, [(Some(account), user)]);
         }
-    }
+    });
 }

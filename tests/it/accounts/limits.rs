@@ -15,9 +15,13 @@ fn is_served(client: &mut RawClient) -> bool {
     client.try_send("PING\r\n").is_ok() && client.try_line().is_some_and(|l| l.starts_with("PONG"))
 }
 
-on_shards! {
-    fn connections_are_counted_across_shards_and_reloads(driver, cores) on one, four {
-        let server = Server::with(driver).cores(cores).conf(&limited("max_conn: 3")).start();
+#[test]
+fn connections_are_counted_across_shards_and_reloads() {
+    on_shards(&[1, 4], |driver, cores| {
+        let server = Server::with(driver)
+            .cores(cores)
+            .conf(&limited("max_conn: 3"))
+            .start();
         let mut clients: Vec<_> = (0..3).map(|_| login(&server, "a", &[])).collect();
         let mut other = login(&server, "b", &[]);
         assert_refused(&server, &credentials("a"), FULL);
@@ -37,11 +41,12 @@ on_shards! {
             client.send(format!("CONNECT {}\r\n", credentials("a")));
             is_served(&mut client)
         });
-    }
+    });
 }
 
-both_drivers! {
-    fn each_connection_has_its_own_subscriptions(driver) {
+#[test]
+fn each_connection_has_its_own_subscriptions() {
+    both_drivers(|driver| {
         let server = Server::with(driver).conf(&limited("max_subs: 2")).start();
         for _ in 0..2 {
             let mut client = login(&server, "a", &["x", "y"]);
@@ -50,9 +55,12 @@ both_drivers! {
             assert_eq!(publish(&mut client, &["x", "y", "z"]), ["x", "y"]);
         }
         login(&server, "b", &["x", "y", "z"]);
-    }
+    });
+}
 
-    fn the_smaller_payload_limit_applies(driver) {
+#[test]
+fn the_smaller_payload_limit_applies() {
+    both_drivers(|driver| {
         let conf = |limit| limited(&format!("max_payload: {limit}")) + "max_payload: 50";
         let server = Server::with(driver).conf(&conf(1000)).start();
         let message = |bytes: usize| format!("PUB x {bytes}\r\n{}\r\n", "-".repeat(bytes));
@@ -68,5 +76,5 @@ both_drivers! {
         second.expect_last(violation);
         other.send(message(50));
         other.ping();
-    }
+    });
 }

@@ -56,11 +56,12 @@ fn wait_interest(server: &Server, subjects: &[&str]) {
     });
 }
 
-both_drivers! {
-    fn accounts_stay_apart_also_after_a_restart(driver) {
+#[test]
+fn accounts_stay_apart_also_after_a_restart() {
+    both_drivers(|driver| {
         let mut group = start(driver, 3);
-        let mut subscribers =
-            ["a", "p"].map(|user| client(&group.servers[1], user, "SUB news 1\r\nSUB work q 2\r\n"));
+        let mut subscribers = ["a", "p"]
+            .map(|user| client(&group.servers[1], user, "SUB news 1\r\nSUB work q 2\r\n"));
         for _ in 0..2 {
             // These two servers have only heard of each other.
             wait_interest(&group.servers[2], &["news", "news", "work", "work"]);
@@ -69,15 +70,20 @@ both_drivers! {
                 client(&group.servers[2], user, &lines);
             }
             for (subscriber, user) in subscribers.iter_mut().zip(["a", "p"]) {
-                subscriber.expect(format!("MSG news 1 1\r\n{user}\r\nMSG work 2 1\r\n{user}\r\n"));
+                subscriber.expect(format!(
+                    "MSG news 1 1\r\n{user}\r\nMSG work 2 1\r\n{user}\r\n"
+                ));
                 assert_eq!(subscriber.ping_and_read(), "");
             }
             group.servers[2].kill();
             group.restart(2);
         }
-    }
+    });
+}
 
-    fn imports_reach_the_clients_of_other_servers(driver) {
+#[test]
+fn imports_reach_the_clients_of_other_servers() {
+    both_drivers(|driver| {
         let group = start(driver, 2);
         let [here, there] = [0, 1].map(|at| &group.servers[at]);
         let mut importer = client(here, "a", "SUB in.ev.* 1\r\nSUB inbox 2\r\n");
@@ -90,9 +96,12 @@ both_drivers! {
         importer.expect("MSG inbox 2 1\r\n!\r\n");
         exporter.send("PUB ev.a 0\r\n\r\n");
         importer.expect("MSG in.ev.a 1 0\r\n\r\n");
-    }
+    });
+}
 
-    fn an_account_is_added_to_one_member_after_the_other(driver) {
+#[test]
+fn an_account_is_added_to_one_member_after_the_other() {
+    both_drivers(|driver| {
         let group = start(driver, 2);
         let [first, second] = [0, 1].map(|at| &group.servers[at]);
         let added = "B { users: [{user: b, password: x}] }";
@@ -103,5 +112,5 @@ both_drivers! {
         wait_interest(second, &["news"]);
         client(second, "b", "PUB news 0\r\n\r\n");
         subscriber.expect("MSG news 1 0\r\n\r\n");
-    }
+    });
 }

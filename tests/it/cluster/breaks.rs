@@ -204,8 +204,9 @@ fn wait_delivery(from: &Server, to: &Server) {
     });
 }
 
-on_shards! {
-    fn r1_killed_servers_come_back(driver, cores) on two {
+#[test]
+fn r1_killed_servers_come_back() {
+    on_shards(&[2], |driver, cores| {
         let _alone = heavy();
         let rounds = long(3, 50);
         let mut group = Group::start(driver, cores, 3);
@@ -227,11 +228,18 @@ on_shards! {
         );
         report.assert_six_zeros("R1");
         assert!(!is_soak_run() || worst < RECOVERY_MAX, "{times:?}");
-    }
+    });
+}
 
-    fn r2_dead_links_are_replaced(driver, cores) on two {
+#[test]
+fn r2_dead_links_are_replaced() {
+    on_shards(&[2], |driver, cores| {
         let _alone = heavy();
-        for (name, there, back) in [("both", true, true), ("there", true, false), ("back", false, true)] {
+        for (name, there, back) in [
+            ("both", true, true),
+            ("there", true, false),
+            ("back", false, true),
+        ] {
             let pair = Pair::start(driver, cores);
             let mut publisher = pair.servers[0].raw_client();
             pair.servers[1].raw_client().subscribe("news", 1);
@@ -242,7 +250,9 @@ on_shards! {
             let closed = wait_until(EVENT_TIMEOUT, "the end of the dead route", || {
                 publisher.send("PUB news 2\r\nhi\r\n");
                 publisher.ping();
-                pair.servers.iter().all(|server| server.http("/routez").json()["num_routes"] == 0)
+                pair.servers
+                    .iter()
+                    .all(|server| server.http("/routez").json()["num_routes"] == 0)
             });
             // The link stays dead for longer than the limit for unanswered PINGs.
             let dead = long(Duration::from_secs(1), Duration::from_secs(10));
@@ -258,9 +268,12 @@ on_shards! {
             assert!(dials < 10, "{dials} connections");
             wait_delivery(&pair.servers[0], &pair.servers[1]);
         }
-    }
+    });
+}
 
-    fn r2_stopped_servers_come_back(driver, cores) on two {
+#[test]
+fn r2_stopped_servers_come_back() {
+    on_shards(&[2], |driver, cores| {
         let _alone = heavy();
         let pair = Pair::start(driver, cores);
         for stopped in [0, 1] {
@@ -281,5 +294,5 @@ on_shards! {
             assert!(dials < 10, "{dials} connections");
             wait_delivery(&pair.servers[0], &pair.servers[1]);
         }
-    }
+    });
 }

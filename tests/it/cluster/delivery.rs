@@ -36,17 +36,22 @@ fn reply_until(client: &mut RawClient, stop: &AtomicBool) {
     }
 }
 
-on_shards! {
-    /// Each queue group member on a remote server accepts one message and must receive exactly one.
-    fn l4_each_member_gets_one_message(driver, cores) on two, four {
+/// Each queue group member on a remote server accepts one message and must receive exactly one.
+#[test]
+fn l4_each_member_gets_one_message() {
+    on_shards(&[2, 4], |driver, cores| {
         let rounds = long(5, 50);
         let group = Group::start(driver, cores, 2);
         let mut publisher = group.servers[0].raw_client();
         for round in 0..rounds {
             let subject = format!("l4.{round}");
-            let mut members: Vec<RawClient> = GROUPS.iter().map(|_| group.servers[1].raw_client()).collect();
+            let mut members: Vec<RawClient> = GROUPS
+                .iter()
+                .map(|_| group.servers[1].raw_client())
+                .collect();
             for (name, member) in GROUPS.iter().zip(&mut members) {
-                let lines = (0..MEMBERS).map(|sid| format!("SUB {subject} {name} {sid}\r\nUNSUB {sid} 1\r\n"));
+                let lines = (0..MEMBERS)
+                    .map(|sid| format!("SUB {subject} {name} {sid}\r\nUNSUB {sid} 1\r\n"));
                 member.send(lines.collect::<String>());
                 member.ping();
             }
@@ -54,19 +59,26 @@ on_shards! {
             publisher.send(format!("PUB {subject} 0\r\n\r\n").repeat(MEMBERS as usize));
             publisher.ping();
             for member in &mut members {
-                let mut sids: Vec<String> = read(member, MEMBERS).into_iter().map(|m| m.sid).collect();
+                let mut sids: Vec<String> =
+                    read(member, MEMBERS).into_iter().map(|m| m.sid).collect();
                 sids.sort();
                 sids.dedup();
                 assert_eq!(sids.len() as u64, MEMBERS, "round {round}");
                 assert_eq!(member.ping_and_read(), "");
             }
         }
-        println!("L4 {} x{cores}: {rounds} rounds over a route, {MEMBERS} of {MEMBERS}", driver.name());
-    }
+        println!(
+            "L4 {} x{cores}: {rounds} rounds over a route, {MEMBERS} of {MEMBERS}",
+            driver.name()
+        );
+    });
+}
 
-    /// Requests must be answered across routes, even when the inbox SUB and the request are sent in
-    /// one write.
-    fn l7_requests_get_their_replies(driver, cores) on two {
+/// Requests must be answered across routes, even when the inbox SUB and the request are sent in
+/// one write.
+#[test]
+fn l7_requests_get_their_replies() {
+    on_shards(&[2], |driver, cores| {
         let _alone = heavy();
         let requests: u64 = long(by_tier(200, 2_000), 100_000);
         let group = Group::start(driver, cores, 3);
@@ -97,18 +109,28 @@ on_shards! {
                 worst = worst.max(begin.elapsed());
             }
         });
-        println!("L7 {} x{cores}: {requests} requests over routes, worst {worst:.1?}", driver.name());
-    }
+        println!(
+            "L7 {} x{cores}: {requests} requests over routes, worst {worst:.1?}",
+            driver.name()
+        );
+    });
+}
 
-    /// A new route must propagate a large set of existing subscriptions, even while one server is
-    /// busy.
-    fn r3_new_routes_learn_all_subscriptions(driver, cores) on two {
+/// A new route must propagate a large set of existing subscriptions, even while one server is
+/// busy.
+#[test]
+fn r3_new_routes_learn_all_subscriptions() {
+    on_shards(&[2], |driver, cores| {
         let _alone = heavy();
         let subscriptions: u64 = long(20_000, 100_000);
         let messages: u64 = long(20_000, 240_000);
         let start = || {
             let conf = cluster_conf(&[], "name: c");
-            Server::with(driver).cores(cores).monitor().conf(&conf).start()
+            Server::with(driver)
+                .cores(cores)
+                .monitor()
+                .conf(&conf)
+                .start()
         };
         let servers = [start(), start()];
         let mut clients = [0, 1].map(|at: usize| {
@@ -135,12 +157,17 @@ on_shards! {
             let url = format!("nats-route://{}", servers[0].route_address());
             servers[1].rewrite_conf(&cluster_conf(&[url], "name: c"));
             servers[1].signal(rustix::process::Signal::HUP);
-            let took = wait_until(EVENT_TIMEOUT * 3, "all subscriptions on both servers", || {
-                let known = |server: &Server| {
-                    server.http("/routez").json()["routes"][0]["subscriptions"].as_u64()
-                };
-                known(&servers[0]) == Some(subscriptions) && known(&servers[1]) >= Some(subscriptions)
-            });
+            let took = wait_until(
+                EVENT_TIMEOUT * 3,
+                "all subscriptions on both servers",
+                || {
+                    let known = |server: &Server| {
+                        server.http("/routez").json()["routes"][0]["subscriptions"].as_u64()
+                    };
+                    known(&servers[0]) == Some(subscriptions)
+                        && known(&servers[1]) >= Some(subscriptions)
+                },
+            );
             assert_eq!(reading.join().expect("a reader"), messages);
             took
         });
@@ -148,7 +175,9 @@ on_shards! {
             assert_eq!(server.varz()["slow_consumers"], 0);
             let other = 1 - at;
             let last = subscriptions - 1;
-            server.raw_client().send(format!("PUB s{other}.{last} 0\r\n\r\n"));
+            server
+                .raw_client()
+                .send(format!("PUB s{other}.{last} 0\r\n\r\n"));
             let message = clients[other].message_within(EVENT_TIMEOUT);
             assert_eq!(message.expect("a message").sid, last.to_string());
         }
@@ -157,20 +186,29 @@ on_shards! {
             driver.name()
         );
         assert!(!is_soak_run() || took < Duration::from_secs(10), "{took:?}");
-    }
+    });
+}
 
-    /// One client subscribes to a subject just as another client on the same server unsubscribes.
-    /// The peer server must not permanently lose the subscription.
-    fn r5_subscriptions_change_hands(driver, cores) on two, four {
+/// One client subscribes to a subject just as another client on the same server unsubscribes.
+/// The peer server must not permanently lose the subscription.
+#[test]
+fn r5_subscriptions_change_hands() {
+    on_shards(&[2, 4], |driver, cores| {
         let waves = long(10, 100);
         let group = Group::start(driver, cores, 2);
         let mut publisher = group.servers[0].raw_client();
-        let mut holders: Vec<RawClient> = (0..cores).map(|_| group.servers[1].raw_client()).collect();
+        let mut holders: Vec<RawClient> =
+            (0..cores).map(|_| group.servers[1].raw_client()).collect();
         let subjects: Vec<String> = (0..10).map(|number| format!("r5.{number}")).collect();
         for wave in 0..waves {
             let (new, old) = (wave % cores, (wave + cores - 1) % cores);
-            let subscribe: String = (0..).zip(&subjects).map(|(sid, s)| format!("SUB {s} {sid}\r\n")).collect();
-            let unsubscribe: String = (0..subjects.len()).map(|sid| format!("UNSUB {sid}\r\n")).collect();
+            let subscribe: String = (0..)
+                .zip(&subjects)
+                .map(|(sid, s)| format!("SUB {s} {sid}\r\n"))
+                .collect();
+            let unsubscribe: String = (0..subjects.len())
+                .map(|sid| format!("UNSUB {sid}\r\n"))
+                .collect();
             if new == old {
                 holders[new].send(unsubscribe + &subscribe);
             } else {
@@ -188,11 +226,17 @@ on_shards! {
                 });
             }
         }
-        println!("R5 {} x{cores}: {waves} waves of 10 subjects, none lost", driver.name());
-    }
+        println!(
+            "R5 {} x{cores}: {waves} waves of 10 subjects, none lost",
+            driver.name()
+        );
+    });
+}
 
-    /// Constant queue group churn on two servers must not affect subscribers outside the group.
-    fn changing_queue_groups_cause_no_duplicates(driver, cores) on two {
+/// Constant queue group churn on two servers must not affect subscribers outside the group.
+#[test]
+fn changing_queue_groups_cause_no_duplicates() {
+    on_shards(&[2], |driver, cores| {
         let _alone = heavy();
         let messages: u64 = long(1_000, 4_000);
         let group = Group::start(driver, cores, 3);
@@ -206,14 +250,22 @@ on_shards! {
             server.wait_interest(&["work.>", "work.>"]);
         }
         let stop = AtomicBool::new(false);
-        let mut publisher = Publisher { client: group.servers[0].raw_client(), run, number: 0, bytes: 64 };
+        let mut publisher = Publisher {
+            client: group.servers[0].raw_client(),
+            run,
+            number: 0,
+            bytes: 64,
+        };
         let mut checker = Checker::new(run);
         let members: Vec<Vec<Message>> = thread::scope(|scope| {
             let _stop = StopOnDrop(&stop);
-            let churning: Vec<_> = [1, 2].into_iter().map(|at: usize| {
-                let (client, stop) = (group.servers[at].raw_client(), &stop);
-                scope.spawn(move || join_and_leave(client, stop))
-            }).collect();
+            let churning: Vec<_> = [1, 2]
+                .into_iter()
+                .map(|at: usize| {
+                    let (client, stop) = (group.servers[at].raw_client(), &stop);
+                    scope.spawn(move || join_and_leave(client, stop))
+                })
+                .collect();
             for sequence in 0..messages {
                 publisher.publish("work.a", sequence..sequence + 1);
             }
@@ -225,13 +277,22 @@ on_shards! {
                 }
             }
             stop.store(true, Ordering::Relaxed);
-            churning.into_iter().map(|thread| thread.join().expect("a member")).collect()
+            churning
+                .into_iter()
+                .map(|thread| thread.join().expect("a member"))
+                .collect()
         });
         // A copy that took a detour would arrive later.
-        let end = Body { run, publisher: 0, sequence: messages };
+        let end = Body {
+            run,
+            publisher: 0,
+            sequence: messages,
+        };
         publisher.client.send(end.publish("work.end", 64));
         for client in &mut plain {
-            let last = client.message_within(EVENT_TIMEOUT).expect("the last message");
+            let last = client
+                .message_within(EVENT_TIMEOUT)
+                .expect("the last message");
             assert_eq!(last.subject, "work.end", "a duplicate");
         }
         let watch = checker.watch("queue group");
@@ -242,9 +303,12 @@ on_shards! {
         }
         let served: usize = members.iter().map(Vec::len).sum();
         let report = checker.finish();
-        println!("groups {} x{cores}: {messages} messages, {served} for the group, {report}", driver.name());
+        println!(
+            "groups {} x{cores}: {messages} messages, {served} for the group, {report}",
+            driver.name()
+        );
         report.assert_six_zeros("groups");
-    }
+    });
 }
 
 /// Repeatedly joins a queue group for a millisecond until `stop` is set. Returns the received

@@ -22,15 +22,19 @@ fn silent_port() -> (TcpListener, SocketAddr) {
     (listener, address)
 }
 
-on_shards! {
-    fn r6_wrong_routes_do_no_harm(driver, cores) on two {
+#[test]
+fn r6_wrong_routes_do_no_harm() {
+    on_shards(&[2], |driver, cores| {
         let _alone = heavy();
         let mut group = Group::start(driver, cores, 2);
         // The first server also has a route to itself, and one to the port for clients.
         let client_port = group.servers[1].address();
         let login = "authorization { user: u, password: p }";
         let conf = group.conf_of(0, &[0, 1], login);
-        group.conf[0] = conf.replace("routes: [", &format!("routes: [\"nats-route://{client_port}\", "));
+        group.conf[0] = conf.replace(
+            "routes: [",
+            &format!("routes: [\"nats-route://{client_port}\", "),
+        );
         group.servers[0].kill();
         group.restart(0);
         wait_complete(&group.servers);
@@ -44,10 +48,16 @@ on_shards! {
         for server in &group.servers {
             assert_eq!(server.http("/routez").json()["num_routes"], 1);
         }
-        println!("R6 {} x{cores}: {attempts} wrong passwords, one route", driver.name());
-    }
+        println!(
+            "R6 {} x{cores}: {attempts} wrong passwords, one route",
+            driver.name()
+        );
+    });
+}
 
-    fn r7_unreachable_servers_are_dialled_a_few_at_a_time(driver, cores) on two {
+#[test]
+fn r7_unreachable_servers_are_dialled_a_few_at_a_time() {
+    on_shards(&[2], |driver, cores| {
         let _alone = heavy();
         let reports = long(50, 400);
         let server = member(driver, &[], "").cores(cores).start();
@@ -78,9 +88,12 @@ on_shards! {
             "R7 {} x{cores}: {reports} addresses, {most} descriptors, free after {left:.1?}",
             driver.name()
         );
-    }
+    });
+}
 
-    fn r8_silent_servers_are_given_up(driver, cores) on two {
+#[test]
+fn r8_silent_servers_are_given_up() {
+    on_shards(&[2], |driver, cores| {
         let (listener, address) = silent_port();
         let urls = [format!("nats-route://{address}")];
         let begin = Instant::now();
@@ -98,10 +111,13 @@ on_shards! {
         let late = Server::with(driver).monitor().conf(&conf).start();
         server.wait_routes(1);
         late.wait_routes(1);
-    }
+    });
+}
 
-    /// Servers started together with a single seed server must discover each other quickly.
-    fn servers_find_each_other_soon(driver, cores) on two {
+/// Servers started together with a single seed server must discover each other quickly.
+#[test]
+fn servers_find_each_other_soon() {
+    on_shards(&[2], |driver, cores| {
         let _alone = heavy();
         for (count, limit) in [(3, 200), (5, 500)] {
             let mut times: Vec<Duration> = (0..long(1, 20))
@@ -113,7 +129,10 @@ on_shards! {
                 "mesh {} x{cores}: {count} servers complete after {median:.1?}, at most {worst:.1?}",
                 driver.name()
             );
-            assert!(!is_soak_run() || median < Duration::from_millis(limit), "{times:?}");
+            assert!(
+                !is_soak_run() || median < Duration::from_millis(limit),
+                "{times:?}"
+            );
         }
-    }
+    });
 }

@@ -43,8 +43,9 @@ fn check_last_client(driver: Driver) {
     assert_eq!(leaving.wait_exit(TIMEOUT), Some(0), "{}", leaving.log());
 }
 
-both_drivers! {
-    fn queue_messages_for_the_last_client_are_passed_on(driver) {
+#[test]
+fn queue_messages_for_the_last_client_are_passed_on() {
+    both_drivers(|driver| {
         repeat_if_delayed(Duration::from_millis(100), || check_last_client(driver));
-    }
+    });
 }

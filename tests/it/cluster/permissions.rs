@@ -3,8 +3,9 @@
 use crate::support::both_drivers;
 use crate::support::cluster::member;
 
-both_drivers! {
-    fn servers_exchange_only_allowed_subscriptions(driver) {
+#[test]
+fn servers_exchange_only_allowed_subscriptions() {
+    both_drivers(|driver| {
         let open = member(driver, &[], "").start();
         let rules = "{ import: in, export: [out, \"out.*\"] }";
         for settings in [
@@ -22,7 +23,10 @@ both_drivers! {
             limited.wait_interest(&["out.a"]);
             open.wait_interest(&["in"]);
             outside.send("PUB secret 0\r\n\r\nPUB in 0\r\n\r\n");
-            assert_eq!(outside.ping_and_read(), "MSG secret 1 0\r\n\r\nMSG in 2 0\r\n\r\n");
+            assert_eq!(
+                outside.ping_and_read(),
+                "MSG secret 1 0\r\n\r\nMSG in 2 0\r\n\r\n"
+            );
             inside.expect("MSG in 2 0\r\n\r\n");
             inside.send("PUB secret 0\r\n\r\nPUB out.a 0\r\n\r\n");
             outside.expect("MSG out.a 3 0\r\n\r\n");
@@ -30,5 +34,5 @@ both_drivers! {
             drop(limited);
             open.wait_routes(0);
         }
-    }
+    });
 }

@@ -16,16 +16,20 @@ fn with_peer(driver: Driver, inside: &str, outside: &str) -> (Server, RawClient)
     (server, peer)
 }
 
-both_drivers! {
-    fn default_user_of_clients_opens_no_route(driver) {
+#[test]
+fn default_user_of_clients_opens_no_route() {
+    both_drivers(|driver| {
         let clients = "authorization { users: [{ user: r, password: s }] }, no_auth_user: r";
         let (server, _peer) = with_peer(driver, "authorization { user: r, password: s }", clients);
         server.wait_log("Authorization Error", EVENT_TIMEOUT);
         assert_eq!(server.http("/routez").json()["num_routes"], 0);
         server.raw_client().ping();
-    }
+    });
+}
 
-    fn flood_of_subscriptions_ends_only_its_route(driver) {
+#[test]
+fn flood_of_subscriptions_ends_only_its_route() {
+    both_drivers(|driver| {
         for subject in ["a".to_owned(), "a".repeat(60_000)] {
             let (server, mut peer) = with_peer(driver, "", "max_client_memory: 16mb");
             let mut client = server.raw_client();
@@ -38,9 +42,12 @@ both_drivers! {
             let memory = server.varz()["mem"].as_u64().expect("a number");
             assert!(memory < 200 << 20, "{memory} bytes");
         }
-    }
+    });
+}
 
-    fn slow_routes_are_counted_apart_from_clients(driver) {
+#[test]
+fn slow_routes_are_counted_apart_from_clients() {
+    both_drivers(|driver| {
         let (server, mut peer) = with_peer(driver, "", "max_pending: 1mb");
         peer.send("RS+ $G a\r\n");
         let mut publisher = server.raw_client();
@@ -50,12 +57,15 @@ both_drivers! {
             server.varz()["slow_consumer_stats"]["routes"] == 1
         });
         assert_eq!(server.varz()["slow_consumer_stats"]["clients"], 0);
-    }
+    });
+}
 
-    fn server_without_a_name_joins_only_one_cluster(driver) {
+#[test]
+fn server_without_a_name_joins_only_one_cluster() {
+    both_drivers(|driver| {
         let named = ["name: A", "name: B"].map(|name| member(driver, &[], name).start());
         let server = member(driver, &[&named[0], &named[1]], "").start();
         server.wait_log("does not match", EVENT_TIMEOUT);
         server.wait_routes(1);
-    }
+    });
 }

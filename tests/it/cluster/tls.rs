@@ -99,8 +99,9 @@ fn insecure_opens_a_route_to_a_host_that_the_certificate_does_not_name() {
     check_delivery(&seed, &other);
 }
 
-both_drivers! {
-    fn servers_find_each_other_over_tls(driver) {
+#[test]
+fn servers_find_each_other_over_tls() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let a = start(driver, &authority, &[]);
         let b = start(driver, &authority, &[&a]);
@@ -114,9 +115,12 @@ both_drivers! {
         a.wait_log("Starting TLS route server handshake", EVENT_TIMEOUT);
         b.wait_log("Starting TLS route client handshake", EVENT_TIMEOUT);
         assert_eq!(a.varz()["total_connections"], 2, "routes are not clients");
-    }
+    });
+}
 
-    fn info_over_tls_says_that_certificates_are_verified(driver) {
+#[test]
+fn info_over_tls_says_that_certificates_are_verified() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let server = start(driver, &authority, &[]);
         let tls = TlsClient::new(&authority).identity(&authority.member(&["127.0.0.1"]));
@@ -124,9 +128,12 @@ both_drivers! {
         let peer = peer.expect("a TLS connection");
         assert_eq!(peer.info()["tls_required"], true);
         assert_eq!(peer.info()["tls_verify"], true);
-    }
+    });
+}
 
-    fn certificate_must_be_valid_for_the_dialled_host(driver) {
+#[test]
+fn certificate_must_be_valid_for_the_dialled_host() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let named = authority.member(&["localhost"]);
         let a = with_files(member(driver, &[], TLS), &authority, &named).start();
@@ -142,9 +149,12 @@ both_drivers! {
         let c = with_files(builder, &authority, &named).start();
         c.wait_routes(1);
         check_delivery(&a, &c);
-    }
+    });
+}
 
-    fn reported_servers_are_verified_by_the_host_in_the_report(driver) {
+#[test]
+fn reported_servers_are_verified_by_the_host_in_the_report() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let named = authority.member(&["localhost"]);
         let settings = format!("{TLS}\n advertise: localhost");
@@ -153,17 +163,23 @@ both_drivers! {
             with_files(builder, &authority, &named).start()
         };
         let a = start(&[]);
-        let seed = [format!("nats-route://localhost:{}", a.route_address().port())];
+        let seed = [format!(
+            "nats-route://localhost:{}",
+            a.route_address().port()
+        )];
         let (b, c) = (start(&seed), start(&seed));
         for server in [&a, &b, &c] {
             server.wait_routes(2);
         }
         check_delivery(&b, &c);
-    }
+    });
+}
 
-    /// The seed server advertises its peers by IP address. Their certificates may match either that
-    /// address or a configured route's host name.
-    fn reported_servers_are_verified_by_a_configured_name_or_their_address(driver) {
+/// The seed server advertises its peers by IP address. Their certificates may match either that
+/// address or a configured route's host name.
+#[test]
+fn reported_servers_are_verified_by_a_configured_name_or_their_address() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let start = |host, urls: &[String]| {
             let builder = member_with_routes(driver, urls, TLS);
@@ -171,14 +187,20 @@ both_drivers! {
         };
         for host in ["localhost", "127.0.0.1"] {
             let a = start("localhost", &[]);
-            let seed = [format!("nats-route://localhost:{}", a.route_address().port())];
+            let seed = [format!(
+                "nats-route://localhost:{}",
+                a.route_address().port()
+            )];
             for server in &[start(host, &seed), start(host, &seed)] {
                 server.wait_routes(2);
             }
         }
-    }
+    });
+}
 
-    fn recheck_closes_routes_that_are_no_longer_trusted(driver) {
+#[test]
+fn recheck_closes_routes_that_are_no_longer_trusted() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let builder = member(driver, &[], &tls_with("recheck: true"));
         let a = with_files(builder, &authority, &authority.member(&["127.0.0.1"])).start();
@@ -187,9 +209,12 @@ both_drivers! {
         std::fs::write(a.directory().join("ca.pem"), Authority::new().pem()).expect("write a file");
         a.signal(rustix::process::Signal::HUP);
         a.wait_routes(0);
-    }
+    });
+}
 
-    fn strangers_get_no_route(driver) {
+#[test]
+fn strangers_get_no_route() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let server = start(driver, &authority, &[]);
         let address = server.route_address();
@@ -215,9 +240,12 @@ both_drivers! {
         let text = "TLS route handshake error: remote error: tls: unknown certificate authority";
         other.wait_log(text, EVENT_TIMEOUT);
         assert_eq!(server.http("/routez").json()["num_routes"], 0);
-    }
+    });
+}
 
-    fn silent_connections_are_closed(driver) {
+#[test]
+fn silent_connections_are_closed() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let identity = authority.member(&["127.0.0.1"]);
         let settings = TLS.replace("timeout: 5", "timeout: 0.1");
@@ -225,5 +253,5 @@ both_drivers! {
         let mut silent = RawClient::connect_without_info(server.route_address());
         silent.expect_closed();
         server.wait_log("TLS route handshake error: i/o timeout", EVENT_TIMEOUT);
-    }
+    });
 }

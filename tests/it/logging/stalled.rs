@@ -40,8 +40,9 @@ fn read_until(pipe: &mut File, text: &str) -> String {
     String::from_utf8(log).unwrap()
 }
 
-both_drivers! {
-    fn pipe_that_nobody_reads_delays_nobody(driver) {
+#[test]
+fn pipe_that_nobody_reads_delays_nobody() {
+    both_drivers(|driver| {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("pipe");
         let mut pipe = create_pipe(&path);
@@ -62,14 +63,21 @@ both_drivers! {
         let log = read_until(&mut pipe, REOPEN_IGNORED);
         assert!(log.contains(" log lines were lost: the log could not keep up\n"));
         let numbers = logged_numbers(&log);
-        assert!(numbers.is_sorted_by(|a, b| a < b) && numbers.len() < FLOOD, "{}", numbers.len());
+        assert!(
+            numbers.is_sorted_by(|a, b| a < b) && numbers.len() < FLOOD,
+            "{}",
+            numbers.len()
+        );
         let (_, rest) = log.split_once("->> [PUB a 1]\n").unwrap();
         let traced = 1 + rest.lines().filter(|line| line.contains("[TRC]")).count();
         // Each message has two lines, and each group of 1000 ends with PING and PONG. A few lines
         // more are about the signal and the PINGs of the server.
         let expected = 2 * FLOOD + 2 * (FLOOD / 1000);
         let losses = reported_losses(&log);
-        assert!((expected..expected + 10).contains(&(traced + losses)), "{traced} + {losses}");
+        assert!(
+            (expected..expected + 10).contains(&(traced + losses)),
+            "{traced} + {losses}"
+        );
 
         wait_for_line_before_answer(&mut client, || {
             let mut log = String::new();
@@ -78,9 +86,12 @@ both_drivers! {
             log
         });
         assert_serves_and_stops(&mut server);
-    }
+    });
+}
 
-    fn server_stops_although_nobody_reads_its_log(driver) {
+#[test]
+fn server_stops_although_nobody_reads_its_log() {
+    both_drivers(|driver| {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("pipe");
         let _pipe = create_pipe(&path);
@@ -92,9 +103,12 @@ both_drivers! {
         // This signal must not wait for the pipe, either.
         server.signal(Signal::USR1);
         assert_serves_and_stops(&mut server);
-    }
+    });
+}
 
-    fn stalled_log_file_can_be_replaced(driver) {
+#[test]
+fn stalled_log_file_can_be_replaced() {
+    both_drivers(|driver| {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("gnatsd.log");
         let _pipe = create_pipe(&path);
@@ -107,7 +121,9 @@ both_drivers! {
         fs::remove_file(&path).unwrap();
         server.signal(Signal::USR1);
         let read = || fs::read_to_string(&path).unwrap_or_default();
-        wait_until(LOG_TIMEOUT, "the last number", || read().contains("[4999]\n"));
+        wait_until(LOG_TIMEOUT, "the last number", || {
+            read().contains("[4999]\n")
+        });
         let log = read();
         let first = log.lines().next().unwrap();
         assert!(first.ends_with("[INF] File log re-opened"), "{first}");
@@ -116,14 +132,23 @@ both_drivers! {
         wait_for_line_before_answer(&mut client, read);
         server.signal(Signal::TERM);
         assert_eq!(server.wait_exit(STOP_TIMEOUT), Some(0));
-    }
+    });
+}
 
-    fn reload_replaces_a_stalled_log_file(driver) {
+#[test]
+fn reload_replaces_a_stalled_log_file() {
+    both_drivers(|driver| {
         let directory = tempfile::tempdir().unwrap();
-        let (pipe, file) = (directory.path().join("pipe"), directory.path().join("new.log"));
+        let (pipe, file) = (
+            directory.path().join("pipe"),
+            directory.path().join("new.log"),
+        );
         let _pipe = create_pipe(&pipe);
         let conf = |path: &Path| format!("trace: true; log_file: '{}'", path.display());
-        let mut server = Server::with(driver).conf(&conf(&pipe)).logs_elsewhere().start();
+        let mut server = Server::with(driver)
+            .conf(&conf(&pipe))
+            .logs_elsewhere()
+            .start();
         publish_numbers(&mut server.raw_client(), 0..FLOOD);
         server.rewrite_conf(&conf(&file));
         server.signal(Signal::HUP);
@@ -132,5 +157,5 @@ both_drivers! {
             log.contains("[INF] Reloaded server configuration")
         });
         assert_serves_and_stops(&mut server);
-    }
+    });
 }

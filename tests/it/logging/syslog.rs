@@ -73,8 +73,9 @@ fn accept(listener: &TcpListener) -> BufReader<TcpStream> {
     BufReader::new(stream)
 }
 
-both_drivers! {
-    fn udp(driver) {
+#[test]
+fn udp() {
+    both_drivers(|driver| {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         socket.set_read_timeout(Some(LOG_TIMEOUT)).unwrap();
         let mut server = start(driver, &format!("udp://{}", socket.local_addr().unwrap()));
@@ -98,9 +99,12 @@ both_drivers! {
             server.raw_client().ping();
         }
         assert_serves_and_stops(&mut server);
-    }
+    });
+}
 
-    fn tcp_connection_is_made_again(driver) {
+#[test]
+fn tcp_connection_is_made_again() {
+    both_drivers(|driver| {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, reserve_port()));
         let listener = TcpListener::bind(address).unwrap();
         let mut server = start(driver, &format!("tcp://{address}"));
@@ -127,12 +131,19 @@ both_drivers! {
         drop((connection, listener));
         server.signal(Signal::USR1);
         assert_serves_and_stops(&mut server);
-    }
+    });
+}
 
-    fn syslog_server_that_reads_nothing_delays_nobody(driver) {
+#[test]
+fn syslog_server_that_reads_nothing_delays_nobody() {
+    both_drivers(|driver| {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut server = Server::with(driver)
-            .args(&["-DV", "-r", &format!("tcp://{}", listener.local_addr().unwrap())])
+            .args(&[
+                "-DV",
+                "-r",
+                &format!("tcp://{}", listener.local_addr().unwrap()),
+            ])
             .logs_elsewhere()
             .start();
         let mut client = server.raw_client();
@@ -141,11 +152,17 @@ both_drivers! {
         }
         // When it reads again, it learns how much is missing.
         let mut connection = accept(&listener);
-        find_line(&mut connection, " log lines were lost: the log could not keep up");
+        find_line(
+            &mut connection,
+            " log lines were lost: the log could not keep up",
+        );
         assert_serves_and_stops(&mut server);
-    }
+    });
+}
 
-    fn unix_socket(driver) {
+#[test]
+fn unix_socket() {
+    both_drivers(|driver| {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("socket");
         let listener = UnixListener::bind(&path).unwrap();
@@ -156,9 +173,12 @@ both_drivers! {
         let line = find_line(BufReader::new(stream), REOPEN_IGNORED);
         assert_local_format(&line, "<5>", &server);
         assert_serves_and_stops(&mut server);
-    }
+    });
+}
 
-    fn local_daemon(driver) {
+#[test]
+fn local_daemon() {
+    both_drivers(|driver| {
         if !can_mount() {
             return;
         }
@@ -180,7 +200,7 @@ both_drivers! {
         };
         assert_local_format(&line, "<29>", &server);
         assert_serves_and_stops(&mut server);
-    }
+    });
 }
 
 #[test]

@@ -64,49 +64,73 @@ impl Measurement {
     }
 }
 
-on_shards! {
-    fn s10_copies_for_one_connection(driver, cores) on one, two, four {
+#[test]
+fn s10_copies_for_one_connection() {
+    on_shards(&[1, 2, 4], |driver, cores| {
         let result = measure("S10", driver, cores, inputs::copies_for_one_connection);
         result.assert_within("subscriptions for 1 MiB", GENERAL_BYTES_MAX);
         assert_eq!(result.server.varz()["slow_consumers"], 1);
-    }
+    });
+}
 
-    fn s11_announced_payloads(driver, cores) on one, two, four {
+#[test]
+fn s11_announced_payloads() {
+    on_shards(&[1, 2, 4], |driver, cores| {
         let result = measure("S11", driver, cores, inputs::announced_payloads);
         result.assert_within("announced payloads", result.count * 16 * 1024);
-    }
+    });
+}
 
-    fn s12_paused_publishers(driver, cores) on one, two, four {
+#[test]
+fn s12_paused_publishers() {
+    on_shards(&[1, 2, 4], |driver, cores| {
         let result = measure("S12", driver, cores, inputs::paused_publishers);
         result.assert_within("paused publishers", 64 * MIB);
-    }
+    });
+}
 
-    fn s13_reply_permits(driver, cores) on one, two, four {
+#[test]
+fn s13_reply_permits() {
+    on_shards(&[1, 2, 4], |driver, cores| {
         let result = measure("S13", driver, cores, inputs::reply_permits);
         result.assert_within("receivers with reply permits", 16 * MIB);
         assert!(result.server.sum_over_shards("out_msgs") >= 100 * result.count as u64);
-    }
+    });
+}
 
-    fn s14_long_group_names(driver, cores) on one, two, four {
+#[test]
+fn s14_long_group_names() {
+    on_shards(&[1, 2, 4], |driver, cores| {
         let result = measure("S14", driver, cores, inputs::long_group_names);
         result.assert_within("groups with long names", 16 * MIB);
         assert_eq!(result.server.varz()["out_msgs"], 20 * cores * result.count);
-    }
+    });
+}
 
-    fn s15_long_subject_for_a_group(driver, cores) on one, two, four {
+#[test]
+fn s15_long_subject_for_a_group() {
+    on_shards(&[1, 2, 4], |driver, cores| {
         let result = measure("S15", driver, cores, inputs::long_subject_for_a_group);
         result.assert_within("members for a long subject", 16 * MIB);
-    }
+    });
+}
 
-    fn s16_closed_connections(driver, cores) on one, two, four {
+#[test]
+fn s16_closed_connections() {
+    on_shards(&[1, 2, 4], |driver, cores| {
         let result = measure("S16", driver, cores, inputs::closed_connections);
         result.assert_within("closed connections", cores * 4 * MIB);
-    }
+    });
+}
 
-    fn s17_idle_connections(driver, cores) on one, two, four {
+#[test]
+fn s17_idle_connections() {
+    on_shards(&[1, 2, 4], |driver, cores| {
         let mut result = measure("S17", driver, cores, inputs::idle_connections);
         let server = &result.server;
-        wait_until(TIMEOUT, "no connections", || server.varz()["connections"] == 0);
+        wait_until(TIMEOUT, "no connections", || {
+            server.varz()["connections"] == 0
+        });
         let bytes_max = result.base_bytes / 10 + 2 * MIB;
         let begin = Instant::now();
         // The wait ends without a panic, so that a failed test prints its figure, too.
@@ -115,26 +139,35 @@ on_shards! {
             result.grown_bytes <= bytes_max || begin.elapsed() >= TIMEOUT
         });
         result.assert_within(&format!("idle connections left {took:.1?} ago"), bytes_max);
-    }
+    });
+}
 
-    fn s18_large_messages_in_lanes(driver, cores) on one, two, four {
+#[test]
+fn s18_large_messages_in_lanes() {
+    on_shards(&[1, 2, 4], |driver, cores| {
         let result = measure("S18", driver, cores, inputs::large_messages_in_lanes);
         result.assert_within("messages of 1 MiB", GENERAL_BYTES_MAX);
         let crossed = result.server.sum_over_shards("crossed_in") as usize;
         assert_eq!(crossed, result.count * (cores - 1));
-    }
+    });
+}
 
-    fn s19_short_patterns(driver, cores) on one, two, four {
+#[test]
+fn s19_short_patterns() {
+    on_shards(&[1, 2, 4], |driver, cores| {
         let result = measure("S19", driver, cores, inputs::short_patterns);
         let sent = result.count * inputs::short_pattern_line(0).len();
         let bytes_max = sent * cores * PATTERN_FACTOR_MAX;
         result.assert_within("patterns of 17 bytes", bytes_max);
-    }
+    });
+}
 
-    fn s19_deep_patterns(driver, cores) on one, two, four {
+#[test]
+fn s19_deep_patterns() {
+    on_shards(&[1, 2, 4], |driver, cores| {
         let result = measure("S19", driver, cores, inputs::deep_patterns);
         let sent = result.count * inputs::deep_pattern_line(0).len();
         let bytes_max = sent * cores * PATTERN_FACTOR_MAX;
         result.assert_within("patterns of 2000 tokens", bytes_max);
-    }
+    });
 }

@@ -111,8 +111,9 @@ fn run_s20(driver: Driver, cores: usize) {
     });
 }
 
-on_shards! {
-    fn s20_all_inputs_within_512_mib(driver, cores) on one, two, four {
+#[test]
+fn s20_all_inputs_within_512_mib() {
+    on_shards(&[1, 2, 4], |driver, cores| {
         run_s20(driver, cores);
-    }
+    });
 }

@@ -172,14 +172,24 @@ fn sum(parts: impl Iterator<Item = Counts>) -> Counts {
     })
 }
 
-both_drivers! {
-    fn pages_agree_with_a_thousand_clients_on_four_shards(driver) {
+#[test]
+fn pages_agree_with_a_thousand_clients_on_four_shards() {
+    both_drivers(|driver| {
         let _alone = heavy();
         process::raise_nofile();
-        let users: Vec<_> = (0..USERS).map(|n| format!("{{user: u{n}, password: p}}")).collect();
-        let conf = format!("authorization {{ timeout: 30, users: [{}] }}", users.join(","));
+        let users: Vec<_> = (0..USERS)
+            .map(|n| format!("{{user: u{n}, password: p}}"))
+            .collect();
+        let conf = format!(
+            "authorization {{ timeout: 30, users: [{}] }}",
+            users.join(",")
+        );
         let server = Server::with(driver).conf(&conf).cores(4).monitor().start();
-        let mut crowd = Crowd { all: Vec::new(), random: 1, without_subscribers: 0 };
+        let mut crowd = Crowd {
+            all: Vec::new(),
+            random: 1,
+            without_subscribers: 0,
+        };
         crowd.fill(&server);
         // A shard may learn late that a subscription has ended, so the subjects of clients that
         // leave are not published again.
@@ -194,15 +204,20 @@ both_drivers! {
             }
             subjects.retain(|subject| subject % 16 != round);
             let open = crowd.open().count();
-            wait_until(TIMEOUT, "the clients have left", || server.varz()["connections"] == open);
+            wait_until(TIMEOUT, "the clients have left", || {
+                server.varz()["connections"] == open
+            });
             crowd.check(&server);
             let closed = metrics(&server)["connections_closed_total{reason=\"Client\"}"];
             assert_eq!(closed as usize, crowd.all.len() - open);
             crowd.fill(&server);
         }
-    }
+    });
+}
 
-    fn refusals_are_counted_and_unknown_users_get_no_series(driver) {
+#[test]
+fn refusals_are_counted_and_unknown_users_get_no_series() {
+    both_drivers(|driver| {
         let conf = "authorization { users: [{user: a, password: p, permissions: {publish: x, subscribe: x}}] }";
         let server = Server::with(driver).conf(conf).monitor().start();
         let mut stranger = server.bare_client();
@@ -214,7 +229,10 @@ both_drivers! {
         let series = metrics(&server);
         for (name, value) in [
             ("refused_logins_total", 1.0),
-            ("connections_closed_total{reason=\"Authentication Failure\"}", 1.0),
+            (
+                "connections_closed_total{reason=\"Authentication Failure\"}",
+                1.0,
+            ),
             ("denied_operations_total{operation=\"publish\"}", 2.0),
             ("denied_operations_total{operation=\"subscribe\"}", 1.0),
             ("msgs_without_subscribers_total", 1.0),
@@ -223,9 +241,12 @@ both_drivers! {
             assert_eq!(series[name], value, "{name}");
         }
         assert!(series.keys().all(|name| !name.contains("stranger")));
-    }
+    });
+}
 
-    fn counters_of_a_route_outlast_it(driver) {
+#[test]
+fn counters_of_a_route_outlast_it() {
+    both_drivers(|driver| {
         let a = member(driver, &[], "").start();
         for round in 1..=2 {
             let b = member(driver, &[&a], "").args(&["--name", "b"]).start();
@@ -237,40 +258,64 @@ both_drivers! {
             // The first route is never read before it ends.
             if round == 2 {
                 let state = wait_state(&a, "the route", |page| page["routes"][0]["out_msgs"] == 2);
-                assert_eq!((&state["routes"][0]["name"], &state["routes"][0]["ip"]), (&json!("b"), &json!("127.0.0.1")));
+                assert_eq!(
+                    (&state["routes"][0]["name"], &state["routes"][0]["ip"]),
+                    (&json!("b"), &json!("127.0.0.1"))
+                );
                 assert_eq!(metrics(&a)["route_connections{route=\"b\"}"], 1.0);
             }
             drop(b);
             a.wait_routes(0);
             let series = metrics(&a);
-            assert_eq!(series["route_out_bytes_total{route=\"b\"}"], 2.0 * f64::from(round));
+            assert_eq!(
+                series["route_out_bytes_total{route=\"b\"}"],
+                2.0 * f64::from(round)
+            );
             assert_eq!(series["route_connections{route=\"b\"}"], 0.0);
         }
-    }
+    });
+}
 
-    fn a_reload_switches_the_sample_of_subjects_on_and_off(driver) {
-        let server = Server::with(driver).conf("sample_subjects: false").cores(2).monitor().start();
+#[test]
+fn a_reload_switches_the_sample_of_subjects_on_and_off() {
+    both_drivers(|driver| {
+        let server = Server::with(driver)
+            .conf("sample_subjects: false")
+            .cores(2)
+            .monitor()
+            .start();
         let mut clients = server.clients_on(&[0, 1]);
         let mut publish = || {
             for client in &mut clients {
-                client.send("PUB a 1\r\nx\r\n".repeat(30) + "PUB <b> 99\r\n" + &"x".repeat(99) + "\r\n");
+                client.send(
+                    "PUB a 1\r\nx\r\n".repeat(30) + "PUB <b> 99\r\n" + &"x".repeat(99) + "\r\n",
+                );
                 client.ping();
             }
         };
         let listed = |query: &str| {
             let page = server.http(&format!("/subjectz{query}")).json();
             let rows = page["subjects"].as_array().unwrap().iter();
-            json!([page["enabled"], rows.map(|s| json!([s["subject"], s["msgs"], s["bytes"]])).collect::<Value>()])
+            json!([
+                page["enabled"],
+                rows.map(|s| json!([s["subject"], s["msgs"], s["bytes"]]))
+                    .collect::<Value>()
+            ])
         };
         publish();
         assert_eq!(listed(""), json!([false, []]));
         reload(&server, "sample_subjects: true");
         publish();
         assert_eq!(listed(""), json!([true, [["a", 60, 60], ["<b>", 2, 198]]]));
-        assert_eq!(listed("?sort=bytes&limit=1"), json!([true, [["<b>", 2, 198]]]));
+        assert_eq!(
+            listed("?sort=bytes&limit=1"),
+            json!([true, [["<b>", 2, 198]]])
+        );
         assert_eq!(server.http("/subjectz?sort=x").status, 400);
-        wait_state(&server, "the subjects", |page| page["subjects"][0]["subject"] == "a");
+        wait_state(&server, "the subjects", |page| {
+            page["subjects"][0]["subject"] == "a"
+        });
         reload(&server, "sample_subjects: false");
         assert_eq!(listed(""), json!([false, []]));
-    }
+    });
 }

@@ -90,8 +90,9 @@ const INVALID_ARGUMENTS: [&str; 29] = [
     "{\"tls_required\":\"yes\"}",
 ];
 
-both_drivers! {
-    fn defaults_are_verbose_pedantic_and_echo(driver) {
+#[test]
+fn defaults_are_verbose_pedantic_and_echo() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.bare_client();
         client.send("SUB a.* 1\r\n");
@@ -100,9 +101,12 @@ both_drivers! {
         client.expect("-ERR 'Invalid Publish Subject'\r\n+OK\r\nMSG a.* 1 2\r\nhi\r\n");
         client.send("UNSUB 1\r\n");
         client.expect("+OK\r\n");
-    }
+    });
+}
 
-    fn ok_is_sent_except_for_ping_pong_info_and_ok(driver) {
+#[test]
+fn ok_is_sent_except_for_ping_pong_info_and_ok() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.bare_client();
         client.send(
@@ -110,24 +114,33 @@ both_drivers! {
         );
         client.expect("+OK\r\n+OK\r\n+OK\r\n+OK\r\nPONG\r\n");
         client.ping();
-    }
+    });
+}
 
-    fn no_ok_with_verbose_off(driver) {
+#[test]
+fn no_ok_with_verbose_off() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.bare_client();
         client.send("CONNECT {\"verbose\":false}\r\nSUB a 1\r\nUNSUB 1\r\nPUB b 0\r\n\r\nPING\r\n");
         client.expect("PONG\r\n");
-    }
+    });
+}
 
-    fn publish_subjects_are_not_checked_with_pedantic_off(driver) {
+#[test]
+fn publish_subjects_are_not_checked_with_pedantic_off() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.bare_client();
         client.send("CONNECT {\"pedantic\":false}\r\nPUB a.* 0\r\n\r\nPUB a..b 0\r\n\r\n");
         client.expect("+OK\r\n+OK\r\n+OK\r\n");
         client.ping();
-    }
+    });
+}
 
-    fn options_of_several_connects_are_merged(driver) {
+#[test]
+fn options_of_several_connects_are_merged() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.bare_client();
         client.connect_with(r#"{"verbose":false}"#);
@@ -142,9 +155,12 @@ both_drivers! {
         client.send("CONNECT null\r\nPUB > 0\r\n\r\n");
         client.expect("+OK\r\n-ERR 'Invalid Publish Subject'\r\n+OK\r\n");
         client.ping();
-    }
+    });
+}
 
-    fn accepted_connect_lines(driver) {
+#[test]
+fn accepted_connect_lines() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         for (line, is_verbose) in ACCEPTED_LINES {
             println!("{}", line.escape_ascii());
@@ -160,9 +176,12 @@ both_drivers! {
         }
         let mut client = server.bare_client();
         client.connect_with(ASYNC_NATS_CONNECT);
-    }
+    });
+}
 
-    fn invalid_arguments_close_without_an_error_message(driver) {
+#[test]
+fn invalid_arguments_close_without_an_error_message() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         for json in INVALID_ARGUMENTS {
             println!("{json:?}");
@@ -176,16 +195,22 @@ both_drivers! {
         client.send("CONNECT\r\nPING\r\n");
         client.expect_closed();
         server.bare_client().ping();
-    }
+    });
+}
 
-    fn options_before_an_invalid_one_have_no_effect(driver) {
+#[test]
+fn options_before_an_invalid_one_have_no_effect() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         client.send("CONNECT {\"verbose\":true,\"protocol\":\"x\"}\r\nPING\r\n");
         client.expect_closed();
-    }
+    });
+}
 
-    fn protocols_other_than_0_and_1_are_refused(driver) {
+#[test]
+fn protocols_other_than_0_and_1_are_refused() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         for protocol in ["2", "-1", "9223372036854775807", "-9223372036854775808"] {
             let mut client = server.bare_client();
@@ -193,9 +218,12 @@ both_drivers! {
             client.expect_last("-ERR 'Invalid Client Protocol'\r\n");
             wait_error_line(&server, &client, "Invalid Client Protocol");
         }
-    }
+    });
+}
 
-    fn no_responders_requires_headers(driver) {
+#[test]
+fn no_responders_requires_headers() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         for json in [
             "{\"no_responders\":true}",
@@ -205,9 +233,12 @@ both_drivers! {
             client.send(format!("CONNECT {json}\r\nPING\r\n"));
             client.expect_last("-ERR 'no responders requires headers support'\r\n");
         }
-    }
+    });
+}
 
-    fn no_own_messages_with_echo_off(driver) {
+#[test]
+fn no_own_messages_with_echo_off() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut own = server.bare_client();
         own.connect_with(r#"{"verbose":false,"echo":false}"#);
@@ -223,9 +254,12 @@ both_drivers! {
             .collect();
         sids.sort();
         assert_eq!(sids, ["1", "2"]);
-    }
+    });
+}
 
-    fn with_echo_off_other_queue_members_get_all_messages(driver) {
+#[test]
+fn with_echo_off_other_queue_members_get_all_messages() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut own = server.bare_client();
         own.connect_with(r#"{"verbose":false,"echo":false}"#);
@@ -237,9 +271,12 @@ both_drivers! {
         own.send("PUB a 0\r\n\r\n".repeat(50));
         own.ping();
         assert_eq!(other.messages_until_pong().len(), 50);
-    }
+    });
+}
 
-    fn with_echo_off_own_messages_do_not_count_toward_unsub_max(driver) {
+#[test]
+fn with_echo_off_own_messages_do_not_count_toward_unsub_max() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut own = server.bare_client();
         own.connect_with(r#"{"verbose":false,"echo":false}"#);
@@ -251,5 +288,5 @@ both_drivers! {
         other.ping();
         own.expect("MSG a 1 1\r\nx\r\n");
         own.ping();
-    }
+    });
 }

@@ -36,8 +36,9 @@ fn wait_closed(client: &mut RawClient) -> u64 {
     client.cid()
 }
 
-both_drivers! {
-    fn reasons_caused_by_clients(driver) {
+#[test]
+fn reasons_caused_by_clients() {
+    both_drivers(|driver| {
         let conf = "max_payload: 100\n";
         let server = Server::with(driver).conf(conf).monitor().start();
         for (input, reason) in REASONS {
@@ -52,25 +53,43 @@ both_drivers! {
         let mut client = server.raw_client();
         client.send("SUB ".to_owned() + &"x".repeat(5000));
         let cid = wait_closed(&mut client);
-        assert_eq!(closed_entry(&server, cid)["reason"], "Maximum Control Line Exceeded");
+        assert_eq!(
+            closed_entry(&server, cid)["reason"],
+            "Maximum Control Line Exceeded"
+        );
         let client = server.raw_client();
         let cid = client.cid();
         client.reset();
         assert_eq!(closed_entry(&server, cid)["reason"], "Read Error");
-    }
+    });
+}
 
-    fn reasons_caused_by_server_limits(driver) {
-        let server = Server::with(driver).conf("max_connections: 1\n").monitor().start();
+#[test]
+fn reasons_caused_by_server_limits() {
+    both_drivers(|driver| {
+        let server = Server::with(driver)
+            .conf("max_connections: 1\n")
+            .monitor()
+            .start();
         let _first = server.raw_client();
         let refused = wait_closed(&mut server.bare_client());
-        assert_eq!(closed_entry(&server, refused)["reason"], "Maximum Connections Exceeded");
-        let server = Server::with(driver).conf("ping_interval: \"200ms\"\n").monitor().start();
+        assert_eq!(
+            closed_entry(&server, refused)["reason"],
+            "Maximum Connections Exceeded"
+        );
+        let server = Server::with(driver)
+            .conf("ping_interval: \"200ms\"\n")
+            .monitor()
+            .start();
         let stale = wait_closed(&mut server.bare_client());
         assert_eq!(closed_entry(&server, stale)["reason"], "Stale Connection");
-    }
+    });
+}
 
-    /// Checks a connection's `/connz` entry after a second CONNECT has updated some of its fields.
-    fn entry_of_an_open_connection(driver) {
+/// Checks a connection's `/connz` entry after a second CONNECT has updated some of its fields.
+#[test]
+fn entry_of_an_open_connection() {
+    both_drivers(|driver| {
         let server = Server::with(driver).monitor().start();
         let mut client = server.bare_client();
         client.connect_with(r#"{"verbose":false,"name":"n","lang":"go","version":"1"}"#);
@@ -112,5 +131,5 @@ both_drivers! {
         client.ping();
         assert_eq!(server.connz("")["connections"][0]["subscriptions"], 0);
         assert_eq!(server.varz()["subscriptions"], 0);
-    }
+    });
 }

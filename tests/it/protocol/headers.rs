@@ -125,8 +125,9 @@ fn client_with_headers(server: &Server) -> RawClient {
     client
 }
 
-both_drivers! {
-    fn headers_are_removed_for_subscribers_without_headers(driver) {
+#[test]
+fn headers_are_removed_for_subscribers_without_headers() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut publisher = client_with_headers(&server);
         let mut headed = client_with_headers(&server);
@@ -144,9 +145,12 @@ both_drivers! {
         }
         headed.ping();
         plain.ping();
-    }
+    });
+}
 
-    fn content_of_headers_is_not_checked(driver) {
+#[test]
+fn content_of_headers_is_not_checked() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = client_with_headers(&server);
         client.send("SUB a 1\r\n");
@@ -162,9 +166,12 @@ both_drivers! {
             client.expect(format!("HMSG a 1 {sizes}\r\n{block}hi\r\n"));
         }
         client.ping();
-    }
+    });
+}
 
-    fn invalid_hpub_closes_without_an_error_message(driver) {
+#[test]
+fn invalid_hpub_closes_without_an_error_message() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         for (input, log) in INVALID_LINES {
             println!("{input:?}");
@@ -174,18 +181,24 @@ both_drivers! {
             wait_error_line(&server, &client, log);
         }
         client_with_headers(&server).ping();
-    }
+    });
+}
 
-    fn hpub_without_arguments_is_an_unknown_operation(driver) {
+#[test]
+fn hpub_without_arguments_is_an_unknown_operation() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         for input in ["HPUB\r\n", "HPUBx", "HPUX", "HMSG a 1 0 0\r\n\r\n"] {
             let mut client = client_with_headers(&server);
             client.send(input);
             client.expect_last("-ERR 'Unknown Protocol Operation'\r\n");
         }
-    }
+    });
+}
 
-    fn hpub_requires_headers_in_connect(driver) {
+#[test]
+fn hpub_requires_headers_in_connect() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         for connect in [
             "",
@@ -199,10 +212,15 @@ both_drivers! {
             client.expect_closed();
             wait_error_line(&server, &client, "message headers not supported");
         }
-    }
+    });
+}
 
-    fn no_header_support_disables_headers(driver) {
-        let server = Server::with(driver).conf("no_header_support: true\n").start();
+#[test]
+fn no_header_support_disables_headers() {
+    both_drivers(|driver| {
+        let server = Server::with(driver)
+            .conf("no_header_support: true\n")
+            .start();
         let mut client = client_with_headers(&server);
         assert_eq!(client.info()["headers"], false);
         client.send("SUB a 1\r\nPUB a 2\r\nhi\r\n");
@@ -214,9 +232,12 @@ both_drivers! {
         let mut client = server.bare_client();
         client.send("CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":true}\r\n");
         client.expect_last("-ERR 'no responders requires headers support'\r\n");
-    }
+    });
+}
 
-    fn no_header_support_is_told_to_other_servers(driver) {
+#[test]
+fn no_header_support_is_told_to_other_servers() {
+    both_drivers(|driver| {
         let conf = "no_header_support: true\ncluster { listen: \"127.0.0.1:-1\" }\n";
         let server = Server::with(driver).conf(conf).start();
         let port = server.wait_address("Listening for route connections on ", TIMEOUT);
@@ -226,9 +247,12 @@ both_drivers! {
         BufReader::new(route).read_line(&mut line).unwrap();
         let info: Value = serde_json::from_str(line.strip_prefix("INFO ").expect(&line)).unwrap();
         assert_ne!(info["headers"], true, "{line}");
-    }
+    });
+}
 
-    fn later_connect_can_change_headers(driver) {
+#[test]
+fn later_connect_can_change_headers() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         client
@@ -236,9 +260,12 @@ both_drivers! {
         client.expect("HMSG a 1 12 12\r\nNATS/1.0\r\n\r\n\r\n");
         client.send("CONNECT {\"headers\":false}\r\nHPUB a 12 12\r\n");
         client.expect_closed();
-    }
+    });
+}
 
-    fn max_payload_includes_headers(driver) {
+#[test]
+fn max_payload_includes_headers() {
+    both_drivers(|driver| {
         let server = Server::with(driver).conf("max_payload: 20\n").start();
         let mut client = client_with_headers(&server);
         client.send("SUB a 1\r\nHPUB a 12 20\r\nNATS/1.0\r\n\r\n12345678\r\n");
@@ -246,18 +273,24 @@ both_drivers! {
         client.send("HPUB a 12 21\r\n");
         client.expect_last("-ERR 'Maximum Payload Violation'\r\n");
         wait_error_line(&server, &client, "Maximum Payload Exceeded: 21 vs 20");
-    }
+    });
+}
 
-    fn end_of_payload_is_checked(driver) {
+#[test]
+fn end_of_payload_is_checked() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         for end in ["\n", "x\n", "hi\r\n", "\rx"] {
             let mut client = client_with_headers(&server);
             client.send(format!("HPUB a 12 14\r\nNATS/1.0\r\n\r\nhi{end}"));
             client.expect_last("-ERR 'Unknown Protocol Operation'\r\n");
         }
-    }
+    });
+}
 
-    fn hpub_treats_options_and_queue_groups_like_pub(driver) {
+#[test]
+fn hpub_treats_options_and_queue_groups_like_pub() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.bare_client();
         client.send("CONNECT {\"headers\":true}\r\nSUB a.* q 1\r\n");
@@ -271,5 +304,5 @@ both_drivers! {
         client.send("HPUB _SYS.a 12 12\r\nNATS/1.0\r\n\r\n\r\n");
         client.expect("-ERR 'Permissions Violation for Publish to \"_SYS.a\"'\r\n");
         client.ping();
-    }
+    });
 }

@@ -37,8 +37,9 @@ fn read_first_line(server: &Server) -> String {
     String::from_utf8(line).expect("INFO in UTF-8")
 }
 
-both_drivers! {
-    fn info_is_sent_first_on_one_line(driver) {
+#[test]
+fn info_is_sent_first_on_one_line() {
+    both_drivers(|driver| {
         let line = read_first_line(&Server::start(driver));
         let json = line
             .strip_prefix("INFO ")
@@ -46,9 +47,12 @@ both_drivers! {
         let json = json.unwrap_or_else(|| panic!("{line:?}"));
         assert!(json.starts_with('{') && json.ends_with('}'), "{line:?}");
         serde_json::from_str::<Value>(json).unwrap();
-    }
+    });
+}
 
-    fn info_of_a_server_with_default_options(driver) {
+#[test]
+fn info_of_a_server_with_default_options() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let client = server.bare_client();
         let info = client.info();
@@ -70,7 +74,9 @@ both_drivers! {
         if !builder::is_other_server() {
             assert_eq!(version, env!("CARGO_PKG_VERSION"));
             assert!(
-                id.len() == 56 && id.starts_with('N') && id.bytes().all(|b| b.is_ascii_alphanumeric()),
+                id.len() == 56
+                    && id.starts_with('N')
+                    && id.bytes().all(|b| b.is_ascii_alphanumeric()),
                 "{id}"
             );
         }
@@ -81,9 +87,12 @@ both_drivers! {
         for (name, value) in fields {
             assert!(!value.is_null() && *value != false, "{name} in {info}");
         }
-    }
+    });
+}
 
-    fn client_ids_count_up_and_server_ids_are_unique(driver) {
+#[test]
+fn client_ids_count_up_and_server_ids_are_unique() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let clients: Vec<_> = (0..3).map(|_| server.bare_client()).collect();
         let cids: Vec<_> = clients.iter().map(|client| client.cid()).collect();
@@ -97,11 +106,13 @@ both_drivers! {
         for client in &clients {
             assert_eq!(client.info()["server_id"], clients[0].info()["server_id"]);
         }
-    }
+    });
+}
 
-    fn info_contains_configured_values(driver) {
-        let conf =
-            "server_name: one\nmax_payload: 1000\nclient_advertise: \"nats.example.com:4333\"\n\
+#[test]
+fn info_contains_configured_values() {
+    both_drivers(|driver| {
+        let conf = "server_name: one\nmax_payload: 1000\nclient_advertise: \"nats.example.com:4333\"\n\
              cluster { name: many, listen: \"127.0.0.1:-1\" }\n";
         let server = Server::with(driver).conf(conf).start();
         let client = server.bare_client();
@@ -113,24 +124,33 @@ both_drivers! {
             (&info["host"], &info["port"]),
             (&"nats.example.com".into(), &4333.into())
         );
-    }
+    });
+}
 
-    fn advertised_host_without_port_uses_the_listening_port(driver) {
+#[test]
+fn advertised_host_without_port_uses_the_listening_port() {
+    both_drivers(|driver| {
         let conf = "client_advertise: nats.example.com\n";
         let server = Server::with(driver).conf(conf).start();
         let client = server.bare_client();
         assert_eq!(client.info()["host"], "nats.example.com");
         assert_eq!(client.info()["port"], server.port());
-    }
+    });
+}
 
-    fn negative_max_payload_is_sent_unchanged(driver) {
+#[test]
+fn negative_max_payload_is_sent_unchanged() {
+    both_drivers(|driver| {
         let server = Server::with(driver).conf("max_payload: -1\n").start();
         assert_eq!(server.bare_client().info()["max_payload"], -1);
-    }
+    });
+}
 
-    /// A standalone server must send INFO only once. The Go client fails if a second INFO arrives
-    /// before the first PONG.
-    fn info_is_sent_only_once(driver) {
+/// A standalone server must send INFO only once. The Go client fails if a second INFO arrives
+/// before the first PONG.
+#[test]
+fn info_is_sent_only_once() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         for protocol in [0, 1] {
             let mut client = server.bare_client();
@@ -138,5 +158,5 @@ both_drivers! {
             client.ping();
             client.ping();
         }
-    }
+    });
 }

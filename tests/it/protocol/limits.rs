@@ -54,8 +54,9 @@ fn client_with_headers(server: &Server) -> RawClient {
     client
 }
 
-both_drivers! {
-    fn max_sub_tokens_refuses_longer_subscriptions(driver) {
+#[test]
+fn max_sub_tokens_refuses_longer_subscriptions() {
+    both_drivers(|driver| {
         let server = Server::with(driver).conf("max_sub_tokens: 3\n").start();
         let mut client = server.raw_client();
         client.send("SUB a.b.c 1\r\nSUB > 2\r\n");
@@ -65,16 +66,23 @@ both_drivers! {
             client.expect(format!(
                 "-ERR 'Permissions Violation for Subscription to \"{subject}\", too many tokens'\r\n"
             ));
-            wait_error_line(&server, &client, "Subscription Violation Too Many Tokens - ");
+            wait_error_line(
+                &server,
+                &client,
+                "Subscription Violation Too Many Tokens - ",
+            );
             server.wait_log(&format!("Subject \"{subject}\", SID {sid}"), TIMEOUT);
         }
         // The limit does not apply to messages, and only `>` receives this one.
         client.send("PUB a.b.c.d 2\r\nhi\r\n");
         client.expect("MSG a.b.c.d 2 2\r\nhi\r\n");
         client.ping();
-    }
+    });
+}
 
-    fn control_lines_of_maximum_length_are_accepted(driver) {
+#[test]
+fn control_lines_of_maximum_length_are_accepted() {
+    both_drivers(|driver| {
         for (conf, limit) in [("", 4096), ("max_control_line: 100\n", 100)] {
             let server = Server::with(driver).conf(conf).start();
             for line in lines_with_argument_length(limit) {
@@ -86,11 +94,14 @@ both_drivers! {
                 client.ping();
             }
         }
-    }
+    });
+}
 
-    /// A control line that is one byte too long must close the connection, whether or not it is
-    /// terminated.
-    fn longer_control_lines_close_the_connection(driver) {
+/// A control line that is one byte too long must close the connection, whether or not it is
+/// terminated.
+#[test]
+fn longer_control_lines_close_the_connection() {
+    both_drivers(|driver| {
         for (conf, limit) in [("", 4096), ("max_control_line: 100\n", 100)] {
             let server = Server::with(driver).conf(conf).start();
             for line in lines_with_argument_length(limit + 1) {
@@ -104,9 +115,12 @@ both_drivers! {
                 endless.expect_last(LINE_TOO_LONG);
             }
         }
-    }
+    });
+}
 
-    fn leading_spaces_do_not_count_but_are_limited(driver) {
+#[test]
+fn leading_spaces_do_not_count_but_are_limited() {
+    both_drivers(|driver| {
         let server = Server::with(driver).conf("max_control_line: 100\n").start();
         let mut client = server.raw_client();
         client.send(format!(
@@ -117,11 +131,14 @@ both_drivers! {
         client.expect("MSG a 1 0\r\n\r\n");
         client.send(format!("SUB{}", " ".repeat(1000)));
         client.expect_last(LINE_TOO_LONG);
-    }
+    });
+}
 
-    /// A connection over the limit still receives INFO and consumes a client ID before it is
-    /// refused.
-    fn connections_over_the_limit_get_info_and_an_error(driver) {
+/// A connection over the limit still receives INFO and consumes a client ID before it is
+/// refused.
+#[test]
+fn connections_over_the_limit_get_info_and_an_error() {
+    both_drivers(|driver| {
         let server = Server::with(driver).conf("max_connections: 2\n").start();
         let (mut one, two) = (server.raw_client(), server.raw_client());
         let mut refused = server.bare_client();
@@ -134,9 +151,12 @@ both_drivers! {
             client.try_send("PING\r\n").is_ok() && client.line() == "PONG"
         });
         one.ping();
-    }
+    });
+}
 
-    fn refused_clients_receive_the_error_despite_unread_input(driver) {
+#[test]
+fn refused_clients_receive_the_error_despite_unread_input() {
+    both_drivers(|driver| {
         let server = Server::with(driver).conf("max_connections: 1\n").start();
         let mut one = server.raw_client();
         let input = "CONNECT {\"verbose\":false}\r\nPING\r\n".repeat(100);
@@ -154,19 +174,25 @@ both_drivers! {
             );
         }
         one.ping();
-    }
+    });
+}
 
-    fn negative_max_connections_means_no_limit(driver) {
+#[test]
+fn negative_max_connections_means_no_limit() {
+    both_drivers(|driver| {
         let server = Server::with(driver).conf("max_connections: -1\n").start();
         let mut clients: Vec<_> = (0..50).map(|_| server.bare_client()).collect();
         for client in &mut clients {
             client.ping();
         }
-    }
+    });
+}
 
-    /// The final error must reach the client even if the server has unread input. Simply closing
-    /// the socket would send a reset, which can discard the error.
-    fn last_error_arrives_despite_unread_input(driver) {
+/// The final error must reach the client even if the server has unread input. Simply closing
+/// the socket would send a reset, which can discard the error.
+#[test]
+fn last_error_arrives_despite_unread_input() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let cases = [
             ("ZZZ\r\n", "-ERR 'Unknown Protocol Operation'\r\n"),
@@ -196,9 +222,12 @@ both_drivers! {
             read_without_reset(client.stream())
         });
         assert_eq!(told, LINE_TOO_LONG.as_bytes());
-    }
+    });
+}
 
-    fn closed_connections_are_freed_if_clients_do_not_close(driver) {
+#[test]
+fn closed_connections_are_freed_if_clients_do_not_close() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let idle = server.raw_client();
         let before = server.fd_count();
@@ -214,5 +243,5 @@ both_drivers! {
             server.fd_count() <= before
         });
         drop((clients, idle));
-    }
+    });
 }

@@ -208,8 +208,9 @@ const UNUSUAL_SUBJECTS: [&[u8]; 8] = [
     b"{}[]():;,=+-/?!&%#@~`|^",
 ];
 
-both_drivers! {
-    fn invalid_lines_close_only_their_connection(driver) {
+#[test]
+fn invalid_lines_close_only_their_connection() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut witness = server.raw_client();
         witness.send("SUB > 1\r\n");
@@ -222,9 +223,12 @@ both_drivers! {
             wait_error_line(&server, &client, log);
             witness.ping();
         }
-    }
+    });
+}
 
-    fn invalid_lines_close_a_verbose_connection(driver) {
+#[test]
+fn invalid_lines_close_a_verbose_connection() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         for (input, reply, _) in INVALID_LINES {
             println!("{input:?}");
@@ -232,9 +236,12 @@ both_drivers! {
             client.send(input);
             client.expect_last(reply);
         }
-    }
+    });
+}
 
-    fn unknown_verbs_are_refused_before_the_line_ends(driver) {
+#[test]
+fn unknown_verbs_are_refused_before_the_line_ends() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         for input in [
             "Z", "PX", "SUBx", " ", "\r", "UNSUS", "CONNECX", "-EX", "+X", "IX", "HPUBx", "\0",
@@ -245,16 +252,22 @@ both_drivers! {
             client.send(input);
             client.expect_last(UNKNOWN_OPERATION);
         }
-    }
+    });
+}
 
-    fn operations_before_an_invalid_line_take_effect(driver) {
+#[test]
+fn operations_before_an_invalid_line_take_effect() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         client.send("SUB a 1\r\nPUB a 2\r\nhi\r\nPING\r\nZZZ\r\nPUB a 2\r\nno\r\nPING\r\n");
         client.expect_last(format!("MSG a 1 2\r\nhi\r\nPONG\r\n{UNKNOWN_OPERATION}"));
-    }
+    });
+}
 
-    fn valid_lines(driver) {
+#[test]
+fn valid_lines() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         client.send("SUB a 9\r\n");
@@ -264,9 +277,12 @@ both_drivers! {
             client.expect(output);
             client.ping();
         }
-    }
+    });
+}
 
-    fn unusual_subjects(driver) {
+#[test]
+fn unusual_subjects() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         for subject in UNUSUAL_SUBJECTS {
@@ -286,9 +302,12 @@ both_drivers! {
             client.expect([b"MSG ", subject, b" 1 ", subject, b" 1\r\nx\r\n"].concat());
             client.ping();
         }
-    }
+    });
+}
 
-    fn sids_are_returned_unchanged(driver) {
+#[test]
+fn sids_are_returned_unchanged() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         for sid in [
@@ -304,9 +323,12 @@ both_drivers! {
             client.expect(format!("MSG a {sid} 0\r\n\r\n"));
             client.ping();
         }
-    }
+    });
+}
 
-    fn subject_with_120_tokens(driver) {
+#[test]
+fn subject_with_120_tokens() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         let subject = vec!["t"; 120].join(".");
@@ -321,5 +343,5 @@ both_drivers! {
             .collect();
         sids.sort();
         assert_eq!(sids, ["1", "3"]);
-    }
+    });
 }

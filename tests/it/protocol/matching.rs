@@ -101,16 +101,23 @@ fn check_cases(server: &Server, cases: &[(&str, &str, bool)]) {
     }
 }
 
-both_drivers! {
-    fn subjects_match_patterns(driver) {
+#[test]
+fn subjects_match_patterns() {
+    both_drivers(|driver| {
         check_cases(&Server::start(driver), &CASES);
-    }
+    });
+}
 
-    fn empty_tokens_match_wildcards(driver) {
+#[test]
+fn empty_tokens_match_wildcards() {
+    both_drivers(|driver| {
         check_cases(&Server::start(driver), &EMPTY_TOKEN_CASES);
-    }
+    });
+}
 
-    fn matches_do_not_depend_on_other_subscriptions(driver) {
+#[test]
+fn matches_do_not_depend_on_other_subscriptions() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         let mut patterns: Vec<&str> = CASES.iter().map(|row| row.1).collect();
@@ -133,5 +140,5 @@ both_drivers! {
                 .count();
             assert_eq!(got, usize::from(matches), "{subject} {pattern}");
         }
-    }
+    });
 }

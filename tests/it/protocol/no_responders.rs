@@ -12,8 +12,9 @@ fn requester(server: &Server) -> RawClient {
     client
 }
 
-both_drivers! {
-    fn request_without_responders_gets_status_503(driver) {
+#[test]
+fn request_without_responders_gets_status_503() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = requester(&server);
         client.send("SUB _INBOX.1.* 7\r\nPUB a _INBOX.1.x 2\r\nhi\r\n");
@@ -21,9 +22,12 @@ both_drivers! {
         client.send("HPUB a _INBOX.1.y 12 14\r\nNATS/1.0\r\n\r\nhi\r\n");
         client.expect(format!("HMSG _INBOX.1.y 7 {STATUS_503}"));
         client.ping();
-    }
+    });
+}
 
-    fn request_with_a_responder_gets_no_status(driver) {
+#[test]
+fn request_with_a_responder_gets_no_status() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = requester(&server);
         let mut responder = server.raw_client();
@@ -37,9 +41,12 @@ both_drivers! {
         client.send("PUB a r 0\r\n\r\n");
         client.expect(format!("HMSG r 7 {STATUS_503}"));
         client.ping();
-    }
+    });
+}
 
-    fn status_requires_a_reply_subject_and_the_connect_option(driver) {
+#[test]
+fn status_requires_a_reply_subject_and_the_connect_option() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = requester(&server);
         client.send("SUB r 7\r\nPUB a 0\r\n\r\n");
@@ -54,9 +61,12 @@ both_drivers! {
             client.send(format!("CONNECT {json}\r\nSUB r 7\r\nPUB a r 0\r\n\r\n"));
             client.ping();
         }
-    }
+    });
+}
 
-    fn status_goes_to_one_plain_subscription_of_the_requester(driver) {
+#[test]
+fn status_goes_to_one_plain_subscription_of_the_requester() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = requester(&server);
         let mut other = server.raw_client();
@@ -71,25 +81,34 @@ both_drivers! {
         assert_eq!(messages.len(), 1, "{messages:?}");
         assert!(["8", "9"].contains(&messages[0].sid.as_str()) && messages[0].subject == "r");
         other.ping();
-    }
+    });
+}
 
-    fn own_subscription_is_no_responder_with_echo_off(driver) {
+#[test]
+fn own_subscription_is_no_responder_with_echo_off() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = requester(&server);
         client.send("CONNECT {\"echo\":false}\r\nSUB a 1\r\nSUB r 7\r\nPUB a r 0\r\n\r\n");
         client.expect(format!("HMSG r 7 {STATUS_503}"));
         client.ping();
-    }
+    });
+}
 
-    fn own_subscription_is_a_responder_with_echo_on(driver) {
+#[test]
+fn own_subscription_is_a_responder_with_echo_on() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = requester(&server);
         client.send("SUB a 1\r\nSUB r 7\r\nPUB a r 0\r\n\r\n");
         client.expect("MSG a 1 r 0\r\n\r\n");
         client.ping();
-    }
+    });
+}
 
-    fn status_does_not_count_toward_unsub_max(driver) {
+#[test]
+fn status_does_not_count_toward_unsub_max() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = requester(&server);
         client.send("SUB r 7\r\nUNSUB 7 1\r\nPUB a r 0\r\n\r\nPUB a r 0\r\n\r\n");
@@ -97,9 +116,12 @@ both_drivers! {
         client.send("PUB r 1\r\nx\r\nPUB r 1\r\ny\r\n");
         client.expect("MSG r 7 1\r\nx\r\n");
         client.ping();
-    }
+    });
+}
 
-    fn status_follows_ok_and_refused_publish_gets_none(driver) {
+#[test]
+fn status_follows_ok_and_refused_publish_gets_none() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.bare_client();
         client.send(
@@ -109,11 +131,14 @@ both_drivers! {
         client.send("PUB _SYS.a r 0\r\n\r\n");
         client.expect("-ERR 'Permissions Violation for Publish to \"_SYS.a\"'\r\n");
         client.ping();
-    }
+    });
+}
 
-    /// Sends the inbox SUB and the request in one write. Each request must get its reply, or a 503
-    /// status if it has no responder.
-    fn inbox_and_request_in_one_write(driver) {
+/// Sends the inbox SUB and the request in one write. Each request must get its reply, or a 503
+/// status if it has no responder.
+#[test]
+fn inbox_and_request_in_one_write() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut responder = server.raw_client();
         responder.send("SUB yes 1\r\n");
@@ -132,5 +157,5 @@ both_drivers! {
             client.expect(format!("HMSG _NONE.{round} n{round} {STATUS_503}"));
         }
         client.ping();
-    }
+    });
 }

@@ -5,8 +5,9 @@ use std::thread;
 
 use crate::support::{Server, both_drivers};
 
-both_drivers! {
-    fn replies_have_the_order_of_the_operations(driver) {
+#[test]
+fn replies_have_the_order_of_the_operations() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         client.send("SUB a 1\r\nPUB a 2\r\nhi\r\nPING\r\nPUB a 2\r\nho\r\nSUB a..b 2\r\nPING\r\nUNSUB 1\r\nPUB a 0\r\n\r\nPING\r\n");
@@ -14,9 +15,12 @@ both_drivers! {
         let mut client = server.bare_client();
         client.send("SUB a 1\r\nPUB a 2\r\nhi\r\nPING\r\nPUB a.* 0\r\n\r\nUNSUB 1\r\nPING\r\n");
         client.expect("+OK\r\n+OK\r\nMSG a 1 2\r\nhi\r\nPONG\r\n-ERR 'Invalid Publish Subject'\r\n+OK\r\n+OK\r\nPONG\r\n");
-    }
+    });
+}
 
-    fn after_pong_subscription_receives_from_all_publishers(driver) {
+#[test]
+fn after_pong_subscription_receives_from_all_publishers() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut publisher = server.raw_client();
         let mut subscriber = server.raw_client();
@@ -26,11 +30,14 @@ both_drivers! {
             publisher.send(format!("PUB a.{round} 0\r\n\r\n"));
             subscriber.expect(format!("MSG a.{round} {round} 0\r\n\r\n"));
         }
-    }
+    });
+}
 
-    /// A subscriber that sends a PING after the publisher's PONG must receive the message before
-    /// its own PONG.
-    fn message_is_queued_for_all_subscribers_before_pong(driver) {
+/// A subscriber that sends a PING after the publisher's PONG must receive the message before
+/// its own PONG.
+#[test]
+fn message_is_queued_for_all_subscribers_before_pong() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut publisher = server.raw_client();
         let mut subscribers: Vec<_> = (0..5).map(|_| server.raw_client()).collect();
@@ -46,9 +53,12 @@ both_drivers! {
                 subscriber.expect(format!("MSG a 1 3\r\n{round:03}\r\nPONG\r\n"));
             }
         }
-    }
+    });
+}
 
-    fn messages_of_one_publisher_stay_in_order(driver) {
+#[test]
+fn messages_of_one_publisher_stay_in_order() {
+    both_drivers(|driver| {
         const COUNT: usize = 20_000;
         let server = Server::start(driver);
         let mut publisher = server.raw_client();
@@ -72,11 +82,14 @@ both_drivers! {
             assert_eq!(message.payload, format!("{number:06}").as_bytes());
             assert_eq!(message.subject, subjects[number % subjects.len()]);
         }
-    }
+    });
+}
 
-    /// No message may arrive once a PONG has confirmed the UNSUB, even while another client keeps
-    /// publishing.
-    fn no_messages_after_unsub_and_pong(driver) {
+/// No message may arrive once a PONG has confirmed the UNSUB, even while another client keeps
+/// publishing.
+#[test]
+fn no_messages_after_unsub_and_pong() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut publisher = server.raw_client();
         let mut subscriber = server.raw_client();
@@ -100,9 +113,12 @@ both_drivers! {
                 subscriber.ping();
             }
         });
-    }
+    });
+}
 
-    fn operations_before_a_half_close_are_answered(driver) {
+#[test]
+fn operations_before_a_half_close_are_answered() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut witness = server.raw_client();
         witness.send("SUB a 1\r\n");
@@ -113,9 +129,12 @@ both_drivers! {
         client.expect_last("MSG a 1 2\r\nhi\r\nPONG\r\n");
         witness.expect("MSG a 1 2\r\nhi\r\n");
         witness.ping();
-    }
+    });
+}
 
-    fn half_close_after_large_input(driver) {
+#[test]
+fn half_close_after_large_input() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         client.send("SUB a 1\r\n");
@@ -129,9 +148,12 @@ both_drivers! {
             client.expect(format!("MSG a 1 503\r\n{number:03}{payload}\r\n"));
         }
         client.expect_last("PONG\r\n");
-    }
+    });
+}
 
-    fn incomplete_last_operation_is_ignored(driver) {
+#[test]
+fn incomplete_last_operation_is_ignored() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         for unfinished in [
             "P",
@@ -146,7 +168,7 @@ both_drivers! {
             client.half_close();
             client.expect_last("PONG\r\n");
         }
-    }
+    });
 }
 
 /// Guard that sets a flag when it is dropped.

@@ -26,10 +26,11 @@ fn read_pings_to_end(client: &mut RawClient) -> (usize, String) {
     (pings, text.replace("PING\r\n", ""))
 }
 
-both_drivers! {
-    /// With a 1 s ping interval, a client that sends nothing, not even CONNECT, must be
-    /// disconnected after 3 s.
-    fn silent_client_is_closed_after_two_pings(driver) {
+/// With a 1 s ping interval, a client that sends nothing, not even CONNECT, must be
+/// disconnected after 3 s.
+#[test]
+fn silent_client_is_closed_after_two_pings() {
+    both_drivers(|driver| {
         let server = Server::with(driver)
             .conf("ping_interval: 1\n")
             .args(&["-D"])
@@ -43,9 +44,12 @@ both_drivers! {
         client.expect_last("-ERR 'Stale Connection'\r\n");
         assert_has_lasted(start, Duration::from_secs(3));
         server.wait_log("Stale Client Connection - Closing", TIMEOUT);
-    }
+    });
+}
 
-    fn ping_max_limits_unanswered_pings(driver) {
+#[test]
+fn ping_max_limits_unanswered_pings() {
+    both_drivers(|driver| {
         for (ping_max, pings) in [(1, 1), (3, 3)] {
             let conf = format!("ping_interval: \"200ms\"\nping_max: {ping_max}\n");
             let server = Server::with(driver).conf(&conf).start();
@@ -55,9 +59,12 @@ both_drivers! {
                 (pings, "-ERR 'Stale Connection'\r\n".to_owned())
             );
         }
-    }
+    });
+}
 
-    fn one_pong_answers_all_pings(driver) {
+#[test]
+fn one_pong_answers_all_pings() {
+    both_drivers(|driver| {
         let server = start_server(driver);
         repeat_if_delayed(DELAY_MAX, || {
             let mut client = server.raw_client();
@@ -72,10 +79,13 @@ both_drivers! {
             client.send("PONG\r\n");
             client.expect("PING\r\nPING\r\n");
         });
-    }
+    });
+}
 
-    /// A client that ignores PINGs must be disconnected, even if it keeps publishing.
-    fn active_client_must_answer_pings(driver) {
+/// A client that ignores PINGs must be disconnected, even if it keeps publishing.
+#[test]
+fn active_client_must_answer_pings() {
+    both_drivers(|driver| {
         let server = start_server(driver);
         let mut client = server.bare_client();
         client.send("CONNECT {\"verbose\":false}\r\n");
@@ -85,11 +95,14 @@ both_drivers! {
             std::thread::sleep(PING_INTERVAL / 20);
         }
         client.expect_last("-ERR 'Stale Connection'\r\n");
-    }
+    });
+}
 
-    /// The server must not ping clients that keep publishing, subscribing, sending CONNECT or
-    /// receiving messages. The test runs for 2.5 ping intervals.
-    fn activity_delays_the_ping(driver) {
+/// The server must not ping clients that keep publishing, subscribing, sending CONNECT or
+/// receiving messages. The test runs for 2.5 ping intervals.
+#[test]
+fn activity_delays_the_ping() {
+    both_drivers(|driver| {
         let server = Server::with(driver)
             .conf("ping_interval: \"1500ms\"\n")
             .start();
@@ -115,9 +128,12 @@ both_drivers! {
             receiver.expect("MSG a 1 0\r\n\r\n".repeat(rounds));
             receiver.ping();
         });
-    }
+    });
+}
 
-    fn client_pings_do_not_delay_server_pings(driver) {
+#[test]
+fn client_pings_do_not_delay_server_pings() {
+    both_drivers(|driver| {
         let server = start_server(driver);
         repeat_if_delayed(DELAY_MAX, || {
             let mut client = server.raw_client();
@@ -140,14 +156,17 @@ both_drivers! {
             }
             assert!(pongs >= 2, "not busy");
         });
-    }
+    });
+}
 
-    fn unrequested_pongs_are_accepted(driver) {
+#[test]
+fn unrequested_pongs_are_accepted() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.bare_client();
         client.send("PONG\r\n".repeat(10));
         client.ping();
         client.send("CONNECT {\"verbose\":false}\r\nPONG\r\nPONG\r\n");
         client.ping();
-    }
+    });
 }

@@ -11,8 +11,9 @@ const INVALID_SUBJECTS: [&str; 9] = [
 /// Reply subjects, some of them invalid. The server must forward all of them unchanged.
 const REPLY_SUBJECTS: [&str; 6] = ["r", "_INBOX.x.1", "a..b", ">", "a.*", "\u{e9}."];
 
-both_drivers! {
-    fn reply_subject_is_forwarded_unchanged(driver) {
+#[test]
+fn reply_subject_is_forwarded_unchanged() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.bare_client();
         client.connect_with(r#"{"verbose":false}"#);
@@ -22,9 +23,12 @@ both_drivers! {
             client.expect(format!("MSG a 1 {reply} 2\r\nhi\r\n"));
         }
         client.ping();
-    }
+    });
+}
 
-    fn payload_with_any_bytes_arrives_intact(driver) {
+#[test]
+fn payload_with_any_bytes_arrives_intact() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let (mut publisher, mut subscriber) = (server.raw_client(), server.raw_client());
         subscriber.send("SUB a 1\r\n");
@@ -51,9 +55,12 @@ both_drivers! {
         }
         publisher.ping();
         subscriber.ping();
-    }
+    });
+}
 
-    fn payload_of_maximum_size_arrives_intact(driver) {
+#[test]
+fn payload_of_maximum_size_arrives_intact() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let (mut publisher, mut subscriber) = (server.raw_client(), server.raw_client());
         subscriber.send("SUB a 1\r\n");
@@ -64,16 +71,22 @@ both_drivers! {
         let message = subscriber.message();
         assert!(message.payload == payload && message.reply.as_deref() == Some("r"));
         subscriber.ping();
-    }
+    });
+}
 
-    fn message_without_subscribers_is_dropped(driver) {
+#[test]
+fn message_without_subscribers_is_dropped() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         client.send("PUB a 2\r\nhi\r\nPUB a r 2\r\nhi\r\n");
         client.ping();
-    }
+    });
+}
 
-    fn wildcards_in_published_subjects_are_literal(driver) {
+#[test]
+fn wildcards_in_published_subjects_are_literal() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         client.send("SUB foo.* 1\r\nSUB foo.> 2\r\nSUB > 3\r\nSUB *.* 4\r\nSUB foo.bar 5\r\n");
@@ -83,11 +96,14 @@ both_drivers! {
         assert!(messages.iter().all(|m| m.subject == "foo.*"));
         let sids: Vec<_> = messages.iter().map(|m| m.sid.as_str()).collect();
         assert_eq!(sids, ["1", "2", "3", "4"]);
-    }
+    });
+}
 
-    /// In pedantic mode, an invalid subject produces an error, followed by `+OK` and the delivered
-    /// message.
-    fn pedantic_publisher_gets_an_error_and_the_message_is_delivered(driver) {
+/// In pedantic mode, an invalid subject produces an error, followed by `+OK` and the delivered
+/// message.
+#[test]
+fn pedantic_publisher_gets_an_error_and_the_message_is_delivered() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.bare_client();
         client.send("SUB > 1\r\n");
@@ -103,9 +119,12 @@ both_drivers! {
             client.expect(format!("+OK\r\nMSG {subject} 1 0\r\n\r\n"));
         }
         client.ping();
-    }
+    });
+}
 
-    fn pedantic_error_is_sent_before_the_payload_arrives(driver) {
+#[test]
+fn pedantic_error_is_sent_before_the_payload_arrives() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.bare_client();
         client.send("PUB foo.* 5\r\n");
@@ -114,9 +133,12 @@ both_drivers! {
         client.send("llo\r");
         client.send("\nPING\r\n");
         client.expect("+OK\r\nPONG\r\n");
-    }
+    });
+}
 
-    fn clients_can_subscribe_but_not_publish_to_sys_subjects(driver) {
+#[test]
+fn clients_can_subscribe_but_not_publish_to_sys_subjects() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.bare_client();
         client.send("SUB _SYS.> 1\r\nSUB > 2\r\n");
@@ -145,11 +167,14 @@ both_drivers! {
             client.expect(format!("+OK\r\nMSG {subject} 2 0\r\n\r\n"));
         }
         client.ping();
-    }
+    });
+}
 
-    /// Every publish to a `_SYS` subject must be refused, whether it is sent alone or back to back
-    /// with another.
-    fn publishing_to_sys_subjects_is_refused_without_verbose_and_pedantic(driver) {
+/// Every publish to a `_SYS` subject must be refused, whether it is sent alone or back to back
+/// with another.
+#[test]
+fn publishing_to_sys_subjects_is_refused_without_verbose_and_pedantic() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let (mut publisher, mut subscriber) = (server.raw_client(), server.raw_client());
         subscriber.send("SUB > 1\r\n");
@@ -160,10 +185,13 @@ both_drivers! {
         publisher.ping();
         subscriber.expect("MSG a 1 0\r\n\r\n");
         subscriber.ping();
-    }
+    });
+}
 
-    /// Publishes 600 messages in one write, with different forms of PUB and HPUB lines.
-    fn consecutive_messages_to_one_subject_arrive_intact(driver) {
+/// Publishes 600 messages in one write, with different forms of PUB and HPUB lines.
+#[test]
+fn consecutive_messages_to_one_subject_arrive_intact() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let (mut publisher, mut subscriber) = (server.raw_client(), server.raw_client());
         publisher.connect_with(r#"{"verbose":false,"pedantic":false,"headers":true}"#);
@@ -200,11 +228,14 @@ both_drivers! {
         publisher.ping();
         subscriber.expect(expected);
         subscriber.ping();
-    }
+    });
+}
 
-    /// Auto-unsubscribe limits of 17 and 23 must hold when 500 identical messages arrive in one
-    /// write.
-    fn consecutive_messages_stop_at_unsub_max(driver) {
+/// Auto-unsubscribe limits of 17 and 23 must hold when 500 identical messages arrive in one
+/// write.
+#[test]
+fn consecutive_messages_stop_at_unsub_max() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let (mut publisher, mut subscriber) = (server.raw_client(), server.raw_client());
         subscriber.send("SUB a 1\r\nUNSUB 1 17\r\nSUB a q 2\r\nUNSUB 2 23\r\n");
@@ -214,9 +245,12 @@ both_drivers! {
         let messages = subscriber.messages_until_pong();
         let of = |sid| messages.iter().filter(|m| m.sid == sid).count();
         assert_eq!((of("1"), of("2"), messages.len()), (17, 23, 40));
-    }
+    });
+}
 
-    fn oversized_message_is_refused_before_its_payload(driver) {
+#[test]
+fn oversized_message_is_refused_before_its_payload() {
+    both_drivers(|driver| {
         let server = Server::with(driver).conf("max_payload: 100\n").start();
         let mut client = server.raw_client();
         client.send("SUB a 1\r\n");
@@ -228,9 +262,12 @@ both_drivers! {
         let mut next = server.bare_client();
         next.send("PUB a..b 99999999999999999999999\r\n");
         next.expect_last("-ERR 'Maximum Payload Violation'\r\n");
-    }
+    });
+}
 
-    fn negative_max_payload_means_no_limit(driver) {
+#[test]
+fn negative_max_payload_means_no_limit() {
+    both_drivers(|driver| {
         let server = Server::with(driver).conf("max_payload: -1\n").start();
         let mut client = server.raw_client();
         client.send("SUB a 1\r\n");
@@ -238,5 +275,5 @@ both_drivers! {
         client.send(format!("PUB a {}\r\n{payload}\r\n", payload.len()));
         assert_eq!(client.message().payload, payload.as_bytes());
         client.ping();
-    }
+    });
 }

@@ -13,8 +13,9 @@ fn count_by_sid(client: &mut RawClient) -> HashMap<String, usize> {
     counts
 }
 
-both_drivers! {
-    fn one_member_gets_each_message(driver) {
+#[test]
+fn one_member_gets_each_message() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         client.send("SUB a q 1\r\nSUB a q 2\r\n");
@@ -27,9 +28,12 @@ both_drivers! {
             counts.len() == 2 && counts.values().all(|n| *n >= 350),
             "{counts:?}"
         );
-    }
+    });
+}
 
-    fn each_group_and_each_plain_subscription_gets_a_copy(driver) {
+#[test]
+fn each_group_and_each_plain_subscription_gets_a_copy() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         client
@@ -41,9 +45,12 @@ both_drivers! {
             (of("1") + of("2"), of("3"), of("4"), of("5"), of("6")),
             (40, 40, 40, 40, 0)
         );
-    }
+    });
+}
 
-    fn group_includes_members_of_all_matching_patterns(driver) {
+#[test]
+fn group_includes_members_of_all_matching_patterns() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         client.send("SUB a.b q 1\r\nSUB a.* q 2\r\nSUB > q 3\r\nSUB *.b q 4\r\n");
@@ -61,9 +68,12 @@ both_drivers! {
             !counts.contains_key("1") && !counts.contains_key("4"),
             "{counts:?}"
         );
-    }
+    });
+}
 
-    fn members_on_several_connections_share_the_messages(driver) {
+#[test]
+fn members_on_several_connections_share_the_messages() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut members: Vec<_> = (0..4).map(|_| server.raw_client()).collect();
         for member in &mut members {
@@ -88,9 +98,12 @@ both_drivers! {
         all.sort();
         let expected: Vec<_> = (0..400).map(|n| format!("{n:04}").into_bytes()).collect();
         assert_eq!(all, expected);
-    }
+    });
+}
 
-    fn members_that_reached_unsub_max_are_skipped(driver) {
+#[test]
+fn members_that_reached_unsub_max_are_skipped() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         client.send("SUB a q 1\r\nUNSUB 1 3\r\nSUB a q 2\r\nUNSUB 2 7\r\n");
@@ -98,11 +111,14 @@ both_drivers! {
         let counts = count_by_sid(&mut client);
         assert_eq!((counts["1"], counts["2"]), (3, 7));
         client.ping();
-    }
+    });
+}
 
-    /// Publishes 500 messages to two queue groups of 500 members. Each member must receive exactly
-    /// one.
-    fn two_groups_of_500_members_with_unsub_max_1(driver) {
+/// Publishes 500 messages to two queue groups of 500 members. Each member must receive exactly
+/// one.
+#[test]
+fn two_groups_of_500_members_with_unsub_max_1() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let (mut one, mut two) = (server.raw_client(), server.raw_client());
         for sid in 0..500 {
@@ -119,9 +135,12 @@ both_drivers! {
             assert_eq!(counts.len(), 500);
             assert!(counts.values().all(|n| *n == 1));
         }
-    }
+    });
+}
 
-    fn removed_members_get_no_messages(driver) {
+#[test]
+fn removed_members_get_no_messages() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut stays = server.raw_client();
         stays.send("SUB a q 1\r\n");
@@ -141,5 +160,5 @@ both_drivers! {
         publisher.ping();
         assert_eq!(stays.messages_until_pong().len(), 50);
         leaves.ping();
-    }
+    });
 }

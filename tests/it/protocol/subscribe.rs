@@ -7,10 +7,11 @@ const INVALID_SUBJECTS: [&str; 12] = [
     ".foo", "foo.", "a..b", ">.d", "a.>.b", ".", "..", ">.>", "*.", ".*", "a.>.", ">.",
 ];
 
-both_drivers! {
-    /// Subscribing to an invalid subject must fail without closing the connection, with or without
-    /// pedantic mode.
-    fn invalid_subjects_are_refused_and_leave_the_sid_free(driver) {
+/// Subscribing to an invalid subject must fail without closing the connection, with or without
+/// pedantic mode.
+#[test]
+fn invalid_subjects_are_refused_and_leave_the_sid_free() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         for (pedantic, sid) in [(true, "1"), (false, "2")] {
             let mut client = server.bare_client();
@@ -24,17 +25,23 @@ both_drivers! {
             client.send(format!("SUB a {sid}\r\nPUB a 0\r\n\r\n"));
             client.expect(format!("MSG a {sid} 0\r\n\r\n"));
         }
-    }
+    });
+}
 
-    fn invalid_subject_gets_no_ok(driver) {
+#[test]
+fn invalid_subject_gets_no_ok() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.bare_client();
         client.send("SUB a..b 1\r\nSUB a.b 1\r\n");
         client.expect("-ERR 'Invalid Subject'\r\n+OK\r\n");
         client.ping();
-    }
+    });
+}
 
-    fn wildcards_inside_a_token_are_literal(driver) {
+#[test]
+fn wildcards_inside_a_token_are_literal() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         client.send("SUB foo* 1\r\nSUB foo.** 2\r\nSUB foo.>x 3\r\nSUB *x.>> 4\r\n");
@@ -48,9 +55,12 @@ both_drivers! {
             client.expect(format!("MSG {subject} {sid} 0\r\n\r\n"));
         }
         client.ping();
-    }
+    });
+}
 
-    fn duplicate_sid_keeps_the_first_subscription(driver) {
+#[test]
+fn duplicate_sid_keeps_the_first_subscription() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.bare_client();
         client.send("SUB a 1\r\nSUB b 1\r\nSUB a..b 1\r\nSUB a q 1\r\nSUB a 1\r\n");
@@ -60,9 +70,12 @@ both_drivers! {
         client.send("UNSUB 1\r\nPUB a 0\r\n\r\nPUB b 0\r\n\r\n");
         client.expect("+OK\r\n+OK\r\n+OK\r\n");
         client.ping();
-    }
+    });
+}
 
-    fn each_subscription_gets_a_copy(driver) {
+#[test]
+fn each_subscription_gets_a_copy() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         client.send("SUB a 1\r\nSUB a 2\r\nSUB a 3\r\nSUB * 4\r\nSUB > 5\r\nPUB a 2\r\nhi\r\n");
@@ -75,9 +88,12 @@ both_drivers! {
                 .iter()
                 .all(|m| m.subject == "a" && m.payload == b"hi")
         );
-    }
+    });
+}
 
-    fn sids_belong_to_their_connection(driver) {
+#[test]
+fn sids_belong_to_their_connection() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let (mut one, mut two) = (server.raw_client(), server.raw_client());
         one.send("SUB a 1\r\n");
@@ -89,9 +105,12 @@ both_drivers! {
         two.send("PUB a 0\r\n\r\n");
         two.ping();
         one.expect("MSG a 1 0\r\n\r\n");
-    }
+    });
+}
 
-    fn max_subscriptions_per_connection(driver) {
+#[test]
+fn max_subscriptions_per_connection() {
+    both_drivers(|driver| {
         let server = Server::with(driver).conf("max_subscriptions: 2\n").start();
         let mut client = server.bare_client();
         client.send("SUB a 1\r\nSUB b 2\r\nSUB c 3\r\n");
@@ -109,9 +128,12 @@ both_drivers! {
         client.send("UNSUB 1\r\nSUB c 3\r\nPUB c 0\r\n\r\n");
         client.expect("+OK\r\n+OK\r\n+OK\r\nMSG c 3 0\r\n\r\n");
         client.ping();
-    }
+    });
+}
 
-    fn subscriptions_ended_by_unsub_max_do_not_count(driver) {
+#[test]
+fn subscriptions_ended_by_unsub_max_do_not_count() {
+    both_drivers(|driver| {
         let server = Server::with(driver).conf("max_subscriptions: 1\n").start();
         let mut client = server.raw_client();
         for round in 0..20 {
@@ -121,9 +143,12 @@ both_drivers! {
             client.expect(format!("MSG a {round} 0\r\n\r\n"));
         }
         client.ping();
-    }
+    });
+}
 
-    fn subscriptions_end_with_their_connection(driver) {
+#[test]
+fn subscriptions_end_with_their_connection() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut publisher = server.bare_client();
         publisher.connect_with(r#"{"verbose":false,"headers":true,"no_responders":true}"#);
@@ -138,5 +163,5 @@ both_drivers! {
         // The server removes the subscriptions before it closes the connection.
         publisher.send("PUB a r 0\r\n\r\n");
         assert!(publisher.message().headers.starts_with(b"NATS/1.0 503"));
-    }
+    });
 }

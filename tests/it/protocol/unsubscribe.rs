@@ -9,19 +9,27 @@ fn publish_and_count_received(client: &mut RawClient, count: usize) -> usize {
     client.messages_until_pong().len()
 }
 
-both_drivers! {
-    fn unsub_without_max_takes_effect_immediately(driver) {
+#[test]
+fn unsub_without_max_takes_effect_immediately() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         for max in ["", " ", " 0", " 000", " abc", " -1", " 1.5", " 0x1", " +1"] {
             client.send("SUB a 1\r\n");
             assert_eq!(publish_and_count_received(&mut client, 2), 2);
             client.send(format!("UNSUB 1{max}\r\n"));
-            assert_eq!(publish_and_count_received(&mut client, 2), 0, "UNSUB 1{max}");
+            assert_eq!(
+                publish_and_count_received(&mut client, 2),
+                0,
+                "UNSUB 1{max}"
+            );
         }
-    }
+    });
+}
 
-    fn max_includes_messages_before_unsub(driver) {
+#[test]
+fn max_includes_messages_before_unsub() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         for (before, max, after) in [
@@ -43,9 +51,12 @@ both_drivers! {
             );
             client.send("UNSUB 1\r\n");
         }
-    }
+    });
+}
 
-    fn later_max_replaces_the_earlier_one(driver) {
+#[test]
+fn later_max_replaces_the_earlier_one() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         for (first, between, second, after) in [
@@ -65,25 +76,34 @@ both_drivers! {
             );
             client.send("UNSUB 1\r\n");
         }
-    }
+    });
+}
 
-    fn unsub_without_max_overrides_an_earlier_max(driver) {
+#[test]
+fn unsub_without_max_overrides_an_earlier_max() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         client.send("SUB a 1\r\nUNSUB 1 5\r\n");
         assert_eq!(publish_and_count_received(&mut client, 2), 2);
         client.send("UNSUB 1\r\n");
         assert_eq!(publish_and_count_received(&mut client, 5), 0);
-    }
+    });
+}
 
-    fn max_above_u64_means_no_limit(driver) {
+#[test]
+fn max_above_u64_means_no_limit() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         client.send("SUB a 1\r\nUNSUB 1 18446744073709551617\r\n");
         assert_eq!(publish_and_count_received(&mut client, 50), 50);
-    }
+    });
+}
 
-    fn unknown_sid_is_ignored(driver) {
+#[test]
+fn unknown_sid_is_ignored() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.bare_client();
         client.send("UNSUB 1\r\nUNSUB 1 5\r\nSUB a 1\r\n");
@@ -95,9 +115,12 @@ both_drivers! {
             count += 1;
         }
         client.ping();
-    }
+    });
+}
 
-    fn reused_sid_counts_from_zero(driver) {
+#[test]
+fn reused_sid_counts_from_zero() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.raw_client();
         client.send("SUB a 1\r\nUNSUB 1 3\r\n");
@@ -108,11 +131,14 @@ both_drivers! {
         assert_eq!(publish_and_count_received(&mut client, 5), 2);
         client.send("SUB a 1\r\nUNSUB 1\r\nSUB a 1\r\nUNSUB 1 4\r\n");
         assert_eq!(publish_and_count_received(&mut client, 5), 4);
-    }
+    });
+}
 
-    /// An auto-unsubscribe limit must be exact, even if a single write contains more messages than
-    /// it allows.
-    fn max_is_exact_within_one_write_of_the_publisher(driver) {
+/// An auto-unsubscribe limit must be exact, even if a single write contains more messages than
+/// it allows.
+#[test]
+fn max_is_exact_within_one_write_of_the_publisher() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let (mut subscriber, mut publisher) = (server.raw_client(), server.raw_client());
         for round in 1..=20 {
@@ -122,13 +148,16 @@ both_drivers! {
             publisher.ping();
             assert_eq!(subscriber.messages_until_pong().len(), round);
         }
-    }
+    });
+}
 
-    fn each_unsub_gets_ok(driver) {
+#[test]
+fn each_unsub_gets_ok() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut client = server.bare_client();
         client.send("SUB a 1\r\nUNSUB 1 2\r\nUNSUB 1 3\r\nUNSUB 1\r\nUNSUB 1\r\n");
         client.expect("+OK\r\n".repeat(5));
         client.ping();
-    }
+    });
 }

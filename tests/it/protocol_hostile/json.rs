@@ -48,8 +48,9 @@ fn is_accepted(server: &Server, document: &[u8]) -> bool {
     }
 }
 
-both_drivers! {
-    fn deeply_nested_and_long_documents(driver) {
+#[test]
+fn deeply_nested_and_long_documents() {
+    both_drivers(|driver| {
         const DEPTH: usize = 200_000;
         let server = Server::with(driver).conf(CONF).start();
         let nest = |open: &str, close: &str, count| open.repeat(DEPTH) + &close.repeat(count);
@@ -110,9 +111,12 @@ both_drivers! {
             "P5: {} deep and long inputs, 0 crashes, answered within {longest:.1?}",
             inputs.len()
         );
-    }
+    });
+}
 
-    fn every_value_type_for_every_key(driver) {
+#[test]
+fn every_value_type_for_every_key() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut inputs = 0;
         for (key, accepted) in KEYS {
@@ -131,9 +135,12 @@ both_drivers! {
             }
         }
         println!("P5: {inputs} types, 0 differences");
-    }
+    });
+}
 
-    fn truncated_documents(driver) {
+#[test]
+fn truncated_documents() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         assert!(is_accepted(&server, DOCUMENT.as_bytes()));
         for length in 0..DOCUMENT.len() {
@@ -144,10 +151,13 @@ both_drivers! {
             );
         }
         println!("P5: {} truncations, 0 accepted", DOCUMENT.len());
-    }
+    });
+}
 
-    /// Replaces each byte of a valid JSON document by NUL, 0x1f and `{` in turn.
-    fn damaged_documents(driver) {
+/// Replaces each byte of a valid JSON document by NUL, 0x1f and `{` in turn.
+#[test]
+fn damaged_documents() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut clients = Vec::new();
         for at in 0..DOCUMENT.len() {
@@ -173,5 +183,5 @@ both_drivers! {
         }
         server.bare_client().ping();
         println!("P5: {inputs} damaged documents, 0 crashes");
-    }
+    });
 }

@@ -117,8 +117,9 @@ fn client_with_headers(server: &Server) -> RawClient {
     client
 }
 
-both_drivers! {
-    fn malformed_lines(driver) {
+#[test]
+fn malformed_lines() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut witness = client_with_headers(&server);
         witness.send("SUB witness 1\r\n");
@@ -141,14 +142,24 @@ both_drivers! {
         witness.send("PUB witness 0\r\n\r\n");
         witness.expect("MSG witness 1 0\r\n\r\n");
         witness.ping();
-    }
+    });
+}
 
-    /// Interleaves malformed lines byte by byte across many connections, to check that they share
-    /// no parser state.
-    fn malformed_lines_sent_in_turns_before_connect(driver) {
+/// Interleaves malformed lines byte by byte across many connections, to check that they share
+/// no parser state.
+#[test]
+fn malformed_lines_sent_in_turns_before_connect() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
-        let mut clients: Vec<_> = MALFORMED_LINES.iter().map(|_| server.bare_client()).collect();
-        let longest = MALFORMED_LINES.iter().map(|(line, _)| line.len()).max().unwrap_or(0);
+        let mut clients: Vec<_> = MALFORMED_LINES
+            .iter()
+            .map(|_| server.bare_client())
+            .collect();
+        let longest = MALFORMED_LINES
+            .iter()
+            .map(|(line, _)| line.len())
+            .max()
+            .unwrap_or(0);
         for at in 0..longest {
             for (client, (line, _)) in clients.iter_mut().zip(MALFORMED_LINES) {
                 if let Some(byte) = line.get(at..=at) {
@@ -172,10 +183,13 @@ both_drivers! {
         }
         assert!(differences.is_empty(), "{}", differences.join("\n"));
         server.bare_client().ping();
-    }
+    });
+}
 
-    /// Sends each byte value as an operation, and inside a subject, a sid and a payload.
-    fn every_byte_value(driver) {
+/// Sends each byte value as an operation, and inside a subject, a sid and a payload.
+#[test]
+fn every_byte_value() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut alone: Vec<_> = (0..=255_u8)
             .map(|byte| (byte, server.bare_client()))
@@ -200,5 +214,5 @@ both_drivers! {
             client.expect([b"MSG ", &word[..], b" ", &word, b" 3\r\n", &word, b"\r\n"].concat());
             client.ping();
         }
-    }
+    });
 }

@@ -60,8 +60,9 @@ fn client_with_headers(server: &Server) -> RawClient {
     client
 }
 
-both_drivers! {
-    fn payload_sizes(driver) {
+#[test]
+fn payload_sizes() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut witness = client_with_headers(&server);
         let mut inputs = 0;
@@ -77,7 +78,8 @@ both_drivers! {
                 inputs += 1;
             }
             let refused = TOO_LARGE_SIZES.iter().map(|size| (size, TOO_LARGE_ERROR));
-            for (size, expected) in refused.chain(INVALID_SIZES.iter().map(|size| (size, &b""[..]))) {
+            for (size, expected) in refused.chain(INVALID_SIZES.iter().map(|size| (size, &b""[..])))
+            {
                 let mut client = client_with_headers(&server);
                 client.send(format!("SUB a 1\r\n{verb} {size}\r\nhello\r\nPING\r\n"));
                 let got = client.read_to_end();
@@ -90,9 +92,12 @@ both_drivers! {
         }
         println!("P3: {inputs} inputs, {} accepted wrongly", wrong.len());
         assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    }
+    });
+}
 
-    fn header_sizes(driver) {
+#[test]
+fn header_sizes() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut witness = client_with_headers(&server);
         for size in ["0", "5", "0005", "00000000000000000000000005"] {
@@ -127,11 +132,14 @@ both_drivers! {
             inputs += 1;
         }
         println!("P3: {inputs} header sizes, 0 accepted wrongly");
-    }
+    });
+}
 
-    /// Announcing a payload must not allocate memory for it. 1000 clients each announce 1 MiB but
-    /// send only one byte.
-    fn announced_payloads_use_no_memory(driver) {
+/// Announcing a payload must not allocate memory for it. 1000 clients each announce 1 MiB but
+/// send only one byte.
+#[test]
+fn announced_payloads_use_no_memory() {
+    both_drivers(|driver| {
         const CONNECTIONS: usize = 1000;
         let server = Server::start(driver);
         let mut clients: Vec<_> = (0..CONNECTIONS).map(|_| server.raw_client()).collect();
@@ -156,5 +164,5 @@ both_drivers! {
         clients[0].send("x".repeat(PAYLOAD_MAX - 1) + "\r\n");
         clients[0].ping();
         assert_eq!(subscriber.message().payload.len(), PAYLOAD_MAX);
-    }
+    });
 }

@@ -142,17 +142,21 @@ fn assert_no_differences(what: &str, differences: &[String]) {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-both_drivers! {
-    fn transcripts_in_one_write(driver) {
+#[test]
+fn transcripts_in_one_write() {
+    both_drivers(|driver| {
         let server = start_server(driver);
         let whole: Vec<_> = (0..TRANSCRIPTS.len())
             .map(|transcript| (transcript, usize::MAX))
             .collect();
         let differences = replay_in_two_parts(&server, &whole);
         assert_no_differences(&format!("P1: {} transcripts", whole.len()), &differences);
-    }
+    });
+}
 
-    fn transcripts_split_at_each_byte(driver) {
+#[test]
+fn transcripts_split_at_each_byte() {
+    both_drivers(|driver| {
         let server = start_server(driver);
         let places: Vec<_> = TRANSCRIPTS
             .iter()
@@ -173,10 +177,13 @@ both_drivers! {
             ),
             &differences,
         );
-    }
+    });
+}
 
-    /// Replays each transcript one byte at a time, waiting for the server to read each byte.
-    fn transcripts_sent_byte_by_byte(driver) {
+/// Replays each transcript one byte at a time, waiting for the server to read each byte.
+#[test]
+fn transcripts_sent_byte_by_byte() {
+    both_drivers(|driver| {
         let server = start_server(driver);
         let mut open: Vec<_> = (0..TRANSCRIPTS.len())
             .map(|transcript| Conversation::open(&server, transcript, transcript, "byte by byte"))
@@ -206,5 +213,5 @@ both_drivers! {
             ),
             &differences,
         );
-    }
+    });
 }

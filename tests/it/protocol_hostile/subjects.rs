@@ -64,8 +64,9 @@ fn subject(round: u32, token: &str, count: usize) -> String {
     format!("{round}.{}", vec![token; count - 1].join("."))
 }
 
-both_drivers! {
-    fn cpu_time_of_long_subjects(driver) {
+#[test]
+fn cpu_time_of_long_subjects() {
+    both_drivers(|driver| {
         // With several shards, the CPU time would include the work of all of them.
         let server = Server::with(driver).cores(1).conf(CONF).start();
         let mut client = server.raw_client();
@@ -130,11 +131,14 @@ both_drivers! {
         }
         println!("P6: worst {} ms", worst.as_secs_f64() * 1000.0);
         assert!(worst <= CPU_TIME_MAX, "{worst:?}");
-    }
+    });
+}
 
-    /// Matching must stay fast when patterns mix `*` and literal tokens at many depths. A naive
-    /// matcher would try every combination.
-    fn cpu_time_of_matching_many_similar_patterns(driver) {
+/// Matching must stay fast when patterns mix `*` and literal tokens at many depths. A naive
+/// matcher would try every combination.
+#[test]
+fn cpu_time_of_matching_many_similar_patterns() {
+    both_drivers(|driver| {
         let server = Server::with(driver).conf(CONF).start();
         let mut client = server.raw_client();
         let mut patterns = Vec::new();
@@ -170,9 +174,12 @@ both_drivers! {
             patterns.len()
         );
         assert!(cost <= CPU_TIME_MAX, "{cost:?}");
-    }
+    });
+}
 
-    fn subject_with_10_000_tokens_is_delivered(driver) {
+#[test]
+fn subject_with_10_000_tokens_is_delivered() {
+    both_drivers(|driver| {
         let server = Server::with(driver).conf(CONF).start();
         let (mut publisher, mut subscriber) = (server.raw_client(), server.raw_client());
         let name = subject(7, "a", TOKEN_COUNT);
@@ -200,5 +207,5 @@ both_drivers! {
         publisher.send(format!("PUB {name} 2\r\nhi\r\n"));
         publisher.ping();
         subscriber.ping();
-    }
+    });
 }

@@ -18,8 +18,9 @@ const LINE_STARTS: [&str; 6] = [
     "INFO {\"x\":",
 ];
 
-both_drivers! {
-    fn memory_use_of_1000_connections(driver) {
+#[test]
+fn memory_use_of_1000_connections() {
+    both_drivers(|driver| {
         for is_connected in [false, true] {
             let server = Server::start(driver);
             let mut clients: Vec<_> = (0..CONNECTIONS).map(|_| server.bare_client()).collect();
@@ -54,5 +55,5 @@ both_drivers! {
             assert!(peak <= MEMORY_GROWTH_MAX, "RSS grew by {peak} bytes");
             server.bare_client().ping();
         }
-    }
+    });
 }

@@ -5,12 +5,16 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use super::{reload, reload_fails};
 use crate::support::{RawClient, Server, both_drivers, http, reserve_port};
 
-both_drivers! {
-    fn ports_move_and_clients_stay(driver) {
+#[test]
+fn ports_move_and_clients_stay() {
+    both_drivers(|driver| {
         let [first, second, monitor] = [(); 3].map(|()| reserve_port());
         let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
-        let conf = |host: &str, port| format!("listen: \"{host}:{port}\", http: \"{host}:{monitor}\"\n");
-        let builder = Server::with(driver).without_default_args().args(&["--driver", driver.name()]);
+        let conf =
+            |host: &str, port| format!("listen: \"{host}:{port}\", http: \"{host}:{monitor}\"\n");
+        let builder = Server::with(driver)
+            .without_default_args()
+            .args(&["--driver", driver.name()]);
         let server = builder.conf(&conf("127.0.0.1", first)).start();
         let mut old = server.raw_client();
         old.subscribe("news", 1);
@@ -25,14 +29,24 @@ both_drivers! {
 
         let taken = TcpListener::bind(at(0)).expect("a free port");
         let taken_port = taken.local_addr().expect("an address").port();
-        reload_fails(&server, &conf("localhost", taken_port), "address already in use");
+        reload_fails(
+            &server,
+            &conf("localhost", taken_port),
+            "address already in use",
+        );
         check(first);
         // The second change needs the addresses that the server itself is using.
         for host in ["127.0.0.1", "localhost", "127.0.0.1"] {
             reload(&server, &conf(host, second));
             check(second);
-            assert!(TcpStream::connect(at(first)).is_err(), "the first port is closed");
-            assert!(TcpListener::bind(at(second)).is_err(), "the second port is not shared");
+            assert!(
+                TcpStream::connect(at(first)).is_err(),
+                "the first port is closed"
+            );
+            assert!(
+                TcpListener::bind(at(second)).is_err(),
+                "the second port is not shared"
+            );
         }
-    }
+    });
 }

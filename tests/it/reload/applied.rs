@@ -19,122 +19,134 @@ fn user(subjects: &str) -> String {
 
 const LOGIN: &str = r#"{"user":"a","pass":"p","name":"billing","verbose":false}"#;
 
-both_drivers! {
-fn logins_of_open_connections_are_checked_again(driver) {
-    let server = Server::with(driver).conf(&user("x, y")).start();
-    let mut client = server.login(LOGIN);
-    client.send("SUB x 1\r\nSUB y 2\r\n");
-    client.ping();
-    let log = reload(&server, &user("x"));
-    assert!(log.contains("Reloaded: authorization users"), "{log}");
-    assert!(
-        log.contains("Removed sub \"y\" for user \"a\" - not authorized"),
-        "{log}"
-    );
-    client.expect("-ERR 'Permissions Violation for Subscription to \"y\" (sid 2)'\r\n");
-    client.send("PUB y 1\r\n-\r\nPUB x 1\r\n+\r\n");
-    client.expect("MSG x 1 1\r\n+\r\n");
-    client.ping();
-
-    let log = reload(&server, "authorization { user: b, password: q }\n");
-    assert!(log.contains("Reloaded: authorization username"), "{log}");
-    assert!(!log.contains(" = q"), "a password is in the log: {log}");
-    client.expect_last("-ERR 'Authorization Violation'\r\n");
-    let line = r#"Authorization Error - Name "billing", User "a""#;
-    server.wait_log(line, RELOAD_TIMEOUT);
-    server
-        .login(r#"{"user":"b","pass":"q","verbose":false}"#)
-        .ping();
-
-    reload(&server, "authorization { token: t }\n");
-    server.login(r#"{"auth_token":"t","verbose":false}"#).ping();
-}
-}
-
-both_drivers! {
-fn limits_apply_at_once(driver) {
-    let server = Server::with(driver)
-        .monitor()
-        .conf("max_payload: 100\n")
-        .start();
-    let mut client = server.raw_client();
-    let conf = "max_payload: 10; max_subscriptions: 1; ping_interval: 90; max_control_line: 99\n\
-                max_pending: 2mb; write_deadline: 3s; no_fast_producer_stall: true\n";
-    let log = reload(&server, conf);
-    for line in [
-        "[INF] Reloaded: ping_interval = 1m30s\n",
-        "[INF] Reloaded: max_control_line = 99\n",
-        "[INF] Reloaded: max_payload = 10\n",
-        "[INF] Reloaded: max_pending = 2097152\n",
-        "[INF] Reloaded: max_subscriptions = 1\n",
-        "[INF] Reloaded: write_deadline = 3s\n",
-        "[INF] Reloaded: fast producers will not be stalled\n",
-    ] {
-        assert!(log.contains(line), "{line} is not in {log}");
-    }
-    let varz = server.varz();
-    assert_eq!(varz["max_payload"], 10, "{varz}");
-    assert_ne!(varz["config_load_time"], varz["start"], "{varz}");
-    client.send("SUB a 1\r\nSUB b 2\r\n");
-    client.expect("-ERR 'Maximum Subscriptions Exceeded'\r\n");
-    server.raw_client().ping();
-    let log = reload(&server, conf);
-    assert!(!log.contains("Reloaded: "), "nothing has changed: {log}");
-}
-}
-
-both_drivers! {
-fn the_newest_surplus_connections_are_closed(driver) {
-    let server = Server::with(driver).conf("").start();
-    let mut clients: Vec<_> = (0..5).map(|_| server.raw_client()).collect();
-    for client in &mut clients {
+#[test]
+fn logins_of_open_connections_are_checked_again() {
+    both_drivers(|driver| {
+        let server = Server::with(driver).conf(&user("x, y")).start();
+        let mut client = server.login(LOGIN);
+        client.send("SUB x 1\r\nSUB y 2\r\n");
         client.ping();
-    }
-    let log = reload(&server, "max_connections: 2\n");
-    assert!(log.contains("Closed 3 connections to fall within max_connections"), "{log}");
-    for client in clients.iter_mut().skip(2) {
-        client.expect_last("-ERR 'Maximum Connections Exceeded'\r\n");
-    }
-    for client in clients.iter_mut().take(2) {
+        let log = reload(&server, &user("x"));
+        assert!(log.contains("Reloaded: authorization users"), "{log}");
+        assert!(
+            log.contains("Removed sub \"y\" for user \"a\" - not authorized"),
+            "{log}"
+        );
+        client.expect("-ERR 'Permissions Violation for Subscription to \"y\" (sid 2)'\r\n");
+        client.send("PUB y 1\r\n-\r\nPUB x 1\r\n+\r\n");
+        client.expect("MSG x 1 1\r\n+\r\n");
         client.ping();
-    }
-    let mut refused = server.bare_client();
-    refused.expect_last("-ERR 'Maximum Connections Exceeded'\r\n");
-    reload(&server, "max_connections: 3\n");
-    server.raw_client().ping();
-}
+
+        let log = reload(&server, "authorization { user: b, password: q }\n");
+        assert!(log.contains("Reloaded: authorization username"), "{log}");
+        assert!(!log.contains(" = q"), "a password is in the log: {log}");
+        client.expect_last("-ERR 'Authorization Violation'\r\n");
+        let line = r#"Authorization Error - Name "billing", User "a""#;
+        server.wait_log(line, RELOAD_TIMEOUT);
+        server
+            .login(r#"{"user":"b","pass":"q","verbose":false}"#)
+            .ping();
+
+        reload(&server, "authorization { token: t }\n");
+        server.login(r#"{"auth_token":"t","verbose":false}"#).ping();
+    });
 }
 
-both_drivers! {
-fn certificates_and_their_rules_apply_to_new_connections(driver) {
-    let (first, second) = (Authority::new(), Authority::new());
-    let mut builder = Server::with(driver);
-    for (name, authority) in [("first", &first), ("second", &second)] {
-        builder = authority.server().files(builder, name).file(&format!("{name}-ca.pem"), authority.pem());
-    }
-    let conf = |name: &str, verify: bool| format!(
-        "tls {{ cert_file: @DIR@/{name}-cert.pem, key_file: @DIR@/{name}-key.pem, ca_file: @DIR@/{name}-ca.pem, verify: {verify} }}\n"
-    );
-    let server = builder.conf("").start();
-    let mut plain = server.raw_client();
-    let log = reload(&server, &conf("first", false));
-    assert!(log.contains("Reloaded: tls = enabled"), "{log}");
-    plain.ping();
-    let mut old = server.tls_client(&TlsClient::new(&first).config());
-    old.ping();
-
-    reload(&server, &conf("second", false));
-    old.ping();
-    server.tls_client(&TlsClient::new(&second).config()).ping();
-    assert_eq!(server.bare_client().info()["tls_verify"], Value::Null);
-
-    reload(&server, &conf("second", true));
-    assert_eq!(server.bare_client().info()["tls_verify"], true);
-    let log = reload(&server, "debug: false");
-    assert!(log.contains("Reloaded: tls = disabled"), "{log}");
-    assert_eq!(server.raw_client().info()["tls_verify"], Value::Null);
-    old.ping();
+#[test]
+fn limits_apply_at_once() {
+    both_drivers(|driver| {
+        let server = Server::with(driver)
+            .monitor()
+            .conf("max_payload: 100\n")
+            .start();
+        let mut client = server.raw_client();
+        let conf = "max_payload: 10; max_subscriptions: 1; ping_interval: 90; max_control_line: 99\n\
+                    max_pending: 2mb; write_deadline: 3s; no_fast_producer_stall: true\n";
+        let log = reload(&server, conf);
+        for line in [
+            "[INF] Reloaded: ping_interval = 1m30s\n",
+            "[INF] Reloaded: max_control_line = 99\n",
+            "[INF] Reloaded: max_payload = 10\n",
+            "[INF] Reloaded: max_pending = 2097152\n",
+            "[INF] Reloaded: max_subscriptions = 1\n",
+            "[INF] Reloaded: write_deadline = 3s\n",
+            "[INF] Reloaded: fast producers will not be stalled\n",
+        ] {
+            assert!(log.contains(line), "{line} is not in {log}");
+        }
+        let varz = server.varz();
+        assert_eq!(varz["max_payload"], 10, "{varz}");
+        assert_ne!(varz["config_load_time"], varz["start"], "{varz}");
+        client.send("SUB a 1\r\nSUB b 2\r\n");
+        client.expect("-ERR 'Maximum Subscriptions Exceeded'\r\n");
+        server.raw_client().ping();
+        let log = reload(&server, conf);
+        assert!(!log.contains("Reloaded: "), "nothing has changed: {log}");
+    });
 }
+
+#[test]
+fn the_newest_surplus_connections_are_closed() {
+    both_drivers(|driver| {
+        let server = Server::with(driver).conf("").start();
+        let mut clients: Vec<_> = (0..5).map(|_| server.raw_client()).collect();
+        for client in &mut clients {
+            client.ping();
+        }
+        let log = reload(&server, "max_connections: 2\n");
+        assert!(
+            log.contains("Closed 3 connections to fall within max_connections"),
+            "{log}"
+        );
+        for client in clients.iter_mut().skip(2) {
+            client.expect_last("-ERR 'Maximum Connections Exceeded'\r\n");
+        }
+        for client in clients.iter_mut().take(2) {
+            client.ping();
+        }
+        let mut refused = server.bare_client();
+        refused.expect_last("-ERR 'Maximum Connections Exceeded'\r\n");
+        reload(&server, "max_connections: 3\n");
+        server.raw_client().ping();
+    });
+}
+
+#[test]
+fn certificates_and_their_rules_apply_to_new_connections() {
+    both_drivers(|driver| {
+        let (first, second) = (Authority::new(), Authority::new());
+        let mut builder = Server::with(driver);
+        for (name, authority) in [("first", &first), ("second", &second)] {
+            builder = authority
+                .server()
+                .files(builder, name)
+                .file(&format!("{name}-ca.pem"), authority.pem());
+        }
+        let conf = |name: &str, verify: bool| {
+            format!(
+                "tls {{ cert_file: @DIR@/{name}-cert.pem, key_file: @DIR@/{name}-key.pem, ca_file: @DIR@/{name}-ca.pem, verify: {verify} }}\n"
+            )
+        };
+        let server = builder.conf("").start();
+        let mut plain = server.raw_client();
+        let log = reload(&server, &conf("first", false));
+        assert!(log.contains("Reloaded: tls = enabled"), "{log}");
+        plain.ping();
+        let mut old = server.tls_client(&TlsClient::new(&first).config());
+        old.ping();
+
+        reload(&server, &conf("second", false));
+        old.ping();
+        server.tls_client(&TlsClient::new(&second).config()).ping();
+        assert_eq!(server.bare_client().info()["tls_verify"], Value::Null);
+
+        reload(&server, &conf("second", true));
+        assert_eq!(server.bare_client().info()["tls_verify"], true);
+        let log = reload(&server, "debug: false");
+        assert!(log.contains("Reloaded: tls = disabled"), "{log}");
+        assert_eq!(server.raw_client().info()["tls_verify"], Value::Null);
+        old.ping();
+    });
 }
 
 #[test]

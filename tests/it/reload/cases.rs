@@ -53,13 +53,18 @@ fn read_to_last(client: &mut RawClient, run: u64, published: &[AtomicU64]) -> Re
     checker.finish()
 }
 
-on_shards! {
-    /// Alternately reloads valid and invalid configurations under load. No message may be lost, and
-    /// the invalid ones must have no effect.
-    fn c2_reloads_under_load(driver, cores) on two {
+/// Alternately reloads valid and invalid configurations under load. No message may be lost, and
+/// the invalid ones must have no effect.
+#[test]
+fn c2_reloads_under_load() {
+    on_shards(&[2], |driver, cores| {
         let _heavy = heavy();
         let rounds: u64 = long(6, 200);
-        let server = Server::with(driver).cores(cores).monitor().conf("max_payload: 1000\n").start();
+        let server = Server::with(driver)
+            .cores(cores)
+            .monitor()
+            .conf("max_payload: 1000\n")
+            .start();
         let run = u64::from(server.pid());
         let everywhere: Vec<usize> = (0..cores).collect();
         let patient = || {
@@ -82,7 +87,12 @@ on_shards! {
                 .map(|client| scope.spawn(move || read_to_last(client, run, published)))
                 .collect();
             for ((number, client), count) in (0..).zip(publishers).zip(published) {
-                let mut publisher = Publisher { client, run, number, bytes: BYTES };
+                let mut publisher = Publisher {
+                    client,
+                    run,
+                    number,
+                    bytes: BYTES,
+                };
                 scope.spawn(move || {
                     while !stop.load(Ordering::Relaxed) {
                         let next = count.load(Ordering::Relaxed);
@@ -102,28 +112,49 @@ on_shards! {
                 reload(&server, &format!("max_payload: {limit}\n"));
                 worst = worst.max(begin.elapsed());
                 let invalid = INVALID[round as usize % INVALID.len()];
-                reload_fails(&server, &format!("max_payload: 5\n{invalid}\n"), "Failed to reload");
+                reload_fails(
+                    &server,
+                    &format!("max_payload: 5\n{invalid}\n"),
+                    "Failed to reload",
+                );
                 assert_eq!(server.varz()["max_payload"], limit, "after {invalid}");
             }
             let rate = sum(published) as f64 / begin.elapsed().as_secs_f64();
             stop.store(true, Ordering::Relaxed);
-            let reports = reading.into_iter().map(|reader| reader.join().expect("a reader"));
+            let reports = reading
+                .into_iter()
+                .map(|reader| reader.join().expect("a reader"));
             (Report::sum(reports), worst, rate)
         });
-        println!("C2 {} x{cores}: {rate:.0} messages per second", driver.name());
-        Case { id: "C2", driver, cores, inputs: 2 * rounds, worst }.finish(&server, &report);
-    }
+        println!(
+            "C2 {} x{cores}: {rate:.0} messages per second",
+            driver.name()
+        );
+        Case {
+            id: "C2",
+            driver,
+            cores,
+            inputs: 2 * rounds,
+            worst,
+        }
+        .finish(&server, &report);
+    });
+}
 
-    /// Revokes permissions, changes passwords and removes users. The affected subscriptions and
-    /// connections must end, and no others.
-    fn c3_exact_subscriptions_and_clients_end(driver, cores) on two, four {
+/// Revokes permissions, changes passwords and removes users. The affected subscriptions and
+/// connections must end, and no others.
+#[test]
+fn c3_exact_subscriptions_and_clients_end() {
+    on_shards(&[2, 4], |driver, cores| {
         const USERS: usize = 40;
         let conf = |user: &dyn Fn(usize) -> Option<String>| {
             let users: Vec<String> = (0..USERS).filter_map(user).collect();
             format!("authorization {{ users: [ {} ] }}\n", users.join("\n"))
         };
         let entry = |number: usize, password: &str, subjects: &str| {
-            Some(format!("{{user: u{number}, password: {password}, permissions: {{publish: \">\", subscribe: [{subjects}]}}}}"))
+            Some(format!(
+                "{{user: u{number}, password: {password}, permissions: {{publish: \">\", subscribe: [{subjects}]}}}}"
+            ))
         };
         let old = conf(&|number| entry(number, "p", "\"a.*\", \"b.*\", c"));
         let new = conf(&|number| match number % 4 {
@@ -132,10 +163,16 @@ on_shards! {
             2 => entry(number, "q", "\"a.*\", \"b.*\", c"),
             _ => None,
         });
-        let server = Server::with(driver).cores(cores).monitor().conf(&old).start();
+        let server = Server::with(driver)
+            .cores(cores)
+            .monitor()
+            .conf(&old)
+            .start();
         let mut clients: Vec<RawClient> = (0..USERS)
             .map(|number| {
-                let mut client = server.login(&format!(r#"{{"user":"u{number}","pass":"p","verbose":false}}"#));
+                let mut client = server.login(&format!(
+                    r#"{{"user":"u{number}","pass":"p","verbose":false}}"#
+                ));
                 client.send("SUB a.* 1\r\nSUB b.x 2\r\nSUB c group 3\r\nSUB a.y 4\r\n");
                 client.ping();
                 client
@@ -151,7 +188,11 @@ on_shards! {
                     let expected = [("b.x", 2), ("c", 3)].map(|(subject, sid)| {
                         format!("-ERR 'Permissions Violation for Subscription to \"{subject}\" (sid {sid})'")
                     });
-                    assert_eq!(errors, expected.iter().map(String::as_str).collect(), "u{number}");
+                    assert_eq!(
+                        errors,
+                        expected.iter().map(String::as_str).collect(),
+                        "u{number}"
+                    );
                 }
                 _ => client.expect_last("-ERR 'Authorization Violation'\r\n"),
             }
@@ -160,9 +201,15 @@ on_shards! {
         let open = page["connections"].as_array().expect("connections");
         let subjects = |number: usize| {
             let name = format!("u{number}");
-            let entry = open.iter().find(|entry| entry["authorized_user"] == *name)?;
+            let entry = open
+                .iter()
+                .find(|entry| entry["authorized_user"] == *name)?;
             let list = entry["subscriptions_list"].as_array().expect("subjects");
-            Some(list.iter().map(|subject| subject.as_str().expect("a text")).collect::<BTreeSet<_>>())
+            Some(
+                list.iter()
+                    .map(|subject| subject.as_str().expect("a text"))
+                    .collect::<BTreeSet<_>>(),
+            )
         };
         for number in 0..USERS {
             let expected: Option<&[&str]> = match number % 4 {
@@ -170,22 +217,33 @@ on_shards! {
                 1 => Some(&["a.*", "a.y"]),
                 _ => None,
             };
-            assert_eq!(subjects(number), expected.map(|all| all.iter().copied().collect()), "u{number}");
+            assert_eq!(
+                subjects(number),
+                expected.map(|all| all.iter().copied().collect()),
+                "u{number}"
+            );
         }
-        println!("C3 {} x{cores}: {USERS} clients, 0 differences", driver.name());
-    }
+        println!(
+            "C3 {} x{cores}: {USERS} clients, 0 differences",
+            driver.name()
+        );
+    });
 }
 
-both_drivers! {
-    /// Checks how reloaded limits and TLS settings affect existing and new connections, against the
-    /// reference behaviour.
-    fn c4_limits_and_tls(driver) {
+/// Checks how reloaded limits and TLS settings affect existing and new connections, against the
+/// reference behaviour.
+#[test]
+fn c4_limits_and_tls() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let builder = Server::with(driver).conf("");
         let server = authority.server().files(builder, "server").start();
         let tls = TlsClient::new(&authority).config();
-        let (mut large, mut long_line, mut plain) =
-            (server.raw_client(), server.raw_client(), server.raw_client());
+        let (mut large, mut long_line, mut plain) = (
+            server.raw_client(),
+            server.raw_client(),
+            server.raw_client(),
+        );
 
         reload(&server, "max_payload: 10; max_control_line: 100\n");
         large.send("PUB a 10\r\n0123456789\r\n");
@@ -197,7 +255,10 @@ both_drivers! {
         long_line.send(format!("SUB {} 1\r\n", "x".repeat(150)));
         long_line.expect_last("-ERR 'maximum control line exceeded'\r\n");
 
-        reload(&server, "tls { cert_file: \"@DIR@/server-cert.pem\", key_file: \"@DIR@/server-key.pem\" }\n");
+        reload(
+            &server,
+            "tls { cert_file: \"@DIR@/server-cert.pem\", key_file: \"@DIR@/server-key.pem\" }\n",
+        );
         plain.ping();
         let mut refused = server.bare_client();
         assert_eq!(refused.info()["tls_required"], true);
@@ -209,10 +270,12 @@ both_drivers! {
         encrypted.ping();
         plain.ping();
         assert!(server.bare_client().info()["tls_required"].is_null());
-        server.bare_client().expect_last("-ERR 'Maximum Connections Exceeded'\r\n");
+        server
+            .bare_client()
+            .expect_last("-ERR 'Maximum Connections Exceeded'\r\n");
         reload(&server, "max_connections: 1\n");
         plain.ping();
         encrypted.expect_last("-ERR 'Maximum Connections Exceeded'\r\n");
         println!("C4 {}: 12 exact results", driver.name());
-    }
+    });
 }

@@ -51,102 +51,125 @@ fn is_delivered(from: &Server, to: &Server, subject: &str) -> bool {
     subjects.iter().any(|received| received == subject)
 }
 
-both_drivers! {
-fn unchanged_routes_stay_open(driver) {
-    let (a, b) = (start(driver, &[], ""), start(driver, &[], ""));
-    let c = start(driver, &[&a], "");
-    c.wait_routes(1);
-    let first = route_ids(&c);
+#[test]
+fn unchanged_routes_stay_open() {
+    both_drivers(|driver| {
+        let (a, b) = (start(driver, &[], ""), start(driver, &[], ""));
+        let c = start(driver, &[&a], "");
+        c.wait_routes(1);
+        let first = route_ids(&c);
 
-    let log = reload(&c, &format!("{}max_payload: 1000\n", conf(&[&a], "")));
-    assert!(!log.contains("Reloaded: cluster"), "{log}");
-    let log = reload(&c, &conf(&[&b, &a], "connect_backoff: true"));
-    assert!(log.contains("Reloaded: cluster\n"), "{log}");
-    assert!(log.contains("Reloaded: cluster routes\n"), "{log}");
-    for server in [&a, &b, &c] {
-        server.wait_routes(2);
-    }
-    assert!(route_ids(&c).contains(&first[0]), "the first route was opened again");
-    assert!(is_delivered(&b, &c, "x") && is_delivered(&c, &a, "x"));
-}
-
-fn removed_routes_are_closed(driver) {
-    let a = start(driver, &[], "");
-    let b = start(driver, &[&a], "");
-    b.wait_routes(1);
-    let log = reload(&b, &conf(&[], ""));
-    assert!(log.contains("Reloaded: cluster routes\n"), "{log}");
-    b.wait_log(&format!("Removed route {}", url(&a, "")), RELOAD_TIMEOUT);
-    a.wait_routes(0);
-    reload(&b, &conf(&[&a], ""));
-    a.wait_routes(1);
-}
-
-fn servers_with_an_old_password_are_disconnected(driver) {
-    let login = |password: &str| format!("authorization {{ user: u, password: {password} }}");
-    let a = start(driver, &[], &login("old"));
-    let member = |password: &str| {
-        let routes = [url(&a, &format!("u:{password}@"))];
-        cluster_conf(&routes, &format!("name: c\n {}", login(password)))
-    };
-    let start_member = || Server::with(driver).monitor().conf(&member("old")).start();
-    let (b, c) = (start_member(), start_member());
-    a.wait_routes(2);
-    let mark = a.log_mark();
-    let log = reload(&a, &conf(&[], &login("other")));
-    assert!(log.contains("Reloaded: cluster\n") && !log.contains("other"), "{log}");
-    a.wait_log_since(mark, "Authorization Error", RELOAD_TIMEOUT);
-    a.wait_routes(0);
-    for (server, count) in [(&b, 1), (&c, 2)] {
-        reload(server, &member("other"));
-        a.wait_routes(count);
-    }
-    b.wait_routes(2);
-}
-
-fn permissions_apply_to_existing_subscriptions(driver) {
-    let a = start(driver, &[], "");
-    let b = start(driver, &[&a], "");
-    b.wait_routes(1);
-    let before = route_ids(&a);
-    let mut subscriber = b.raw_client();
-    subscriber.send("SUB x 1\r\nSUB y 2\r\n");
-    subscriber.ping();
-    a.wait_interest(&["x", "y"]);
-    reload(&a, &conf(&[], "permissions { export: x }"));
-    a.wait_interest(&["x"]);
-    assert_eq!(a.http("/routez").json()["export"]["allow"][0], "x");
-    wait_until(RELOAD_TIMEOUT, "the permissions of the other server", || {
-        b.http("/routez").json()["routes"][0]["export"]["allow"][0] == "x"
+        let log = reload(&c, &format!("{}max_payload: 1000\n", conf(&[&a], "")));
+        assert!(!log.contains("Reloaded: cluster"), "{log}");
+        let log = reload(&c, &conf(&[&b, &a], "connect_backoff: true"));
+        assert!(log.contains("Reloaded: cluster\n"), "{log}");
+        assert!(log.contains("Reloaded: cluster routes\n"), "{log}");
+        for server in [&a, &b, &c] {
+            server.wait_routes(2);
+        }
+        assert!(
+            route_ids(&c).contains(&first[0]),
+            "the first route was opened again"
+        );
+        assert!(is_delivered(&b, &c, "x") && is_delivered(&c, &a, "x"));
     });
-    reload(&a, &conf(&[], ""));
-    a.wait_interest(&["x", "y"]);
-    reload(&b, &conf(&[&a], "permissions { import: y }"));
-    a.wait_interest(&["y"]);
-    reload(&b, &conf(&[&a], ""));
-    a.wait_interest(&["x", "y"]);
-    assert_eq!(route_ids(&a), before, "the route was opened again");
 }
 
-fn clients_learn_other_addresses(driver) {
-    let a = start(driver, &[], "");
-    let b = start(driver, &[&a], "");
-    b.wait_routes(1);
-    let urls = || b.varz()["connect_urls"].clone();
-    let wait_urls = |count: usize| wait_until(RELOAD_TIMEOUT, "other addresses", || {
-        urls().as_array().map_or(0, Vec::len) == count
+#[test]
+fn removed_routes_are_closed() {
+    both_drivers(|driver| {
+        let a = start(driver, &[], "");
+        let b = start(driver, &[&a], "");
+        b.wait_routes(1);
+        let log = reload(&b, &conf(&[], ""));
+        assert!(log.contains("Reloaded: cluster routes\n"), "{log}");
+        b.wait_log(&format!("Removed route {}", url(&a, "")), RELOAD_TIMEOUT);
+        a.wait_routes(0);
+        reload(&b, &conf(&[&a], ""));
+        a.wait_routes(1);
     });
-    wait_urls(2);
-    // The other server no longer names its address.
-    reload(&a, &conf(&[], "no_advertise: true"));
-    wait_urls(1);
-    reload(&a, &format!("client_advertise: \"h:7\"\n{}", conf(&[], "")));
-    wait_until(RELOAD_TIMEOUT, "the new address", || urls()[1] == "h:7");
-    reload(&b, &conf(&[&a], "no_advertise: true"));
-    wait_urls(0);
-    reload(&b, &conf(&[&a], ""));
-    wait_urls(2);
 }
+
+#[test]
+fn servers_with_an_old_password_are_disconnected() {
+    both_drivers(|driver| {
+        let login = |password: &str| format!("authorization {{ user: u, password: {password} }}");
+        let a = start(driver, &[], &login("old"));
+        let member = |password: &str| {
+            let routes = [url(&a, &format!("u:{password}@"))];
+            cluster_conf(&routes, &format!("name: c\n {}", login(password)))
+        };
+        let start_member = || Server::with(driver).monitor().conf(&member("old")).start();
+        let (b, c) = (start_member(), start_member());
+        a.wait_routes(2);
+        let mark = a.log_mark();
+        let log = reload(&a, &conf(&[], &login("other")));
+        assert!(
+            log.contains("Reloaded: cluster\n") && !log.contains("other"),
+            "{log}"
+        );
+        a.wait_log_since(mark, "Authorization Error", RELOAD_TIMEOUT);
+        a.wait_routes(0);
+        for (server, count) in [(&b, 1), (&c, 2)] {
+            reload(server, &member("other"));
+            a.wait_routes(count);
+        }
+        b.wait_routes(2);
+    });
+}
+
+#[test]
+fn permissions_apply_to_existing_subscriptions() {
+    both_drivers(|driver| {
+        let a = start(driver, &[], "");
+        let b = start(driver, &[&a], "");
+        b.wait_routes(1);
+        let before = route_ids(&a);
+        let mut subscriber = b.raw_client();
+        subscriber.send("SUB x 1\r\nSUB y 2\r\n");
+        subscriber.ping();
+        a.wait_interest(&["x", "y"]);
+        reload(&a, &conf(&[], "permissions { export: x }"));
+        a.wait_interest(&["x"]);
+        assert_eq!(a.http("/routez").json()["export"]["allow"][0], "x");
+        wait_until(
+            RELOAD_TIMEOUT,
+            "the permissions of the other server",
+            || b.http("/routez").json()["routes"][0]["export"]["allow"][0] == "x",
+        );
+        reload(&a, &conf(&[], ""));
+        a.wait_interest(&["x", "y"]);
+        reload(&b, &conf(&[&a], "permissions { import: y }"));
+        a.wait_interest(&["y"]);
+        reload(&b, &conf(&[&a], ""));
+        a.wait_interest(&["x", "y"]);
+        assert_eq!(route_ids(&a), before, "the route was opened again");
+    });
+}
+
+#[test]
+fn clients_learn_other_addresses() {
+    both_drivers(|driver| {
+        let a = start(driver, &[], "");
+        let b = start(driver, &[&a], "");
+        b.wait_routes(1);
+        let urls = || b.varz()["connect_urls"].clone();
+        let wait_urls = |count: usize| {
+            wait_until(RELOAD_TIMEOUT, "other addresses", || {
+                urls().as_array().map_or(0, Vec::len) == count
+            })
+        };
+        wait_urls(2);
+        // The other server no longer names its address.
+        reload(&a, &conf(&[], "no_advertise: true"));
+        wait_urls(1);
+        reload(&a, &format!("client_advertise: \"h:7\"\n{}", conf(&[], "")));
+        wait_until(RELOAD_TIMEOUT, "the new address", || urls()[1] == "h:7");
+        reload(&b, &conf(&[&a], "no_advertise: true"));
+        wait_urls(0);
+        reload(&b, &conf(&[&a], ""));
+        wait_urls(2);
+    });
 }
 
 #[test]

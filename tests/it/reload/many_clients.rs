@@ -41,14 +41,21 @@ fn subscribe(mut connection: RawClient, client: usize) -> RawClient {
     connection
 }
 
-on_shards! {
-    fn a_reload_with_many_clients_is_done_in_steps(driver, cores) on two {
+#[test]
+fn a_reload_with_many_clients_is_done_in_steps() {
+    on_shards(&[2], |driver, cores| {
         let _heavy = heavy();
         let count = long(300, 9_900);
         let all = "\"keep.>\", \"lose.>\", load";
-        let server = Server::with(driver).cores(cores).monitor().conf(&conf(all, 1000)).start();
+        let server = Server::with(driver)
+            .cores(cores)
+            .monitor()
+            .conf(&conf(all, 1000))
+            .start();
         let login = || server.login(r#"{"user":"a","pass":"p","verbose":false,"protocol":1}"#);
-        let clients: Vec<RawClient> = (0..count).map(|client| subscribe(login(), client)).collect();
+        let clients: Vec<RawClient> = (0..count)
+            .map(|client| subscribe(login(), client))
+            .collect();
         let probes = server.clients_on_with(&[0, 1], login);
         // These two get no new INFO among their messages.
         let login = || server.login(r#"{"user":"a","pass":"p","verbose":false}"#);
@@ -102,7 +109,9 @@ on_shards! {
             assert!(!is_soak_run() || slow.is_empty(), "{slow:?}");
         });
         let left = (count * SUBSCRIPTIONS / 2) as u64;
-        wait_until(RELOAD_TIMEOUT, "fewer subscriptions", || server.varz()["subscriptions"] == left);
+        wait_until(RELOAD_TIMEOUT, "fewer subscriptions", || {
+            server.varz()["subscriptions"] == left
+        });
         drop(clients);
-    }
+    });
 }

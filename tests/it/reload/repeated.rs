@@ -20,8 +20,9 @@ const WARM_UP: usize = 10;
 /// freed memory.
 const GROWTH_MAX: u64 = 8 * 1024 * 1024;
 
-both_drivers! {
-    fn reloads_leave_no_memory_and_no_descriptors(driver) {
+#[test]
+fn reloads_leave_no_memory_and_no_descriptors() {
+    both_drivers(|driver| {
         let _heavy = heavy();
         let rounds: usize = long(10, 334);
         let authority = Authority::new();
@@ -46,10 +47,14 @@ both_drivers! {
         let ((descriptors, threads), memory) = (figures(), server.rss_bytes());
         reload_all(rounds);
         // The threads of the last reload end soon after it.
-        wait_until(RELOAD_TIMEOUT, "the descriptors and threads of the start", || {
-            let now = figures();
-            now.0 <= descriptors && now.1 <= threads
-        });
+        wait_until(
+            RELOAD_TIMEOUT,
+            "the descriptors and threads of the start",
+            || {
+                let now = figures();
+                now.0 <= descriptors && now.1 <= threads
+            },
+        );
         let growth = server.rss_bytes().saturating_sub(memory);
         println!(
             "reload {}: {} reloads in a row, {} KiB more memory, {descriptors} descriptors, {threads} threads",
@@ -57,9 +62,12 @@ both_drivers! {
             rounds * CONFIGURATIONS.len(),
             growth / 1024,
         );
-        assert!(growth <= GROWTH_MAX, "{growth} bytes more after {rounds} rounds");
+        assert!(
+            growth <= GROWTH_MAX,
+            "{growth} bytes more after {rounds} rounds"
+        );
         for client in &mut clients {
             client.ping();
         }
-    }
+    });
 }

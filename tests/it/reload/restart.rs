@@ -22,8 +22,9 @@ use crate::support::{Driver, both_drivers, long};
 /// Number of reloads before the test moves on to a fresh server, which may be clustered.
 const SERIES: u64 = 25;
 
-both_drivers! {
-    fn a_reload_has_the_effect_of_a_restart(driver) {
+#[test]
+fn a_reload_has_the_effect_of_a_restart() {
+    both_drivers(|driver| {
         let number = |name: &str, default: u64| {
             let value = env::var(name).ok();
             value.map_or(default, |text| text.parse().expect("a number"))
@@ -37,7 +38,9 @@ both_drivers! {
             let mut reloaded = None;
             let mut before = Answers::new();
             for _ in 0..=SERIES.min(count - pairs) {
-                let last = reloaded.as_ref().map_or_else(Config::default, |s: &Subject| s.config.clone());
+                let last = reloaded
+                    .as_ref()
+                    .map_or_else(Config::default, |s: &Subject| s.config.clone());
                 let config = random.config(&last, has_cluster);
                 let Some(subject) = &mut reloaded else {
                     reloaded = Subject::start(driver, &files, &config).ok();
@@ -51,17 +54,22 @@ both_drivers! {
                 probes += before.len();
                 if let Some(found) = found {
                     println!("difference after {pairs} reloads, looking for the smallest: {found}");
-                    let text = smallest(driver, &files, &last, &config)
-                        .unwrap_or_else(|| format!("only after other reloads: {found}\nfrom:\n{last}\nto:\n{config}"));
+                    let text = smallest(driver, &files, &last, &config).unwrap_or_else(|| {
+                        format!("only after other reloads: {found}\nfrom:\n{last}\nto:\n{config}")
+                    });
                     println!("{text}");
                     failures.push(text);
                     break;
                 }
             }
         }
-        println!("reload {}: {pairs} reloads, {probes} probes, {} differences", driver.name(), failures.len());
+        println!(
+            "reload {}: {pairs} reloads, {probes} probes, {} differences",
+            driver.name(),
+            failures.len()
+        );
         assert!(failures.is_empty(), "{}", failures.join("\n\n"));
-    }
+    });
 }
 
 /// Reloads a configuration and compares the server with one freshly started from it. Describes the

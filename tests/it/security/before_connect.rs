@@ -138,17 +138,21 @@ fn configure(builder: Builder, method: &AuthMethod) -> Builder {
     builder.conf(&method.conf).args(method.args)
 }
 
-both_drivers! {
-    fn a2_operations_before_connect_have_no_effect(driver) {
+#[test]
+fn a2_operations_before_connect_have_no_effect() {
+    both_drivers(|driver| {
         let mut tried = 0;
         for method in auth_methods() {
             let server = configure(Server::with(driver), &method).monitor().start();
             tried += check_operations(&server, &method, || server.bare_client());
         }
         println!("A2 {}: {tried} cases, 0 with effect", driver.name());
-    }
+    });
+}
 
-    fn a2_operations_before_connect_have_no_effect_over_tls(driver) {
+#[test]
+fn a2_operations_before_connect_have_no_effect_over_tls() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let config = TlsClient::new(&authority).config();
         let method = AuthMethod {
@@ -159,12 +163,20 @@ both_drivers! {
         };
         let conf = "authorization { user: derek, password: porkchop }";
         let server = tls_builder(driver, &authority, "", conf).monitor().start();
-        let tried = check_operations(&server, &method, || RawClient::connect_tls(server.address(), &config));
-        println!("A2 {}: {tried} cases over TLS, 0 with effect", driver.name());
-    }
+        let tried = check_operations(&server, &method, || {
+            RawClient::connect_tls(server.address(), &config)
+        });
+        println!(
+            "A2 {}: {tried} cases over TLS, 0 with effect",
+            driver.name()
+        );
+    });
+}
 
-    /// Invalid input that starts like CONNECT must not cause an authorization error.
-    fn malformed_connect(driver) {
+/// Invalid input that starts like CONNECT must not cause an authorization error.
+#[test]
+fn malformed_connect() {
+    both_drivers(|driver| {
         let server = Server::with(driver).args(&["--auth", "x"]).start();
         for (bytes, answer) in [
             ("CX\r\n", "-ERR 'Unknown Protocol Operation'\r\n"),
@@ -176,5 +188,5 @@ both_drivers! {
             client.send(bytes);
             client.expect_last(answer);
         }
-    }
+    });
 }

@@ -42,20 +42,27 @@ fn pipelined(keys: &str) -> (String, String) {
     (sent + "PING\r\n", answer + "PONG\r\n")
 }
 
-both_drivers! {
-    fn all_hash_prefixes(driver) {
+#[test]
+fn all_hash_prefixes() {
+    both_drivers(|driver| {
         for kind in HASH_PREFIXES {
             let hash = hash_with_prefix(kind);
             for (conf, right, wrong) in [
                 (
                     format!("authorization {{ user: u, password: \"{hash}\" }}"),
                     r#""user":"u","pass":"s3cret""#.to_owned(),
-                    [r#""user":"u","pass":"s3cret2""#.to_owned(), format!(r#""user":"u","pass":"{hash}""#)],
+                    [
+                        r#""user":"u","pass":"s3cret2""#.to_owned(),
+                        format!(r#""user":"u","pass":"{hash}""#),
+                    ],
                 ),
                 (
                     format!("authorization {{ token: \"{hash}\" }}"),
                     r#""auth_token":"s3cret""#.to_owned(),
-                    [r#""auth_token":"S3cret""#.to_owned(), format!(r#""auth_token":"{hash}""#)],
+                    [
+                        r#""auth_token":"S3cret""#.to_owned(),
+                        format!(r#""auth_token":"{hash}""#),
+                    ],
                 ),
             ] {
                 let server = Server::with(driver).conf(&conf).start();
@@ -65,29 +72,50 @@ both_drivers! {
                     client.send(connect_line(&keys) + "SUB a 1\r\nPING\r\n");
                     expect_login_refused(&server, &mut client, "Authorization Error");
                 }
-                assert!(!server.log().contains("Plaintext passwords"), "{}", server.log());
+                assert!(
+                    !server.log().contains("Plaintext passwords"),
+                    "{}",
+                    server.log()
+                );
             }
         }
-    }
+    });
+}
 
-    /// A configuration file may contain hashes without quotes.
-    fn hashes_without_quotes(driver) {
+/// A configuration file may contain hashes without quotes.
+#[test]
+fn hashes_without_quotes() {
+    both_drivers(|driver| {
         for kind in HASH_PREFIXES {
-            let conf = format!("authorization {{\n user: u\n password: {}\n}}", hash_with_prefix(kind));
+            let conf = format!(
+                "authorization {{\n user: u\n password: {}\n}}",
+                hash_with_prefix(kind)
+            );
             let server = Server::with(driver).conf(&conf).start();
             server.login(r#"{"verbose":false,"user":"u","pass":"s3cret"}"#);
         }
-    }
+    });
+}
 
-    /// A string without a bcrypt prefix and cost is treated as a plaintext password. A malformed
-    /// hash never matches.
-    fn invalid_hashes(driver) {
+/// A string without a bcrypt prefix and cost is treated as a plaintext password. A malformed
+/// hash never matches.
+#[test]
+fn invalid_hashes() {
+    both_drivers(|driver| {
         for (stored, shown, is_right) in [
-            ("$2z$04$abcdefghijklmnopqrstuu", "$2z$04$abcdefghijklmnopqrstuu", true),
+            (
+                "$2z$04$abcdefghijklmnopqrstuu",
+                "$2z$04$abcdefghijklmnopqrstuu",
+                true,
+            ),
             ("$2a$abc", "$2a$abc", true),
             ("2a$04$x", "2a$04$x", true),
             ("$2a$04$tooshort", "$2a$04$tooshort", false),
-            ("$2a$99$abcdefghijklmnopqrstuuLZYjhNQAOdpbzt4WxWlUHjv1wsyH5DG", "s3cret", false),
+            (
+                "$2a$99$abcdefghijklmnopqrstuuLZYjhNQAOdpbzt4WxWlUHjv1wsyH5DG",
+                "s3cret",
+                false,
+            ),
         ] {
             let conf = format!("authorization {{ user: u, password: \"{stored}\" }}");
             let server = Server::with(driver).conf(&conf).start();
@@ -99,9 +127,12 @@ both_drivers! {
                 client.expect_last(AUTH_VIOLATION_ERROR);
             }
         }
-    }
+    });
+}
 
-    fn warning_for_plaintext_passwords(driver) {
+#[test]
+fn warning_for_plaintext_passwords() {
+    both_drivers(|driver| {
         for (conf, is_warned) in [
             ("authorization { user: u, password: p }", true),
             ("authorization { token: t }", true),
@@ -111,15 +142,20 @@ both_drivers! {
             let server = Server::with(driver).conf(conf).start();
             server.wait_log("Server is ready", EVENT_TIMEOUT);
             let warning = "[WRN] Plaintext passwords detected, use nkeys or bcrypt\n";
-            assert_eq!(server.log().matches(warning).count(), usize::from(is_warned), "{conf}");
+            assert_eq!(
+                server.log().matches(warning).count(),
+                usize::from(is_warned),
+                "{conf}"
+            );
         }
-    }
+    });
 }
 
-on_shards! {
-    /// Operations pipelined after CONNECT must run in order once the password is verified, even if
-    /// they span several reads.
-    fn operations_after_connect_wait_for_the_hash(driver, cores) on one, two {
+/// Operations pipelined after CONNECT must run in order once the password is verified, even if
+/// they span several reads.
+#[test]
+fn operations_after_connect_wait_for_the_hash() {
+    on_shards(&[1, 2], |driver, cores| {
         let conf = format!("authorization {{ token: \"{SLOW_HASH}\", timeout: 30 }}");
         let server = Server::with(driver).cores(cores).conf(&conf).start();
         let (sent, answer) = pipelined(r#""auth_token":"S3Cr3T0k3n!""#);
@@ -134,26 +170,42 @@ on_shards! {
         let _ = client.try_send(&sent);
         let told = client.read_to_end();
         // Unread data can reset the connection, and the error message is lost.
-        assert!(told.is_empty() || told == AUTH_VIOLATION_ERROR.as_bytes(), "{}", told.escape_ascii());
-    }
+        assert!(
+            told.is_empty() || told == AUTH_VIOLATION_ERROR.as_bytes(),
+            "{}",
+            told.escape_ascii()
+        );
+    });
+}
 
-    fn operations_after_connect_wait_for_the_hash_over_tls(driver, cores) on one, two {
+#[test]
+fn operations_after_connect_wait_for_the_hash_over_tls() {
+    on_shards(&[1, 2], |driver, cores| {
         let authority = Authority::new();
         let conf = format!("authorization {{ token: \"{SLOW_HASH}\", timeout: 30 }}");
-        let server = tls_builder(driver, &authority, "", &conf).cores(cores).start();
+        let server = tls_builder(driver, &authority, "", &conf)
+            .cores(cores)
+            .start();
         let config = TlsClient::new(&authority).config();
         let (sent, answer) = pipelined(r#""auth_token":"S3Cr3T0k3n!""#);
         let mut client = RawClient::connect_tls(server.address(), &config);
         client.set_timeout(RESPONSE_TIMEOUT);
         client.send(&sent);
         client.expect(&answer);
-    }
+    });
+}
 
-    /// If a client disconnects during its bcrypt check, the result must not be applied to another
-    /// connection.
-    fn clients_disconnect_before_their_hash_is_done(driver, cores) on one, two {
+/// If a client disconnects during its bcrypt check, the result must not be applied to another
+/// connection.
+#[test]
+fn clients_disconnect_before_their_hash_is_done() {
+    on_shards(&[1, 2], |driver, cores| {
         let conf = format!("authorization {{ token: \"{SLOW_HASH}\" }}");
-        let server = Server::with(driver).cores(cores).conf(&conf).monitor().start();
+        let server = Server::with(driver)
+            .cores(cores)
+            .conf(&conf)
+            .monitor()
+            .start();
         let fds = server.fd_count();
         for round in 0..20 {
             let mut client = server.bare_client();
@@ -170,9 +222,12 @@ on_shards! {
             server.varz()["connections"] == 0 && server.fd_count() <= fds
         });
         assert_eq!(server.subsz("")["num_subscriptions"], 0);
-    }
+    });
+}
 
-    fn other_clients_are_served_during_a_hash(driver, cores) on one, two {
+#[test]
+fn other_clients_are_served_during_a_hash() {
+    on_shards(&[1, 2], |driver, cores| {
         let conf = format!(
             "authorization {{ timeout: 30, users = [{{user: slow, password: \"{SLOW_HASH}\"}}, {{user: u, password: \"{HASH}\"}}] }}"
         );
@@ -192,5 +247,5 @@ on_shards! {
             println!("{pings} pings beside a hash of {:.1?}", begin.elapsed());
             assert!(pings >= 2, "{pings} pings in {:.1?}", begin.elapsed());
         });
-    }
+    });
 }

@@ -151,8 +151,9 @@ fn expect_login_timeout(server: &Server, timeout: Duration) {
     assert_has_lasted(begin, timeout);
 }
 
-both_drivers! {
-    fn valid_and_invalid_logins(driver) {
+#[test]
+fn valid_and_invalid_logins() {
+    both_drivers(|driver| {
         let mut tried = 0;
         for case in &LOGIN_CASES {
             let server = start_server(Server::with(driver), case);
@@ -172,20 +173,28 @@ both_drivers! {
             tried += case.valid.len() + case.invalid.len();
         }
         println!("{tried} logins");
-    }
+    });
+}
 
-    /// A password has no effect if no user is configured.
-    fn no_login_without_a_configured_user(driver) {
+/// A password has no effect if no user is configured.
+#[test]
+fn no_login_without_a_configured_user() {
+    both_drivers(|driver| {
         for args in [&["--pass", "x"][..], &[]] {
             let server = Server::with(driver).args(args).start();
             let mut client = server.bare_client();
             assert!(client.info()["auth_required"].is_null(), "{args:?}");
-            client.send(connect_line(r#""user":"u","pass":"p","auth_token":"t","nkey":"U","sig":"s""#));
+            client.send(connect_line(
+                r#""user":"u","pass":"p","auth_token":"t","nkey":"U","sig":"s""#,
+            ));
             client.ping();
         }
-    }
+    });
+}
 
-    fn clients_without_login_are_closed_after_the_timeout(driver) {
+#[test]
+fn clients_without_login_are_closed_after_the_timeout() {
+    both_drivers(|driver| {
         let server = Server::with(driver)
             .args(&["-D"])
             .conf("authorization { user: u, password: p, timeout: 0.5 }")
@@ -206,33 +215,53 @@ both_drivers! {
         valid.ping();
         expect_login_timeout(&server, Duration::from_millis(500));
         valid.ping();
-    }
+    });
+}
 
-    fn default_login_timeout_is_two_seconds(driver) {
+#[test]
+fn default_login_timeout_is_two_seconds() {
+    both_drivers(|driver| {
         let server = Server::with(driver).args(&["--auth", "x"]).start();
         expect_login_timeout(&server, Duration::from_secs(2));
-    }
+    });
+}
 
-    fn negative_login_timeout_closes_connections_immediately(driver) {
+#[test]
+fn negative_login_timeout_closes_connections_immediately() {
+    both_drivers(|driver| {
         let conf = "authorization { token: x, timeout: -1 }";
         let server = Server::with(driver).conf(conf).start();
         server.bare_client().expect_last(AUTH_TIMEOUT_ERROR);
-    }
+    });
+}
 
-    /// A client without credentials logs in as the configured user, even if it does not send
-    /// CONNECT.
-    fn no_auth_user(driver) {
+/// A client without credentials logs in as the configured user, even if it does not send
+/// CONNECT.
+#[test]
+fn no_auth_user() {
+    both_drivers(|driver| {
         let server = Server::with(driver)
-            .conf("no_auth_user: guest\nauthorization { users = [
+            .conf(
+                "no_auth_user: guest\nauthorization { users = [
                 {user: guest, password: g, permissions: {publish: \"guest.>\", subscribe: \">\"}}
                 {user: joe, password: foo}
-            ] }")
+            ] }",
+            )
             .start();
-        for first in [&connect_line("")[..], "CONNECT {\"user\":\"\",\"pass\":\"\"}\r\n", "PONG\r\n", ""] {
+        for first in [
+            &connect_line("")[..],
+            "CONNECT {\"user\":\"\",\"pass\":\"\"}\r\n",
+            "PONG\r\n",
+            "",
+        ] {
             let mut client = server.bare_client();
-            client.send(format!("{first}SUB a 1\r\nPUB a 0\r\n\r\nPUB guest.a 0\r\n\r\n"));
+            client.send(format!(
+                "{first}SUB a 1\r\nPUB a 0\r\n\r\nPUB guest.a 0\r\n\r\n"
+            ));
             let all = client.ping_and_read();
-            let refusals = all.matches("-ERR 'Permissions Violation for Publish to \"a\"'\r\n").count();
+            let refusals = all
+                .matches("-ERR 'Permissions Violation for Publish to \"a\"'\r\n")
+                .count();
             assert_eq!(refusals, 1, "after {first:?}: {all}");
         }
         let mut joe = server.bare_client();
@@ -246,13 +275,20 @@ both_drivers! {
         ] {
             let mut client = server.bare_client();
             client.send(connect_line(keys));
-            expect_login_refused(&server, &mut client, &format!("Authorization Error - User \"{name}\""));
+            expect_login_refused(
+                &server,
+                &mut client,
+                &format!("Authorization Error - User \"{name}\""),
+            );
         }
-    }
+    });
+}
 
-    /// A second CONNECT switches the user and removes any subscriptions that the new user is not
-    /// permitted.
-    fn second_connect_changes_the_user(driver) {
+/// A second CONNECT switches the user and removes any subscriptions that the new user is not
+/// permitted.
+#[test]
+fn second_connect_changes_the_user() {
+    both_drivers(|driver| {
         let server = Server::with(driver)
             .monitor()
             .conf("authorization { users = [
@@ -262,14 +298,20 @@ both_drivers! {
             .start();
         let mut client = server.login(&login_json("all", "a"));
         client.send("SUB secret 1\r\nSUB both.a 2\r\nSUB > 3\r\nPUB secret 0\r\n\r\n");
-        expect_in_any_order(&mut client, &["MSG secret 1 0\r\n\r\n", "MSG secret 3 0\r\n\r\n"]);
+        expect_in_any_order(
+            &mut client,
+            &["MSG secret 1 0\r\n\r\n", "MSG secret 3 0\r\n\r\n"],
+        );
         client.send(connect_line(r#""user":"few","pass":"f""#));
         client.send("PUB secret 0\r\n\r\n");
-        expect_in_any_order(&mut client, &[
-            "-ERR 'Permissions Violation for Subscription to \"secret\" (sid 1)'\r\n",
-            "-ERR 'Permissions Violation for Subscription to \">\" (sid 3)'\r\n",
-            "-ERR 'Permissions Violation for Publish to \"secret\"'\r\n",
-        ]);
+        expect_in_any_order(
+            &mut client,
+            &[
+                "-ERR 'Permissions Violation for Subscription to \"secret\" (sid 1)'\r\n",
+                "-ERR 'Permissions Violation for Subscription to \">\" (sid 3)'\r\n",
+                "-ERR 'Permissions Violation for Publish to \"secret\"'\r\n",
+            ],
+        );
         assert_eq!(server.subsz("")["num_subscriptions"], 1);
         let mut other = server.login(&login_json("all", "a"));
         other.send("PUB secret 0\r\n\r\nPUB both.a 1\r\nx\r\n");
@@ -277,7 +319,9 @@ both_drivers! {
         client.expect("MSG both.a 2 1\r\nx\r\n");
         client.ping();
         // The first user has all permissions again.
-        client.send(connect_line(r#""user":"all","pass":"a""#) + "SUB secret 1\r\nPUB secret 0\r\n\r\n");
+        client.send(
+            connect_line(r#""user":"all","pass":"a""#) + "SUB secret 1\r\nPUB secret 0\r\n\r\n",
+        );
         client.expect("MSG secret 1 0\r\n\r\n");
         client.ping();
         // A refused login closes the connection and removes its subscriptions.
@@ -286,5 +330,5 @@ both_drivers! {
         wait_until(EVENT_TIMEOUT, "no subscription left", || {
             server.subsz("")["num_subscriptions"] == 0
         });
-    }
+    });
 }

@@ -39,8 +39,9 @@ fn refusal_text(nkey: &str) -> String {
     format!("Authorization Error - Nkey \"{nkey}\"")
 }
 
-both_drivers! {
-    fn valid_signatures(driver) {
+#[test]
+fn valid_signatures() {
+    both_drivers(|driver| {
         let server = start_server(driver);
         for number in [1, 2] {
             let key = Nkey::new(number);
@@ -49,7 +50,10 @@ both_drivers! {
                 let mut client = server.bare_client();
                 assert_eq!(client.info()["auth_required"], true);
                 let nonce = nonce(&client);
-                client.send(connect_line(&nkey_fields(&key.public(), &sign(&key, &nonce))));
+                client.send(connect_line(&nkey_fields(
+                    &key.public(),
+                    &sign(&key, &nonce),
+                )));
                 client.send("SUB a 1\r\nPUB a 0\r\n\r\nPUB b 0\r\n\r\n");
                 let violation = "-ERR 'Permissions Violation for Publish to \"b\"'\r\n";
                 let all = client.ping_and_read();
@@ -64,24 +68,33 @@ both_drivers! {
         }
         // The same list can contain users with passwords.
         server.login(r#"{"verbose":false,"user":"joe","pass":"foo"}"#);
-    }
+    });
+}
 
-    fn nonces_are_unique(driver) {
+#[test]
+fn nonces_are_unique() {
+    both_drivers(|driver| {
         let server = start_server(driver);
         let nonces: HashSet<String> = (0..200)
             .map(|_| {
                 let nonce = nonce(&server.bare_client());
                 let is_base64url = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-                assert!(nonce.len() == NONCE_LEN && nonce.chars().all(is_base64url), "{nonce}");
+                assert!(
+                    nonce.len() == NONCE_LEN && nonce.chars().all(is_base64url),
+                    "{nonce}"
+                );
                 nonce
             })
             .collect();
         assert_eq!(nonces.len(), 200);
         let plain = Server::with(driver).args(&["--auth", "x"]).start();
         assert!(plain.bare_client().info()["nonce"].is_null());
-    }
+    });
+}
 
-    fn signature_is_valid_for_one_connection(driver) {
+#[test]
+fn signature_is_valid_for_one_connection() {
+    both_drivers(|driver| {
         let server = start_server(driver);
         let key = Nkey::new(1);
         let mut first = server.bare_client();
@@ -99,9 +112,12 @@ both_drivers! {
         let mut third = server.bare_client();
         third.send(&replayed);
         expect_login_refused(&server, &mut third, &refusal_text(&key.public()));
-    }
+    });
+}
 
-    fn invalid_signatures(driver) {
+#[test]
+fn invalid_signatures() {
+    both_drivers(|driver| {
         let server = start_server(driver);
         let (key, other, stranger) = (Nkey::new(1), Nkey::new(2), Nkey::new(3));
         let public = key.public();
@@ -110,7 +126,11 @@ both_drivers! {
             Box::new(move |nonce| make(&Nkey::new(1), &Nkey::new(2), nonce))
         };
         let cases: Vec<(&str, Show, Option<&str>)> = vec![
-            ("no signature", show(|_, _, _| String::new()), Some("Signature missing")),
+            (
+                "no signature",
+                show(|_, _, _| String::new()),
+                Some("Signature missing"),
+            ),
             (
                 "not base64",
                 show(|_, _, _| "****".to_owned()),
@@ -155,7 +175,10 @@ both_drivers! {
         // The signature is valid, but the server does not know the key.
         let mut client = server.bare_client();
         let nonce_ = nonce(&client);
-        client.send(connect_line(&nkey_fields(&stranger.public(), &stranger.sign(&nonce_))));
+        client.send(connect_line(&nkey_fields(
+            &stranger.public(),
+            &stranger.sign(&nonce_),
+        )));
         expect_login_refused(&server, &mut client, &refusal_text(&stranger.public()));
         // An nkey is not a valid user name, and a valid password does not replace the signature.
         for keys in [
@@ -164,15 +187,25 @@ both_drivers! {
         ] {
             let mut client = server.bare_client();
             client.send(connect_line(&keys));
-            expect_login_refused(&server, &mut client, &format!("Authorization Error - User \"{public}\""));
+            expect_login_refused(
+                &server,
+                &mut client,
+                &format!("Authorization Error - User \"{public}\""),
+            );
         }
         let mut client = server.bare_client();
-        client.send(connect_line(&format!(r#""user":"joe","pass":"foo",{}"#, nkey_fields(&other.public(), "x"))));
+        client.send(connect_line(&format!(
+            r#""user":"joe","pass":"foo",{}"#,
+            nkey_fields(&other.public(), "x")
+        )));
         expect_login_refused(&server, &mut client, &refusal_text(&other.public()));
-    }
+    });
+}
 
-    /// Test case A4: public keys and signatures with a wrong length or character must be rejected.
-    fn a4_malformed_keys_and_signatures(driver) {
+/// Test case A4: public keys and signatures with a wrong length or character must be rejected.
+#[test]
+fn a4_malformed_keys_and_signatures() {
+    both_drivers(|driver| {
         let server = start_server(driver);
         let (key, long) = (Nkey::new(1), Nkey::new(1).public().repeat(2));
         let mut cases = 0;
@@ -220,5 +253,5 @@ both_drivers! {
         let nonce = nonce(&client);
         client.send(connect_line(&nkey_fields(&public, &key.sign(&nonce))));
         client.ping();
-    }
+    });
 }

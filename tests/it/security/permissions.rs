@@ -268,8 +268,9 @@ fn check_operation(
     }
 }
 
-both_drivers! {
-    fn policies(driver) {
+#[test]
+fn policies() {
+    both_drivers(|driver| {
         let mut operations = 0;
         for policy in &POLICIES {
             let server = start_server(driver, policy.block);
@@ -284,10 +285,13 @@ both_drivers! {
             }
         }
         println!("{} policies, {operations} operations", POLICIES.len());
-    }
+    });
+}
 
-    /// The server must skip the payloads of refused messages and handle all other operations.
-    fn violations_do_not_close_the_connection(driver) {
+/// The server must skip the payloads of refused messages and handle all other operations.
+#[test]
+fn violations_do_not_close_the_connection() {
+    both_drivers(|driver| {
         let server = start_server(driver, r#"{publish: ["req.a"], subscribe: "_INBOX.>"}"#);
         let mut client = server.bare_client();
         client.send("CONNECT {\"user\":\"u\",\"pass\":\"p\",\"headers\":true}\r\n");
@@ -297,21 +301,43 @@ both_drivers! {
         // 1.2.0).
         client.expect("+OK\r\n-ERR 'Permissions Violation for Subscription to \"no\"'\r\n+OK\r\n");
         let rest = client.ping_and_read();
-        assert_eq!(rest.matches("-ERR 'Permissions Violation for Publish to \"no\"'\r\n").count(), 2, "{rest}");
-        assert!(rest.starts_with("-ERR 'Permissions Violation for Publish"), "{rest}");
-    }
+        assert_eq!(
+            rest.matches("-ERR 'Permissions Violation for Publish to \"no\"'\r\n")
+                .count(),
+            2,
+            "{rest}"
+        );
+        assert!(
+            rest.starts_with("-ERR 'Permissions Violation for Publish"),
+            "{rest}"
+        );
+    });
+}
 
-    fn subjects_are_escaped_in_errors_and_log_lines(driver) {
+#[test]
+fn subjects_are_escaped_in_errors_and_log_lines() {
+    both_drivers(|driver| {
         let server = start_server(driver, "{publish: a, subscribe: a}");
         let mut client = server.login(&login_json("u", "p"));
         client.send(b"PUB \"x'\\\x01\xff 0\r\n\r\n");
         let line = client.line();
-        assert_eq!(line, r#"-ERR 'Permissions Violation for Publish to "\"x'\\\x01\xff"'"#);
-        wait_log_line(&server, &client, "ERR", r#"Publish Violation - User "u", Subject "\"x'\\\x01\xff""#);
+        assert_eq!(
+            line,
+            r#"-ERR 'Permissions Violation for Publish to "\"x'\\\x01\xff"'"#
+        );
+        wait_log_line(
+            &server,
+            &client,
+            "ERR",
+            r#"Publish Violation - User "u", Subject "\"x'\\\x01\xff""#,
+        );
         client.ping();
-    }
+    });
+}
 
-    fn default_permissions(driver) {
+#[test]
+fn default_permissions() {
+    both_drivers(|driver| {
         let server = Server::with(driver)
             .conf("authorization {
                 ADMIN = { publish = \">\", subscribe = \">\" }
@@ -325,37 +351,86 @@ both_drivers! {
             }")
             .start();
         for (name, password, lines) in [
-            ("joe", "foo", [("PUB x", true), ("PUB SANDBOX.a", true), ("SUB >", true), ("SUB PUBLIC.a", true)]),
-            ("alice", "bar", [("PUB req.a", true), ("PUB SANDBOX.a", false), ("SUB _INBOX.a", true), ("SUB PUBLIC.a", false)]),
-            ("charlie", "baz", [("PUB req.a", false), ("PUB SANDBOX.a", true), ("PUB SANDBOX.a.b", false), ("SUB PUBLIC.a", true)]),
+            (
+                "joe",
+                "foo",
+                [
+                    ("PUB x", true),
+                    ("PUB SANDBOX.a", true),
+                    ("SUB >", true),
+                    ("SUB PUBLIC.a", true),
+                ],
+            ),
+            (
+                "alice",
+                "bar",
+                [
+                    ("PUB req.a", true),
+                    ("PUB SANDBOX.a", false),
+                    ("SUB _INBOX.a", true),
+                    ("SUB PUBLIC.a", false),
+                ],
+            ),
+            (
+                "charlie",
+                "baz",
+                [
+                    ("PUB req.a", false),
+                    ("PUB SANDBOX.a", true),
+                    ("PUB SANDBOX.a.b", false),
+                    ("SUB PUBLIC.a", true),
+                ],
+            ),
         ] {
             let mut client = server.login(&login_json(name, password));
             for (line, is_allowed) in lines {
-                let rest = if line.starts_with("PUB") { " 0\r\n\r\n" } else { " 1\r\n" };
+                let rest = if line.starts_with("PUB") {
+                    " 0\r\n\r\n"
+                } else {
+                    " 1\r\n"
+                };
                 client.send(format!("{line}{rest}"));
                 let answer = client.ping_and_read();
-                assert_eq!(!answer.contains("-ERR"), is_allowed, "{name}: {line}: {answer}");
+                assert_eq!(
+                    !answer.contains("-ERR"),
+                    is_allowed,
+                    "{name}: {line}: {answer}"
+                );
             }
         }
-    }
+    });
+}
 
-    /// The warning about a missing publish or subscribe list must show what to add to the
-    /// configuration.
-    fn warning_for_a_missing_publish_or_subscribe_list(driver) {
+/// The warning about a missing publish or subscribe list must show what to add to the
+/// configuration.
+#[test]
+fn warning_for_a_missing_publish_or_subscribe_list() {
+    both_drivers(|driver| {
         for (block, text) in [
-            (r#"{publish: ">"}"#, "user \"u\" name no subject to subscribe to, which denies every one; to allow all add: subscribe: \">\""),
-            (r#"{subscribe: ">"}"#, "user \"u\" name no subject to publish, which denies every one; to allow all add: publish: \">\""),
+            (
+                r#"{publish: ">"}"#,
+                "user \"u\" name no subject to subscribe to, which denies every one; to allow all add: subscribe: \">\"",
+            ),
+            (
+                r#"{subscribe: ">"}"#,
+                "user \"u\" name no subject to publish, which denies every one; to allow all add: publish: \">\"",
+            ),
         ] {
             let server = start_server(driver, block);
             server.wait_log("Server is ready", EVENT_TIMEOUT);
             let log = server.log();
-            let lines = log.lines().filter(|line| line.contains("[WRN]") && line.contains(text));
+            let lines = log
+                .lines()
+                .filter(|line| line.contains("[WRN]") && line.contains(text));
             assert_eq!(lines.count(), 1, "{log}");
         }
-        for block in [r#"{publish: ">", subscribe: ">"}"#, r#"{publish: {deny: "x"}}"#] {
+        for block in [
+            r#"{publish: ">", subscribe: ">"}"#,
+            r#"{publish: {deny: "x"}}"#,
+        ] {
             let server = start_server(driver, block);
             server.wait_log("Server is ready", EVENT_TIMEOUT);
             assert!(!server.log().contains("permissions of"), "{}", server.log());
         }
-    }
+    });
 }

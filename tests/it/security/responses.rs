@@ -59,8 +59,9 @@ fn try_reply(service: &mut RawClient, subject: &str) -> bool {
     answer.is_empty()
 }
 
-on_shards! {
-    fn one_reply_per_request(driver, cores) on one, two {
+#[test]
+fn one_reply_per_request() {
+    on_shards(&[1, 2], |driver, cores| {
         let server = start_server(driver, cores, "true");
         let (mut asker, mut service) = connect_asker_and_service(&server, cores);
         assert!(!try_reply(&mut service, "_INBOX.1"), "before a question");
@@ -81,23 +82,33 @@ on_shards! {
         assert!(try_reply(&mut service, "_INBOX.1"));
         assert_eq!(asker.message().subject, "_INBOX.1");
         assert_eq!(server.rescues(), 0);
-    }
+    });
+}
 
-    /// With a limit of 3 replies, only 3 out of 10 replies sent in one write may be delivered.
-    fn max_limits_the_number_of_replies(driver, cores) on one, two {
+/// With a limit of 3 replies, only 3 out of 10 replies sent in one write may be delivered.
+#[test]
+fn max_limits_the_number_of_replies() {
+    on_shards(&[1, 2], |driver, cores| {
         let server = start_server(driver, cores, "{max: 3}");
         let (mut asker, mut service) = connect_asker_and_service(&server, cores);
         send_request(&mut asker, &mut service, "_INBOX.1");
         service.send("PUB _INBOX.1 2\r\nhi\r\n".repeat(10));
         let answer = service.ping_and_read();
-        assert_eq!(answer.matches("Permissions Violation").count(), 7, "{answer}");
+        assert_eq!(
+            answer.matches("Permissions Violation").count(),
+            7,
+            "{answer}"
+        );
         for _ in 0..3 {
             assert_eq!(asker.message().subject, "_INBOX.1");
         }
         asker.ping();
-    }
+    });
+}
 
-    fn unlimited_replies(driver, cores) on one, two {
+#[test]
+fn unlimited_replies() {
+    on_shards(&[1, 2], |driver, cores| {
         let server = start_server(driver, cores, "{max: -1, expires: \"-1s\"}");
         let (mut asker, mut service) = connect_asker_and_service(&server, cores);
         send_request(&mut asker, &mut service, "_INBOX.1");
@@ -106,9 +117,12 @@ on_shards! {
         for _ in 0..500 {
             assert_eq!(asker.message().subject, "_INBOX.1");
         }
-    }
+    });
+}
 
-    fn replies_are_refused_after_the_expiry(driver, cores) on one, two {
+#[test]
+fn replies_are_refused_after_the_expiry() {
+    on_shards(&[1, 2], |driver, cores| {
         let server = start_server(driver, cores, "{max: -1, expires: \"2s\"}");
         let (mut asker, mut service) = connect_asker_and_service(&server, cores);
         repeat_if_delayed(Duration::from_millis(500), || {
@@ -126,9 +140,12 @@ on_shards! {
             assert!(try_reply(&mut service, "_INBOX.1"), "asked again");
             asker.message();
         });
-    }
+    });
+}
 
-    fn only_the_receiver_of_a_request_can_reply(driver, cores) on one, two {
+#[test]
+fn only_the_receiver_of_a_request_can_reply() {
+    on_shards(&[1, 2], |driver, cores| {
         let server = start_server(driver, cores, "true");
         let (mut asker, mut service) = connect_asker_and_service(&server, cores);
         let mut idle = client_on_shard(&server, 0, "service", "s");
@@ -160,18 +177,25 @@ on_shards! {
             assert!(!try_reply(other, &reply), "another member was asked");
             assert!(try_reply(asked, &reply));
         }
-    }
+    });
+}
 
-    /// The reply limit does not apply if the client already has publish permission for the reply
-    /// subject.
-    fn publish_permission_uses_up_no_replies(driver, cores) on one, two {
+/// The reply limit does not apply if the client already has publish permission for the reply
+/// subject.
+#[test]
+fn publish_permission_uses_up_no_replies() {
+    on_shards(&[1, 2], |driver, cores| {
         let conf = "authorization { users = [
             {user: service, password: s, permissions: {
                 publish: {allow: \"open.>\", deny: \"open.secret\"}, subscribe: \"svc.>\", allow_responses: true
             }}
             {user: asker, password: a}
         ] }";
-        let server = Server::with(driver).cores(cores).monitor().conf(conf).start();
+        let server = Server::with(driver)
+            .cores(cores)
+            .monitor()
+            .conf(conf)
+            .start();
         let (mut asker, mut service) = connect_asker_and_service(&server, cores);
         asker.subscribe("open.>", 2);
         send_request(&mut asker, &mut service, "open.a");
@@ -187,11 +211,14 @@ on_shards! {
         asker.send("HPUB svc.x _INBOX.h 12 12\r\nNATS/1.0\r\n\r\n\r\n");
         assert_eq!(service.message().reply.as_deref(), Some("_INBOX.h"));
         assert!(try_reply(&mut service, "_INBOX.h"));
-    }
+    });
+}
 
-    /// A request only grants reply permission if its sender may subscribe to the reply subject.
-    /// Otherwise a client could make a service publish to any subject on its behalf.
-    fn reply_subject_must_be_open_to_the_sender(driver, cores) on one, two {
+/// A request only grants reply permission if its sender may subscribe to the reply subject.
+/// Otherwise a client could make a service publish to any subject on its behalf.
+#[test]
+fn reply_subject_must_be_open_to_the_sender() {
+    on_shards(&[1, 2], |driver, cores| {
         let conf = "authorization { users = [
             {user: service, password: s, permissions: {
                 subscribe: \"svc.>\", publish: \"none\", allow_responses: true
@@ -201,16 +228,25 @@ on_shards! {
             }}
             {user: asker, password: a}
         ] }";
-        let server = Server::with(driver).cores(cores).monitor().conf(conf).start();
+        let server = Server::with(driver)
+            .cores(cores)
+            .monitor()
+            .conf(conf)
+            .start();
         let mut service = client_on_shard(&server, cores - 1, "service", "s");
-        let (open, closed) = (["guest.1", "guest.2", "team.1"], ["admin.stop", "guest.secret"]);
+        let (open, closed) = (
+            ["guest.1", "guest.2", "team.1"],
+            ["admin.stop", "guest.secret"],
+        );
         let mut asker = client_on_shard(&server, 0, "asker", "a");
         // The server delivers requests in another way if the client wants to know of missing
         // responders.
         let guests = ["true", "false"].map(|value| {
             let wanted = format!(r#""no_responders":{value}"#);
             let json = login_json("guest", "g").replace(r#""no_responders":true"#, &wanted);
-            server.clients_on_with(&[0], || server.login(&json)).remove(0)
+            server
+                .clients_on_with(&[0], || server.login(&json))
+                .remove(0)
         });
         for mut guest in guests {
             for subscription in ["SUB svc.> 1\r\n", "SUB svc.a group 1\r\n"] {
@@ -241,5 +277,5 @@ on_shards! {
         service.ping();
         send_request(&mut asker, &mut service, "admin.stop");
         assert!(try_reply(&mut service, "admin.stop"));
-    }
+    });
 }

@@ -15,10 +15,11 @@ use crate::support::{
 /// Number of threads that open client connections in a loop.
 const THREADS: usize = 4;
 
-both_drivers! {
-    /// Handshakes must keep succeeding during certificate rotation. Once a reload completes, new
-    /// handshakes must use the new certificate, even if the client tries to resume a session.
-    fn t3_certificates_are_replaced_during_handshakes(driver) {
+/// Handshakes must keep succeeding during certificate rotation. Once a reload completes, new
+/// handshakes must use the new certificate, even if the client tries to resume a session.
+#[test]
+fn t3_certificates_are_replaced_during_handshakes() {
+    both_drivers(|driver| {
         let _heavy = heavy();
         let rotations = long(10, 100);
         let authority = Authority::new();
@@ -33,13 +34,22 @@ both_drivers! {
         let connect = |number: usize| {
             let resumed = options.config();
             while !is_over.load(Ordering::Relaxed) {
-                let config = if number.is_multiple_of(2) { options.config() } else { resumed.clone() };
+                let config = if number.is_multiple_of(2) {
+                    options.config()
+                } else {
+                    resumed.clone()
+                };
                 let expected = newest.load(Ordering::SeqCst);
                 let mut client = RawClient::connect_tls(server.address(), &config);
                 let certificate = client.server_certificate();
-                let presented = identities.iter().position(|i| i.certificate == *certificate);
+                let presented = identities
+                    .iter()
+                    .position(|i| i.certificate == *certificate);
                 let presented = presented.expect("a certificate of this test");
-                assert!(presented >= expected, "certificate {presented} instead of {expected}");
+                assert!(
+                    presented >= expected,
+                    "certificate {presented} instead of {expected}"
+                );
                 client.connect_quiet();
                 handshakes.fetch_add(1, Ordering::Relaxed);
             }
@@ -69,6 +79,9 @@ both_drivers! {
             worst
         });
         let handshakes = handshakes.into_inner();
-        println!("T3 {} {rotations} certificates, {handshakes} handshakes, longest reload {worst:.1?}", driver.name());
-    }
+        println!(
+            "T3 {} {rotations} certificates, {handshakes} handshakes, longest reload {worst:.1?}",
+            driver.name()
+        );
+    });
 }

@@ -274,8 +274,9 @@ fn assert_no_hits(driver: Driver, what: &str, logins: usize, hits: &[String]) {
     assert!(hits.is_empty(), "{}", hits.join("\n"));
 }
 
-both_drivers! {
-    fn a5_no_secret_is_shown(driver) {
+#[test]
+fn a5_no_secret_is_shown() {
+    both_drivers(|driver| {
         let mut logins = 0;
         let mut hits = Vec::new();
         for case in login_cases() {
@@ -286,9 +287,12 @@ both_drivers! {
         }
         assert!(logins >= 200, "{logins}");
         assert_no_hits(driver, "in the clear", logins, &hits);
-    }
+    });
+}
 
-    fn a5_no_secret_is_shown_over_tls(driver) {
+#[test]
+fn a5_no_secret_is_shown_over_tls() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let config = TlsClient::new(&authority).config();
         let case = login_cases().remove(2);
@@ -297,24 +301,42 @@ both_drivers! {
             RawClient::connect_tls(server.address(), &config)
         });
         assert_no_hits(driver, "over TLS", logins, &hits);
-    }
+    });
+}
 
-    /// A reload must not leak secrets from the old configuration, the new one, or an invalid one.
-    fn a5_no_secret_is_shown_by_a_reload(driver) {
+/// A reload must not leak secrets from the old configuration, the new one, or an invalid one.
+#[test]
+fn a5_no_secret_is_shown_by_a_reload() {
+    both_drivers(|driver| {
         let user = |secret: &str| format!("authorization {{ user: u, password: \"{secret}\" }}\n");
-        let server = Server::with(driver).conf(&user(PASSWORD)).args(&["-DV"]).monitor().start();
+        let server = Server::with(driver)
+            .conf(&user(PASSWORD))
+            .args(&["-DV"])
+            .monitor()
+            .start();
         let mut secrets = Vec::new();
         for (conf, secret) in [
             (user(WRONG_SECRET), WRONG_SECRET),
             (format!("authorization {{ token: \"{TOKEN}\" }}\n"), TOKEN),
-            (format!("authorization {{ users: [{{user: u, password: \"{HASH}\"}}] }}\n"), "s3cret"),
+            (
+                format!("authorization {{ users: [{{user: u, password: \"{HASH}\"}}] }}\n"),
+                "s3cret",
+            ),
             (user(PASSWORD), PASSWORD),
         ] {
             reload(&server, &conf);
-            let fields = if secret == TOKEN { "auth_token" } else { "pass" };
+            let fields = if secret == TOKEN {
+                "auth_token"
+            } else {
+                "pass"
+            };
             let login = connect_line(&format!(r#""user":"u","{fields}":"{secret}""#));
             try_login(server.bare_client(), &login, &mut secrets);
-            reload_fails(&server, &format!("{conf}authorization {{ token: [\"{secret}\"] }}\n"), "Failed");
+            reload_fails(
+                &server,
+                &format!("{conf}authorization {{ token: [\"{secret}\"] }}\n"),
+                "Failed",
+            );
         }
         let mut hits = Vec::new();
         for (place, text) in visible_texts(&server) {
@@ -325,9 +347,12 @@ both_drivers! {
             }
         }
         assert_no_hits(driver, "between reloads", 4, &hits);
-    }
+    });
+}
 
-    fn a5_no_secret_in_configuration_errors(driver) {
+#[test]
+fn a5_no_secret_in_configuration_errors() {
+    both_drivers(|driver| {
         let mut hits = Vec::new();
         for conf in [
             format!("authorization {{ user: u, password: \"{PASSWORD}\", token: \"{TOKEN}\" }}"),
@@ -341,23 +366,36 @@ both_drivers! {
             format!("authorization {{ token: [{SLOW_HASH}] }}"),
             format!("authorization {{ user: u, password: {HASH} token: x }}"),
         ] {
-            let server = Server::with(driver).conf(&conf).try_start(std::time::Duration::from_secs(10));
+            let server = Server::with(driver)
+                .conf(&conf)
+                .try_start(std::time::Duration::from_secs(10));
             let log = match server {
                 Ok(server) => server.log(),
                 Err(failed) => failed.log,
             };
-            for secret in [PASSWORD, TOKEN, HASH, SLOW_HASH, &HASH[7..], &SLOW_HASH[7..]] {
+            for secret in [
+                PASSWORD,
+                TOKEN,
+                HASH,
+                SLOW_HASH,
+                &HASH[7..],
+                &SLOW_HASH[7..],
+            ] {
                 if log.contains(secret) {
                     hits.push(format!("{secret} for {conf}: {log}"));
                 }
             }
         }
         assert_no_hits(driver, "that a configuration does not allow", 10, &hits);
-    }
+    });
+}
 
-    fn configured_passwords_do_not_stay_in_memory(driver) {
-        let conf = |number: u32| format!(
-            "SHARED: \"geteilt-{number}-47110\"
+#[test]
+fn configured_passwords_do_not_stay_in_memory() {
+    both_drivers(|driver| {
+        let conf = |number: u32| {
+            format!(
+                "SHARED: \"geteilt-{number}-47110\"
             authorization {{ users = [
                 {{user: plain, password: unverpackt-{number}-47110}}
                 {{user: quoted, password: \"verpackt-{number}-47110\"}}
@@ -365,7 +403,8 @@ both_drivers! {
                 {{user: variable, password: $SHARED}}
             ] }}
             include \"more.conf\""
-        );
+            )
+        };
         let names = ["geteilt", "unverpackt", "verpackt", "einfach"];
         let passwords = |number: u32| names.map(|name| format!("{name}-{number}-47110"));
         let server = Server::with(driver)
@@ -401,5 +440,5 @@ both_drivers! {
         check(1);
         check(2);
         server.login(&login_json("plain", "unverpackt-2-47110"));
-    }
+    });
 }

@@ -121,18 +121,24 @@ fn assert_login_succeeds(server: &Server, login: &str) {
     assert!(is_logged_in, "no login after the others");
 }
 
-on_shards! {
-    fn a1_clients_that_never_log_in(driver, cores) on one, two, four {
+#[test]
+fn a1_clients_that_never_log_in() {
+    on_shards(&[1, 2, 4], |driver, cores| {
         let _alone = heavy();
         process::raise_nofile();
         let conf = "authorization { user: u, password: p, timeout: 3 }";
-        let server = Server::with(driver).cores(cores).conf(conf).monitor().start();
+        let server = Server::with(driver)
+            .cores(cores)
+            .conf(conf)
+            .monitor()
+            .start();
         server.login(VALID_LOGIN);
         let base = server.rss_bytes();
         let stop = AtomicBool::new(false);
         let (mut members, logins, rss) = thread::scope(|scope| {
             let _stop = StopOnDrop(&stop);
-            let logging_in = scope.spawn(|| measure_until(&stop, || drop(server.login(VALID_LOGIN))));
+            let logging_in =
+                scope.spawn(|| measure_until(&stop, || drop(server.login(VALID_LOGIN))));
             let mut members: Vec<WatchedConnection> = (0..CLIENTS_WITHOUT_LOGIN)
                 .map(|number| {
                     let bytes: &[u8] = match number % 3 {
@@ -156,10 +162,15 @@ on_shards! {
             stop.store(true, Ordering::Relaxed);
             (members, logging_in.join().expect("good logins"), rss)
         });
-        let wrong = members.iter().filter(|member| member.answer() != AUTH_TIMEOUT_ERROR.as_bytes());
+        let wrong = members
+            .iter()
+            .filter(|member| member.answer() != AUTH_TIMEOUT_ERROR.as_bytes());
         // Unread data can reset the connection, and the error message is lost.
         let wrong = wrong.filter(|member| !member.answer().is_empty()).count();
-        let told = members.iter().filter(|member| !member.answer().is_empty()).count();
+        let told = members
+            .iter()
+            .filter(|member| !member.answer().is_empty())
+            .count();
         let (least, most) = bounds(members.iter().filter_map(|member| member.ended));
         println!(
             "A1 {} x{cores}: {CLIENTS_WITHOUT_LOGIN} half-open, {told} told, ended after {least:.2?} to {most:.2?}, RSS +{} KiB, \
@@ -171,22 +182,36 @@ on_shards! {
         assert!(told >= CLIENTS_WITHOUT_LOGIN * 2 / 3, "{told}");
         // The measured times start after the connection is open, so they can be slightly too short.
         assert!(least >= LOGIN_TIMEOUT.mul_f64(0.8), "{least:?}");
-        assert!(rss <= base + CLIENTS_WITHOUT_LOGIN as u64 * BYTES_PER_CLIENT + 8 * 1024 * 1024, "{base} grew to {rss}");
+        assert!(
+            rss <= base + CLIENTS_WITHOUT_LOGIN as u64 * BYTES_PER_CLIENT + 8 * 1024 * 1024,
+            "{base} grew to {rss}"
+        );
         if is_soak_run() {
             assert!(most <= LOGIN_TIMEOUT.mul_f64(1.2), "{most:?}");
-            assert!(logins.quantile(0.99) <= Duration::from_millis(50), "good logins: {logins}");
+            assert!(
+                logins.quantile(0.99) <= Duration::from_millis(50),
+                "good logins: {logins}"
+            );
         }
         members.clear();
-        wait_until(EVENT_TIMEOUT, "all gone", || server.varz()["connections"] == 0);
+        wait_until(EVENT_TIMEOUT, "all gone", || {
+            server.varz()["connections"] == 0
+        });
         assert_eq!(server.rescues(), 0);
-    }
+    });
+}
 
-    /// Overloading the server with bcrypt logins must not delay other clients. Logins that wait too
-    /// long get an error.
-    fn a7_bcrypt_logins_do_not_delay_other_clients(driver, cores) on one, two {
+/// Overloading the server with bcrypt logins must not delay other clients. Logins that wait too
+/// long get an error.
+#[test]
+fn a7_bcrypt_logins_do_not_delay_other_clients() {
+    on_shards(&[1, 2], |driver, cores| {
         let _alone = heavy();
         process::raise_nofile();
         // On a busy machine, each hash may take longer than the login timeout.
-        assert!((0..ATTEMPTS).any(|_| run_a7(driver, cores) > 0), "nobody was let in");
-    }
+        assert!(
+            (0..ATTEMPTS).any(|_| run_a7(driver, cores) > 0),
+            "nobody was let in"
+        );
+    });
 }

@@ -72,10 +72,13 @@ fn start_server_with_certificate_users(driver: Driver, authority: &Authority) ->
         .start()
 }
 
-both_drivers! {
-    fn tls_versions_and_debug_log(driver) {
+#[test]
+fn tls_versions_and_debug_log() {
+    both_drivers(|driver| {
         let authority = Authority::new();
-        let server = tls_builder(driver, &authority, "", "").args(&["-D"]).start();
+        let server = tls_builder(driver, &authority, "", "")
+            .args(&["-D"])
+            .start();
         server.wait_log("[INF] TLS required for client connections\n", EVENT_TIMEOUT);
         for (version, number, name) in [
             (&TLS12, ProtocolVersion::TLSv1_2, "1.2"),
@@ -84,7 +87,9 @@ both_drivers! {
             let tls = TlsClient::new(&authority).version(version);
             let mut client = server.tls_client(&tls.config());
             assert_eq!(client.info()["tls_required"], true);
-            assert!(client.info()["tls_verify"].is_null() && client.info()["auth_required"].is_null());
+            assert!(
+                client.info()["tls_verify"].is_null() && client.info()["auth_required"].is_null()
+            );
             check_messaging(&mut client);
             let (spoken, suite) = client.tls_parameters();
             assert_eq!(spoken, number);
@@ -99,16 +104,29 @@ both_drivers! {
                 wait_log_line(&server, &client, "DBG", &line);
             }
         }
-    }
+    });
+}
 
-    fn tls_by_flags(driver) {
+#[test]
+fn tls_by_flags() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let builder = authority.server().files(Server::with(driver), "server");
         let builder = builder.file("ca.pem", authority.pem());
         let path = |name: &str| builder.path(name);
-        let args = ["--tls", "--tlscert", &path("server-cert.pem"), "--tlskey", &path("server-key.pem")]
-            .map(str::to_owned);
-        let verify = ["--tlscacert".to_owned(), path("ca.pem"), "--tlsverify".to_owned()];
+        let args = [
+            "--tls",
+            "--tlscert",
+            &path("server-cert.pem"),
+            "--tlskey",
+            &path("server-key.pem"),
+        ]
+        .map(str::to_owned);
+        let verify = [
+            "--tlscacert".to_owned(),
+            path("ca.pem"),
+            "--tlsverify".to_owned(),
+        ];
         let server = builder.args(&args).args(&verify).start();
         let tls = TlsClient::new(&authority);
         let known = tls.clone().identity(&authority.client(Subject::default()));
@@ -117,9 +135,12 @@ both_drivers! {
         assert_eq!(client.info()["tls_verify"], true);
         check_messaging(&mut client);
         expect_tls_refused(&server, &tls);
-    }
+    });
+}
 
-    fn client_certificates(driver) {
+#[test]
+fn client_certificates() {
+    both_drivers(|driver| {
         let (authority, stranger) = (Authority::new(), Authority::new());
         let server = tls_builder(driver, &authority, "verify: true", "").start();
         for version in [&TLS12, &TLS13] {
@@ -132,34 +153,49 @@ both_drivers! {
             wait_handshake_error(&server, port, "tls: client didn't provide a certificate");
             let other = tls.clone().identity(&stranger.client(Subject::default()));
             let port = expect_tls_refused(&server, &other);
-            wait_handshake_error(&server, port, "x509: certificate signed by unknown authority");
+            wait_handshake_error(
+                &server,
+                port,
+                "x509: certificate signed by unknown authority",
+            );
             // This certificate has the right issuer, but it is only valid for servers.
             let port = expect_tls_refused(&server, &tls.identity(&authority.server()));
-            wait_handshake_error(&server, port, "x509: certificate specifies an incompatible key usage");
+            wait_handshake_error(
+                &server,
+                port,
+                "x509: certificate specifies an incompatible key usage",
+            );
         }
         // A client without TLS is also refused.
         let mut clear = server.bare_client();
         clear.send(connect_line("") + "PING\r\n");
         clear.expect_closed();
-    }
+    });
+}
 
-    /// The server only requests a certificate if `verify` is set.
-    fn unrequested_client_certificates_are_ignored(driver) {
+/// The server only requests a certificate if `verify` is set.
+#[test]
+fn unrequested_client_certificates_are_ignored() {
+    both_drivers(|driver| {
         let (authority, stranger) = (Authority::new(), Authority::new());
         let server = tls_builder(driver, &authority, "", "").start();
         let tls = TlsClient::new(&authority).identity(&stranger.client(Subject::default()));
         check_messaging(&mut server.tls_client(&tls.config()));
-    }
+    });
+}
 
-    fn certificate_identifies_the_user(driver) {
+#[test]
+fn certificate_identifies_the_user() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let server = start_server_with_certificate_users(driver, &authority);
-        let named = |common_name: &'static str, unit, emails: &'static [&'static str], hosts| Subject {
-            common_name,
-            unit,
-            emails,
-            hosts,
-        };
+        let named =
+            |common_name: &'static str, unit, emails: &'static [&'static str], hosts| Subject {
+                common_name,
+                unit,
+                emails,
+                hosts,
+            };
         let open = |subject| {
             let tls = TlsClient::new(&authority).identity(&authority.client(subject));
             RawClient::connect_tls(server.address(), &tls.config())
@@ -168,7 +204,12 @@ both_drivers! {
         ann.send(connect_line("") + "PUB ann 0\r\n\r\nPUB other 0\r\n\r\n");
         ann.expect("-ERR 'Permissions Violation for Publish to \"other\"'\r\n");
         ann.ping();
-        wait_log_line(&server, &ann, "ERR", r#"Publish Violation - User "ann@example.com", Subject "other""#);
+        wait_log_line(
+            &server,
+            &ann,
+            "ERR",
+            r#"Publish Violation - User "ann@example.com", Subject "other""#,
+        );
         for subject in [
             named("x", "", &[], &["host.example.com"]),
             named("carl", "ops", &[], &[]),
@@ -188,16 +229,27 @@ both_drivers! {
             (named("carl", "", &[], &[]), ""),
             (named("ann@example.com", "", &[], &[]), ""),
             // A user name in CONNECT does not replace the name in the certificate.
-            (named("x", "", &[], &[]), r#""user":"host.example.com","pass":"""#),
+            (
+                named("x", "", &[], &[]),
+                r#""user":"host.example.com","pass":"""#,
+            ),
         ] {
             let mut client = open(subject);
             client.send(connect_line(keys) + "SUB a 1\r\n");
             client.expect_last(AUTH_VIOLATION_ERROR);
-            wait_log_line(&server, &client, "ERR", &format!("Authorization Error - User \"{}\"", user_name_in(keys)));
+            wait_log_line(
+                &server,
+                &client,
+                "ERR",
+                &format!("Authorization Error - User \"{}\"", user_name_in(keys)),
+            );
         }
-    }
+    });
+}
 
-    fn password_over_tls(driver) {
+#[test]
+fn password_over_tls() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let conf = "authorization { user: u, password: p }";
         let server = tls_builder(driver, &authority, "", conf).start();
@@ -209,21 +261,29 @@ both_drivers! {
         client.send(connect_line(r#""user":"u","pass":"x""#));
         expect_login_refused(&server, &mut client, "Authorization Error");
         assert_eq!(client.close_error(), None, "no farewell");
-    }
+    });
+}
 
-    /// A client may send data without waiting for a reply to its last handshake message.
-    fn data_sent_with_the_last_handshake_message(driver) {
+/// A client may send data without waiting for a reply to its last handshake message.
+#[test]
+fn data_sent_with_the_last_handshake_message() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let conf = "authorization { user: u, password: p }";
         let server = tls_builder(driver, &authority, "", conf).start();
         let login = connect_line(r#""user":"u","pass":"p""#);
-        let big = format!("{login}SUB a 1\r\nPUB a 50000\r\n{}\r\n", "x".repeat(50_000));
+        let big = format!(
+            "{login}SUB a 1\r\nPUB a 50000\r\n{}\r\n",
+            "x".repeat(50_000)
+        );
         let message = format!("MSG a 1 50000\r\n{}\r\n", "x".repeat(50_000));
         for version in [&TLS12, &TLS13] {
             let config = TlsClient::new(&authority).version(version).config();
             for _ in 0..10 {
                 let open = |bytes: &str| {
-                    let client = server.bare_client().start_tls_and_send(&config, bytes.as_bytes());
+                    let client = server
+                        .bare_client()
+                        .start_tls_and_send(&config, bytes.as_bytes());
                     client.expect("a handshake")
                 };
                 open(&(login.clone() + "PING\r\n")).expect("PONG\r\n");
@@ -237,9 +297,12 @@ both_drivers! {
                 expect_login_refused(&server, &mut client, "Authorization Error");
             }
         }
-    }
+    });
+}
 
-    fn login_timeout_starts_after_the_handshake(driver) {
+#[test]
+fn login_timeout_starts_after_the_handshake() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let conf = "authorization { user: u, password: p, timeout: 0.5 }";
         let server = tls_builder(driver, &authority, "", conf).start();
@@ -254,23 +317,42 @@ both_drivers! {
             late.send(connect_line(r#""user":"u","pass":"p""#));
             check_messaging(&mut late);
         });
-    }
+    });
+}
 
-    fn configured_cipher_suites(driver) {
+#[test]
+fn configured_cipher_suites() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let name = "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384";
-        let server = tls_builder(driver, &authority, &format!("cipher_suites: [\"{name}\"]"), "").start();
+        let server = tls_builder(
+            driver,
+            &authority,
+            &format!("cipher_suites: [\"{name}\"]"),
+            "",
+        )
+        .start();
         let tls = TlsClient::new(&authority).version(&TLS12);
         let client = server.tls_client(&tls.config());
         assert_eq!(client.tls_parameters().1, name);
         let other = tls.suites(&[cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256]);
         let port = expect_tls_refused(&server, &other);
-        wait_handshake_error(&server, port, "tls: no cipher suite supported by both client and server");
-    }
+        wait_handshake_error(
+            &server,
+            port,
+            "tls: no cipher suite supported by both client and server",
+        );
+    });
+}
 
-    fn pinned_certificates(driver) {
+#[test]
+fn pinned_certificates() {
+    both_drivers(|driver| {
         let authority = Authority::new();
-        let (pinned, other) = (authority.client(Subject::default()), authority.client(Subject::default()));
+        let (pinned, other) = (
+            authority.client(Subject::default()),
+            authority.client(Subject::default()),
+        );
         let pin = HEXLOWER.encode(digest(&SHA256, &pinned.public_key()).as_ref());
         let more = format!("verify: true, pinned_certs: [\"{pin}\"]");
         let server = tls_builder(driver, &authority, &more, "").start();
@@ -280,13 +362,17 @@ both_drivers! {
             let port = expect_tls_refused(&server, &tls.identity(&other));
             wait_handshake_error(&server, port, "certificate not pinned");
         }
-    }
+    });
+}
 
-    fn handshake_first(driver) {
+#[test]
+fn handshake_first() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let server = tls_builder(driver, &authority, "handshake_first: true", "").start();
         let config = TlsClient::new(&authority).config();
-        let mut client = RawClient::connect_tls_first(server.address(), &config).expect("a handshake");
+        let mut client =
+            RawClient::connect_tls_first(server.address(), &config).expect("a handshake");
         assert_eq!(client.info()["tls_required"], true);
         client.connect_quiet();
         check_messaging(&mut client);
@@ -295,11 +381,14 @@ both_drivers! {
         waiting.expect_silence(Duration::from_millis(200));
         waiting.send(connect_line("") + "PING\r\n");
         waiting.expect_closed();
-    }
+    });
+}
 
-    /// The server must accept both a client that starts TLS immediately and one that waits for
-    /// INFO.
-    fn handshake_first_or_after_info(driver) {
+/// The server must accept both a client that starts TLS immediately and one that waits for
+/// INFO.
+#[test]
+fn handshake_first_or_after_info() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         for first in ["auto", "\"100ms\""] {
             let more = format!("handshake_first: {first}");
@@ -307,15 +396,19 @@ both_drivers! {
             let config = TlsClient::new(&authority).config();
             // On a busy machine, the client may start too late. It then receives INFO, and its
             // handshake fails.
-            let mut attempts = (0..20).map(|_| RawClient::connect_tls_first(server.address(), &config));
+            let mut attempts =
+                (0..20).map(|_| RawClient::connect_tls_first(server.address(), &config));
             let mut client = attempts.find_map(Result::ok).expect("a handshake");
             client.connect_quiet();
             check_messaging(&mut client);
             check_messaging(&mut server.tls_client(&config));
         }
-    }
+    });
+}
 
-    fn allow_non_tls(driver) {
+#[test]
+fn allow_non_tls() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let server = tls_builder(driver, &authority, "", "allow_non_tls: true").start();
         let config = TlsClient::new(&authority).config();
@@ -330,17 +423,26 @@ both_drivers! {
         plain.send("PUB both 1\r\nx\r\n");
         plain.expect("MSG both 2 1\r\nx\r\n");
         over_tls.expect("MSG both 3 1\r\nx\r\n");
-    }
+    });
+}
 
-    fn client_does_not_trust_the_server(driver) {
+#[test]
+fn client_does_not_trust_the_server() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let server = tls_builder(driver, &authority, "", "").start();
         let client = server.bare_client();
         let port = client.local_port();
-        let error = client.start_tls(&TlsClient::new(&Authority::new()).config()).expect_err("no trust");
+        let error = client
+            .start_tls(&TlsClient::new(&Authority::new()).config())
+            .expect_err("no trust");
         assert_eq!(error.kind(), ErrorKind::InvalidData);
-        wait_handshake_error(&server, port, "remote error: tls: unknown certificate authority");
-    }
+        wait_handshake_error(
+            &server,
+            port,
+            "remote error: tls: unknown certificate authority",
+        );
+    });
 }
 
 fn user_name_in(keys: &str) -> &str {
@@ -348,11 +450,15 @@ fn user_name_in(keys: &str) -> &str {
     rest.split('"').next().unwrap_or_default()
 }
 
-on_shards! {
-    /// Sends messages of up to 1 MB between clients with and without TLS on different shards.
-    fn large_messages(driver, cores) on one, two {
+/// Sends messages of up to 1 MB between clients with and without TLS on different shards.
+#[test]
+fn large_messages() {
+    on_shards(&[1, 2], |driver, cores| {
         let authority = Authority::new();
-        let server = tls_builder(driver, &authority, "", "allow_non_tls: true").cores(cores).monitor().start();
+        let server = tls_builder(driver, &authority, "", "allow_non_tls: true")
+            .cores(cores)
+            .monitor()
+            .start();
         let config = TlsClient::new(&authority).config();
         let mut clients = server.clients_on_with(&[0, cores - 1], || server.tls_client(&config));
         clients.extend(server.clients_on(&[0, cores - 1]));
@@ -360,7 +466,10 @@ on_shards! {
             client.set_timeout(Duration::from_secs(30));
             client.subscribe("big", 1);
         }
-        for (number, bytes) in [1_000_000, 800_001, 16_384, 65_535, 1].into_iter().enumerate() {
+        for (number, bytes) in [1_000_000, 800_001, 16_384, 65_535, 1]
+            .into_iter()
+            .enumerate()
+        {
             let payload: Vec<u8> = (0..bytes).map(|at| (at * 7 + number) as u8).collect();
             for from in 0..clients.len() {
                 let head = format!("PUB big {bytes}\r\n");
@@ -372,5 +481,5 @@ on_shards! {
             }
         }
         assert_eq!(server.rescues(), 0);
-    }
+    });
 }

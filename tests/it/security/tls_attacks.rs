@@ -72,11 +72,15 @@ fn attackers(trusted: &Authority) -> [Arc<ClientConfig>; ATTACKERS] {
     ]
 }
 
-on_shards! {
-    fn t5_forged_certificates_do_not_delay_other_clients(driver, cores) on one {
+#[test]
+fn t5_forged_certificates_do_not_delay_other_clients() {
+    on_shards(&[1], |driver, cores| {
         let _alone = heavy();
         let authority = Authority::new();
-        let server = tls_builder(driver, &authority, "verify: true", "").cores(cores).monitor().start();
+        let server = tls_builder(driver, &authority, "verify: true", "")
+            .cores(cores)
+            .monitor()
+            .start();
         let good = TlsClient::new(&authority).identity(&authority.client(Subject::default()));
         let mut probe = server.tls_client(&good.config());
         let attackers = attackers(&authority);
@@ -102,19 +106,29 @@ on_shards! {
                         scope.spawn(|| attack(config, &is_over));
                     }
                     let probing = scope.spawn(|| probe_until(&is_over, &mut probe));
-                    thread::sleep(long(Duration::from_millis(100), Duration::from_millis(2500)));
+                    thread::sleep(long(
+                        Duration::from_millis(100),
+                        Duration::from_millis(2500),
+                    ));
                     is_over.store(true, Ordering::Relaxed);
                     times.join(probing.join().expect("the probe"));
                 });
             }
         }
         let refused = refused.into_inner();
-        println!("T5 {} x{cores}: {refused} refused, probe {with}; without them {without}", driver.name());
-        println!("T5 {} x{cores}: longest turn {} us", driver.name(), server.max_over_shards("longest_turn_us"));
+        println!(
+            "T5 {} x{cores}: {refused} refused, probe {with}; without them {without}",
+            driver.name()
+        );
+        println!(
+            "T5 {} x{cores}: longest turn {} us",
+            driver.name(),
+            server.max_over_shards("longest_turn_us")
+        );
         assert!(refused >= ATTACKERS);
         assert!(!server.log().contains("PANIC"));
         if is_soak_run() {
             assert!(with.quantile(0.99) <= Duration::from_millis(5), "{with}");
         }
-    }
+    });
 }

@@ -25,10 +25,11 @@ fn reload(server: &Server, old: &str, new: &str) {
     server.wait_log_since(mark, RELOADED, EVENT_TIMEOUT);
 }
 
-both_drivers! {
-    /// A reload must invalidate session tickets. Otherwise an old ticket could restore access for a
-    /// removed user or certificate authority.
-    fn session_tickets_end_with_the_configuration(driver) {
+/// A reload must invalidate session tickets. Otherwise an old ticket could restore access for a
+/// removed user or certificate authority.
+#[test]
+fn session_tickets_end_with_the_configuration() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let conf = "max_payload: 1000";
         for version in [&TLS12, &TLS13] {
@@ -48,18 +49,26 @@ both_drivers! {
             let restarted = tls_builder(driver, &authority, "", conf).start();
             assert_eq!(kind(&restarted), HandshakeKind::Full, "after a restart");
         }
-    }
+    });
+}
 
-    fn changed_certificates_are_loaded(driver) {
+#[test]
+fn changed_certificates_are_loaded() {
+    both_drivers(|driver| {
         let authority = Authority::new();
-        let server = tls_builder(driver, &authority, "watch: true", "").monitor().start();
+        let server = tls_builder(driver, &authority, "watch: true", "")
+            .monitor()
+            .start();
         assert_eq!(server.varz()["tls_cert_not_after"], "4096-01-01T00:00:00Z");
         let config = TlsClient::new(&authority).config();
         let mut old = server.tls_client(&config);
         let (first, second) = (authority.server(), authority.server());
         first.replace_files(server.directory(), "server");
         server.wait_log("[INF] Loaded changed certificate ", EVENT_TIMEOUT);
-        assert_eq!(server.tls_client(&config).server_certificate(), &first.certificate);
+        assert_eq!(
+            server.tls_client(&config).server_certificate(),
+            &first.certificate
+        );
         // A certificate with the key of another one is not used.
         let mark = server.log_mark();
         second.replace_files(server.directory(), "second");
@@ -67,15 +76,21 @@ both_drivers! {
         fs::copy(path("second-cert.pem"), path("server-cert.pem")).expect("copy a file");
         let refused = "private key does not match public key";
         server.wait_log_since(mark, refused, EVENT_TIMEOUT);
-        assert_eq!(server.tls_client(&config).server_certificate(), &first.certificate);
+        assert_eq!(
+            server.tls_client(&config).server_certificate(),
+            &first.certificate
+        );
         second.replace_files(server.directory(), "server");
         wait_until(EVENT_TIMEOUT, "the second certificate", || {
             server.tls_client(&config).server_certificate() == &second.certificate
         });
         old.ping();
-    }
+    });
+}
 
-    fn reload_rechecks_client_certificates(driver) {
+#[test]
+fn reload_rechecks_client_certificates() {
+    both_drivers(|driver| {
         let (authority, other) = (Authority::new(), Authority::new());
         for rechecks in [true, false] {
             let more = format!("verify: true, recheck: {rechecks}");
@@ -94,31 +109,53 @@ both_drivers! {
                 server.wait_log(" - Certificate is no longer trusted: x509: ", EVENT_TIMEOUT);
                 server.wait_log("[WRN] Closed 1 client(s) with untrusted", EVENT_TIMEOUT);
             } else {
-                server.wait_log("[WRN] 1 client(s) with certificates that are no longer", EVENT_TIMEOUT);
+                server.wait_log(
+                    "[WRN] 1 client(s) with certificates that are no longer",
+                    EVENT_TIMEOUT,
+                );
                 client.ping();
             }
         }
-    }
+    });
+}
 
-    fn recheck_closes_clients_without_tls_when_it_is_required(driver) {
-        let server = tls_builder(driver, &Authority::new(), "recheck: true", "allow_non_tls: true").start();
+#[test]
+fn recheck_closes_clients_without_tls_when_it_is_required() {
+    both_drivers(|driver| {
+        let server = tls_builder(
+            driver,
+            &Authority::new(),
+            "recheck: true",
+            "allow_non_tls: true",
+        )
+        .start();
         let mut client = server.raw_client();
         client.ping();
         reload(&server, "allow_non_tls: true", "");
         client.expect_last(AUTH_VIOLATION_ERROR);
-    }
+    });
+}
 
-    fn changed_authorities_apply_to_connected_clients(driver) {
+#[test]
+fn changed_authorities_apply_to_connected_clients() {
+    both_drivers(|driver| {
         let (authority, other) = (Authority::new(), Authority::new());
         for (rechecks, line) in [
             (true, "[WRN] Closed 1 client(s) with untrusted certificates"),
-            (false, "[WRN] 1 client(s) with certificates that are no longer trusted stay"),
+            (
+                false,
+                "[WRN] 1 client(s) with certificates that are no longer trusted stay",
+            ),
         ] {
             let more = format!("verify: true, watch: true, recheck: {rechecks}");
             let server = tls_builder(driver, &authority, &more, "").cores(2).start();
             let identity = |authority: &Authority| authority.client(Subject::default());
-            let old = TlsClient::new(&authority).identity(&identity(&authority)).config();
-            let new = TlsClient::new(&authority).identity(&identity(&other)).config();
+            let old = TlsClient::new(&authority)
+                .identity(&identity(&authority))
+                .config();
+            let new = TlsClient::new(&authority)
+                .identity(&identity(&other))
+                .config();
             let mut client = server.tls_client(&old);
             client.ping();
             fs::write(server.directory().join("ca.pem"), other.pem()).expect("write a file");
@@ -130,10 +167,13 @@ both_drivers! {
             }
             server.tls_client(&new).ping();
         }
-    }
+    });
+}
 
-    /// A handshake that spans a reload must be verified against the new certificate authorities.
-    fn new_authorities_apply_to_unfinished_handshakes(driver) {
+/// A handshake that spans a reload must be verified against the new certificate authorities.
+#[test]
+fn new_authorities_apply_to_unfinished_handshakes() {
+    both_drivers(|driver| {
         let (authority, other) = (Authority::new(), Authority::new());
         let server = tls_builder(driver, &authority, "verify: true", "")
             .file("other.pem", other.pem())
@@ -151,16 +191,22 @@ both_drivers! {
         let text = "TLS handshake error: tls: failed to verify client certificate: x509: ";
         server.wait_log(text, EVENT_TIMEOUT);
         before.ping();
-    }
+    });
+}
 
-    fn removed_users_and_authorities_cannot_resume(driver) {
+#[test]
+fn removed_users_and_authorities_cannot_resume() {
+    both_drivers(|driver| {
         let (authority, other) = (Authority::new(), Authority::new());
         let users = "authorization { users: [{user: a, password: a}, {user: b, password: b}] }";
         let fewer_users = users.replace("{user: a, password: a}, ", "");
         for version in [&TLS12, &TLS13] {
             let config = TlsClient::new(&authority).version(version).config();
             let login = |server: &Server| {
-                let mut client = server.bare_client().start_tls(&config).expect("a handshake");
+                let mut client = server
+                    .bare_client()
+                    .start_tls(&config)
+                    .expect("a handshake");
                 client.send(connect_line(r#""user":"a","pass":"a""#));
                 client
             };
@@ -182,7 +228,10 @@ both_drivers! {
                 builder.file("other.pem", other.pem())
             };
             let identity = authority.client(Subject::default());
-            let config = TlsClient::new(&authority).version(version).identity(&identity).config();
+            let config = TlsClient::new(&authority)
+                .version(version)
+                .identity(&identity)
+                .config();
             let server = builder().start();
             server.tls_client(&config).ping();
             server.tls_client(&config).ping();
@@ -192,24 +241,36 @@ both_drivers! {
                 if let Ok(mut client) = server.bare_client().start_tls(&config) {
                     client.expect_closed();
                 }
-                server.wait_log("x509: certificate signed by unknown authority", EVENT_TIMEOUT);
+                server.wait_log(
+                    "x509: certificate signed by unknown authority",
+                    EVENT_TIMEOUT,
+                );
             }
         }
-    }
+    });
+}
 
-    /// Handshakes must succeed with a slow signing key, which makes the server offload them to
-    /// other threads.
-    fn handshakes_with_a_slow_key(driver) {
+/// Handshakes must succeed with a slow signing key, which makes the server offload them to
+/// other threads.
+#[test]
+fn handshakes_with_a_slow_key() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let builder = tls_builder(driver, &authority, "verify: true", "");
         let server = authority.slow_server().files(builder, "server").start();
         for version in [&TLS12, &TLS13] {
             let tls = TlsClient::new(&authority).version(version);
-            let known = tls.clone().identity(&authority.client(Subject::default())).config();
+            let known = tls
+                .clone()
+                .identity(&authority.client(Subject::default()))
+                .config();
             let clients = std::thread::scope(|scope| {
                 let connect = || scope.spawn(|| server.tls_client(&known));
                 let threads: Vec<_> = (0..20).map(|_| connect()).collect();
-                threads.into_iter().map(|thread| thread.join().expect("a client")).collect::<Vec<_>>()
+                threads
+                    .into_iter()
+                    .map(|thread| thread.join().expect("a client"))
+                    .collect::<Vec<_>>()
             });
             for mut client in clients {
                 client.send("SUB a 1\r\nPUB a 2\r\nhi\r\n");
@@ -226,12 +287,18 @@ both_drivers! {
         let mut client = server.bare_client();
         client.send([22, 3, 1, 0, 1]);
         client.reset();
-    }
+    });
+}
 
-    fn unsafe_settings_cause_warnings(driver) {
+#[test]
+fn unsafe_settings_cause_warnings() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let builder = tls_builder(driver, &authority, "verify: true", "allow_non_tls: true");
         let log = builder.start().log();
-        assert!(log.contains("[WRN]") && log.contains("because of 'allow_non_tls'"), "{log}");
-    }
+        assert!(
+            log.contains("[WRN]") && log.contains("because of 'allow_non_tls'"),
+            "{log}"
+        );
+    });
 }

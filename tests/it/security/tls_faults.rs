@@ -198,8 +198,9 @@ fn handshake_log_lines(server: &Server, port: u16) -> String {
     lines
 }
 
-on_shards! {
-    fn t1_invalid_handshakes(driver, cores) on one {
+#[test]
+fn t1_invalid_handshakes() {
+    on_shards(&[1], |driver, cores| {
         let authority = Authority::new();
         let server = start_server(driver, &authority, cores);
         let fds = server.fd_count();
@@ -215,10 +216,21 @@ on_shards! {
             read_until_closed(&mut stream);
             let took = begin.elapsed();
             let port = client.local_port();
-            wait_until(EVENT_TIMEOUT, fault.name, || handshake_log_lines(&server, port).contains("TLS handshake error: "));
+            wait_until(EVENT_TIMEOUT, fault.name, || {
+                handshake_log_lines(&server, port).contains("TLS handshake error: ")
+            });
             let lines = handshake_log_lines(&server, port);
-            println!("T1 {} x{cores}: {}: {took:.1?}, {}", driver.name(), fault.name, lines.trim_end());
-            assert!(lines.contains("[ERR]") && lines.contains(fault.log_text), "{}: {lines}", fault.name);
+            println!(
+                "T1 {} x{cores}: {}: {took:.1?}, {}",
+                driver.name(),
+                fault.name,
+                lines.trim_end()
+            );
+            assert!(
+                lines.contains("[ERR]") && lines.contains(fault.log_text),
+                "{}: {lines}",
+                fault.name
+            );
             if fault.log_text == TIMED_OUT {
                 assert_has_lasted(begin, HANDSHAKE_TIMEOUT);
             }
@@ -228,10 +240,13 @@ on_shards! {
         });
         let config = TlsClient::new(&authority).config();
         server.tls_client(&config).ping();
-    }
+    });
+}
 
-    /// A TLS handshake on a plaintext port must be rejected like any other invalid operation.
-    fn t1_tls_on_a_port_without_tls(driver, cores) on one {
+/// A TLS handshake on a plaintext port must be rejected like any other invalid operation.
+#[test]
+fn t1_tls_on_a_port_without_tls() {
+    on_shards(&[1], |driver, cores| {
         let authority = Authority::new();
         for args in [&[][..], &["--auth", "x"]] {
             let server = Server::with(driver).cores(cores).args(args).start();
@@ -239,16 +254,26 @@ on_shards! {
             let port = client.local_port();
             client.send(client_hello(&TlsClient::new(&authority).config()));
             let told = String::from_utf8_lossy(&client.read_to_end()).into_owned();
-            let text = if args.is_empty() { "Unknown Protocol Operation" } else { "Authorization Violation" };
+            let text = if args.is_empty() {
+                "Unknown Protocol Operation"
+            } else {
+                "Authorization Violation"
+            };
             // Unread data can reset the connection, and the error message is lost.
-            assert!(told.is_empty() || told == format!("-ERR '{text}'\r\n"), "{told}");
+            assert!(
+                told.is_empty() || told == format!("-ERR '{text}'\r\n"),
+                "{told}"
+            );
             server.wait_log(&format!("[ERR] 127.0.0.1:{port} - cid:"), EVENT_TIMEOUT);
         }
-    }
+    });
+}
 
-    /// Clients that send nothing must use little memory and be disconnected after the handshake
-    /// timeout.
-    fn t1_silent_clients(driver, cores) on one, two {
+/// Clients that send nothing must use little memory and be disconnected after the handshake
+/// timeout.
+#[test]
+fn t1_silent_clients() {
+    on_shards(&[1, 2], |driver, cores| {
         let _alone = heavy();
         process::raise_nofile();
         let authority = Authority::new();
@@ -262,8 +287,9 @@ on_shards! {
         let (times, rss, members) = thread::scope(|scope| {
             let _stop = StopOnDrop(&stop);
             let probe = scope.spawn(|| probe_until(&stop, &mut good));
-            let mut members: Vec<_> =
-                (0..SILENT_CLIENTS).map(|_| WatchedConnection::open(server.address(), b"")).collect();
+            let mut members: Vec<_> = (0..SILENT_CLIENTS)
+                .map(|_| WatchedConnection::open(server.address(), b""))
+                .collect();
             let rss = server.rss_bytes();
             wait_until_all_closed(&mut members, EVENT_TIMEOUT, |_| {});
             stop.store(true, Ordering::Relaxed);
@@ -278,19 +304,27 @@ on_shards! {
         );
         // The measured times start after the connection is open, so they can be slightly too short.
         assert!(least >= HANDSHAKE_TIMEOUT.mul_f64(0.8), "{least:?}");
-        println!("T1 {} x{cores}: a good client meanwhile: {times}", driver.name());
+        println!(
+            "T1 {} x{cores}: a good client meanwhile: {times}",
+            driver.name()
+        );
         let bound = SILENT_CLIENTS as u64 * BYTES_PER_SILENT_CLIENT + 4 * 1024 * 1024;
         assert!(rss <= base + bound, "{base} grew to {rss}");
         if is_soak_run() {
             assert!(most < HANDSHAKE_TIMEOUT.mul_f64(1.2), "{most:?}");
             assert!(times.quantile(0.99) <= Duration::from_millis(50), "{times}");
         }
-        wait_until(EVENT_TIMEOUT, "all gone", || server.varz()["connections"] == 1);
+        wait_until(EVENT_TIMEOUT, "all gone", || {
+            server.varz()["connections"] == 1
+        });
         server.wait_log_count("TLS handshake error: i/o timeout\n", SILENT_CLIENTS);
         assert_eq!(server.rescues(), 0);
-    }
+    });
+}
 
-    fn t1_unfinished_handshakes_do_not_block_others(driver, cores) on one {
+#[test]
+fn t1_unfinished_handshakes_do_not_block_others() {
+    on_shards(&[1], |driver, cores| {
         let _alone = heavy();
         process::raise_nofile();
         let authority = Authority::new();
@@ -306,21 +340,30 @@ on_shards! {
             ("a hello", &whole),
         ];
         for (name, bytes) in kinds {
-            let members: Vec<_> =
-                (0..UNFINISHED_HANDSHAKES).map(|_| WatchedConnection::open(server.address(), bytes)).collect();
+            let members: Vec<_> = (0..UNFINISHED_HANDSHAKES)
+                .map(|_| WatchedConnection::open(server.address(), bytes))
+                .collect();
             let begin = Instant::now();
             server.tls_client(&config).ping();
             let took = begin.elapsed();
-            println!("T1 {} x{cores}: behind {UNFINISHED_HANDSHAKES} times {name}: {took:.1?}", driver.name());
+            println!(
+                "T1 {} x{cores}: behind {UNFINISHED_HANDSHAKES} times {name}: {took:.1?}",
+                driver.name()
+            );
             drop(members);
-            wait_until(EVENT_TIMEOUT, "all gone", || server.varz()["connections"] == 0);
+            wait_until(EVENT_TIMEOUT, "all gone", || {
+                server.varz()["connections"] == 0
+            });
         }
         assert_eq!(server.rescues(), 0);
-    }
+    });
+}
 
-    /// Handshake data that arrives on time must be accepted, even if the server only reads it after
-    /// the deadline.
-    fn t1_handshakes_while_the_server_is_stopped(driver, cores) on one, two {
+/// Handshake data that arrives on time must be accepted, even if the server only reads it after
+/// the deadline.
+#[test]
+fn t1_handshakes_while_the_server_is_stopped() {
+    on_shards(&[1, 2], |driver, cores| {
         let _alone = heavy();
         let authority = Authority::new();
         let server = start_server(driver, &authority, cores);
@@ -334,33 +377,55 @@ on_shards! {
             let clients: Vec<_> = (0..WAITING_CLIENTS).map(|_| server.bare_client()).collect();
             server.signal(Signal::STOP);
             let failed = thread::scope(|scope| {
-                let starting: Vec<_> =
-                    clients.into_iter().map(|client| scope.spawn(move || start(client))).collect();
+                let starting: Vec<_> = clients
+                    .into_iter()
+                    .map(|client| scope.spawn(move || start(client)))
+                    .collect();
                 // The server must be stopped for longer than the handshake timeout.
                 thread::sleep(HANDSHAKE_TIMEOUT + Duration::from_millis(500));
                 server.signal(Signal::CONT);
-                let results: Vec<std::io::Result<RawClient>> =
-                    starting.into_iter().map(|thread| thread.join().expect("a client")).collect();
-                results.into_iter().filter_map(Result::err).collect::<Vec<_>>()
+                let results: Vec<std::io::Result<RawClient>> = starting
+                    .into_iter()
+                    .map(|thread| thread.join().expect("a client"))
+                    .collect();
+                results
+                    .into_iter()
+                    .filter_map(Result::err)
+                    .collect::<Vec<_>>()
             });
-            assert!(failed.is_empty(), "{} of {WAITING_CLIENTS} failed: {:?}", failed.len(), failed[0]);
+            assert!(
+                failed.is_empty(),
+                "{} of {WAITING_CLIENTS} failed: {:?}",
+                failed.len(),
+                failed[0]
+            );
         });
-    }
+    });
+}
 
-    fn t1_memory_of_failed_handshakes_is_freed(driver, cores) on one {
+#[test]
+fn t1_memory_of_failed_handshakes_is_freed() {
+    on_shards(&[1], |driver, cores| {
         let _alone = heavy();
         process::raise_nofile();
         let authority = Authority::new();
         let server = start_server(driver, &authority, cores);
-        server.tls_client(&TlsClient::new(&authority).config()).ping();
+        server
+            .tls_client(&TlsClient::new(&authority).config())
+            .ping();
         let base = server.rss_bytes();
         let bytes = partial_client_hello();
-        let mut members: Vec<_> =
-            (0..SILENT_CLIENTS).map(|_| WatchedConnection::open(server.address(), &bytes)).collect();
+        let mut members: Vec<_> = (0..SILENT_CLIENTS)
+            .map(|_| WatchedConnection::open(server.address(), &bytes))
+            .collect();
         wait_until_all_closed(&mut members, EVENT_TIMEOUT, |_| {});
-        wait_until(EVENT_TIMEOUT, "all gone", || server.varz()["connections"] == 0);
+        wait_until(EVENT_TIMEOUT, "all gone", || {
+            server.varz()["connections"] == 0
+        });
         let allowed = base + MEMORY_GROWTH_MAX;
-        wait_until(EVENT_TIMEOUT, "memory given back", || server.rss_bytes() <= allowed);
+        wait_until(EVENT_TIMEOUT, "memory given back", || {
+            server.rss_bytes() <= allowed
+        });
         let (rss, peak) = (server.rss_bytes(), process::rss_peak_bytes(server.pid()));
         println!(
             "T1 {} x{cores}: {SILENT_CLIENTS} half messages, RSS +{} KiB, peak +{} KiB",
@@ -368,9 +433,12 @@ on_shards! {
             rss.saturating_sub(base) / 1024,
             peak.saturating_sub(base) / 1024,
         );
-    }
+    });
+}
 
-    fn t1_memory_of_unfinished_handshakes(driver, cores) on two {
+#[test]
+fn t1_memory_of_unfinished_handshakes() {
+    on_shards(&[2], |driver, cores| {
         let _alone = heavy();
         process::raise_nofile();
         let authority = Authority::new();
@@ -380,44 +448,57 @@ on_shards! {
         server.tls_client(&tls.config()).ping();
         let base = server.rss_bytes();
         let hello = client_hello(&tls.clone().version(&TLS12).config());
-        let mut members: Vec<_> =
-            (0..CERTIFICATE_CLIENTS).map(|_| WatchedConnection::open(server.address(), &hello)).collect();
+        let mut members: Vec<_> = (0..CERTIFICATE_CLIENTS)
+            .map(|_| WatchedConnection::open(server.address(), &hello))
+            .collect();
         wait_until(EVENT_TIMEOUT * 6, "the certificates of the server", || {
             read_all_available(&mut members);
             members.iter().all(|member| member.answered.is_some())
         });
         let certificates = partial_certificates();
-        members.iter_mut().for_each(|member| member.send(&certificates));
+        members
+            .iter_mut()
+            .for_each(|member| member.send(&certificates));
         // Shards process handshakes in the order in which their data arrives.
         for _ in 0..2 * cores {
             server.tls_client(&tls.config()).ping();
         }
         let each = server.rss_bytes().saturating_sub(base) / CERTIFICATE_CLIENTS as u64;
-        println!("T1 {} x{cores}: {each} bytes for an unfinished handshake", driver.name());
+        println!(
+            "T1 {} x{cores}: {each} bytes for an unfinished handshake",
+            driver.name()
+        );
         assert!(each <= BYTES_PER_HANDSHAKE, "{each} bytes");
         read_all_available(&mut members);
         assert!(members.iter().all(|member| member.ended.is_none()));
-    }
+    });
+}
 
-    /// Trickling data one byte at a time must not extend the handshake timeout.
-    fn t1_data_does_not_extend_the_timeout(driver, cores) on one {
+/// Trickling data one byte at a time must not extend the handshake timeout.
+#[test]
+fn t1_data_does_not_extend_the_timeout() {
+    on_shards(&[1], |driver, cores| {
         let authority = Authority::new();
         let server = start_server(driver, &authority, cores);
         let hello = client_hello(&TlsClient::new(&authority).config());
         // The clients need much longer than the timeout for a record of 4 KiB.
         let record = [22, 3, 3, 0x0f, 0xf0];
         let start = [&hello[..], &record].concat();
-        let mut members = [&record[..], &start].map(|bytes| WatchedConnection::open(server.address(), bytes));
+        let mut members =
+            [&record[..], &start].map(|bytes| WatchedConnection::open(server.address(), bytes));
         wait_until_all_closed(&mut members, EVENT_TIMEOUT * 3, |members| {
             members.iter_mut().for_each(|member| member.send(&[1]));
         });
         let (least, _) = bounds(members.iter().filter_map(|member| member.ended));
         assert!(least >= HANDSHAKE_TIMEOUT.mul_f64(0.8), "{least:?}");
         server.wait_log_count(TIMED_OUT, 2);
-    }
+    });
+}
 
-    /// Clients that disconnect mid-handshake must not leak server resources.
-    fn t1_clients_disconnect_during_the_handshake(driver, cores) on two {
+/// Clients that disconnect mid-handshake must not leak server resources.
+#[test]
+fn t1_clients_disconnect_during_the_handshake() {
+    on_shards(&[2], |driver, cores| {
         let authority = Authority::new();
         let server = start_server(driver, &authority, cores);
         let config = TlsClient::new(&authority).config();
@@ -444,5 +525,5 @@ on_shards! {
             server.varz()["connections"] == 0 && server.fd_count() <= fds
         });
         assert_eq!(server.subsz("")["num_subscriptions"], 0);
-    }
+    });
 }

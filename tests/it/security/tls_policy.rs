@@ -84,44 +84,75 @@ fn expected_combinations(is_rsa: bool, suites: &[&str], groups: &[&str]) -> BTre
     all
 }
 
-both_drivers! {
-    fn t2_same_policy_by_file_by_flags_and_after_a_reload(driver) {
+#[test]
+fn t2_same_policy_by_file_by_flags_and_after_a_reload() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         for (is_rsa, identity) in [(false, authority.server()), (true, authority.rsa_server())] {
-            let by_file = identity.files(tls_builder(driver, &authority, "", ""), "server").start();
+            let by_file = identity
+                .files(tls_builder(driver, &authority, "", ""), "server")
+                .start();
             let builder = identity.files(Server::with(driver), "server");
-            let (cert, key) = (builder.path("server-cert.pem"), builder.path("server-key.pem"));
+            let (cert, key) = (
+                builder.path("server-cert.pem"),
+                builder.path("server-key.pem"),
+            );
             let by_flags = builder
                 .args(&["--tls", "--tlscert", &cert, "--tlskey", &key])
                 .start();
-            let by_reload = identity.files(Server::with(driver).conf(""), "server").start();
-            reload(&by_reload, "tls { cert_file: \"@DIR@/server-cert.pem\", key_file: \"@DIR@/server-key.pem\" }\n");
+            let by_reload = identity
+                .files(Server::with(driver).conf(""), "server")
+                .start();
+            reload(
+                &by_reload,
+                "tls { cert_file: \"@DIR@/server-cert.pem\", key_file: \"@DIR@/server-key.pem\" }\n",
+            );
             let groups = GROUPS.map(|(_, name)| name);
             let want = expected_combinations(is_rsa, &[], &groups);
-            for (server, how) in [(&by_file, "file"), (&by_flags, "flags"), (&by_reload, "reload")] {
+            for (server, how) in [
+                (&by_file, "file"),
+                (&by_flags, "flags"),
+                (&by_reload, "reload"),
+            ] {
                 let spoken = supported_combinations(server, &authority);
                 assert_eq!(spoken, want, "by {how}");
                 for minor in OLD_MINOR_VERSIONS {
                     assert!(!accepts_old_version(server, minor), "speaks 3.{minor}");
                 }
-                println!("T2 {}: by {how}, RSA {is_rsa}: {} combinations", driver.name(), spoken.len());
+                println!(
+                    "T2 {}: by {how}, RSA {is_rsa}: {} combinations",
+                    driver.name(),
+                    spoken.len()
+                );
             }
         }
-    }
+    });
+}
 
-    /// The server must only accept the configured cipher suites and curves, except that TLS 1.3
-    /// suites cannot be disabled.
-    fn cipher_suites_and_curves_limit_the_policy(driver) {
+/// The server must only accept the configured cipher suites and curves, except that TLS 1.3
+/// suites cannot be disabled.
+#[test]
+fn cipher_suites_and_curves_limit_the_policy() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         let suites = [
             "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305",
             "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
         ];
-        let more = format!("cipher_suites: {suites:?}, curve_preferences: [\"CurveP384\", \"SecP384r1MLKEM1024\"]");
+        let more = format!(
+            "cipher_suites: {suites:?}, curve_preferences: [\"CurveP384\", \"SecP384r1MLKEM1024\"]"
+        );
         let server = tls_builder(driver, &authority, &more, "").start();
         let log = server.log();
-        assert_eq!(log.matches("[WRN]").count(), 1, "one for the curve that there is not: {log}");
+        assert_eq!(
+            log.matches("[WRN]").count(),
+            1,
+            "one for the curve that there is not: {log}"
+        );
         assert!(log.contains("SecP384r1MLKEM1024"), "{log}");
-        assert_eq!(supported_combinations(&server, &authority), expected_combinations(false, &suites, &["CurveP384"]));
-    }
+        assert_eq!(
+            supported_combinations(&server, &authority),
+            expected_combinations(false, &suites, &["CurveP384"])
+        );
+    });
 }

@@ -19,10 +19,13 @@ fn record_sizes() -> Vec<usize> {
     }
 }
 
-on_shards! {
-    fn t4_transcripts_in_small_records(driver, cores) on one, two {
+#[test]
+fn t4_transcripts_in_small_records() {
+    on_shards(&[1, 2], |driver, cores| {
         let authority = Authority::new();
-        let server = tls_builder(driver, &authority, "", CONF).cores(cores).start();
+        let server = tls_builder(driver, &authority, "", CONF)
+            .cores(cores)
+            .start();
         let mut number = 0;
         for (at, size) in record_sizes().into_iter().enumerate() {
             let version = [&TLS13, &TLS12][at % 2];
@@ -46,11 +49,17 @@ on_shards! {
                 }
             }
         }
-        println!("T4 {} x{cores}: {number} conversations, 0 differences", driver.name());
-    }
+        println!(
+            "T4 {} x{cores}: {number} conversations, 0 differences",
+            driver.name()
+        );
+    });
+}
 
-    /// Sends numbered messages and PINGs in TLS records of 1 to 64 plaintext bytes.
-    fn t4_messages_and_pings_in_records(driver, cores) on one, two {
+/// Sends numbered messages and PINGs in TLS records of 1 to 64 plaintext bytes.
+#[test]
+fn t4_messages_and_pings_in_records() {
+    on_shards(&[1, 2], |driver, cores| {
         let authority = Authority::new();
         let server = tls_builder(driver, &authority, "", "").cores(cores).start();
         let run = u64::from(server.pid());
@@ -65,8 +74,14 @@ on_shards! {
         for size in 1..=64 {
             let mut bytes = Vec::new();
             for _ in 0..per_size {
-                let body = Body { run, publisher: 0, sequence };
-                bytes.extend(body.publish("records", Body::BYTES_MIN + sequence as usize * 31 % 700));
+                let body = Body {
+                    run,
+                    publisher: 0,
+                    sequence,
+                };
+                bytes.extend(
+                    body.publish("records", Body::BYTES_MIN + sequence as usize * 31 % 700),
+                );
                 bytes.extend(b"PING\r\n");
                 sequence += 1;
             }
@@ -78,7 +93,10 @@ on_shards! {
         }
         checker.must(watch, 0, 0..sequence);
         let report = checker.finish();
-        println!("T4 {} x{cores}: {sequence} messages, {report}", driver.name());
+        println!(
+            "T4 {} x{cores}: {sequence} messages, {report}",
+            driver.name()
+        );
         report.assert_six_zeros("T4");
-    }
+    });
 }

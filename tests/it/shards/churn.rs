@@ -199,12 +199,16 @@ fn run_s7(driver: Driver, cores: usize, per_second: u64) {
     }
 }
 
-on_shards! {
-    fn s7_twenty_thousand(driver, cores) on one, two {
+#[test]
+fn s7_twenty_thousand() {
+    on_shards(&[1, 2], |driver, cores| {
         run_s7(driver, cores, 20_000);
-    }
+    });
+}
 
-    fn s7_hundred_thousand(driver, cores) on one, two {
+#[test]
+fn s7_hundred_thousand() {
+    on_shards(&[1, 2], |driver, cores| {
         run_s7(driver, cores, 100_000);
-    }
+    });
 }

@@ -67,9 +67,10 @@ fn read_until_complete(
     checker.finish()
 }
 
-on_shards! {
-    /// A panic on one shard must end the whole process and appear in the log.
-    fn x8_panic_on_one_shard_ends_the_process(driver, cores) on two, four {
+/// A panic on one shard must end the whole process and appear in the log.
+#[test]
+fn x8_panic_on_one_shard_ends_the_process() {
+    on_shards(&[2, 4], |driver, cores| {
         if !cfg!(debug_assertions) {
             println!("X8 skipped: a release build has no planted panic");
             return;
@@ -79,7 +80,9 @@ on_shards! {
         for round in 0..times {
             let (shard, nth) = (round as usize % cores, 1 + round as usize / 2);
             let builder = Server::with(driver).cores(cores).own_build();
-            let mut server = builder.env("GNATSD_PLANTED_PANIC", format!("{shard}:{nth}")).start();
+            let mut server = builder
+                .env("GNATSD_PLANTED_PANIC", format!("{shard}:{nth}"))
+                .start();
             // Shards receive new connections in turn. The panic occurs on the connection after
             // these.
             let harmless = (nth - 1) * cores + shard;
@@ -87,32 +90,48 @@ on_shards! {
             for client in &mut clients {
                 client.ping();
             }
-            assert_eq!(server.wait_exit(Duration::ZERO), None, "ended too early:\n{}", server.log());
+            assert_eq!(
+                server.wait_exit(Duration::ZERO),
+                None,
+                "ended too early:\n{}",
+                server.log()
+            );
             let begin = Instant::now();
             let last = std::net::TcpStream::connect(server.address()).expect("connect");
             let code = server.wait_exit(exit_limit());
             worst = worst.max(begin.elapsed());
-            assert!(code.is_some_and(|code| code > 0), "exit code {code:?}\n{}", server.log());
+            assert!(
+                code.is_some_and(|code| code > 0),
+                "exit code {code:?}\n{}",
+                server.log()
+            );
             server.wait_log("planted by GNATSD_PLANTED_PANIC", LIMIT);
             for client in &mut clients {
                 client.expect_closed();
             }
             drop(last);
         }
-        println!("X8 {} x{cores}: {times} inputs, longest {worst:.1?}", driver.name());
-    }
+        println!(
+            "X8 {} x{cores}: {times} inputs, longest {worst:.1?}",
+            driver.name()
+        );
+    });
+}
 
-    /// Repeatedly starts and stops the server with varying numbers of clients, sometimes right
-    /// after a publish.
-    fn x10_many_starts_and_stops(driver, cores) on four {
+/// Repeatedly starts and stops the server with varying numbers of clients, sometimes right
+/// after a publish.
+#[test]
+fn x10_many_starts_and_stops() {
+    on_shards(&[4], |driver, cores| {
         let times: usize = long(20, 500);
         let (mut start_max, mut stop_max) = (Duration::ZERO, Duration::ZERO);
         for round in 0..times {
             let begin = Instant::now();
             let mut server = Server::with(driver).cores(cores).start();
             start_max = start_max.max(begin.elapsed());
-            let mut clients: Vec<RawClient> =
-                (0..round % 4 * cores / 2).map(|_| server.raw_client()).collect();
+            let mut clients: Vec<RawClient> = (0..round % 4 * cores / 2)
+                .map(|_| server.raw_client())
+                .collect();
             for client in &mut clients {
                 client.subscribe("x10", 1);
             }
@@ -123,7 +142,11 @@ on_shards! {
                 }
             }
             let begin = Instant::now();
-            server.signal(if round % 2 == 0 { Signal::TERM } else { Signal::INT });
+            server.signal(if round % 2 == 0 {
+                Signal::TERM
+            } else {
+                Signal::INT
+            });
             let code = server.wait_exit(exit_limit());
             stop_max = stop_max.max(begin.elapsed());
             assert_eq!(code, Some(0), "round {round}\n{}", server.log());
@@ -138,11 +161,14 @@ on_shards! {
         if is_soak_run() {
             assert!(start_max <= START_STOP_MAX, "a start took {start_max:?}");
         }
-    }
+    });
+}
 
-    /// Suspending a loaded server for longer than all of its timeouts must not disconnect any
-    /// client.
-    fn e3_suspended_under_load(driver, cores) on four {
+/// Suspending a loaded server for longer than all of its timeouts must not disconnect any
+/// client.
+#[test]
+fn e3_suspended_under_load() {
+    on_shards(&[4], |driver, cores| {
         let _alone = heavy();
         repeat_if_delayed(Duration::from_millis(100), || {
             let still = long(Duration::from_secs(2), Duration::from_secs(5));
@@ -171,23 +197,41 @@ on_shards! {
             let taken: Vec<AtomicU64> = readers.iter().map(|_| AtomicU64::new(0)).collect();
             let (stop, is_over) = (AtomicBool::new(false), AtomicBool::new(false));
             let (report, resumed) = thread::scope(|scope| {
-                let (stop, is_over, published, taken) = (&stop, &is_over, &published[..], &taken[..]);
+                let (stop, is_over, published, taken) =
+                    (&stop, &is_over, &published[..], &taken[..]);
                 let _over = StopOnDrop(is_over);
                 let _stop = StopOnDrop(stop);
                 let reading: Vec<_> = readers
                     .iter_mut()
                     .zip(taken)
                     .map(|(client, taken)| {
-                        scope.spawn(move || read_until_complete(client, run, published, taken, is_over))
+                        scope.spawn(move || {
+                            read_until_complete(client, run, published, taken, is_over)
+                        })
                     })
                     .collect();
-                let due = || published.iter().map(|count| count.load(Ordering::Relaxed)).sum::<u64>();
-                let least = || taken.iter().map(|count| count.load(Ordering::Relaxed)).min();
+                let due = || {
+                    published
+                        .iter()
+                        .map(|count| count.load(Ordering::Relaxed))
+                        .sum::<u64>()
+                };
+                let least = || {
+                    taken
+                        .iter()
+                        .map(|count| count.load(Ordering::Relaxed))
+                        .min()
+                };
                 let publishing: Vec<_> = (0..)
                     .zip(publishers)
                     .zip(published)
                     .map(|((number, client), count)| {
-                        let mut publisher = Publisher { client, run, number, bytes: 100 };
+                        let mut publisher = Publisher {
+                            client,
+                            run,
+                            number,
+                            bytes: 100,
+                        };
                         scope.spawn(move || {
                             while !stop.load(Ordering::Relaxed) {
                                 let next = count.load(Ordering::Relaxed);
@@ -214,7 +258,9 @@ on_shards! {
                     publisher.join().expect("a publisher");
                 }
                 is_over.store(true, Ordering::Release);
-                let reports = reading.into_iter().map(|reader| reader.join().expect("a reader"));
+                let reports = reading
+                    .into_iter()
+                    .map(|reader| reader.join().expect("a reader"));
                 (Report::sum(reports), resumed)
             });
             let varz = server.varz();
@@ -228,8 +274,18 @@ on_shards! {
             for client in &mut readers {
                 assert_eq!(client.messages_until_pong(), []);
             }
-            let inputs = published.iter().map(|count| count.load(Ordering::Relaxed)).sum();
-            Case { id: "E3", driver, cores, inputs, worst: resumed }.finish(&server, &report);
+            let inputs = published
+                .iter()
+                .map(|count| count.load(Ordering::Relaxed))
+                .sum();
+            Case {
+                id: "E3",
+                driver,
+                cores,
+                inputs,
+                worst: resumed,
+            }
+            .finish(&server, &report);
         });
-    }
+    });
 }

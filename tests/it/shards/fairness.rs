@@ -190,19 +190,34 @@ fn run_pings(code: &str, driver: Driver, cores: usize, load: Load) {
     }
 }
 
-on_shards! {
-    fn x11_short_clients(driver, cores) on one, two, four {
+#[test]
+fn x11_short_clients() {
+    on_shards(&[1, 2, 4], |driver, cores| {
         run_x11(driver, cores);
-    }
+    });
+}
 
-    fn x12_many_publishers(driver, cores) on four {
+#[test]
+fn x12_many_publishers() {
+    on_shards(&[4], |driver, cores| {
         let count = long(10, 100);
-        let load = Load { publishers: count, readers: count, subscriptions_per_reader: 1 };
+        let load = Load {
+            publishers: count,
+            readers: count,
+            subscriptions_per_reader: 1,
+        };
         run_pings("X12", driver, cores, load);
-    }
+    });
+}
 
-    fn x13_many_subscriptions(driver, cores) on one, two, four {
-        let load = Load { publishers: 1, readers: long(4, 100), subscriptions_per_reader: 1000 };
+#[test]
+fn x13_many_subscriptions() {
+    on_shards(&[1, 2, 4], |driver, cores| {
+        let load = Load {
+            publishers: 1,
+            readers: long(4, 100),
+            subscriptions_per_reader: 1000,
+        };
         run_pings("X13", driver, cores, load);
-    }
+    });
 }

@@ -44,14 +44,17 @@ fn read_lockstep(clients: &mut [RawClient], run: u64, shares: &[u64]) -> Report 
     checker.finish()
 }
 
-on_shards! {
-    fn l2_fanout_in_order(driver, cores) on two, four {
+#[test]
+fn l2_fanout_in_order() {
+    on_shards(&[2, 4], |driver, cores| {
         let _alone = heavy();
         let count: u64 = long(10, 500);
         let server = server(driver, cores);
         let run = run_id(&server);
         let mut clients: Vec<RawClient> = (0..CONNECTIONS).map(|_| server.raw_client()).collect();
-        let lines: String = (0..SUBSCRIPTIONS).map(|sid| format!("SUB l2 {sid}\r\n")).collect();
+        let lines: String = (0..SUBSCRIPTIONS)
+            .map(|sid| format!("SUB l2 {sid}\r\n"))
+            .collect();
         for client in &mut clients {
             client.send(&lines);
             client.ping();
@@ -68,18 +71,34 @@ on_shards! {
                 .map(|chunk| scope.spawn(move || read_lockstep(chunk, run, shares)))
                 .collect();
             for ((number, client), share) in (0..).zip(publishers).zip(shares) {
-                let mut publisher = Publisher { client, run, number, bytes: 64 };
+                let mut publisher = Publisher {
+                    client,
+                    run,
+                    number,
+                    bytes: 64,
+                };
                 publisher.client.set_timeout(Duration::from_secs(60));
                 scope.spawn(move || publisher.publish("l2", 0..*share));
             }
-            Report::sum(reading.into_iter().map(|reader| reader.join().expect("a reader")))
+            Report::sum(
+                reading
+                    .into_iter()
+                    .map(|reader| reader.join().expect("a reader")),
+            )
         });
         let worst = begin.elapsed();
         for client in &mut clients {
             client.ping();
         }
         let inputs = count * (CONNECTIONS * SUBSCRIPTIONS) as u64;
-        Case { id: "L2", driver, cores, inputs, worst }.finish(&server, &report);
+        Case {
+            id: "L2",
+            driver,
+            cores,
+            inputs,
+            worst,
+        }
+        .finish(&server, &report);
         assert_eq!(report.received, inputs);
-    }
+    });
 }

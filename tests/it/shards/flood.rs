@@ -178,10 +178,14 @@ fn read_checked(
     }
 }
 
-on_shards! {
-    fn x1_shards_flood_each_other(driver, cores) on two, four {
+#[test]
+fn x1_shards_flood_each_other() {
+    on_shards(&[2, 4], |driver, cores| {
         let _alone = heavy();
-        let time = long_time(Duration::from_millis(if cores == 2 { 5000 } else { 2500 }), 1.0);
+        let time = long_time(
+            Duration::from_millis(if cores == 2 { 5000 } else { 2500 }),
+            1.0,
+        );
         let server = server_with(driver, cores, "max_pending: 32MB");
         let (run, address) = (run_id(&server), server.address());
         let shards: Vec<usize> = (0..cores).collect();
@@ -215,7 +219,12 @@ on_shards! {
                 .zip(publishers)
                 .zip(published.iter().zip(&all))
                 .map(|((number, client), (published, all))| {
-                    let mut publisher = Publisher { client, run, number, bytes: 64 };
+                    let mut publisher = Publisher {
+                        client,
+                        run,
+                        number,
+                        bytes: 64,
+                    };
                     scope.spawn(move || {
                         let mut next = 0;
                         while !stop.load(Ordering::Relaxed) {
@@ -236,17 +245,26 @@ on_shards! {
                 .collect();
             let counters: Vec<&AtomicU64> = sent.iter().chain(&got).chain(&published).collect();
             wait_until(LIMIT, "everything in motion", || {
-                counters.iter().all(|counter| counter.load(Ordering::Relaxed) > 0)
+                counters
+                    .iter()
+                    .all(|counter| counter.load(Ordering::Relaxed) > 0)
             });
             let standstill = watch_progress(&counters, time);
             stop.store(true, Ordering::Relaxed);
             for publisher in publishing {
                 publisher.join().expect("a publisher");
             }
-            let reports = reading.into_iter().map(|reader| reader.join().expect("a reader"));
+            let reports = reading
+                .into_iter()
+                .map(|reader| reader.join().expect("a reader"));
             (Report::sum(reports), standstill)
         });
-        let sum = |counters: &[AtomicU64]| counters.iter().map(|n| n.load(Ordering::Relaxed)).sum::<u64>();
+        let sum = |counters: &[AtomicU64]| {
+            counters
+                .iter()
+                .map(|n| n.load(Ordering::Relaxed))
+                .sum::<u64>()
+        };
         let varz = server.varz();
         println!(
             "X1 {} x{cores}: {time:.1?}, {} MiB flooded, longest standstill {standstill:.1?}, slow consumers \
@@ -257,13 +275,22 @@ on_shards! {
             varz["stalled_clients"],
             server.sum_over_shards("lane_stalled_us"),
         );
-        let case = Case { id: "X1", driver, cores, inputs: sum(&published), worst: standstill };
+        let case = Case {
+            id: "X1",
+            driver,
+            cores,
+            inputs: sum(&published),
+            worst: standstill,
+        };
         case.finish(&server, &report);
         if is_soak_run() {
-            assert!(standstill <= STANDSTILL_MAX, "no progress for {standstill:?}");
+            assert!(
+                standstill <= STANDSTILL_MAX,
+                "no progress for {standstill:?}"
+            );
         }
         for reader in &mut readers {
             reader.ping();
         }
-    }
+    });
 }

@@ -5,13 +5,17 @@ use crate::support::{Server, heavy, on_shards, process, wait_until};
 
 const BYTES: usize = 32 * 1024 * 1024;
 
-on_shards! {
-    /// Eight subscribers do not read until the message waits for all of them. The server must hold
-    /// it only once, and free it afterwards.
-    fn large_message_is_held_once(driver, cores) on one, four {
+/// Eight subscribers do not read until the message waits for all of them. The server must hold
+/// it only once, and free it afterwards.
+#[test]
+fn large_message_is_held_once() {
+    on_shards(&[1, 4], |driver, cores| {
         let _alone = heavy();
         let builder = Server::with(driver).cores(cores).monitor();
-        let conf = format!("max_payload: 32mb\nwrite_deadline: \"10m\"\n{}", super::NO_MOVES);
+        let conf = format!(
+            "max_payload: 32mb\nwrite_deadline: \"10m\"\n{}",
+            super::NO_MOVES
+        );
         let server = builder.conf(&conf).start();
         let mut readers = server.clients_on(&(0..8).map(|n| n % cores).collect::<Vec<_>>());
         for reader in &mut readers {
@@ -29,6 +33,8 @@ on_shards! {
         }
         let grown = process::rss_peak_bytes(server.pid()) - before;
         assert!(grown < 3 * BYTES as u64 / 2, "{grown} bytes");
-        wait_until(LIMIT, "free memory", || server.rss_bytes() < before + BYTES as u64 / 4);
-    }
+        wait_until(LIMIT, "free memory", || {
+            server.rss_bytes() < before + BYTES as u64 / 4
+        });
+    });
 }

@@ -78,8 +78,9 @@ fn run_l10(driver: Driver, cores: usize, groups: usize, payload_bytes: usize) {
     );
 }
 
-on_shards! {
-    fn l9_more_groups_than_16_bits_can_count(driver, cores) on two, four {
+#[test]
+fn l9_more_groups_than_16_bits_can_count() {
+    on_shards(&[2, 4], |driver, cores| {
         const GROUPS: usize = 66_000;
         let _alone = heavy();
         let server = server(driver, cores);
@@ -88,15 +89,24 @@ on_shards! {
         join_groups(&mut member, 0..GROUPS);
         publisher.send("PUB work 1\r\nx\r\n");
         let served = count_deliveries(&mut member, GROUPS, "x");
-        println!("L9 {} x{cores}: {served} of {GROUPS} groups served", driver.name());
+        println!(
+            "L9 {} x{cores}: {served} of {GROUPS} groups served",
+            driver.name()
+        );
         assert_eq!(served, GROUPS);
-    }
+    });
+}
 
-    fn l10_one_message_for_many_groups(driver, cores) on two, four {
+#[test]
+fn l10_one_message_for_many_groups() {
+    on_shards(&[2, 4], |driver, cores| {
         run_l10(driver, cores, DELIVERIES, long(8, 1024) * 1024);
-    }
+    });
+}
 
-    fn l10_many_messages_for_one_group(driver, cores) on two, four {
+#[test]
+fn l10_many_messages_for_one_group() {
+    on_shards(&[2, 4], |driver, cores| {
         run_l10(driver, cores, 1, long(8, 64) * 1024);
-    }
+    });
 }

@@ -79,27 +79,40 @@ impl Pair {
     }
 }
 
-both_drivers! {
-    fn a_requester_and_its_responder_come_together(driver) {
+#[test]
+fn a_requester_and_its_responder_come_together() {
+    both_drivers(|driver| {
         let server = start(driver, "debug: true");
         Pair::new(&server, || server.raw_client()).talk_until_together(&server);
         server.wait_log("Moving connections between shards", LIMIT);
-    }
+    });
+}
 
-    fn connections_move_with_their_tls_sessions(driver) {
+#[test]
+fn connections_move_with_their_tls_sessions() {
+    both_drivers(|driver| {
         let authority = Authority::new();
-        let server = tls_builder(driver, &authority, "", "").cores(2).monitor().start();
+        let server = tls_builder(driver, &authority, "", "")
+            .cores(2)
+            .monitor()
+            .start();
         let config = TlsClient::new(&authority).config();
         Pair::new(&server, || server.tls_client(&config)).talk_until_together(&server);
-    }
+    });
+}
 
-    fn connections_stay_until_a_reload_allows_moves(driver) {
+#[test]
+fn connections_stay_until_a_reload_allows_moves() {
+    both_drivers(|driver| {
         let server = start(driver, "move_connections: false");
         let mut pair = Pair::new(&server, || server.raw_client());
         let begin = Instant::now();
         let crossing_share = || server.varz()["crossing_share"].as_f64();
         while begin.elapsed() < LONG_ENOUGH || crossing_share() < Some(0.9) {
-            assert!(begin.elapsed() < LIMIT, "/varz does not show that the messages cross");
+            assert!(
+                begin.elapsed() < LIMIT,
+                "/varz does not show that the messages cross"
+            );
             pair.talk();
         }
         assert_eq!(server.shard_connections(), [1, 1]);
@@ -112,16 +125,23 @@ both_drivers! {
         let shard = listed[0]["shard"].as_u64().expect("a shard");
         assert_eq!(listed[1]["shard"], shard);
         assert_eq!(server.shard_connections()[shard as usize], 2);
-    }
+    });
+}
 
-    /// The clients repeat one buffer, so their shard is the bottleneck on any machine.
-    fn two_floods_on_one_shard_end_on_different_shards(driver) {
+/// The clients repeat one buffer, so their shard is the bottleneck on any machine.
+#[test]
+fn two_floods_on_one_shard_end_on_different_shards() {
+    both_drivers(|driver| {
         let _heavy = heavy();
         let server = start(driver, "ping_interval: 86400");
         let publishers = server.clients_on(&[0, 0]);
-        let input: String = (0..100).map(|n| format!("PUB flood.{n} 1\r\nx\r\n")).collect();
+        let input: String = (0..100)
+            .map(|n| format!("PUB flood.{n} 1\r\nx\r\n"))
+            .collect();
         while_flooding(publishers, input.as_bytes(), || {
-            wait_until(LIMIT, "a flood on each shard", || server.shard_connections() == [1, 1]);
+            wait_until(LIMIT, "a flood on each shard", || {
+                server.shard_connections() == [1, 1]
+            });
         });
-    }
+    });
 }

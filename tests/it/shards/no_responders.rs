@@ -115,8 +115,9 @@ fn run_l11(driver: Driver, cores: usize) {
     assert_eq!((missing, wrong), (0, 0));
 }
 
-on_shards! {
-    fn l11_status_503_is_exact_under_load(driver, cores) on four {
+#[test]
+fn l11_status_503_is_exact_under_load() {
+    on_shards(&[4], |driver, cores| {
         run_l11(driver, cores);
-    }
+    });
 }

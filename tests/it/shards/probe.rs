@@ -171,8 +171,9 @@ impl MixedLoad<'_> {
     }
 }
 
-on_shards! {
-    fn probe_under_mixed_load(driver, cores) on four {
+#[test]
+fn probe_under_mixed_load() {
+    on_shards(&[4], |driver, cores| {
         let _alone = heavy();
         let time = long_time(Duration::from_secs(by_tier(1, 3)), 10.0);
         let server = server(driver, cores);
@@ -203,8 +204,10 @@ on_shards! {
                 .zip(publishers)
                 .map(|(number, client)| scope.spawn(move || load.publish(client, number)))
                 .collect();
-            let reading: Vec<_> =
-                readers.iter_mut().map(|client| scope.spawn(move || load.read(client))).collect();
+            let reading: Vec<_> = readers
+                .iter_mut()
+                .map(|client| scope.spawn(move || load.read(client)))
+                .collect();
             for client in &mut responders {
                 scope.spawn(move || load.reply_until_over(client));
             }
@@ -231,7 +234,9 @@ on_shards! {
                 result.times.extend(probe.times);
             }
             load.is_over.store(true, Ordering::Release);
-            let reports = reading.into_iter().map(|reader| reader.join().expect("a reader"));
+            let reports = reading
+                .into_iter()
+                .map(|reader| reader.join().expect("a reader"));
             (Report::sum(reports), result)
         });
         let mut times = result.times;
@@ -252,9 +257,15 @@ on_shards! {
             server.varz()["slow_consumers"],
         );
         let (inputs, worst) = (result.requests, quantile(1000));
-        let case = Case { id: "probe", driver, cores, inputs, worst };
+        let case = Case {
+            id: "probe",
+            driver,
+            cores,
+            inputs,
+            worst,
+        };
         case.finish(&server, &report);
         assert_eq!(result.unanswered, 0);
         assert!(result.requests > 0);
-    }
+    });
 }

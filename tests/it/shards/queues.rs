@@ -50,16 +50,19 @@ fn limits_are_those_of_the_tables() {
     assert_eq!(chi_square(&[90, 110], 100.0), 2.0);
 }
 
-on_shards! {
-    /// Publishes one message per queue group member, where each member accepts only one. Every
-    /// message must find an available member, on whichever shard.
-    fn l4_each_member_gets_one_message(driver, cores) on two, four {
+/// Publishes one message per queue group member, where each member accepts only one. Every
+/// message must find an available member, on whichever shard.
+#[test]
+fn l4_each_member_gets_one_message() {
+    on_shards(&[2, 4], |driver, cores| {
         let rounds: u64 = long(5, 50);
         let server = server(driver, cores);
         let run = run_id(&server);
         let mut publishers = server.clients_on(&all_shards(cores, 1));
-        let mut members: Vec<Vec<RawClient>> =
-            GROUPS.iter().map(|_| server.clients_on(&all_shards(cores, 1))).collect();
+        let mut members: Vec<Vec<RawClient>> = GROUPS
+            .iter()
+            .map(|_| server.clients_on(&all_shards(cores, 1)))
+            .collect();
         let mut checker = Checker::new(run);
         let mut worst = Duration::ZERO;
         let each = MEMBERS / cores as u64;
@@ -78,7 +81,11 @@ on_shards! {
                     client.ping();
                 }
             }
-            let bodies = (0..MEMBERS).map(|sequence| Body { run, publisher: 0, sequence: first + sequence });
+            let bodies = (0..MEMBERS).map(|sequence| Body {
+                run,
+                publisher: 0,
+                sequence: first + sequence,
+            });
             let lines: Vec<u8> = bodies.flat_map(|body| body.publish(&subject, 32)).collect();
             let publisher = &mut publishers[usize::try_from(round).unwrap_or(0) % cores];
             let begin = Instant::now();
@@ -99,19 +106,33 @@ on_shards! {
                     let mut sids: Vec<_> = messages.iter().map(|message| &message.sid).collect();
                     sids.sort();
                     sids.dedup();
-                    assert_eq!(sids.len(), messages.len(), "a member took more than its one");
+                    assert_eq!(
+                        sids.len(),
+                        messages.len(),
+                        "a member took more than its one"
+                    );
                 }
             }
         }
         let report = checker.finish();
         let inputs = rounds * MEMBERS * GROUPS.len() as u64;
-        Case { id: "L4", driver, cores, inputs, worst }.finish(&server, &report);
+        Case {
+            id: "L4",
+            driver,
+            cores,
+            inputs,
+            worst,
+        }
+        .finish(&server, &report);
         assert_eq!(report.received, inputs);
-    }
+    });
+}
 
-    /// Queue group members on all shards must get an even share of the messages, regardless of the
-    /// publisher's shard.
-    fn l6_shares_are_even(driver, cores) on two, four {
+/// Queue group members on all shards must get an even share of the messages, regardless of the
+/// publisher's shard.
+#[test]
+fn l6_shares_are_even() {
+    on_shards(&[2, 4], |driver, cores| {
         let count: u64 = long(6_000, 50_000);
         let server = server(driver, cores);
         let run = run_id(&server);
@@ -128,7 +149,12 @@ on_shards! {
         let mut worst = Duration::ZERO;
         let mut uneven = Vec::new();
         for (number, client) in (0..).zip(publishers) {
-            let mut publisher = Publisher { client, run, number, bytes: 32 };
+            let mut publisher = Publisher {
+                client,
+                run,
+                number,
+                bytes: 32,
+            };
             worst = worst.max(publisher.publish("l6", 0..count));
             checker.must(watch, number, 0..count);
             let mut shares = Vec::new();
@@ -140,7 +166,9 @@ on_shards! {
                 shares.push(messages.len() as u64);
             }
             let sum = chi_square(&shares, mean);
-            let farthest = shares.iter().map(|share| (*share as f64 / mean - 1.0).abs());
+            let farthest = shares
+                .iter()
+                .map(|share| (*share as f64 / mean - 1.0).abs());
             let farthest = farthest.fold(0.0, f64::max);
             println!(
                 "L6 {} x{cores}: from shard {number}: {shares:?}, farthest {:.1} % from even, \
@@ -153,7 +181,14 @@ on_shards! {
             }
         }
         let report = checker.finish();
-        Case { id: "L6", driver, cores, inputs: count * cores as u64, worst }.finish(&server, &report);
+        Case {
+            id: "L6",
+            driver,
+            cores,
+            inputs: count * cores as u64,
+            worst,
+        }
+        .finish(&server, &report);
         assert!(uneven.is_empty(), "{uneven:?}, {mean} each would be even");
-    }
+    });
 }

@@ -220,10 +220,11 @@ fn run_s9(driver: Driver, cores: usize, pace_max: f64) -> Option<u64> {
     varz["stalled_clients"].as_u64()
 }
 
-on_shards! {
-    /// A subscriber that never reads must not affect a healthy one, whether or not they share the
-    /// publisher's shard.
-    fn s1_dead_and_healthy_reader(driver, cores) on two, four {
+/// A subscriber that never reads must not affect a healthy one, whether or not they share the
+/// publisher's shard.
+#[test]
+fn s1_dead_and_healthy_reader() {
+    on_shards(&[2, 4], |driver, cores| {
         let _alone = heavy();
         let count = 200;
         for (dead_on, healthy_on, publisher_on) in [(0, 1, cores - 1), (1, 0, 0), (1, 1, 0)] {
@@ -240,15 +241,25 @@ on_shards! {
                 (reading.join().expect("the healthy reader"), worst)
             });
             assert_closed_as_slow(&server, &dead);
-            Case { id: "S1", driver, cores, inputs: count, worst }.finish(&server, &report);
+            Case {
+                id: "S1",
+                driver,
+                cores,
+                inputs: count,
+                worst,
+            }
+            .finish(&server, &report);
             assert_not_stalled(worst);
             healthy[0].ping();
         }
-    }
+    });
+}
 
-    /// Subscribers that never read must not affect healthy subscribers or publishers, with all
-    /// three spread across every shard.
-    fn s2_dead_and_healthy_readers(driver, cores) on two, four {
+/// Subscribers that never read must not affect healthy subscribers or publishers, with all
+/// three spread across every shard.
+#[test]
+fn s2_dead_and_healthy_readers() {
+    on_shards(&[2, 4], |driver, cores| {
         let _alone = heavy();
         let each = long(128, 400) / cores as u64;
         let server = server_with(driver, cores, CONF);
@@ -268,21 +279,33 @@ on_shards! {
                 })
                 .collect();
             let worst = publish_in_turn(&mut publishers, run, "s2", each, &taken);
-            let reports = reading.into_iter().map(|reader| reader.join().expect("a reader"));
+            let reports = reading
+                .into_iter()
+                .map(|reader| reader.join().expect("a reader"));
             (reports.collect::<Vec<_>>(), worst)
         });
         assert_closed_as_slow(&server, &dead);
         let inputs = each * cores as u64;
-        Case { id: "S2", driver, cores, inputs, worst }.finish(&server, &Report::sum(reports));
+        Case {
+            id: "S2",
+            driver,
+            cores,
+            inputs,
+            worst,
+        }
+        .finish(&server, &Report::sum(reports));
         assert_not_stalled(worst);
         for client in &mut healthy {
             client.ping();
         }
-    }
+    });
+}
 
-    /// When subscribers are much slower than the publisher, the server must throttle the publisher
-    /// rather than disconnect them.
-    fn s9_publisher_is_slowed(driver, cores) on two, four {
+/// When subscribers are much slower than the publisher, the server must throttle the publisher
+/// rather than disconnect them.
+#[test]
+fn s9_publisher_is_slowed() {
+    on_shards(&[2, 4], |driver, cores| {
         let _alone = heavy();
         // On a busy machine, the publisher may be too slow or the subscribers may stop for too
         // long.
@@ -290,13 +313,19 @@ on_shards! {
             .map(|_| run_s9(driver, cores, 40.0 * MIB as f64))
             .take_while(|stalls| stalls.is_none_or(|stalls| stalls == 0))
             .collect();
-        assert!(failed.len() < ATTEMPTS, "the publisher was never slowed: {failed:?}");
-    }
+        assert!(
+            failed.len() < ATTEMPTS,
+            "the publisher was never slowed: {failed:?}"
+        );
+    });
+}
 
-    /// Subscribers that read at half the publisher's rate must stay connected and lose no messages.
-    fn s9_readers_at_half_speed(driver, cores) on two {
+/// Subscribers that read at half the publisher's rate must stay connected and lose no messages.
+#[test]
+fn s9_readers_at_half_speed() {
+    on_shards(&[2], |driver, cores| {
         let _alone = heavy();
         let stalls = (0..ATTEMPTS).find_map(|_| run_s9(driver, cores, f64::INFINITY));
         assert!(stalls.is_some(), "no reader had the time to read");
-    }
+    });
 }

@@ -164,18 +164,22 @@ fn subscriptions(server: &Server) -> Option<u64> {
     server.subsz("")["num_subscriptions"].as_u64()
 }
 
-on_shards! {
-    fn s8_connection_reset(driver, cores) on one, two {
+#[test]
+fn s8_connection_reset() {
+    on_shards(&[1, 2], |driver, cores| {
         run_s8(driver, cores, "cut", |client, _| {
             client.reset();
             None
         });
-    }
+    });
+}
 
-    fn s8_unsubscribed_one_by_one(driver, cores) on one, two {
+#[test]
+fn s8_unsubscribed_one_by_one() {
+    on_shards(&[1, 2], |driver, cores| {
         run_s8(driver, cores, "ended", |mut client, count| {
             unsubscribe(&mut client, count);
             Some(client)
         });
-    }
+    });
 }

@@ -138,12 +138,16 @@ fn run_s5(driver: Driver, cores: usize, bytes: usize) {
     healthy.ping();
 }
 
-on_shards! {
-    fn s5_small_messages(driver, cores) on one, two {
+#[test]
+fn s5_small_messages() {
+    on_shards(&[1, 2], |driver, cores| {
         run_s5(driver, cores, 16);
-    }
+    });
+}
 
-    fn s5_larger_messages(driver, cores) on one, two {
+#[test]
+fn s5_larger_messages() {
+    on_shards(&[1, 2], |driver, cores| {
         run_s5(driver, cores, 1024);
-    }
+    });
 }

@@ -41,8 +41,9 @@ fn publish_once_each(client: &mut RawClient, prefix: &str, count: u64) -> u64 {
     bytes
 }
 
-on_shards! {
-    fn s6_distinct_subjects(driver, cores) on one, two {
+#[test]
+fn s6_distinct_subjects() {
+    on_shards(&[1, 2], |driver, cores| {
         let _alone = heavy();
         let count: u64 = long(by_tier(200_000, 1_000_000), 10_000_000);
         let server = server(driver, cores);
@@ -85,13 +86,26 @@ on_shards! {
             more / 1024,
             server.rss_bytes() / 1024,
         );
-        let report = Report { received: count * cores as u64, ..Report::default() };
+        let report = Report {
+            received: count * cores as u64,
+            ..Report::default()
+        };
         let worst = times.worst();
-        Case { id: "S6", driver, cores, inputs: 2 * count, worst }.finish(&server, &report);
+        Case {
+            id: "S6",
+            driver,
+            cores,
+            inputs: 2 * count,
+            worst,
+        }
+        .finish(&server, &report);
         assert!(more <= SLACK_BYTES, "{more} bytes more");
         // No input may block a shard for longer. On a busy machine, this cannot be measured.
         if is_soak_run() {
-            assert!(times.quantile(0.999) <= Duration::from_millis(50), "{times}");
+            assert!(
+                times.quantile(0.999) <= Duration::from_millis(50),
+                "{times}"
+            );
         }
-    }
+    });
 }

@@ -122,12 +122,15 @@ fn check_delivery(driver: Driver, cores: usize, server: &Server) {
     assert_eq!(report.received, inputs * PUBLISHERS as u64);
 }
 
-on_shards! {
-    fn sum_of_publishers(driver, cores) on two {
+#[test]
+fn sum_of_publishers() {
+    on_shards(&[2], |driver, cores| {
         let _alone = heavy();
         let server = server(driver, cores);
         check_delivery(driver, cores, &server);
-        wait_until(LIMIT, "its connections gone", || server.varz()["connections"] == 0);
+        wait_until(LIMIT, "its connections gone", || {
+            server.varz()["connections"] == 0
+        });
         let mut readers = server.clients_on(&[0, 1]);
         for reader in &mut readers {
             reader.subscribe("sum", 1);
@@ -157,5 +160,5 @@ on_shards! {
         if is_soak_run() {
             assert!(four <= one * COST_RATIO_MAX, "{four} ns against {one} ns");
         }
-    }
+    });
 }

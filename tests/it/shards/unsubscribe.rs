@@ -18,8 +18,9 @@ const MAX: u64 = 250;
 /// Number of messages that a publisher sends before waiting for the server.
 const BATCH: u64 = 50;
 
-on_shards! {
-    fn l5_exactly_max(driver, cores) on two, four {
+#[test]
+fn l5_exactly_max() {
+    on_shards(&[2, 4], |driver, cores| {
         let _alone = heavy();
         let rounds = long(40, 400);
         let server = server(driver, cores);
@@ -34,7 +35,12 @@ on_shards! {
             let (stop, published) = (&stop, &published);
             let _stop = StopOnDrop(stop);
             for (number, client) in (0..).zip(publishers) {
-                let mut publisher = Publisher { client, run, number, bytes: 32 };
+                let mut publisher = Publisher {
+                    client,
+                    run,
+                    number,
+                    bytes: 32,
+                };
                 scope.spawn(move || {
                     let mut next = 0;
                     while !stop.load(Ordering::Relaxed) {
@@ -74,7 +80,14 @@ on_shards! {
             published.load(Ordering::Relaxed),
         );
         let report = checker.finish();
-        Case { id: "L5", driver, cores, inputs: rounds * MAX, worst }.finish(&server, &report);
+        Case {
+            id: "L5",
+            driver,
+            cores,
+            inputs: rounds * MAX,
+            worst,
+        }
+        .finish(&server, &report);
         assert_eq!(report.received, rounds * MAX);
-    }
+    });
 }

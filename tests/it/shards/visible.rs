@@ -156,10 +156,11 @@ fn combine(parts: Vec<(Duration, Report)>) -> (Duration, Report) {
     (worst.unwrap_or_default(), Report::sum(reports))
 }
 
-on_shards! {
-    /// Once a PONG confirms a subscription, messages published on another shard must reach it.
-    /// Tests all shard pairs concurrently.
-    fn l1_sub_holds_after_pong(driver, cores) on two, four {
+/// Once a PONG confirms a subscription, messages published on another shard must reach it.
+/// Tests all shard pairs concurrently.
+#[test]
+fn l1_sub_holds_after_pong() {
+    on_shards(&[2, 4], |driver, cores| {
         let rounds = long(4_000, 100_000);
         let server = server(driver, cores);
         let run = run_id(&server);
@@ -178,15 +179,30 @@ on_shards! {
                     })
                 })
                 .collect();
-            combine(threads.into_iter().map(|thread| thread.join().expect("a pair")).collect())
+            combine(
+                threads
+                    .into_iter()
+                    .map(|thread| thread.join().expect("a pair"))
+                    .collect(),
+            )
         });
         let inputs = each * pairs.len() as u64;
-        Case { id: "L1", driver, cores, inputs, worst }.finish(&server, &report);
-    }
+        Case {
+            id: "L1",
+            driver,
+            cores,
+            inputs,
+            worst,
+        }
+        .finish(&server, &report);
+    });
+}
 
-    /// A reply must reach an inbox whose SUB was sent together with the request. The responder is
-    /// either on another shard or in a queue group that spans all shards.
-    fn l7_new_inbox_receives_the_reply(driver, cores) on two, four {
+/// A reply must reach an inbox whose SUB was sent together with the request. The responder is
+/// either on another shard or in a queue group that spans all shards.
+#[test]
+fn l7_new_inbox_receives_the_reply() {
+    on_shards(&[2, 4], |driver, cores| {
         let rounds = long(5_000, 100_000);
         let server = server(driver, cores);
         let pairs = ordered_pairs(cores);
@@ -213,12 +229,27 @@ on_shards! {
                 .zip(&mut requesters)
                 .map(|(pair, requester)| scope.spawn(move || requests.send(requester, pair)))
                 .collect();
-            combine(threads.into_iter().map(|thread| thread.join().expect("a requester")).collect())
+            combine(
+                threads
+                    .into_iter()
+                    .map(|thread| thread.join().expect("a requester"))
+                    .collect(),
+            )
         });
         let refused = requests.refused.into_inner();
         let inputs = requests.rounds * pairs.len() as u64;
-        println!("L7 {} x{cores}: {refused} false no-responders", driver.name());
-        Case { id: "L7", driver, cores, inputs, worst }.finish(&server, &report);
+        println!(
+            "L7 {} x{cores}: {refused} false no-responders",
+            driver.name()
+        );
+        Case {
+            id: "L7",
+            driver,
+            cores,
+            inputs,
+            worst,
+        }
+        .finish(&server, &report);
         assert_eq!(refused, 0);
-    }
+    });
 }

@@ -131,20 +131,30 @@ fn run_x2(driver: Driver, cores: usize, connections: usize, payload: usize) {
     }
 }
 
-on_shards! {
-    fn x2_one_connection(driver, cores) on one, two {
+#[test]
+fn x2_one_connection() {
+    on_shards(&[1, 2], |driver, cores| {
         run_x2(driver, cores, 1, 16);
-    }
+    });
+}
 
-    fn x2_one_connection_1_kib(driver, cores) on one, two {
+#[test]
+fn x2_one_connection_1_kib() {
+    on_shards(&[1, 2], |driver, cores| {
         run_x2(driver, cores, 1, 1024);
-    }
+    });
+}
 
-    fn x2_many_connections(driver, cores) on one, two {
+#[test]
+fn x2_many_connections() {
+    on_shards(&[1, 2], |driver, cores| {
         run_x2(driver, cores, SUBSCRIPTIONS, 16);
-    }
+    });
+}
 
-    fn x2_many_connections_1_kib(driver, cores) on one, two {
+#[test]
+fn x2_many_connections_1_kib() {
+    on_shards(&[1, 2], |driver, cores| {
         run_x2(driver, cores, SUBSCRIPTIONS, 1024);
-    }
+    });
 }

@@ -123,10 +123,11 @@ fn logged_address(log: &str, text: &str) -> SocketAddr {
     address.parse().expect("an address")
 }
 
-both_drivers! {
-    /// The server must only make system calls that its systemd unit allows, or systemd would kill
-    /// it. Exercises the whole life cycle from startup to shutdown.
-    fn server_needs_only_the_system_calls_of_a_service(driver) {
+/// The server must only make system calls that its systemd unit allows, or systemd would kill
+/// it. Exercises the whole life cycle from startup to shutdown.
+#[test]
+fn server_needs_only_the_system_calls_of_a_service() {
+    both_drivers(|driver| {
         if let Some(reason) = reason_without_filter() {
             println!("skipped: {reason}");
             return;
@@ -138,18 +139,28 @@ both_drivers! {
              allow_non_tls: true, pid_file: @DIR@/pid, ports_file_dir: @DIR@
              http: \"127.0.0.1:-1\", log_file: @DIR@/server.log, debug: true\n"
         );
-        let server = authority.server().files(Server::with(driver), "server").conf(&conf);
-        let mut server = server.wrapper(&allow_only(SERVICE_CALLS, Answer::Kill)).logs_elsewhere().start();
+        let server = authority
+            .server()
+            .files(Server::with(driver), "server")
+            .conf(&conf);
+        let mut server = server
+            .wrapper(&allow_only(SERVICE_CALLS, Answer::Kill))
+            .logs_elsewhere()
+            .start();
         let path = server.directory().join("server.log");
         let log = || fs::read_to_string(&path).unwrap_or_default();
-        wait_until(LOG_TIMEOUT, "the start", || log().contains("Server is ready"));
+        wait_until(LOG_TIMEOUT, "the start", || {
+            log().contains("Server is ready")
+        });
         let start = log();
         let address = logged_address(&start, "Listening for client connections on ");
         let monitor = logged_address(&start, "Starting http monitor on ");
 
         let log_in = |user: &str, password: &str| {
             let mut client = RawClient::connect(address);
-            client.connect_with(&format!(r#"{{"verbose":false,"user":"{user}","pass":"{password}"}}"#));
+            client.connect_with(&format!(
+                r#"{{"verbose":false,"user":"{user}","pass":"{password}"}}"#
+            ));
             client
         };
         let mut clients: Vec<_> = (0..long(200, 1000)).map(|_| log_in("b", "b")).collect();
@@ -162,20 +173,26 @@ both_drivers! {
             client.ping();
         }
         clients[0].send("PUB all 2\r\nhi\r\n");
-        clients.iter_mut().for_each(|client| client.expect("MSG all 1 2\r\nhi\r\n"));
+        clients
+            .iter_mut()
+            .for_each(|client| client.expect("MSG all 1 2\r\nhi\r\n"));
         for page in ["/varz", "/connz?subs=1", "/subsz", "/healthz"] {
             assert_eq!(http::get(monitor, page).status, 200, "{page}");
         }
 
         fs::rename(&path, server.directory().join("old.log")).expect("rename the log");
         server.signal(Signal::USR1);
-        wait_until(LOG_TIMEOUT, "the new log", || log().contains("File log re-opened"));
+        wait_until(LOG_TIMEOUT, "the new log", || {
+            log().contains("File log re-opened")
+        });
         server.rewrite_conf(&conf.replace("debug: true", "debug: false"));
         server.signal(Signal::HUP);
-        wait_until(LOG_TIMEOUT, "the reload", || log().contains("Reloaded server configuration"));
+        wait_until(LOG_TIMEOUT, "the reload", || {
+            log().contains("Reloaded server configuration")
+        });
         clients.iter_mut().for_each(|client| client.ping());
         drop(clients.split_off(100));
         server.signal(Signal::TERM);
         assert_eq!(server.wait_exit(EXIT_TIMEOUT), Some(0), "{}", log());
-    }
+    });
 }

@@ -73,8 +73,9 @@ fn wait_in_file(path: &Path, text: &str, count: usize) -> String {
     read()
 }
 
-both_drivers! {
-    fn pid_file_contains_only_the_process_id(driver) {
+#[test]
+fn pid_file_contains_only_the_process_id() {
+    both_drivers(|driver| {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("gnatsd.pid");
         fs::write(&path, "4294967295 4294967295").unwrap();
@@ -87,9 +88,12 @@ both_drivers! {
             .start();
         let path = server.directory().join("by_file.pid");
         assert_eq!(fs::read_to_string(path).unwrap(), server.pid().to_string());
-    }
+    });
+}
 
-    fn log_file_is_appended_to_and_stderr_stays_empty(driver) {
+#[test]
+fn log_file_is_appended_to_and_stderr_stays_empty() {
+    both_drivers(|driver| {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("gnatsd.log");
         for starts in 1..=2 {
@@ -108,9 +112,12 @@ both_drivers! {
         }
         let mode = fs::metadata(&path).unwrap().permissions().mode() & 0o777;
         assert!(mode & 0o137 == 0, "mode {mode:o}");
-    }
+    });
+}
 
-    fn log_file_is_reopened_on_sigusr1(driver) {
+#[test]
+fn log_file_is_reopened_on_sigusr1() {
+    both_drivers(|driver| {
         let directory = tempfile::tempdir().unwrap();
         let (path, moved) = (
             directory.path().join("gnatsd.log"),
@@ -125,9 +132,12 @@ both_drivers! {
         assert_eq!(server.stop(), "");
         wait_in_file(&path, "Server Exiting..", 1);
         assert!(!fs::read_to_string(&moved).unwrap().contains("Exiting"));
-    }
+    });
+}
 
-    fn sigusr1_without_a_log_file_is_ignored(driver) {
+#[test]
+fn sigusr1_without_a_log_file_is_ignored() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         server.signal(Signal::USR1);
         server.wait_log(
@@ -135,7 +145,7 @@ both_drivers! {
             LOG_TIMEOUT,
         );
         server.bare_client().ping();
-    }
+    });
 }
 
 #[test]

@@ -11,9 +11,10 @@ const MEASURED_TIME: Duration = Duration::from_secs(3);
 /// Maximum CPU usage of an idle server, as a fraction of elapsed time.
 const LOAD_MAX: f64 = 0.01;
 
-both_drivers! {
-    /// A server must use almost no CPU once traffic stops, even with clients still connected.
-    fn idle_server_uses_almost_no_cpu_time(driver) {
+/// A server must use almost no CPU once traffic stops, even with clients still connected.
+#[test]
+fn idle_server_uses_almost_no_cpu_time() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let mut clients: Vec<_> = (0..20).map(|_| server.raw_client()).collect();
         for client in &mut clients {
@@ -31,5 +32,5 @@ both_drivers! {
         for client in &mut clients {
             client.ping();
         }
-    }
+    });
 }

@@ -27,8 +27,9 @@ fn assert_port_in_use(failed: &FailedStart, port: u16) {
     assert!(!failed.log.contains("Listening"), "{}", failed.log);
 }
 
-both_drivers! {
-    fn client_port_used_by_another_server(driver) {
+#[test]
+fn client_port_used_by_another_server() {
+    both_drivers(|driver| {
         let first = Server::start(driver);
         let mut client = first.raw_client();
         let failed = Server::with(driver)
@@ -37,32 +38,44 @@ both_drivers! {
         assert_port_in_use(&failed, first.port());
         client.ping();
         first.raw_client().ping();
-    }
+    });
+}
 
-    fn client_port_used_by_another_program(driver) {
+#[test]
+fn client_port_used_by_another_program() {
+    both_drivers(|driver| {
         for host in [Ipv4Addr::LOCALHOST, Ipv4Addr::UNSPECIFIED] {
             let other = TcpListener::bind((host, 0)).unwrap();
             let port = other.local_addr().unwrap().port();
             let failed = Server::with(driver).port(port).run_to_exit(EXIT_TIMEOUT);
             assert_port_in_use(&failed, port);
         }
-    }
+    });
+}
 
-    fn invalid_client_port(driver) {
+#[test]
+fn invalid_client_port() {
+    both_drivers(|driver| {
         let failed = Server::with(driver)
             .args(&["-p", "70000"])
             .run_to_exit(EXIT_TIMEOUT);
         assert_eq!(failed.code, Some(1), "{}", failed.log);
         assert!(failed.log.contains("70000"), "{}", failed.log);
-    }
+    });
+}
 
-    fn soft_limit_of_open_files_does_not_limit_connections(driver) {
+#[test]
+fn soft_limit_of_open_files_does_not_limit_connections() {
+    both_drivers(|driver| {
         let server = Server::with(driver).ulimit_nofile_soft(64).start();
         let mut clients: Vec<RawClient> = (0..100).map(|_| server.raw_client()).collect();
         clients.iter_mut().for_each(RawClient::ping);
-    }
+    });
+}
 
-    fn monitoring_port_in_use(driver) {
+#[test]
+fn monitoring_port_in_use() {
+    both_drivers(|driver| {
         let other = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let port = other.local_addr().unwrap().port();
         let failed = Server::with(driver)
@@ -73,11 +86,14 @@ both_drivers! {
         );
         assert_eq!(failed.code, Some(1), "{}", failed.log);
         assert!(failed.log.contains(&text), "{}", failed.log);
-    }
+    });
+}
 
-    /// Sockets left behind by a killed server's clients must not keep a new server from binding the
-    /// port.
-    fn client_port_can_be_reused_after_a_crash(driver) {
+/// Sockets left behind by a killed server's clients must not keep a new server from binding the
+/// port.
+#[test]
+fn client_port_can_be_reused_after_a_crash() {
+    both_drivers(|driver| {
         let port = reserve_port();
         let mut server = Server::with(driver).port(port).start();
         for round in 0..3 {
@@ -94,9 +110,12 @@ both_drivers! {
                 client.read_to_end();
             }
         }
-    }
+    });
+}
 
-    fn default_address_accepts_ipv4_and_ipv6(driver) {
+#[test]
+fn default_address_accepts_ipv4_and_ipv6() {
+    both_drivers(|driver| {
         let server = Server::with(driver)
             .without_default_args()
             .args(&["--driver", driver.name(), "-p", "-1", "-D"])
@@ -138,25 +157,38 @@ both_drivers! {
             ),
             LOG_TIMEOUT,
         );
-    }
+    });
+}
 
-    fn default_monitoring_address_accepts_ipv4_and_ipv6(driver) {
+#[test]
+fn default_monitoring_address_accepts_ipv4_and_ipv6() {
+    both_drivers(|driver| {
         let server = Server::with(driver)
             .without_default_args()
             .args(&["--driver", driver.name(), "-p", "-1", "-m", "-1"])
             .start();
         let port = server.wait_address("Starting http monitor on ", LOG_TIMEOUT);
         let port = port.expect("a monitoring port");
-        for host in [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()] {
+        for host in [
+            IpAddr::from(Ipv4Addr::LOCALHOST),
+            Ipv6Addr::LOCALHOST.into(),
+        ] {
             if TcpListener::bind((host, 0)).is_err() {
                 println!("no {host} here");
                 continue;
             }
-            assert_eq!(http::get((host, port).into(), "/healthz").status, 200, "{host}");
+            assert_eq!(
+                http::get((host, port).into(), "/healthz").status,
+                200,
+                "{host}"
+            );
         }
-    }
+    });
+}
 
-    fn unknown_monitoring_host(driver) {
+#[test]
+fn unknown_monitoring_host() {
+    both_drivers(|driver| {
         let failed = Server::with(driver)
             .conf("http: \"no.such.host.invalid:8222\"\n")
             .run_to_exit(EXIT_TIMEOUT);
@@ -164,9 +196,12 @@ both_drivers! {
                     listen tcp: lookup no.such.host.invalid: no such host";
         assert_eq!(failed.code, Some(1), "{}", failed.log);
         assert!(failed.log.contains(text), "{}", failed.log);
-    }
+    });
+}
 
-    fn ipv6_address_accepts_no_ipv4(driver) {
+#[test]
+fn ipv6_address_accepts_no_ipv4() {
+    both_drivers(|driver| {
         if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
             println!("no IPv6 here");
             return;
@@ -184,13 +219,15 @@ both_drivers! {
         client.ping();
         // Another test may use the same port number with IPv4.
         if let Ok(stream) = TcpStream::connect((Ipv4Addr::LOCALHOST, server.port())) {
-            stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+            stream
+                .set_read_timeout(Some(Duration::from_secs(5)))
+                .unwrap();
             let mut greeting = String::new();
             let _ = BufReader::new(stream).read_line(&mut greeting);
             let server_id = client.info()["server_id"].as_str().unwrap();
             assert!(!greeting.contains(server_id), "{greeting}");
         }
-    }
+    });
 }
 
 /// The default client port must be 4222. If it is already in use, the test looks for it in the

@@ -18,8 +18,9 @@ fn wait_info_texts(server: &Server) -> Vec<String> {
     shown.map(|line| line.text).collect()
 }
 
-both_drivers! {
-    fn log_of_a_start(driver) {
+#[test]
+fn log_of_a_start() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         let expected = [
             format!("Starting nats-server version {}", env!("CARGO_PKG_VERSION")),
@@ -38,9 +39,12 @@ both_drivers! {
             "{}",
             server.log()
         );
-    }
+    });
+}
 
-    fn monitor_is_logged_before_the_client_port(driver) {
+#[test]
+fn monitor_is_logged_before_the_client_port() {
+    both_drivers(|driver| {
         let server = Server::with(driver).monitor().start();
         let texts = wait_info_texts(&server);
         let at = |text: &str| texts.iter().position(|line| line.starts_with(text));
@@ -52,9 +56,12 @@ both_drivers! {
             at("Git commit") < monitor && monitor < at("Listening for client"),
             "{texts:?}"
         );
-    }
+    });
+}
 
-    fn debug_log_of_a_start_and_a_stop(driver) {
+#[test]
+fn debug_log_of_a_start_and_a_stop() {
+    both_drivers(|driver| {
         let mut server = Server::with(driver).args(&["-D"]).start();
         let client = server.raw_client();
         let id = client.info()["server_id"].as_str().unwrap().to_owned();
@@ -81,9 +88,12 @@ both_drivers! {
             let found = rest.any(|line| line.level == level && line.text.starts_with(&text));
             assert!(found, "[{level}] {text} in this place of\n{}", server.log());
         }
-    }
+    });
+}
 
-    fn server_id_is_in_the_log_when_the_port_listens(driver) {
+#[test]
+fn server_id_is_in_the_log_when_the_port_listens() {
+    both_drivers(|driver| {
         repeat_if_delayed(Duration::from_millis(100), || {
             let port = reserve_port();
             let builder = Server::with(driver).port(port);
@@ -97,9 +107,12 @@ both_drivers! {
             let log = fs::read_to_string(&file).expect("a log file");
             assert!(log.contains("[DBG] Server id is "), "{log}");
         });
-    }
+    });
+}
 
-    fn log_lines_contain_process_id_and_time(driver) {
+#[test]
+fn log_lines_contain_process_id_and_time() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         wait_info_texts(&server);
         for line in parse_log(&server.log()) {
@@ -111,9 +124,12 @@ both_drivers! {
                 .collect();
             assert_eq!(form, "0000/00/00 00:00:00.000000", "{}", line.time);
         }
-    }
+    });
+}
 
-    fn log_time_can_be_disabled(driver) {
+#[test]
+fn log_time_can_be_disabled() {
+    both_drivers(|driver| {
         let by_flag: fn(Builder) -> Builder = |builder| builder.args(&["-T=false"]);
         let by_file: fn(Builder) -> Builder = |builder| builder.conf("logtime: false\n");
         for with in [by_flag, by_file] {
@@ -127,11 +143,14 @@ both_drivers! {
                 server.log()
             );
         }
-    }
+    });
+}
 
-    /// The trace log must show operations with passwords redacted. As in gnatsd 1.x, `->>` marks
-    /// incoming operations.
-    fn trace_log_shows_operations_without_passwords(driver) {
+/// The trace log must show operations with passwords redacted. As in gnatsd 1.x, `->>` marks
+/// incoming operations.
+#[test]
+fn trace_log_shows_operations_without_passwords() {
+    both_drivers(|driver| {
         let server = Server::with(driver).args(&["-DV"]).start();
         let mut client = server.bare_client();
         client.send("CONNECT {\"verbose\":false,\"user\":\"u\",\"pass\":\"geheim\",\"auth_token\":\"geheim\"}\r\n");
@@ -167,5 +186,5 @@ both_drivers! {
         ];
         assert_eq!(texts[1..], expected, "{log}");
         assert!(!log.contains("geheim"), "{log}");
-    }
+    });
 }

@@ -80,22 +80,33 @@ fn supports_short_slices() -> bool {
         && read("/proc/self/status").contains("Seccomp:\t0")
 }
 
-both_drivers! {
-    fn shards_are_pinned_on_request(driver) {
+#[test]
+fn shards_are_pinned_on_request() {
+    both_drivers(|driver| {
         let all = BTreeSet::from([two_cpus().count()]);
         assert_eq!(cpus_of_shards(driver, 1, "on"), BTreeSet::from([1]));
         assert_eq!(cpus_of_shards(driver, 2, "off"), all);
-    }
+    });
+}
 
-    fn only_pinned_shards_have_short_time_slices(driver) {
+#[test]
+fn only_pinned_shards_have_short_time_slices() {
+    both_drivers(|driver| {
         for (pin, expected) in [("on", supports_short_slices()), ("off", false)] {
             let files = files_of_shards(driver, 1, pin, "sched");
-            assert_eq!(files.iter().any(|sched| has_short_slice(sched)), expected, "--pin {pin}");
+            assert_eq!(
+                files.iter().any(|sched| has_short_slice(sched)),
+                expected,
+                "--pin {pin}"
+            );
         }
-    }
+    });
+}
 
-    /// systemd sets a filter for several settings of `configs/gnatsd.service`.
-    fn filter_that_allows_pinning_changes_nothing(driver) {
+/// systemd sets a filter for several settings of `configs/gnatsd.service`.
+#[test]
+fn filter_that_allows_pinning_changes_nothing() {
+    both_drivers(|driver| {
         if let Some(reason) = reason_without_filter() {
             println!("skipped: {reason}");
             return;
@@ -104,15 +115,25 @@ both_drivers! {
         // No system call has this number.
         let builder = Server::with(driver).wrapper(&refuse("9999", Answer::Kill));
         let statuses = files_of_server(builder.cores(shards).args(&["--pin", "auto"]), "status");
-        assert_eq!(cpu_counts(&statuses), cpus_of_shards(driver, shards, "auto"));
-    }
+        assert_eq!(
+            cpu_counts(&statuses),
+            cpus_of_shards(driver, shards, "auto")
+        );
+    });
+}
 
-    /// Shards must not be pinned automatically if they leave CPUs unused, since other servers on
-    /// the machine would pick the same CPUs.
-    fn shards_that_leave_cpus_to_others_are_not_pinned(driver) {
+/// Shards must not be pinned automatically if they leave CPUs unused, since other servers on
+/// the machine would pick the same CPUs.
+#[test]
+fn shards_that_leave_cpus_to_others_are_not_pinned() {
+    both_drivers(|driver| {
         let all = BTreeSet::from([two_cpus().count()]);
         for shards in [1, 3] {
-            assert_eq!(cpus_of_shards(driver, shards, "auto"), all, "{shards} shards");
+            assert_eq!(
+                cpus_of_shards(driver, shards, "auto"),
+                all,
+                "{shards} shards"
+            );
         }
-    }
+    });
 }

@@ -82,16 +82,20 @@ impl Drop for SetOnDrop<'_> {
     }
 }
 
-both_drivers! {
-    fn stops_without_clients(driver) {
+#[test]
+fn stops_without_clients() {
+    both_drivers(|driver| {
         for signal in [Signal::INT, Signal::TERM] {
             let mut server = Server::start(driver);
             assert_stops(&mut server, signal);
         }
-    }
+    });
+}
 
-    /// On shutdown, the server must close idle connections without sending an error.
-    fn stops_with_idle_clients(driver) {
+/// On shutdown, the server must close idle connections without sending an error.
+#[test]
+fn stops_with_idle_clients() {
+    both_drivers(|driver| {
         for signal in [Signal::INT, Signal::TERM] {
             let mut server = Server::start(driver);
             let mut clients: Vec<_> = (0..100).map(|_| server.raw_client()).collect();
@@ -102,33 +106,48 @@ both_drivers! {
             }
             silent.expect_closed();
         }
-    }
+    });
+}
 
-    fn sigint_under_load(driver) {
+#[test]
+fn sigint_under_load() {
+    both_drivers(|driver| {
         run_under_load(driver, |server| assert_stops(server, Signal::INT));
-    }
+    });
+}
 
-    fn sigterm_under_load(driver) {
+#[test]
+fn sigterm_under_load() {
+    both_drivers(|driver| {
         run_under_load(driver, |server| assert_stops(server, Signal::TERM));
-    }
+    });
+}
 
-    fn signal_names_are_logged(driver) {
+#[test]
+fn signal_names_are_logged() {
+    both_drivers(|driver| {
         for (signal, name) in [(Signal::INT, "interrupt"), (Signal::TERM, "terminated")] {
             let mut server = Server::with(driver).args(&["-D"]).start();
             server.signal(signal);
             assert_eq!(server.wait_exit(EXIT_TIMEOUT), Some(0));
             server.wait_log(&format!("[DBG] Trapped \"{name}\" signal"), LOG_TIMEOUT);
         }
-    }
+    });
+}
 
-    fn other_signals_do_not_stop_the_server(driver) {
+#[test]
+fn other_signals_do_not_stop_the_server() {
+    both_drivers(|driver| {
         let mut server = Server::with(driver).args(&["-D"]).start();
         let mut client = server.raw_client();
         server.signal(Signal::HUP);
         server.wait_log("[DBG] Trapped \"hangup\" signal", LOG_TIMEOUT);
         server.wait_log("[ERR] Failed to reload server configuration: ", LOG_TIMEOUT);
         server.signal(Signal::USR1);
-        server.wait_log("[DBG] Trapped \"user defined signal 1\" signal", LOG_TIMEOUT);
+        server.wait_log(
+            "[DBG] Trapped \"user defined signal 1\" signal",
+            LOG_TIMEOUT,
+        );
         // The log thread writes this line.
         server.wait_log("File log re-open ignored", LOG_TIMEOUT);
         server.signal(Signal::PIPE);
@@ -136,9 +155,12 @@ both_drivers! {
         client.ping();
         assert_eq!(server.wait_exit(Duration::ZERO), None, "{}", server.log());
         assert_stops(&mut server, Signal::INT);
-    }
+    });
+}
 
-    fn other_signals_under_load(driver) {
+#[test]
+fn other_signals_under_load() {
+    both_drivers(|driver| {
         run_under_load(driver, |server| {
             for _ in 0..20 {
                 for signal in [Signal::HUP, Signal::USR1] {
@@ -150,13 +172,16 @@ both_drivers! {
             assert_eq!(server.wait_exit(EXIT_TIMEOUT), Some(0));
             server.wait_log("Server Exiting..", LOG_TIMEOUT);
         });
-    }
+    });
+}
 
-    fn many_starts_and_stops(driver) {
+#[test]
+fn many_starts_and_stops() {
+    both_drivers(|driver| {
         for _ in 0..10 {
             let mut server = Server::start(driver);
             server.bare_client().ping();
             assert_stops(&mut server, Signal::TERM);
         }
-    }
+    });
 }

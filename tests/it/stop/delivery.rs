@@ -45,8 +45,9 @@ fn expect_all_messages(client: &mut RawClient) {
     assert_eq!(client.close_error(), None, "the connection ends in order");
 }
 
-on_shards! {
-    fn confirmed_messages_arrive(driver, cores) on one, two, four {
+#[test]
+fn confirmed_messages_arrive() {
+    on_shards(&[1, 2, 4], |driver, cores| {
         let _heavy = heavy();
         for signal in [Signal::TERM, Signal::INT] {
             let mut server = start(driver, cores);
@@ -57,11 +58,14 @@ on_shards! {
             expect_all_messages(&mut reader);
             assert_eq!(server.wait_exit(LIMIT), Some(0), "{}", server.log());
         }
-    }
+    });
+}
 
-    /// On shutdown, a healthy subscriber must receive all confirmed messages, even if other
-    /// subscribers are stalled or too slow.
-    fn confirmed_messages_arrive_beside_slow_readers(driver, cores) on one, two, four {
+/// On shutdown, a healthy subscriber must receive all confirmed messages, even if other
+/// subscribers are stalled or too slow.
+#[test]
+fn confirmed_messages_arrive_beside_slow_readers() {
+    on_shards(&[1, 2, 4], |driver, cores| {
         let _heavy = heavy();
         let mut server = start(driver, cores);
         let mut reader = server.client_on(cores - 1);
@@ -74,16 +78,23 @@ on_shards! {
             let _stop = StopOnDrop(&is_over);
             scope.spawn(|| read_slowly(&slow, 1024, Duration::from_millis(10), &is_over));
             let begin = Instant::now();
-            server.signal(if cores == 2 { Signal::INT } else { Signal::TERM });
+            server.signal(if cores == 2 {
+                Signal::INT
+            } else {
+                Signal::TERM
+            });
             expect_all_messages(&mut reader);
             assert_eq!(server.wait_exit(LIMIT), Some(0), "{}", server.log());
             println!("stopped after {:.1?}", begin.elapsed());
         });
-    }
+    });
+}
 
-    /// A client that sends a lot before reading must still get its messages on shutdown. Its unread
-    /// input must not cause a connection reset.
-    fn busy_publisher_receives_its_messages(driver, cores) on two {
+/// A client that sends a lot before reading must still get its messages on shutdown. Its unread
+/// input must not cause a connection reset.
+#[test]
+fn busy_publisher_receives_its_messages() {
+    on_shards(&[2], |driver, cores| {
         let _heavy = heavy();
         let mut server = start(driver, cores);
         let mut client = server.client_on(cores - 1);
@@ -96,9 +107,12 @@ on_shards! {
         let received = client.read_to_end().len();
         assert!(received > MESSAGES * BODY_BYTES, "only {received} bytes");
         assert_eq!(server.wait_exit(LIMIT), Some(0), "{}", server.log());
-    }
+    });
+}
 
-    fn confirmed_messages_arrive_over_tls(driver, cores) on two {
+#[test]
+fn confirmed_messages_arrive_over_tls() {
+    on_shards(&[2], |driver, cores| {
         let _heavy = heavy();
         let authority = Authority::new();
         let builder = authority.server().files(Server::with(driver), "server");
@@ -117,9 +131,12 @@ on_shards! {
         server.signal(Signal::TERM);
         expect_all_messages(&mut reader);
         assert_eq!(server.wait_exit(LIMIT), Some(0), "{}", server.log());
-    }
+    });
+}
 
-    fn new_connections_are_refused(driver, cores) on two {
+#[test]
+fn new_connections_are_refused() {
+    on_shards(&[2], |driver, cores| {
         let mut server = start(driver, cores);
         // This subscriber delays the end of the server.
         let _dead = dead_reader(&server, "stop");
@@ -130,5 +147,5 @@ on_shards! {
             std::net::TcpStream::connect(server.address()).is_err()
         });
         assert_eq!(server.wait_exit(LIMIT), Some(0), "{}", server.log());
-    }
+    });
 }

@@ -35,8 +35,9 @@ fn expect_announcement(client: &mut RawClient) {
     );
 }
 
-on_shards! {
-    fn clients_are_told_and_closed_one_by_one(driver, cores) on one, two {
+#[test]
+fn clients_are_told_and_closed_one_by_one() {
+    on_shards(&[1, 2], |driver, cores| {
         let mut server = start(driver, cores, "2s", "500ms");
         let mut clients: Vec<RawClient> = (0..10).map(|_| client(&server)).collect();
         let begin = Instant::now();
@@ -44,7 +45,10 @@ on_shards! {
         for client in &mut clients {
             expect_announcement(client);
         }
-        assert!(TcpStream::connect(server.address()).is_err(), "no more clients");
+        assert!(
+            TcpStream::connect(server.address()).is_err(),
+            "no more clients"
+        );
         assert_eq!(server.http("/healthz").status, 503);
         // Messages still arrive, also for a client that is closed soon.
         for client in &mut clients {
@@ -57,29 +61,48 @@ on_shards! {
                 assert_eq!(client.read_to_end(), b"MSG ldm 1 2\r\nhi\r\n");
                 begin.elapsed()
             };
-            let readers: Vec<_> = clients.iter_mut().map(|c| scope.spawn(move || read(c))).collect();
-            readers.into_iter().map(|reader| reader.join().expect("a reader")).collect()
+            let readers: Vec<_> = clients
+                .iter_mut()
+                .map(|c| scope.spawn(move || read(c)))
+                .collect();
+            readers
+                .into_iter()
+                .map(|reader| reader.join().expect("a reader"))
+                .collect()
         });
         closed.sort_unstable();
         println!("closed after {closed:.1?}");
-        assert!(closed[0] >= Duration::from_millis(500), "after the grace period: {closed:?}");
+        assert!(
+            closed[0] >= Duration::from_millis(500),
+            "after the grace period: {closed:?}"
+        );
         for pair in closed.windows(2) {
-            assert!(pair[1] - pair[0] < Duration::from_secs(1), "spread evenly: {closed:?}");
+            assert!(
+                pair[1] - pair[0] < Duration::from_secs(1),
+                "spread evenly: {closed:?}"
+            );
         }
-        assert!(closed[9] - closed[0] > Duration::from_secs(1), "spread evenly: {closed:?}");
+        assert!(
+            closed[9] - closed[0] > Duration::from_secs(1),
+            "spread evenly: {closed:?}"
+        );
         assert_eq!(server.wait_exit(LIMIT), Some(0), "{}", server.log());
-    }
+    });
 }
 
-both_drivers! {
-    fn server_without_clients_ends_at_once(driver) {
+#[test]
+fn server_without_clients_ends_at_once() {
+    both_drivers(|driver| {
         let mut server = start(driver, 1, "1h", "1h");
         server.signal(Signal::USR2);
         assert_eq!(server.wait_exit(LIMIT), Some(0), "{}", server.log());
         server.wait_log("Entering lame duck mode, stop accepting new clients", LIMIT);
-    }
+    });
+}
 
-    fn only_sigint_ends_the_lame_duck_mode(driver) {
+#[test]
+fn only_sigint_ends_the_lame_duck_mode() {
+    both_drivers(|driver| {
         let mut server = start(driver, 1, "1h", "1h");
         let mut client = client(&server);
         server.signal(Signal::USR2);
@@ -87,26 +110,38 @@ both_drivers! {
         for signal in [Signal::USR2, Signal::TERM, Signal::HUP] {
             server.signal(signal);
         }
-        server.wait_log("Failed to reload server configuration: the server is about to end", LIMIT);
+        server.wait_log(
+            "Failed to reload server configuration: the server is about to end",
+            LIMIT,
+        );
         client.ping();
         assert_eq!(server.wait_exit(Duration::ZERO), None, "{}", server.log());
         server.signal(Signal::INT);
         client.expect_closed();
         assert_eq!(server.wait_exit(LIMIT), Some(0), "{}", server.log());
-    }
+    });
+}
 
-    /// Cluster peers must stop advertising a server in lame duck mode, so that their clients do not
-    /// connect to it.
-    fn other_servers_leave_out_the_address(driver) {
+/// Cluster peers must stop advertising a server in lame duck mode, so that their clients do not
+/// connect to it.
+#[test]
+fn other_servers_leave_out_the_address() {
+    both_drivers(|driver| {
         let cluster = |routes: &str| {
             format!("host: 127.0.0.1, cluster {{ listen: \"127.0.0.1:-1\", routes: [{routes}] }}")
         };
         let mut first = Server::with(driver).conf(&cluster("")).start();
-        let port = first.wait_address("Listening for route connections on", LIMIT).expect("a port");
+        let port = first
+            .wait_address("Listening for route connections on", LIMIT)
+            .expect("a port");
         let route = format!("\"nats-route://127.0.0.1:{port}\"");
         let second = Server::with(driver).conf(&cluster(&route)).start();
         let address = first.address().to_string();
-        let is_known = || second.bare_client().info()["connect_urls"].to_string().contains(&address);
+        let is_known = || {
+            second.bare_client().info()["connect_urls"]
+                .to_string()
+                .contains(&address)
+        };
         wait_until(LIMIT, "the address of the first server", is_known);
         let mut client = client(&first);
         first.signal(Signal::USR2);
@@ -114,5 +149,5 @@ both_drivers! {
         wait_until(LIMIT, "the address to be left out", || !is_known());
         first.signal(Signal::INT);
         assert_eq!(first.wait_exit(LIMIT), Some(0), "{}", first.log());
-    }
+    });
 }

@@ -22,14 +22,17 @@ fn expect(socket: &UnixDatagram, text: &str) -> String {
     }
 }
 
-both_drivers! {
-    fn service_manager_is_notified(driver) {
+#[test]
+fn service_manager_is_notified() {
+    both_drivers(|driver| {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("notify");
         let socket = UnixDatagram::bind(&path).expect("a socket");
         socket.set_read_timeout(Some(LIMIT)).expect("set a timeout");
         let builder = Server::with(driver).conf("max_payload: 1000");
-        let builder = builder.env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "100000");
+        let builder = builder
+            .env("NOTIFY_SOCKET", &path)
+            .env("WATCHDOG_USEC", "100000");
         let mut server = builder.start();
         let ready = expect(&socket, "READY=1");
         assert!(ready.contains("STATUS="), "{ready}");
@@ -46,9 +49,12 @@ both_drivers! {
         server.signal(Signal::TERM);
         expect(&socket, "STOPPING=1");
         assert_eq!(server.wait_exit(LIMIT), Some(0), "{}", server.log());
-    }
+    });
+}
 
-    fn lame_duck_mode_is_reported_as_a_stop(driver) {
+#[test]
+fn lame_duck_mode_is_reported_as_a_stop() {
+    both_drivers(|driver| {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("notify");
         let socket = UnixDatagram::bind(&path).expect("a socket");
@@ -59,5 +65,5 @@ both_drivers! {
         let stopping = expect(&socket, "STOPPING=1");
         assert!(stopping.contains("STATUS=Lame duck mode"), "{stopping}");
         assert_eq!(server.wait_exit(LIMIT), Some(0), "{}", server.log());
-    }
+    });
 }

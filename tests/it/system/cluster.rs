@@ -44,30 +44,49 @@ fn member_without_seats(driver: Driver, name: &str, seed: &Server) -> Server {
     server
 }
 
-both_drivers! {
-    fn members_answer_for_each_other_and_count_each_other(driver) {
+#[test]
+fn members_answer_for_each_other_and_count_each_other() {
+    both_drivers(|driver| {
         let first = member(driver, "s1", None);
         let mut others = ["s2", "s3"].map(|name| member(driver, name, Some(&first)));
         for server in others.iter().chain([&first]) {
             wait_active(server, 3);
             // Heartbeats and their subscriptions are no work for applications.
             let routes = server.http("/routez").json()["routes"].take();
-            assert_has(&routes[0], &json!({"in_msgs": 0, "out_msgs": 0, "subscriptions": 0}));
+            assert_has(
+                &routes[0],
+                &json!({"in_msgs": 0, "out_msgs": 0, "subscriptions": 0}),
+            );
         }
-        wait_until(TIMEOUT, "no subscriptions", || first.varz()["subscriptions"] == 0);
+        wait_until(TIMEOUT, "no subscriptions", || {
+            first.varz()["subscriptions"] == 0
+        });
         let (mut admin, mut a) = (User::log_in(&first, "sys"), User::log_in(&first, "a"));
         // The answers exceed `max_payload`.
-        assert_eq!(answering(&mut admin, "SERVER.PING.VARZ", 3), ["s1", "s2", "s3"]);
-        assert_eq!(answering(&mut a, "SERVER.PING.CONNZ", 3), ["s1", "s2", "s3"]);
+        assert_eq!(
+            answering(&mut admin, "SERVER.PING.VARZ", 3),
+            ["s1", "s2", "s3"]
+        );
+        assert_eq!(
+            answering(&mut a, "SERVER.PING.CONNZ", 3),
+            ["s1", "s2", "s3"]
+        );
         assert_eq!(answering(&mut a, "USER.INFO", 1), ["s1"]);
         others[0].signal(Signal::TERM);
         wait_active(&first, 2);
         others[1].kill();
         wait_active(&first, 1);
-        assert_eq!(a.client.messages_until_pong(), [], "USER.INFO has one answer");
-    }
+        assert_eq!(
+            a.client.messages_until_pong(),
+            [],
+            "USER.INFO has one answer"
+        );
+    });
+}
 
-    fn seats_on_other_members_count_until_these_leave(driver) {
+#[test]
+fn seats_on_other_members_count_until_these_leave() {
+    both_drivers(|driver| {
         let mut full = member(driver, "s1", None);
         let _clients = [User::log_in(&full, "b"), User::log_in(&full, "b")];
         let second = member_without_seats(driver, "s2", &full);
@@ -83,5 +102,5 @@ both_drivers! {
             User::try_log_in(&third, "b").is_some()
         });
         moved[0].client.ping();
-    }
+    });
 }

@@ -24,80 +24,148 @@ fn accepts(server: &Server, members: &str) -> [bool; 2] {
     })
 }
 
-both_drivers! {
-    fn the_login_of_the_block_applies_only_to_its_port(driver) {
+#[test]
+fn the_login_of_the_block_applies_only_to_its_port() {
+    both_drivers(|driver| {
         let keys = format!("authorization {{ user: web, password: \"{HASH}\", timeout: 30 }}");
         let server = builder(driver, &keys, "").start();
         assert_eq!(accepts(&server, ""), [false, true]);
-        assert_eq!(accepts(&server, r#""user":"web","pass":"s3cret""#), [true, true]);
+        assert_eq!(
+            accepts(&server, r#""user":"web","pass":"s3cret""#),
+            [true, true]
+        );
         assert_eq!(WebClient::open(&server, "").info["auth_required"], true);
         assert!(server.bare_client().info()["auth_required"].is_null());
-    }
+    });
+}
 
-    fn a_silent_client_gets_the_login_timeout_of_the_block(driver) {
-        let server = builder(driver, "authorization { timeout: 0.1 }", "authorization { token: t, timeout: 600 }").start();
-        assert_eq!(WebClient::open(&server, "").end(), ("-ERR 'Authentication Timeout'\r\n".to_owned(), Some(1008)));
-    }
+#[test]
+fn a_silent_client_gets_the_login_timeout_of_the_block() {
+    both_drivers(|driver| {
+        let server = builder(
+            driver,
+            "authorization { timeout: 0.1 }",
+            "authorization { token: t, timeout: 600 }",
+        )
+        .start();
+        assert_eq!(
+            WebClient::open(&server, "").end(),
+            ("-ERR 'Authentication Timeout'\r\n".to_owned(), Some(1008))
+        );
+    });
+}
 
-    fn connection_types_apply_to_every_way_to_log_in(driver) {
+#[test]
+fn connection_types_apply_to_every_way_to_log_in() {
+    both_drivers(|driver| {
         let users = "no_auth_user: tcp, authorization { timeout: 30, users: [
             {user: web, password: p, allowed_connection_types: [WEBSOCKET]}
             {user: tcp, password: p, allowed_connection_types: [STANDARD, MQTT]}
             {user: both, password: p, allowed_connection_types: [standard, websocket]}] }";
         let server = builder(driver, "", users).start();
-        let logins = ["web", "tcp", "both"].map(|user| accepts(&server, &format!(r#""user":"{user}","pass":"p""#)));
+        let logins = ["web", "tcp", "both"]
+            .map(|user| accepts(&server, &format!(r#""user":"{user}","pass":"p""#)));
         assert_eq!(logins, [[true, false], [false, true], [true, true]]);
         assert_eq!(accepts(&server, ""), [false, true]);
         let mut without_connect = WebClient::open(&server, "");
         without_connect.send("SUB > 1\r\n");
-        assert_eq!(without_connect.end(), (format!("{REFUSED}\r\n"), Some(1008)));
-    }
+        assert_eq!(
+            without_connect.end(),
+            (format!("{REFUSED}\r\n"), Some(1008))
+        );
+    });
+}
 
-    fn cookies_come_before_the_anonymous_user_and_bring_their_permissions(driver) {
+#[test]
+fn cookies_come_before_the_anonymous_user_and_bring_their_permissions() {
+    both_drivers(|driver| {
         let keys = "no_auth_user: guest, user_cookie: u, pass_cookie: p, same_origin: true";
         let users = "authorization { timeout: 30, users: [{user: guest, permissions: {publish: public, subscribe: other}}, {user: ann, password: secret}] }";
         let server = builder(driver, keys, users).start();
-        let mut ann = WebClient::open(&server, "Cookie: u=ann; p=secret\r\n").subscribed(r#""user":"""#, "private");
-        let mut guest = WebClient::open(&server, "X-Forwarded-For: 192.0.2.7\r\n").subscribed("", "other");
+        let mut ann = WebClient::open(&server, "Cookie: u=ann; p=secret\r\n")
+            .subscribed(r#""user":"""#, "private");
+        let mut guest =
+            WebClient::open(&server, "X-Forwarded-For: 192.0.2.7\r\n").subscribed("", "other");
         guest.send(publish("private", b"guest"));
-        assert_eq!(guest.line(), "-ERR 'Permissions Violation for Publish to \"private\"'");
+        assert_eq!(
+            guest.line(),
+            "-ERR 'Permissions Violation for Publish to \"private\"'"
+        );
         server.wait_log("192.0.2.7/127.0.0.1:", TIMEOUT);
         ann.send(publish("private", b"ann"));
         assert_eq!(ann.message().payload, b"ann");
-        assert_eq!(WebClient::open(&server, "Cookie: u=ann; p=wrong\r\n").connect(""), REFUSED);
+        assert_eq!(
+            WebClient::open(&server, "Cookie: u=ann; p=wrong\r\n").connect(""),
+            REFUSED
+        );
         // A user without a password is no way into the other port.
         assert_eq!(accepts(&server, r#""user":"guest""#), [true, false]);
         assert!(!server.log().contains("secret"));
-    }
+    });
+}
 
-    fn an_nkey_signs_the_nonce_of_the_websocket_port(driver) {
+#[test]
+fn an_nkey_signs_the_nonce_of_the_websocket_port() {
+    both_drivers(|driver| {
         let nkey = Nkey::new(1);
-        let users = format!("authorization {{ timeout: 30, users: [{{nkey: {}, clients: WEBSOCKET}}] }}", nkey.public());
+        let users = format!(
+            "authorization {{ timeout: 30, users: [{{nkey: {}, clients: WEBSOCKET}}] }}",
+            nkey.public()
+        );
         let server = builder(driver, "", &users).start();
         let (mut first, mut second) = (WebClient::open(&server, ""), WebClient::open(&server, ""));
         let signature = nkey.sign(first.info["nonce"].as_str().unwrap());
         let members = format!(r#""nkey":"{}","sig":"{signature}""#, nkey.public());
-        assert_eq!([first.connect(&members), second.connect(&members)], ["PONG", REFUSED]);
-    }
+        assert_eq!(
+            [first.connect(&members), second.connect(&members)],
+            ["PONG", REFUSED]
+        );
+    });
+}
 
-    fn a_user_of_a_certificate_cannot_log_in_by_name_on_the_other_port(driver) {
+#[test]
+fn a_user_of_a_certificate_cannot_log_in_by_name_on_the_other_port() {
+    both_drivers(|driver| {
         let authority = Authority::new();
-        let (mapping, users) = (TLS.replace('}', ", verify_and_map: true }"), "authorization { timeout: 30, users: [{user: \"a@test\"}] }");
+        let (mapping, users) = (
+            TLS.replace('}', ", verify_and_map: true }"),
+            "authorization { timeout: 30, users: [{user: \"a@test\"}] }",
+        );
         let server = with_certificates(builder(driver, &mapping, users), &authority).start();
         let answers = ["a@test", "b@test"].map(|email| {
-            let identity = authority.client(Subject { common_name: "x", emails: &[email], ..Subject::default() });
+            let identity = authority.client(Subject {
+                common_name: "x",
+                emails: &[email],
+                ..Subject::default()
+            });
             let tls = TlsClient::new(&authority).identity(&identity).config();
-            WebClient::try_open(address(&server), Some(&tls), "").unwrap().connect("")
+            WebClient::try_open(address(&server), Some(&tls), "")
+                .unwrap()
+                .connect("")
         });
         assert_eq!(answers, ["PONG", REFUSED]);
-        assert!(WebClient::try_open(address(&server), Some(&TlsClient::new(&authority).config()), "").is_err());
+        assert!(
+            WebClient::try_open(
+                address(&server),
+                Some(&TlsClient::new(&authority).config()),
+                ""
+            )
+            .is_err()
+        );
         let mut tcp = server.bare_client();
         tcp.send("CONNECT {\"user\":\"a@test\"}\r\n");
         assert_eq!(tcp.line(), REFUSED);
 
-        let server = with_certificates(builder(driver, "", &format!("{mapping}\n{users}")), &authority).start();
-        assert_eq!(WebClient::open(&server, "").connect(r#""user":"a@test""#), REFUSED);
-    }
+        let server = with_certificates(
+            builder(driver, "", &format!("{mapping}\n{users}")),
+            &authority,
+        )
+        .start();
+        assert_eq!(
+            WebClient::open(&server, "").connect(r#""user":"a@test""#),
+            REFUSED
+        );
+    });
 }
 
 #[test]

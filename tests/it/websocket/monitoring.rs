@@ -6,8 +6,9 @@ use super::client::WebClient;
 use super::{address, builder};
 use crate::support::both_drivers;
 
-both_drivers! {
-    fn pages_show_the_port_and_the_type_of_each_client(driver) {
+#[test]
+fn pages_show_the_port_and_the_type_of_each_client() {
+    both_drivers(|driver| {
         let keys = "advertise: \"web.test:443\", compression: true, handshake_timeout: \"5s\"\n\
             allowed_origins: [\"https://a.test:8443\"], authorization { token: s3cret, timeout: 7 }";
         let server = builder(driver, keys, "").start();
@@ -27,7 +28,9 @@ both_drivers! {
             assert_eq!(types, ["\"nats\"", "\"websocket\""]);
         }
         let metrics = server.http("/metrics").text();
-        let mut lines = metrics.lines().filter(|line| line.starts_with("gnatsd_websocket_connections{"));
+        let mut lines = metrics
+            .lines()
+            .filter(|line| line.starts_with("gnatsd_websocket_connections{"));
         assert!(lines.next().unwrap().ends_with("} 1"));
-    }
+    });
 }

@@ -6,12 +6,15 @@ use super::client::{DEFLATE, WebClient, compressed, publish};
 use super::{TLS, address, builder, with_certificates};
 use crate::support::{Authority, TIMEOUT, TlsClient, both_drivers};
 
-both_drivers! {
-    fn two_clients_that_talk_come_together_and_lose_nothing(driver) {
+#[test]
+fn two_clients_that_talk_come_together_and_lose_nothing() {
+    both_drivers(|driver| {
         for has_tls in [false, true] {
             let authority = Authority::new();
             let keys = format!("compression: true\n{}", if has_tls { TLS } else { "" });
-            let server = with_certificates(builder(driver, &keys, ""), &authority).cores(2).start();
+            let server = with_certificates(builder(driver, &keys, ""), &authority)
+                .cores(2)
+                .start();
             let tls = has_tls.then(|| TlsClient::new(&authority).config());
             let open = || WebClient::try_open(address(&server), tls.as_ref(), DEFLATE).unwrap();
             let [mut a, mut b] = ["a", "b"].map(|subject| open().subscribed("", subject));
@@ -32,5 +35,5 @@ both_drivers! {
                 has_moved = server.shard_connections().contains(&2);
             }
         }
-    }
+    });
 }

@@ -136,8 +136,9 @@ fn check_times(
     last
 }
 
-both_drivers! {
-    fn e6_clients_move_without_a_loss(driver) {
+#[test]
+fn e6_clients_move_without_a_loss() {
+    both_drivers(|driver| {
         let _heavy = heavy();
         let clients = long(50, 1000);
         let (duration, grace) = long((3, 1), (20, 2));
@@ -146,7 +147,9 @@ both_drivers! {
         let second = start(driver, Some(&first), duration, grace);
         let address = second.address().to_string();
         wait_until(TIMEOUT, "the address of the second server", || {
-            first.bare_client().info()["connect_urls"].to_string().contains(&address)
+            first.bare_client().info()["connect_urls"]
+                .to_string()
+                .contains(&address)
         });
 
         let runtime = Runtime::new().expect("a runtime");
@@ -155,7 +158,9 @@ both_drivers! {
         let watch = checker.watch("moving");
         let checker = Arc::new(Mutex::new(checker));
         let collector = runtime.block_on(connect(address, Arc::default()));
-        let mut messages = runtime.block_on(collector.subscribe("moving")).expect("subscribe");
+        let mut messages = runtime
+            .block_on(collector.subscribe("moving"))
+            .expect("subscribe");
         let collected = Arc::clone(&checker);
         let collecting = runtime.spawn(async move {
             while let Some(message) = messages.next().await {
@@ -165,28 +170,55 @@ both_drivers! {
         first.wait_interest(&["moving"]);
 
         let notices: Vec<Arc<Notices>> = (0..clients).map(|_| Arc::default()).collect();
-        let connecting = notices.iter().map(|notices| connect(first.address().to_string(), Arc::clone(notices)));
+        let connecting = notices
+            .iter()
+            .map(|notices| connect(first.address().to_string(), Arc::clone(notices)));
         let connections = runtime.block_on(join_all(connecting));
         // All clients together publish 1000 messages per second.
         let pause = Duration::from_millis(clients);
         let is_over = Arc::new(AtomicBool::new(false));
-        let publishing: Vec<_> = (0..).zip(&connections).map(|(number, client)| {
-            let (checker, is_over) = (Arc::clone(&checker), Arc::clone(&is_over));
-            runtime.spawn(publish(client.clone(), number, run, checker, watch, pause, is_over))
-        }).collect();
-        wait_until(TIMEOUT, "the first messages", || lock(&checker).received_count() > clients);
+        let publishing: Vec<_> = (0..)
+            .zip(&connections)
+            .map(|(number, client)| {
+                let (checker, is_over) = (Arc::clone(&checker), Arc::clone(&is_over));
+                runtime.spawn(publish(
+                    client.clone(),
+                    number,
+                    run,
+                    checker,
+                    watch,
+                    pause,
+                    is_over,
+                ))
+            })
+            .collect();
+        wait_until(TIMEOUT, "the first messages", || {
+            lock(&checker).received_count() > clients
+        });
 
         let begin = Instant::now();
         first.signal(Signal::USR2);
-        assert_eq!(first.wait_exit(duration + TIMEOUT), Some(0), "{}", first.log());
+        assert_eq!(
+            first.wait_exit(duration + TIMEOUT),
+            Some(0),
+            "{}",
+            first.log()
+        );
         let id = second.bare_client().info()["server_id"].clone();
         wait_until(TIMEOUT, "all clients on the second server", || {
-            connections.iter().all(|client| id == client.server_info().server_id)
+            connections
+                .iter()
+                .all(|client| id == client.server_info().server_id)
         });
         let moved = lock(&checker).received_count();
-        wait_until(TIMEOUT, "more messages", || lock(&checker).received_count() > moved + clients);
+        wait_until(TIMEOUT, "more messages", || {
+            lock(&checker).received_count() > moved + clients
+        });
         is_over.store(true, Ordering::Relaxed);
-        runtime.block_on(join_all(publishing)).into_iter().for_each(|end| end.expect("a publisher"));
+        runtime
+            .block_on(join_all(publishing))
+            .into_iter()
+            .for_each(|end| end.expect("a publisher"));
         // Messages from another shard arrive before the second reply.
         for _ in 0..2 {
             let reply = runtime.block_on(collector.request("nobody.listens", "".into()));
@@ -196,7 +228,13 @@ both_drivers! {
         runtime.block_on(collecting).expect("a collector");
 
         let worst = check_times(&notices, begin, duration, grace);
-        let case = Case { id: "E6", driver, cores: CORES, inputs: clients, worst };
+        let case = Case {
+            id: "E6",
+            driver,
+            cores: CORES,
+            inputs: clients,
+            worst,
+        };
         case.finish(&second, &lock(&checker).finish());
-    }
+    });
 }

@@ -47,8 +47,9 @@ fn user_options(name: &str, password: &str) -> ConnectOptions {
 
 const VIOLATION: ConnectErrorKind = ConnectErrorKind::AuthorizationViolation;
 
-both_drivers! {
-    fn login_by_user_and_password(driver) {
+#[test]
+fn login_by_user_and_password() {
+    both_drivers(|driver| {
         for password in ["porkchop", HASH] {
             let conf = format!("authorization {{ user: derek, password: \"{password}\" }}");
             let server = Server::with(driver).conf(&conf).start();
@@ -57,14 +58,24 @@ both_drivers! {
                 check_messaging(expect_login(&server, user_options("derek", right)).await).await;
                 expect_error(&server, user_options("derek", "wrong"), VIOLATION).await;
                 expect_error(&server, user_options("nobody", right), VIOLATION).await;
-                expect_error(&server, ConnectOptions::with_token(right.to_owned()), VIOLATION).await;
+                expect_error(
+                    &server,
+                    ConnectOptions::with_token(right.to_owned()),
+                    VIOLATION,
+                )
+                .await;
                 expect_error(&server, ConnectOptions::new(), VIOLATION).await;
             });
         }
-    }
+    });
+}
 
-    fn login_by_token(driver) {
-        let server = Server::with(driver).args(&["--auth", "S3Cr3T0k3n!"]).start();
+#[test]
+fn login_by_token() {
+    both_drivers(|driver| {
+        let server = Server::with(driver)
+            .args(&["--auth", "S3Cr3T0k3n!"])
+            .start();
         block_on(1, async {
             let token = |text: &str| ConnectOptions::with_token(text.to_owned());
             check_messaging(expect_login(&server, token("S3Cr3T0k3n!")).await).await;
@@ -72,10 +83,16 @@ both_drivers! {
             expect_error(&server, user_options("S3Cr3T0k3n!", ""), VIOLATION).await;
             expect_error(&server, ConnectOptions::new(), VIOLATION).await;
         });
-    }
+    });
+}
 
-    fn login_by_nkey(driver) {
-        let conf = format!("authorization {{ users = [{{nkey: {}}}] }}", Nkey::new(1).public());
+#[test]
+fn login_by_nkey() {
+    both_drivers(|driver| {
+        let conf = format!(
+            "authorization {{ users = [{{nkey: {}}}] }}",
+            Nkey::new(1).public()
+        );
         let server = Server::with(driver).conf(&conf).start();
         block_on(1, async {
             let nkey = |number| ConnectOptions::with_nkey(Nkey::new(number).seed());
@@ -84,19 +101,32 @@ both_drivers! {
             expect_error(&server, user_options("u", "p"), VIOLATION).await;
             expect_error(&server, ConnectOptions::new(), VIOLATION).await;
         });
-    }
+    });
+}
 
-    fn login_over_tls(driver) {
+#[test]
+fn login_over_tls() {
+    both_drivers(|driver| {
         let authority = Authority::new();
         for (more, conf, is_first) in [
             ("", "authorization { user: u, password: p }", false),
-            ("handshake_first: true", "authorization { user: u, password: p }", true),
+            (
+                "handshake_first: true",
+                "authorization { user: u, password: p }",
+                true,
+            ),
         ] {
             let server = tls_builder(driver, &authority, more, conf).start();
             let root = server.directory().join("ca.pem");
             let options = |name: &str, password: &str| {
-                let options = user_options(name, password).add_root_certificates(root.clone()).require_tls(true);
-                if is_first { options.tls_first() } else { options }
+                let options = user_options(name, password)
+                    .add_root_certificates(root.clone())
+                    .require_tls(true);
+                if is_first {
+                    options.tls_first()
+                } else {
+                    options
+                }
             };
             block_on(1, async {
                 check_messaging(expect_login(&server, options("u", "p")).await).await;
@@ -104,20 +134,39 @@ both_drivers! {
                 // This client does not know the authority that signed the server's certificate.
                 let other = server.directory().join("server-cert.pem");
                 let untrusting = user_options("u", "p").add_root_certificates(other);
-                let untrusting = if is_first { untrusting.tls_first() } else { untrusting };
+                let untrusting = if is_first {
+                    untrusting.tls_first()
+                } else {
+                    untrusting
+                };
                 expect_error(&server, untrusting, ConnectErrorKind::Io).await;
             });
         }
-    }
+    });
+}
 
-    fn login_with_a_client_certificate(driver) {
+#[test]
+fn login_with_a_client_certificate() {
+    both_drivers(|driver| {
         let (authority, stranger) = (Authority::new(), Authority::new());
-        let ann = authority.client(Subject { emails: &["ann@example.com"], ..Subject::default() });
-        let bob = authority.client(Subject { emails: &["bob@example.com"], ..Subject::default() });
-        let other = stranger.client(Subject { emails: &["ann@example.com"], ..Subject::default() });
+        let ann = authority.client(Subject {
+            emails: &["ann@example.com"],
+            ..Subject::default()
+        });
+        let bob = authority.client(Subject {
+            emails: &["bob@example.com"],
+            ..Subject::default()
+        });
+        let other = stranger.client(Subject {
+            emails: &["ann@example.com"],
+            ..Subject::default()
+        });
         for (more, conf) in [
             ("verify: true", ""),
-            ("verify_and_map: true", "authorization { users = [{user: \"ann@example.com\"}] }"),
+            (
+                "verify_and_map: true",
+                "authorization { users = [{user: \"ann@example.com\"}] }",
+            ),
         ] {
             let builder = tls_builder(driver, &authority, more, conf);
             let builder = other.files(bob.files(ann.files(builder, "ann"), "bob"), "other");
@@ -126,7 +175,10 @@ both_drivers! {
             let with = |name: &str| {
                 ConnectOptions::new()
                     .add_root_certificates(file("ca.pem"))
-                    .add_client_certificate(file(&format!("{name}-cert.pem")), file(&format!("{name}-key.pem")))
+                    .add_client_certificate(
+                        file(&format!("{name}-cert.pem")),
+                        file(&format!("{name}-key.pem")),
+                    )
             };
             block_on(1, async {
                 check_messaging(expect_login(&server, with("ann")).await).await;
@@ -140,15 +192,20 @@ both_drivers! {
                 }
             });
         }
-    }
+    });
+}
 
-    /// Publishes and subscribes to a denied subject. The client must report both errors and stay
-    /// usable.
-    fn permission_violation_is_an_error_event(driver) {
+/// Publishes and subscribes to a denied subject. The client must report both errors and stay
+/// usable.
+#[test]
+fn permission_violation_is_an_error_event() {
+    both_drivers(|driver| {
         let server = Server::with(driver)
-            .conf("authorization { users = [{user: u, password: p, permissions: {
+            .conf(
+                "authorization { users = [{user: u, password: p, permissions: {
                 publish: [\"use.>\"], subscribe: [\"use.>\", \"_INBOX.>\"]
-            }}] }")
+            }}] }",
+            )
             .start();
         block_on(1, async {
             let (send, mut events) = mpsc::unbounded_channel();
@@ -161,7 +218,9 @@ both_drivers! {
             let _kept = client.subscribe("secret").await.expect("subscribe");
             let mut texts = Vec::new();
             while texts.len() < 2 {
-                let event = timeout(TIMEOUT, events.recv()).await.expect("an event in time");
+                let event = timeout(TIMEOUT, events.recv())
+                    .await
+                    .expect("an event in time");
                 if let Event::ServerError(error) = event.expect("a client that lives") {
                     texts.push(error.to_string().to_lowercase());
                 }
@@ -172,5 +231,5 @@ both_drivers! {
             }
             check_messaging(client).await;
         });
-    }
+    });
 }

@@ -424,10 +424,11 @@ async fn main_job(server: &Server, case: &str, messages: u64) {
     assert_eq!(job.wrong_headers.load(Ordering::Relaxed), 0);
 }
 
-on_shards! {
-    /// Exercises wildcards, queue groups, headers and requests with varying message sizes. Every
-    /// message must arrive exactly once, intact and in order.
-    fn main_job_over_async_nats(driver, cores) on one, two, four {
+/// Exercises wildcards, queue groups, headers and requests with varying message sizes. Every
+/// message must arrive exactly once, intact and in order.
+#[test]
+fn main_job_over_async_nats() {
+    on_shards(&[1, 2, 4], |driver, cores| {
         let _alone = heavy();
         let short = if cores == 1 { MESSAGES } else { MESSAGES_SHORT };
         let messages = long(short, MESSAGES);
@@ -435,11 +436,12 @@ on_shards! {
         let case = format!("{} x{cores}", driver.name());
         block_on(2, main_job(&server, &case, messages));
         assert_eq!(server.rescues(), 0);
-    }
+    });
 }
 
-both_drivers! {
-    fn request_without_responder_gets_no_responders(driver) {
+#[test]
+fn request_without_responder_gets_no_responders() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         block_on(1, async {
             let client = connect(server.address()).await;
@@ -447,10 +449,13 @@ both_drivers! {
             wait_until_processed(&client).await;
             println!("no responders: told in {:.1?}", begin.elapsed());
         });
-    }
+    });
+}
 
-    /// Draining a subscription must deliver all previously published messages before ending it.
-    fn drain_loses_nothing(driver) {
+/// Draining a subscription must deliver all previously published messages before ending it.
+#[test]
+fn drain_loses_nothing() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         block_on(1, async {
             let receiver = connect(server.address()).await;
@@ -459,7 +464,10 @@ both_drivers! {
             wait_until_processed(&receiver).await;
             for number in 0..1000 {
                 let payload = number.to_string();
-                publisher.publish("drained.a", payload.into()).await.expect("publish");
+                publisher
+                    .publish("drained.a", payload.into())
+                    .await
+                    .expect("publish");
             }
             wait_until_processed(&publisher).await;
             // async-nats closes a drained connection without waiting for the server. Messages from
@@ -481,9 +489,12 @@ both_drivers! {
             })
             .await;
         });
-    }
+    });
+}
 
-    fn headers_arrive_unchanged(driver) {
+#[test]
+fn headers_arrive_unchanged() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         block_on(1, async {
             let client = connect(server.address()).await;
@@ -502,10 +513,13 @@ both_drivers! {
                 assert_eq!(message.status, None);
             }
         });
-    }
+    });
+}
 
-    /// Exchanges requests and replies with headers between two clients.
-    fn request_and_reply(driver) {
+/// Exchanges requests and replies with headers between two clients.
+#[test]
+fn request_and_reply() {
+    both_drivers(|driver| {
         let server = Server::start(driver);
         block_on(1, async {
             let requester = connect(server.address()).await;
@@ -536,11 +550,14 @@ both_drivers! {
                 () = asking => {}
             }
         });
-    }
+    });
+}
 
-    /// Kills the server and starts a new one on the same port. The client must reconnect and
-    /// restore its subscription.
-    fn reconnects_after_a_restart(driver) {
+/// Kills the server and starts a new one on the same port. The client must reconnect and
+/// restore its subscription.
+#[test]
+fn reconnects_after_a_restart() {
+    both_drivers(|driver| {
         let port = reserve_port();
         let mut server = start_on(driver, port);
         let address = server.address();
@@ -551,7 +568,10 @@ both_drivers! {
                 .await
                 .expect("async-nats connects");
             let mut subscriber = client.subscribe("still.here").await.expect("subscribe");
-            client.publish("still.here", "before".into()).await.expect("publish");
+            client
+                .publish("still.here", "before".into())
+                .await
+                .expect("publish");
             assert_eq!(next_message(&mut subscriber).await.payload, "before");
             server.kill();
             let begin = Instant::now();
@@ -561,17 +581,27 @@ both_drivers! {
             // arrives.
             let arrived = with_timeout("a message after the restart", async {
                 loop {
-                    client.publish("still.here", "after".into()).await.expect("publish");
-                    if let Ok(message) = timeout(Duration::from_millis(50), subscriber.next()).await {
+                    client
+                        .publish("still.here", "after".into())
+                        .await
+                        .expect("publish");
+                    if let Ok(message) = timeout(Duration::from_millis(50), subscriber.next()).await
+                    {
                         return message;
                     }
                     sleep(Duration::from_millis(1)).await;
                 }
             });
-            assert_eq!(arrived.await.expect("a living subscription").payload, "after");
-            println!("E7 (one client): listening after {listening:.1?}, served after {:.1?}", begin.elapsed());
+            assert_eq!(
+                arrived.await.expect("a living subscription").payload,
+                "after"
+            );
+            println!(
+                "E7 (one client): listening after {listening:.1?}, served after {:.1?}",
+                begin.elapsed()
+            );
         });
-    }
+    });
 }
 
 fn start_on(driver: Driver, port: u16) -> Server {
