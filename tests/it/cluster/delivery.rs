@@ -282,19 +282,7 @@ fn changing_queue_groups_cause_no_duplicates() {
                 .map(|thread| thread.join().expect("a member"))
                 .collect()
         });
-        // A copy that took a detour would arrive later.
-        let end = Body {
-            run,
-            publisher: 0,
-            sequence: messages,
-        };
-        publisher.client.send(end.publish("work.end", 64));
-        for client in &mut plain {
-            let last = client
-                .message_within(EVENT_TIMEOUT)
-                .expect("the last message");
-            assert_eq!(last.subject, "work.end", "a duplicate");
-        }
+        expect_no_late_copy(&mut publisher, &mut plain, messages);
         let watch = checker.watch("queue group");
         checker.may(watch, 0, 0..messages);
         // A message that is passed on has no fixed order, so each counts as one of a new member.
@@ -309,6 +297,23 @@ fn changing_queue_groups_cause_no_duplicates() {
         );
         report.assert_six_zeros("groups");
     });
+}
+
+/// Publishes a last message, which must be the next one that each of the `plain` subscribers
+/// receives. A copy that took a detour would arrive before it.
+fn expect_no_late_copy(publisher: &mut Publisher, plain: &mut [RawClient], messages: u64) {
+    let end = Body {
+        run: publisher.run,
+        publisher: 0,
+        sequence: messages,
+    };
+    publisher.client.send(end.publish("work.end", 64));
+    for client in plain {
+        let last = client
+            .message_within(EVENT_TIMEOUT)
+            .expect("the last message");
+        assert_eq!(last.subject, "work.end", "a duplicate");
+    }
 }
 
 /// Repeatedly joins a queue group for a millisecond until `stop` is set. Returns the received

@@ -53,6 +53,38 @@ fn read_to_last(client: &mut RawClient, run: u64, published: &[AtomicU64]) -> Re
     checker.finish()
 }
 
+/// Publishes batches until `stop` is set, and then a last message. Counts them in `count`.
+fn publish_until(stop: &AtomicBool, mut publisher: Publisher, count: &AtomicU64) {
+    while !stop.load(Ordering::Relaxed) {
+        let next = count.load(Ordering::Relaxed);
+        publisher.publish("c2.data", next..next + BATCH);
+        count.store(next + BATCH, Ordering::Release);
+    }
+    publisher.client.send("PUB c2.last 0\r\n\r\n");
+    publisher.client.ping();
+}
+
+/// Reloads a valid and an invalid file in each round. Returns the longest time of a valid reload.
+fn reload_in_turn(server: &Server, rounds: u64, published: &[AtomicU64]) -> Duration {
+    let mut worst = Duration::ZERO;
+    for round in 0..rounds {
+        let before = sum(published);
+        wait_until(RELOAD_TIMEOUT, "load", || sum(published) > before + BATCH);
+        let limit = 1000 + round;
+        let begin = Instant::now();
+        reload(server, &format!("max_payload: {limit}\n"));
+        worst = worst.max(begin.elapsed());
+        let invalid = INVALID[round as usize % INVALID.len()];
+        reload_fails(
+            server,
+            &format!("max_payload: 5\n{invalid}\n"),
+            "Failed to reload",
+        );
+        assert_eq!(server.varz()["max_payload"], limit, "after {invalid}");
+    }
+    worst
+}
+
 /// Alternately reloads valid and invalid configurations under load. No message may be lost, and
 /// the invalid ones must have no effect.
 #[test]
@@ -87,38 +119,16 @@ fn c2_reloads_under_load() {
                 .map(|client| scope.spawn(move || read_to_last(client, run, published)))
                 .collect();
             for ((number, client), count) in (0..).zip(publishers).zip(published) {
-                let mut publisher = Publisher {
+                let publisher = Publisher {
                     client,
                     run,
                     number,
                     bytes: BYTES,
                 };
-                scope.spawn(move || {
-                    while !stop.load(Ordering::Relaxed) {
-                        let next = count.load(Ordering::Relaxed);
-                        publisher.publish("c2.data", next..next + BATCH);
-                        count.store(next + BATCH, Ordering::Release);
-                    }
-                    publisher.client.send("PUB c2.last 0\r\n\r\n");
-                    publisher.client.ping();
-                });
+                scope.spawn(move || publish_until(stop, publisher, count));
             }
-            let (begin, mut worst) = (Instant::now(), Duration::ZERO);
-            for round in 0..rounds {
-                let before = sum(published);
-                wait_until(RELOAD_TIMEOUT, "load", || sum(published) > before + BATCH);
-                let limit = 1000 + round;
-                let begin = Instant::now();
-                reload(&server, &format!("max_payload: {limit}\n"));
-                worst = worst.max(begin.elapsed());
-                let invalid = INVALID[round as usize % INVALID.len()];
-                reload_fails(
-                    &server,
-                    &format!("max_payload: 5\n{invalid}\n"),
-                    "Failed to reload",
-                );
-                assert_eq!(server.varz()["max_payload"], limit, "after {invalid}");
-            }
+            let begin = Instant::now();
+            let worst = reload_in_turn(&server, rounds, published);
             let rate = sum(published) as f64 / begin.elapsed().as_secs_f64();
             stop.store(true, Ordering::Relaxed);
             let reports = reading
@@ -139,6 +149,36 @@ fn c2_reloads_under_load() {
         }
         .finish(&server, &report);
     });
+}
+
+/// Checks in `/connz` which subscriptions each of the `users` has after the reload of test case C3.
+fn check_remaining_subscriptions(server: &Server, users: usize) {
+    let page = server.connz("subs=1&auth=1&limit=1000");
+    let open = page["connections"].as_array().expect("connections");
+    let subjects = |number: usize| {
+        let name = format!("u{number}");
+        let entry = open
+            .iter()
+            .find(|entry| entry["authorized_user"] == *name)?;
+        let list = entry["subscriptions_list"].as_array().expect("subjects");
+        Some(
+            list.iter()
+                .map(|subject| subject.as_str().expect("a text"))
+                .collect::<BTreeSet<_>>(),
+        )
+    };
+    for number in 0..users {
+        let expected: Option<&[&str]> = match number % 4 {
+            0 => Some(&["a.*", "a.y", "b.x", "c"]),
+            1 => Some(&["a.*", "a.y"]),
+            _ => None,
+        };
+        assert_eq!(
+            subjects(number),
+            expected.map(|all| all.iter().copied().collect()),
+            "u{number}"
+        );
+    }
 }
 
 /// Revokes permissions, changes passwords and removes users. The affected subscriptions and
@@ -197,32 +237,7 @@ fn c3_exact_subscriptions_and_clients_end() {
                 _ => client.expect_last("-ERR 'Authorization Violation'\r\n"),
             }
         }
-        let page = server.connz("subs=1&auth=1&limit=1000");
-        let open = page["connections"].as_array().expect("connections");
-        let subjects = |number: usize| {
-            let name = format!("u{number}");
-            let entry = open
-                .iter()
-                .find(|entry| entry["authorized_user"] == *name)?;
-            let list = entry["subscriptions_list"].as_array().expect("subjects");
-            Some(
-                list.iter()
-                    .map(|subject| subject.as_str().expect("a text"))
-                    .collect::<BTreeSet<_>>(),
-            )
-        };
-        for number in 0..USERS {
-            let expected: Option<&[&str]> = match number % 4 {
-                0 => Some(&["a.*", "a.y", "b.x", "c"]),
-                1 => Some(&["a.*", "a.y"]),
-                _ => None,
-            };
-            assert_eq!(
-                subjects(number),
-                expected.map(|all| all.iter().copied().collect()),
-                "u{number}"
-            );
-        }
+        check_remaining_subscriptions(&server, USERS);
         println!(
             "C3 {} x{cores}: {USERS} clients, 0 differences",
             driver.name()

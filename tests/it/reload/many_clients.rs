@@ -41,6 +41,17 @@ fn subscribe(mut connection: RawClient, client: usize) -> RawClient {
     connection
 }
 
+/// Sends PINGs until `stop` is set. Keeps their longest time in `longest_ping`, in microseconds.
+fn ping_until(stop: &AtomicBool, mut probe: RawClient, longest_ping: &AtomicU64) {
+    while !stop.load(Ordering::Relaxed) {
+        let begin = Instant::now();
+        probe.ping_and_read();
+        let micros = begin.elapsed().as_micros().try_into().unwrap_or(u64::MAX);
+        longest_ping.fetch_max(micros, Ordering::Relaxed);
+        thread::sleep(Duration::from_micros(500));
+    }
+}
+
 #[test]
 fn a_reload_with_many_clients_is_done_in_steps() {
     on_shards(&[2], |driver, cores| {
@@ -67,16 +78,8 @@ fn a_reload_with_many_clients_is_done_in_steps() {
             let _stop = StopOnDrop(stop);
             scope.spawn(move || flood(&mut publisher, &publication("load", 100), AHEAD, stop));
             scope.spawn(move || read_slowly(&receiver, AHEAD, Duration::ZERO, stop));
-            for mut probe in probes {
-                scope.spawn(move || {
-                    while !stop.load(Ordering::Relaxed) {
-                        let begin = Instant::now();
-                        probe.ping_and_read();
-                        let micros = begin.elapsed().as_micros().try_into().unwrap_or(u64::MAX);
-                        longest_ping.fetch_max(micros, Ordering::Relaxed);
-                        thread::sleep(Duration::from_micros(500));
-                    }
-                });
+            for probe in probes {
+                scope.spawn(move || ping_until(stop, probe, longest_ping));
             }
             let mut slow = Vec::new();
             let ping_ms = || longest_ping.swap(0, Ordering::Relaxed) as f64 / 1e3;

@@ -115,54 +115,60 @@ fn signature_is_valid_for_one_connection() {
     });
 }
 
+/// Function that returns the signature which a client sends for a nonce.
+type Show = Box<dyn Fn(&str) -> String>;
+
+/// Returns wrong signatures, each with its description and with the line that the server logs.
+fn wrong_signatures() -> Vec<(&'static str, Show, Option<&'static str>)> {
+    let show = |make: fn(&Nkey, &Nkey, &str) -> String| -> Show {
+        Box::new(move |nonce| make(&Nkey::new(1), &Nkey::new(2), nonce))
+    };
+    vec![
+        (
+            "no signature",
+            show(|_, _, _| String::new()),
+            Some("Signature missing"),
+        ),
+        (
+            "not base64",
+            show(|_, _, _| "****".to_owned()),
+            Some("Signature not valid base64"),
+        ),
+        (
+            "url-safe with padding",
+            show(|key, _, nonce| format!("-{}==", &key.sign(nonce)[1..])),
+            Some("Signature not valid base64"),
+        ),
+        (
+            "too short",
+            show(|_, _, _| "AAAA".to_owned()),
+            Some("Signature not verified"),
+        ),
+        (
+            "another's",
+            show(|_, other, nonce| other.sign(nonce)),
+            Some("Signature not verified"),
+        ),
+        (
+            "over something else",
+            show(|key, _, nonce| key.sign(&format!("{nonce}x"))),
+            Some("Signature not verified"),
+        ),
+        (
+            "over nothing",
+            show(|key, _, _| key.sign("")),
+            Some("Signature not verified"),
+        ),
+    ]
+}
+
 #[test]
 fn invalid_signatures() {
     both_drivers(|driver| {
         let server = start_server(driver);
         let (key, other, stranger) = (Nkey::new(1), Nkey::new(2), Nkey::new(3));
         let public = key.public();
-        type Show = Box<dyn Fn(&str) -> String>;
-        let show = |make: fn(&Nkey, &Nkey, &str) -> String| -> Show {
-            Box::new(move |nonce| make(&Nkey::new(1), &Nkey::new(2), nonce))
-        };
-        let cases: Vec<(&str, Show, Option<&str>)> = vec![
-            (
-                "no signature",
-                show(|_, _, _| String::new()),
-                Some("Signature missing"),
-            ),
-            (
-                "not base64",
-                show(|_, _, _| "****".to_owned()),
-                Some("Signature not valid base64"),
-            ),
-            (
-                "url-safe with padding",
-                show(|key, _, nonce| format!("-{}==", &key.sign(nonce)[1..])),
-                Some("Signature not valid base64"),
-            ),
-            (
-                "too short",
-                show(|_, _, _| "AAAA".to_owned()),
-                Some("Signature not verified"),
-            ),
-            (
-                "another's",
-                show(|_, other, nonce| other.sign(nonce)),
-                Some("Signature not verified"),
-            ),
-            (
-                "over something else",
-                show(|key, _, nonce| key.sign(&format!("{nonce}x"))),
-                Some("Signature not verified"),
-            ),
-            (
-                "over nothing",
-                show(|key, _, _| key.sign("")),
-                Some("Signature not verified"),
-            ),
-        ];
-        for (what, make, line) in cases {
+        for (what, make, line) in wrong_signatures() {
             let mut client = server.bare_client();
             let nonce = nonce(&client);
             client.send(connect_line(&nkey_fields(&public, &make(&nonce))) + "SUB a 1\r\nPING\r\n");

@@ -121,6 +121,20 @@ fn assert_login_succeeds(server: &Server, login: &str) {
     assert!(is_logged_in, "no login after the others");
 }
 
+/// Opens the connections of test case A1, which send nothing or the start of a CONNECT.
+fn start_logins(server: &Server) -> Vec<WatchedConnection> {
+    (0..CLIENTS_WITHOUT_LOGIN)
+        .map(|number| {
+            let bytes: &[u8] = match number % 3 {
+                0 => b"",
+                1 => b"CONNECT {\"user\":\"",
+                _ => b"CONNECT {\"verbose\":false,\"user\":\"u\",\"pass\":",
+            };
+            WatchedConnection::open(server.address(), bytes)
+        })
+        .collect()
+}
+
 #[test]
 fn a1_clients_that_never_log_in() {
     on_shards(&[1, 2, 4], |driver, cores| {
@@ -139,16 +153,7 @@ fn a1_clients_that_never_log_in() {
             let _stop = StopOnDrop(&stop);
             let logging_in =
                 scope.spawn(|| measure_until(&stop, || drop(server.login(VALID_LOGIN))));
-            let mut members: Vec<WatchedConnection> = (0..CLIENTS_WITHOUT_LOGIN)
-                .map(|number| {
-                    let bytes: &[u8] = match number % 3 {
-                        0 => b"",
-                        1 => b"CONNECT {\"user\":\"",
-                        _ => b"CONNECT {\"verbose\":false,\"user\":\"u\",\"pass\":",
-                    };
-                    WatchedConnection::open(server.address(), bytes)
-                })
-                .collect();
+            let mut members = start_logins(&server);
             let rss = server.rss_bytes();
             let mut dripped = Instant::now();
             wait_until_all_closed(&mut members, LOGIN_TIMEOUT + EVENT_TIMEOUT, |members| {

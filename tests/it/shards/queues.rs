@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::{LIMIT, run_id, server};
 use crate::support::load::Publisher;
-use crate::support::{Body, Case, Checker, RawClient, long, on_shards};
+use crate::support::{Body, Case, Checker, Message, RawClient, long, on_shards};
 
 /// Number of members per queue group in test case L4. Each accepts one message, so this is also the
 /// message count.
@@ -48,6 +48,18 @@ fn limits_are_those_of_the_tables() {
         );
     }
     assert_eq!(chi_square(&[90, 110], 100.0), 2.0);
+}
+
+/// Panics if two of the `messages` went to the same subscription.
+fn assert_one_for_each_member(messages: &[Message]) {
+    let mut sids: Vec<_> = messages.iter().map(|message| &message.sid).collect();
+    sids.sort();
+    sids.dedup();
+    assert_eq!(
+        sids.len(),
+        messages.len(),
+        "a member took more than its one"
+    );
 }
 
 /// Publishes one message per queue group member, where each member accepts only one. Every
@@ -103,14 +115,7 @@ fn l4_each_member_gets_one_message() {
                         let sid = message.sid.parse().expect("a sid of ours");
                         checker.received(watch, sid, &message.payload);
                     }
-                    let mut sids: Vec<_> = messages.iter().map(|message| &message.sid).collect();
-                    sids.sort();
-                    sids.dedup();
-                    assert_eq!(
-                        sids.len(),
-                        messages.len(),
-                        "a member took more than its one"
-                    );
+                    assert_one_for_each_member(&messages);
                 }
             }
         }

@@ -18,6 +18,16 @@ const MAX: u64 = 250;
 /// Number of messages that a publisher sends before waiting for the server.
 const BATCH: u64 = 50;
 
+/// Publishes batches until `stop` is set, and adds their messages to `published`.
+fn publish_until(stop: &AtomicBool, mut publisher: Publisher, published: &AtomicU64) {
+    let mut next = 0;
+    while !stop.load(Ordering::Relaxed) {
+        publisher.publish("l5", next..next + BATCH);
+        next += BATCH;
+        published.fetch_add(BATCH, Ordering::Relaxed);
+    }
+}
+
 #[test]
 fn l5_exactly_max() {
     on_shards(&[2, 4], |driver, cores| {
@@ -35,20 +45,13 @@ fn l5_exactly_max() {
             let (stop, published) = (&stop, &published);
             let _stop = StopOnDrop(stop);
             for (number, client) in (0..).zip(publishers) {
-                let mut publisher = Publisher {
+                let publisher = Publisher {
                     client,
                     run,
                     number,
                     bytes: 32,
                 };
-                scope.spawn(move || {
-                    let mut next = 0;
-                    while !stop.load(Ordering::Relaxed) {
-                        publisher.publish("l5", next..next + BATCH);
-                        next += BATCH;
-                        published.fetch_add(BATCH, Ordering::Relaxed);
-                    }
-                });
+                scope.spawn(move || publish_until(stop, publisher, published));
             }
             let mut worst = Duration::ZERO;
             for round in 0..rounds {

@@ -45,6 +45,19 @@ fn start(driver: Driver, seed: Option<&Server>, duration: Duration, grace: Durat
         .start()
 }
 
+/// Starts two members, and waits until the first announces the second to its clients.
+fn start_pair(driver: Driver, duration: Duration, grace: Duration) -> (Server, Server) {
+    let first = start(driver, None, duration, grace);
+    let second = start(driver, Some(&first), duration, grace);
+    let address = second.address().to_string();
+    wait_until(TIMEOUT, "the address of the second server", || {
+        first.bare_client().info()["connect_urls"]
+            .to_string()
+            .contains(&address)
+    });
+    (first, second)
+}
+
 fn lock(checker: &Mutex<Checker>) -> MutexGuard<'_, Checker> {
     checker.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -64,6 +77,16 @@ async fn connect(server: String, notices: Arc<Notices>) -> Client {
         async {}
     });
     options.connect(server).await.expect("async-nats connects")
+}
+
+/// Connects `clients` clients to `server`. Returns their notices and their connections.
+async fn connect_all(server: &Server, clients: u64) -> (Vec<Arc<Notices>>, Vec<Client>) {
+    let notices: Vec<Arc<Notices>> = (0..clients).map(|_| Arc::default()).collect();
+    let connecting = notices
+        .iter()
+        .map(|notices| connect(server.address().to_string(), Arc::clone(notices)));
+    let connections = join_all(connecting).await;
+    (notices, connections)
 }
 
 /// Publishes numbered messages at intervals of `pause` until `is_over` is set. Messages confirmed
@@ -136,6 +159,51 @@ fn check_times(
     last
 }
 
+/// Waits until the server `first` has ended, and all `connections` are on `second`.
+fn wait_for_move(first: &mut Server, second: &Server, connections: &[Client], duration: Duration) {
+    assert_eq!(
+        first.wait_exit(duration + TIMEOUT),
+        Some(0),
+        "{}",
+        first.log()
+    );
+    let id = second.bare_client().info()["server_id"].clone();
+    wait_until(TIMEOUT, "all clients on the second server", || {
+        connections
+            .iter()
+            .all(|client| id == client.server_info().server_id)
+    });
+}
+
+/// Subscribes at `server` and passes all messages to `checker`. Returns a function that waits for
+/// the last ones.
+fn collect(
+    runtime: &Runtime,
+    server: &Server,
+    checker: &Arc<Mutex<Checker>>,
+    watch: WatchId,
+) -> impl FnOnce() {
+    let collector = runtime.block_on(connect(server.address().to_string(), Arc::default()));
+    let mut messages = runtime
+        .block_on(collector.subscribe("moving"))
+        .expect("subscribe");
+    let collected = Arc::clone(checker);
+    let collecting = runtime.spawn(async move {
+        while let Some(message) = messages.next().await {
+            lock(&collected).received(watch, 0, &message.payload);
+        }
+    });
+    move || {
+        // Messages from another shard arrive before the second reply.
+        for _ in 0..2 {
+            let reply = runtime.block_on(collector.request("nobody.listens", "".into()));
+            reply.expect_err("nobody listens");
+        }
+        runtime.block_on(collector.drain()).expect("drain");
+        runtime.block_on(collecting).expect("a collector");
+    }
+}
+
 #[test]
 fn e6_clients_move_without_a_loss() {
     both_drivers(|driver| {
@@ -143,37 +211,17 @@ fn e6_clients_move_without_a_loss() {
         let clients = long(50, 1000);
         let (duration, grace) = long((3, 1), (20, 2));
         let (duration, grace) = (Duration::from_secs(duration), Duration::from_secs(grace));
-        let mut first = start(driver, None, duration, grace);
-        let second = start(driver, Some(&first), duration, grace);
-        let address = second.address().to_string();
-        wait_until(TIMEOUT, "the address of the second server", || {
-            first.bare_client().info()["connect_urls"]
-                .to_string()
-                .contains(&address)
-        });
+        let (mut first, second) = start_pair(driver, duration, grace);
 
         let runtime = Runtime::new().expect("a runtime");
         let run = u64::from(first.pid());
         let mut checker = Checker::new(run);
         let watch = checker.watch("moving");
         let checker = Arc::new(Mutex::new(checker));
-        let collector = runtime.block_on(connect(address, Arc::default()));
-        let mut messages = runtime
-            .block_on(collector.subscribe("moving"))
-            .expect("subscribe");
-        let collected = Arc::clone(&checker);
-        let collecting = runtime.spawn(async move {
-            while let Some(message) = messages.next().await {
-                lock(&collected).received(watch, 0, &message.payload);
-            }
-        });
+        let stop_collecting = collect(&runtime, &second, &checker, watch);
         first.wait_interest(&["moving"]);
 
-        let notices: Vec<Arc<Notices>> = (0..clients).map(|_| Arc::default()).collect();
-        let connecting = notices
-            .iter()
-            .map(|notices| connect(first.address().to_string(), Arc::clone(notices)));
-        let connections = runtime.block_on(join_all(connecting));
+        let (notices, connections) = runtime.block_on(connect_all(&first, clients));
         // All clients together publish 1000 messages per second.
         let pause = Duration::from_millis(clients);
         let is_over = Arc::new(AtomicBool::new(false));
@@ -181,15 +229,8 @@ fn e6_clients_move_without_a_loss() {
             .zip(&connections)
             .map(|(number, client)| {
                 let (checker, is_over) = (Arc::clone(&checker), Arc::clone(&is_over));
-                runtime.spawn(publish(
-                    client.clone(),
-                    number,
-                    run,
-                    checker,
-                    watch,
-                    pause,
-                    is_over,
-                ))
+                let client = client.clone();
+                runtime.spawn(publish(client, number, run, checker, watch, pause, is_over))
             })
             .collect();
         wait_until(TIMEOUT, "the first messages", || {
@@ -198,34 +239,16 @@ fn e6_clients_move_without_a_loss() {
 
         let begin = Instant::now();
         first.signal(Signal::USR2);
-        assert_eq!(
-            first.wait_exit(duration + TIMEOUT),
-            Some(0),
-            "{}",
-            first.log()
-        );
-        let id = second.bare_client().info()["server_id"].clone();
-        wait_until(TIMEOUT, "all clients on the second server", || {
-            connections
-                .iter()
-                .all(|client| id == client.server_info().server_id)
-        });
+        wait_for_move(&mut first, &second, &connections, duration);
         let moved = lock(&checker).received_count();
         wait_until(TIMEOUT, "more messages", || {
             lock(&checker).received_count() > moved + clients
         });
         is_over.store(true, Ordering::Relaxed);
-        runtime
-            .block_on(join_all(publishing))
-            .into_iter()
-            .for_each(|end| end.expect("a publisher"));
-        // Messages from another shard arrive before the second reply.
-        for _ in 0..2 {
-            let reply = runtime.block_on(collector.request("nobody.listens", "".into()));
-            reply.expect_err("nobody listens");
+        for end in runtime.block_on(join_all(publishing)) {
+            end.expect("a publisher");
         }
-        runtime.block_on(collector.drain()).expect("drain");
-        runtime.block_on(collecting).expect("a collector");
+        stop_collecting();
 
         let worst = check_times(&notices, begin, duration, grace);
         let case = Case {
