@@ -1,4 +1,4 @@
-//! Log lines before they are formatted for a target, and the limit for their length.
+//! Log lines before they are formatted for a sink, and the limit for their length.
 //!
 //! The text of every log line is made here, so this is the only place where lines are cut.
 
@@ -30,7 +30,7 @@ pub(super) enum Severity {
     Trace,
 }
 
-/// Log line that has not yet been formatted for a specific target.
+/// Log line that has not yet been formatted for a specific sink.
 #[derive(Debug)]
 pub(super) struct Line {
     /// Sequence number assigned by the log queue, starting at 1. 0 if the line was not queued.

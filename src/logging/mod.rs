@@ -1,7 +1,7 @@
 //! Log of the server. All threads queue their lines, and one thread writes them.
 //!
-//! No thread waits for the target of the log, so a full disk or a syslog server that hangs delays
-//! nobody. Lines that the target does not accept in time are counted, and a later line reports
+//! No thread waits for the sink of the log, so a full disk or a syslog server that hangs delays
+//! nobody. Lines that the sink does not accept in time are counted, and a later line reports
 //! their number.
 //!
 //! | module | content |
@@ -10,12 +10,12 @@
 //! | `queue` | queue between the threads that log and the log thread |
 //! | `writer` | log thread |
 //! | `style` | formats of lines |
-//! | `target` | standard error, files with rotation, and syslog |
+//! | `sink` | standard error, files with rotation, and syslog |
 
 mod line;
 mod queue;
+mod sink;
 mod style;
-mod target;
 mod writer;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,8 +27,8 @@ use log::{Level, LevelFilter, Metadata, Record};
 
 use line::{Severity, log_text};
 use queue::{Command, Queue};
-pub use target::Destination;
-use target::Target;
+pub use sink::Destination;
+use sink::Sink;
 use writer::Writer;
 
 /// `log` target for errors that terminate the process. These records are tagged `[FTL]`.
@@ -42,7 +42,7 @@ static INSTALLED: OnceLock<Log> = OnceLock::new();
 /// Blocks until all queued log lines have been written. Call this when a log line explains a
 /// response, so that the line is written before the client sees the response.
 ///
-/// Returns immediately if the log target is stalled. A slow target delays the caller by up to 20
+/// Returns immediately if the log sink is stalled. A slow sink delays the caller by up to 20
 /// ms, and by less if it stays slow.
 pub fn wait_for_log() {
     if let Some(log) = INSTALLED.get() {
@@ -83,12 +83,12 @@ struct Shared {
     options: Mutex<LogOptions>,
 }
 
-/// New logging configuration whose target is already open, ready to be applied.
+/// New logging configuration whose sink is already open, ready to be applied.
 #[derive(Debug)]
 pub struct PreparedLog {
     options: LogOptions,
-    /// Newly opened log target. `None` if the destination does not change.
-    target: Option<Target>,
+    /// Newly opened log sink. `None` if the destination does not change.
+    sink: Option<Sink>,
 }
 
 impl Log {
@@ -96,7 +96,7 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Returns the same error message as gnatsd 1.2.0 if the target cannot be opened.
+    /// Returns the same error message as gnatsd 1.2.0 if the sink cannot be opened.
     pub fn start(options: &LogOptions) -> Result<Log, String> {
         let log = Log::spawn(options)?;
         let installed = INSTALLED.get_or_init(|| log);
@@ -107,10 +107,10 @@ impl Log {
 
     /// Starts the log thread.
     fn spawn(options: &LogOptions) -> Result<Log, String> {
-        let target = Target::open(&options.destination)?;
-        let style = target.style(options.time, options.utc);
+        let sink = Sink::open(&options.destination)?;
+        let style = sink.style(options.time, options.utc);
         let queue = Arc::new(Queue::new());
-        let writer = Writer::new(Arc::clone(&queue), target, style);
+        let writer = Writer::new(Arc::clone(&queue), sink, style);
         thread::Builder::new()
             .name("log".to_owned())
             .spawn(move || writer.run())
@@ -132,28 +132,28 @@ impl Log {
         })
     }
 
-    /// Opens the log target for a new configuration without switching to it yet.
+    /// Opens the log sink for a new configuration without switching to it yet.
     ///
     /// # Errors
     ///
-    /// Returns the same error message as gnatsd 1.2.0 if the target cannot be opened.
+    /// Returns the same error message as gnatsd 1.2.0 if the sink cannot be opened.
     pub fn prepare(&self, options: &LogOptions) -> Result<PreparedLog, String> {
         let is_same = self.options().destination == options.destination;
-        let target = (!is_same)
-            .then(|| Target::open(&options.destination))
+        let sink = (!is_same)
+            .then(|| Sink::open(&options.destination))
             .transpose()?;
         Ok(PreparedLog {
             options: options.clone(),
-            target,
+            sink,
         })
     }
 
     /// Switches to a prepared logging configuration. Lines logged earlier still go to the old
-    /// target.
+    /// sink.
     pub fn apply(&self, prepared: PreparedLog) {
-        let PreparedLog { options, target } = prepared;
+        let PreparedLog { options, sink } = prepared;
         self.shared.queue.push_command(Command::Replace {
-            target,
+            sink,
             has_time: options.time,
             is_utc: options.utc,
         });
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn target_and_format_change_while_the_log_is_in_use() {
+    fn sink_and_format_change_while_the_log_is_in_use() {
         let directory = tempfile::tempdir().unwrap();
         let (first, second) = (directory.path().join("1"), directory.path().join("2"));
         let log = Log::spawn(&options(&first, false)).unwrap();

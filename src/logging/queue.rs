@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 
 use super::line::{Line, Severity};
-use super::target::Target;
+use super::sink::Sink;
 
 /// Capacity of the log queue in bytes, excluding [`RESERVE_BYTES`]. Lines that are being written
 /// count towards it.
@@ -22,12 +22,12 @@ const RESUME_BYTES: usize = QUEUE_BYTES_MAX / 2;
 /// Extra queue capacity reserved for lines above debug level, in bytes. It keeps trace output from
 /// crowding out errors and reload results.
 const RESERVE_BYTES: usize = 1024 * 1024;
-/// How long a call to the log target may take before the target is considered stalled.
+/// How long a call to the log sink may take before the sink is considered stalled.
 const CALL_MAX: Duration = Duration::from_millis(20);
-/// Lower bound for the log target's stall timeout, which shrinks when the target stalls repeatedly.
+/// Lower bound for the log sink's stall timeout, which shrinks when the sink stalls repeatedly.
 const CALL_MIN: Duration = Duration::from_millis(1);
 /// Timeout for [`Queue::wait_for_lines`], as a multiple of the per-call time limit. The margin is
-/// needed on a busy machine, where the log thread may be starved of CPU even if the target is fast.
+/// needed on a busy machine, where the log thread may be starved of CPU even if the sink is fast.
 const CALLS_PER_WAIT: u32 = 10;
 /// Number of entries that stay allocated when the log queue is empty.
 const ENTRIES_KEPT: usize = 1024;
@@ -37,7 +37,7 @@ const ENTRIES_KEPT: usize = 1024;
 pub(super) enum Entry {
     /// Log line to be written.
     Line(Line),
-    /// Command that changes the log target for all subsequent lines.
+    /// Command that changes the log sink for all subsequent lines.
     Command(Command),
 }
 
@@ -49,14 +49,14 @@ impl Entry {
     }
 }
 
-/// Instruction for the log thread to reopen or reconfigure its target.
+/// Instruction for the log thread to reopen or reconfigure its sink.
 #[derive(Debug)]
 pub(super) enum Command {
     /// Reopens the log file, for example after log rotation has moved it.
     Reopen,
-    /// Updates the timestamp settings and, if a new log target is given, switches to it.
+    /// Updates the timestamp settings and, if a new log sink is given, switches to it.
     Replace {
-        target: Option<Target>,
+        sink: Option<Sink>,
         /// Whether each line starts with a timestamp.
         has_time: bool,
         /// Whether timestamps are in UTC.
@@ -88,15 +88,15 @@ struct State {
     last_queued: u64,
     /// Sequence number of the last line that was written or discarded.
     last_done: u64,
-    /// Whether the log target has stopped accepting data. While this is set, threads do not wait
+    /// Whether the log sink has stopped accepting data. While this is set, threads do not wait
     /// for their lines to be written.
     is_stalled: bool,
     /// Sequence number of the last line queued during a stall. Threads do not wait for the log
     /// until this backlog has been cleared.
     backlog_end: u64,
-    /// When the ongoing call to the log target started, if there is one.
+    /// When the ongoing call to the log sink started, if there is one.
     call_since: Option<Instant>,
-    /// How long a call may take before the log target is considered stalled. Ranges from
+    /// How long a call may take before the log sink is considered stalled. Ranges from
     /// [`CALL_MIN`] to [`CALL_MAX`].
     call_limit: Duration,
     /// Whether the log thread is waiting for new entries.
@@ -106,7 +106,7 @@ struct State {
 }
 
 impl State {
-    /// Returns whether the log target is stalled, or has not yet caught up after a stall.
+    /// Returns whether the log sink is stalled, or has not yet caught up after a stall.
     fn is_behind(&self) -> bool {
         self.is_stalled || self.last_done < self.backlog_end
     }
@@ -240,9 +240,9 @@ impl Queue {
         }
     }
 
-    /// Marks the log target as stalled and releases all threads waiting on it.
+    /// Marks the log sink as stalled and releases all threads waiting on it.
     ///
-    /// [`Queue::wait_for_lines`] returns immediately until the target has caught up.
+    /// [`Queue::wait_for_lines`] returns immediately until the sink has caught up.
     pub(super) fn mark_stalled(&self) {
         let mut state = self.lock();
         if !state.is_stalled {
@@ -260,7 +260,7 @@ impl Queue {
         }
     }
 
-    /// Runs a call to the log target and records when it started, so that waiting threads can
+    /// Runs a call to the log sink and records when it started, so that waiting threads can
     /// detect a stall.
     pub(super) fn watch<T>(&self, call: impl FnOnce() -> T) -> T {
         self.lock().call_since = Some(Instant::now());
@@ -271,8 +271,8 @@ impl Queue {
 
     /// Blocks until all currently queued lines have been written.
     ///
-    /// Returns early if the log target stops accepting data or a call to it exceeds [`CALL_MAX`].
-    /// From then on, this method returns immediately until the target has caught up. If the target
+    /// Returns early if the log sink stops accepting data or a call to it exceeds [`CALL_MAX`].
+    /// From then on, this method returns immediately until the sink has caught up. If the sink
     /// stays slow, the limit shrinks to [`CALL_MIN`] to keep delays negligible.
     pub(super) fn wait_for_lines(&self) {
         let mut state = self.lock();
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_a_target_that_accepts_nothing() {
+    fn nobody_waits_for_a_sink_that_accepts_nothing() {
         let queue = Queue::new();
         push(&queue, "a");
         thread::scope(|scope| {
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_the_backlog_of_a_target_that_has_stalled() {
+    fn nobody_waits_for_the_backlog_of_a_sink_that_has_stalled() {
         let queue = Queue::new();
         for text in ["a", "b"] {
             push(&queue, text);
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_get_shorter_while_the_target_is_slow() {
+    fn waits_get_shorter_while_the_sink_is_slow() {
         let queue = Queue::new();
         for limit in [20, 10, 5] {
             push(&queue, "a");
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn log_thread_without_a_cpu_gets_more_time_than_a_slow_target() {
+    fn log_thread_without_a_cpu_gets_more_time_than_a_slow_sink() {
         let queue = Queue::new();
         push(&queue, "a");
         let begin = Instant::now();

@@ -1,4 +1,4 @@
-//! Thread that writes the queued lines to the target.
+//! Thread that writes the queued lines to the sink.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use super::line::Line;
 use super::queue::{Command, Entry, Queue};
+use super::sink::{Sink, Written};
 use super::style::Style;
-use super::target::{Target, Written};
 use crate::text::error_text;
 
 /// Approximate number of bytes that are formatted and written at a time.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// Maximum delay before a reopen or replace command runs while the log target is stalled.
+/// Maximum delay before a reopen or replace command runs while the log sink is stalled.
 const COMMAND_DELAY: Duration = Duration::from_millis(50);
 
 /// State of the log thread.
 #[derive(Debug)]
 pub(super) struct Writer {
     queue: Arc<Queue>,
-    target: Target,
+    sink: Sink,
     style: Style,
     /// Entries taken from the log queue but not yet fully written.
     entries: VecDeque<Entry>,
@@ -32,10 +32,10 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(queue: Arc<Queue>, target: Target, style: Style) -> Self {
+    pub(super) fn new(queue: Arc<Queue>, sink: Sink, style: Style) -> Self {
         Writer {
             queue,
-            target,
+            sink,
             style,
             entries: VecDeque::new(),
             chunk: Vec::new(),
@@ -67,9 +67,9 @@ impl Writer {
             self.format_chunk();
         }
         let rest = &self.chunk[self.sent..];
-        match self.queue.watch(|| self.target.write(rest)) {
+        match self.queue.watch(|| self.sink.write(rest)) {
             Written::Bytes(count) => self.accepted(count),
-            Written::Blocked => self.wait_for_target(),
+            Written::Blocked => self.wait_for_sink(),
             Written::Disconnected => self.format_again(),
             Written::Failed(error) => self.give_up_chunk(&error_text(&error)),
         }
@@ -119,7 +119,7 @@ impl Writer {
         if !has_queued_line {
             return;
         }
-        let notes = self.queue.watch(|| self.target.rotate_if_full());
+        let notes = self.queue.watch(|| self.sink.rotate_if_full());
         if !notes.is_empty() {
             self.format_again();
             self.insert_lines(notes);
@@ -154,25 +154,19 @@ impl Writer {
         loss
     }
 
-    /// Waits for a stalled log target. A command that reopens or replaces the target runs ahead of
+    /// Waits for a stalled log sink. A command that reopens or replaces the sink runs ahead of
     /// the lines queued before it.
-    fn wait_for_target(&mut self) {
+    fn wait_for_sink(&mut self) {
         self.queue.mark_stalled();
-        self.target.wait(COMMAND_DELAY);
+        self.sink.wait(COMMAND_DELAY);
         self.queue.take_available(&mut self.entries);
-        let brings_target = |entry: &Entry| {
+        let brings_sink = |entry: &Entry| {
             matches!(
                 entry,
-                Entry::Command(
-                    Command::Reopen
-                        | Command::Replace {
-                            target: Some(_),
-                            ..
-                        }
-                )
+                Entry::Command(Command::Reopen | Command::Replace { sink: Some(_), .. })
             )
         };
-        let Some(last) = self.entries.iter().rposition(brings_target) else {
+        let Some(last) = self.entries.iter().rposition(brings_sink) else {
             return;
         };
         let later = self.entries.split_off(last + 1);
@@ -192,18 +186,18 @@ impl Writer {
         self.format_again();
         match command {
             Command::Reopen => {
-                let notes = self.queue.watch(|| self.target.reopen());
+                let notes = self.queue.watch(|| self.sink.reopen());
                 self.insert_lines(notes);
             }
             Command::Replace {
-                target,
+                sink,
                 has_time,
                 is_utc,
             } => {
-                if let Some(target) = target {
-                    self.target = target;
+                if let Some(sink) = sink {
+                    self.sink = sink;
                 }
-                self.style = self.target.style(has_time, is_utc);
+                self.style = self.sink.style(has_time, is_utc);
             }
         }
     }
@@ -220,7 +214,7 @@ mod tests {
     use std::path::Path;
 
     use super::super::line::Severity;
-    use super::super::target::Destination;
+    use super::super::sink::Destination;
     use super::*;
 
     /// Creates a log writer without spawning its thread.
@@ -230,9 +224,9 @@ mod tests {
             size_limit,
             files_max,
         };
-        let target = Target::open(&destination).unwrap();
-        let style = target.style(false, false);
-        Writer::new(Arc::new(Queue::new()), target, style)
+        let sink = Sink::open(&destination).unwrap();
+        let style = sink.style(false, false);
+        Writer::new(Arc::new(Queue::new()), sink, style)
     }
 
     /// Logs `lines` and writes out the whole queue.
@@ -317,13 +311,13 @@ mod tests {
         let mut writer = writer(Path::new("/dev/full"), 0, 0);
         log(&mut writer, &["a", "b"]);
         log(&mut writer, &["c"]);
-        let target = Target::open(&Destination::File {
+        let sink = Sink::open(&Destination::File {
             path: path.clone(),
             size_limit: 0,
             files_max: 0,
         });
         writer.queue.push_command(Command::Replace {
-            target: Some(target.unwrap()),
+            sink: Some(sink.unwrap()),
             has_time: false,
             is_utc: false,
         });

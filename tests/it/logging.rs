@@ -1,4 +1,4 @@
-//! Tests of the log targets: files with rotation, pipes and syslog servers.
+//! Tests of the log sinks: files with rotation, pipes and syslog servers.
 //!
 //! Whatever the target does, the server must serve its clients and react to signals.
 
@@ -19,7 +19,7 @@ const LOG_TIMEOUT: Duration = TIMEOUT;
 /// machine may be busy.
 const STOP_TIMEOUT: Duration = TIMEOUT;
 
-/// Message logged on SIGUSR1 when the log target is not a file.
+/// Message logged on SIGUSR1 when the log sink is not a file.
 const REOPEN_IGNORED: &str = "File log re-open ignored, not a file logger";
 
 /// Runs the shell `command` and then the server in a private mount namespace. `argument` is passed

@@ -9,14 +9,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Names of folders that are not searched, because they contain generated files.
-const GENERATED_FOLDERS: [&str; 6] = [
-    "__pycache__",
-    "artifacts",
+/// Folders in which builds and scripts put their files, relative to the root of the repository.
+const GENERATED_FOLDERS: [&str; 5] = [
     "certs",
-    "corpus",
+    "perf/runs/tmp",
     "target",
-    "tmp",
+    "tests/clients/java/target",
+    "tests/clients/rust/target",
 ];
 
 /// Folders that contain the repository's scripts.
@@ -92,10 +91,10 @@ impl TextFile {
         (1..).zip(self.text.lines())
     }
 
-    /// Returns whether this file is production code under `folder`, as opposed to a test, example,
-    /// benchmark or fuzz target.
+    /// Returns whether this file is production code under `folder`, as opposed to a test, example
+    /// or benchmark.
     fn is_product_code_in(&self, folder: &str) -> bool {
-        let is_other = ["/tests/", "/examples/", "/fuzz/", "/benches/"]
+        let is_other = ["/tests/", "/examples/", "/benches/"]
             .iter()
             .any(|part| self.path.contains(part));
         let is_test = ["/tests.rs", "/test_support.rs"]
@@ -126,6 +125,13 @@ fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
+/// Returns whether a path, relative to the root, is in one of the [`GENERATED_FOLDERS`].
+fn is_generated(path: &Path) -> bool {
+    GENERATED_FOLDERS
+        .iter()
+        .any(|folder| path.starts_with(folder))
+}
+
 /// Returns the paths of all files and folders below `folder`, relative to the root of the
 /// repository. Hidden and generated folders are left out.
 fn paths_in(folder: &str) -> Vec<String> {
@@ -135,14 +141,16 @@ fn paths_in(folder: &str) -> Vec<String> {
         let entries = fs::read_dir(&folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
         for path in entries.map(|entry| entry.expect("a directory entry").path()) {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
+            let relative = path.strip_prefix(root()).expect("a path below the root");
             if path.is_dir() {
-                if name.starts_with('.') || GENERATED_FOLDERS.contains(&&*name) {
+                // Cargo and other tools mark the folders that they create with this file.
+                let is_cache = name == "__pycache__" || path.join("CACHEDIR.TAG").exists();
+                if name.starts_with('.') || is_cache || is_generated(relative) {
                     continue;
                 }
                 folders.push(path.clone());
             }
-            let path = path.strip_prefix(root()).expect("a path below the root");
-            paths.push(path.to_string_lossy().into_owned());
+            paths.push(relative.to_string_lossy().into_owned());
         }
     }
     paths
@@ -381,7 +389,7 @@ fn is_repository_path(word: &str, folders: &[String]) -> bool {
         return false;
     }
     let mut parts = word.split('/');
-    if parts.clone().any(|part| GENERATED_FOLDERS.contains(&part)) {
+    if is_generated(Path::new(word)) {
         return false;
     }
     let is_in_folder = word.contains('/')
@@ -537,7 +545,9 @@ fn codes_are_defined_in_the_tests_readme() {
             }
         }
     }
-    for path in SCRIPT_FOLDERS.into_iter().flat_map(paths_in) {
+    let scripts = SCRIPT_FOLDERS.into_iter().flat_map(paths_in);
+    let python_tests = paths_in("tests/clients").into_iter();
+    for path in scripts.chain(python_tests.filter(|path| path.ends_with(".py"))) {
         let script = TextFile::read(path);
         for (number, line) in script.lines() {
             for code in codes_in(line) {
@@ -546,6 +556,13 @@ fn codes_are_defined_in_the_tests_readme() {
         }
     }
     assert_no_findings(&findings);
+}
+
+#[test]
+fn source_folders_may_have_the_names_of_generated_ones() {
+    assert!(is_generated(Path::new("target/debug")));
+    assert!(!is_generated(Path::new("src/logging/target/mod.rs")));
+    assert!(!is_generated(Path::new("src/tls/certs")));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Standard error as target of the log.
+//! Standard error as sink of the log.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
@@ -12,7 +12,7 @@ use super::{Written, wait_writable};
 /// Number of bytes that a writable pipe accepts without blocking (`PIPE_BUF` on Linux).
 const PIPE_BYTES: usize = 4096;
 
-/// Log target that writes to standard error.
+/// Log sink that writes to standard error.
 ///
 /// Other processes may share the underlying pipe or terminal, so it is left in blocking mode and
 /// only written to when it has room.

@@ -1,6 +1,6 @@
-//! Targets of the log: standard error, a file, or a syslog server.
+//! Sinks of the log: standard error, a file, or a syslog server.
 //!
-//! A target never waits in [`Target::write`] if it can avoid it. Only a write to a regular file can
+//! A sink never waits in [`Sink::write`] if it can avoid it. Only a write to a regular file can
 //! block, while the disk does.
 
 mod console;
@@ -45,18 +45,18 @@ pub enum Destination {
 
 /// Open log output: standard error, a file or a syslog connection.
 #[derive(Debug)]
-pub(super) enum Target {
+pub(super) enum Sink {
     Console(Console),
     File(LogFile),
     Syslog(Syslog),
 }
 
-/// Result of writing to a log target.
+/// Result of writing to a log sink.
 #[derive(Debug)]
 pub(super) enum Written {
     /// This many bytes were written, possibly ending mid-line.
     Bytes(usize),
-    /// The write would block. Call [`Target::wait`] before retrying.
+    /// The write would block. Call [`Sink::wait`] before retrying.
     Blocked,
     /// The connection was lost. Any partially sent line must be resent.
     Disconnected,
@@ -64,60 +64,60 @@ pub(super) enum Written {
     Failed(io::Error),
 }
 
-impl Target {
-    /// Opens the log target for `destination`.
+impl Sink {
+    /// Opens the log sink for `destination`.
     ///
     /// # Errors
     ///
     /// Returns the same error message as gnatsd 1.2.0 if the file cannot be opened or the syslog
     /// server cannot be reached.
-    pub(super) fn open(destination: &Destination) -> Result<Target, String> {
+    pub(super) fn open(destination: &Destination) -> Result<Sink, String> {
         match destination {
-            Destination::Stderr => Ok(Target::Console(Console::open())),
+            Destination::Stderr => Ok(Sink::Console(Console::open())),
             Destination::File {
                 path,
                 size_limit,
                 files_max,
-            } => LogFile::open(path, *size_limit, *files_max).map(Target::File),
-            Destination::Syslog(address) => Syslog::connect(address).map(Target::Syslog),
+            } => LogFile::open(path, *size_limit, *files_max).map(Sink::File),
+            Destination::Syslog(address) => Syslog::connect(address).map(Sink::Syslog),
         }
     }
 
-    /// Returns the line format for this log target. Syslog ignores `has_time` and `is_utc`.
+    /// Returns the line format for this log sink. Syslog ignores `has_time` and `is_utc`.
     pub(super) fn style(&self, has_time: bool, is_utc: bool) -> Style {
         match self {
-            Target::Console(console) => Style::plain(console.has_colours(), has_time, is_utc),
-            Target::File(_) => Style::plain(false, has_time, is_utc),
-            Target::Syslog(syslog) => syslog.style(),
+            Sink::Console(console) => Style::plain(console.has_colours(), has_time, is_utc),
+            Sink::File(_) => Style::plain(false, has_time, is_utc),
+            Sink::Syslog(syslog) => syslog.style(),
         }
     }
 
-    /// Writes to the log target. `lines` holds either complete lines or the remainder of a partial
+    /// Writes to the log sink. `lines` holds either complete lines or the remainder of a partial
     /// write.
     pub(super) fn write(&mut self, lines: &[u8]) -> Written {
         match self {
-            Target::Console(console) => console.write(lines),
-            Target::File(file) => file.write(lines),
-            Target::Syslog(syslog) => syslog.write(lines),
+            Sink::Console(console) => console.write(lines),
+            Sink::File(file) => file.write(lines),
+            Sink::Syslog(syslog) => syslog.write(lines),
         }
     }
 
-    /// Waits up to `limit` for the log target to become writable. The next write may still be
+    /// Waits up to `limit` for the log sink to become writable. The next write may still be
     /// refused.
     pub(super) fn wait(&mut self, limit: Duration) {
         match self {
-            Target::Console(console) => console.wait(limit),
-            Target::File(file) => file.wait(limit),
-            Target::Syslog(syslog) => syslog.wait(limit),
+            Sink::Console(console) => console.wait(limit),
+            Sink::File(file) => file.wait(limit),
+            Sink::Syslog(syslog) => syslog.wait(limit),
         }
     }
 
-    /// Reopens the log file and returns log lines describing the outcome. Targets other than files
+    /// Reopens the log file and returns log lines describing the outcome. Sinks other than files
     /// are left unchanged.
     pub(super) fn reopen(&mut self) -> Vec<Line> {
         match self {
-            Target::File(file) => file.reopen(),
-            Target::Console(_) | Target::Syslog(_) => Vec::new(),
+            Sink::File(file) => file.reopen(),
+            Sink::Console(_) | Sink::Syslog(_) => Vec::new(),
         }
     }
 
@@ -125,8 +125,8 @@ impl Target {
     /// outcome.
     pub(super) fn rotate_if_full(&mut self) -> Vec<Line> {
         match self {
-            Target::File(file) => file.rotate_if_full(),
-            Target::Console(_) | Target::Syslog(_) => Vec::new(),
+            Sink::File(file) => file.rotate_if_full(),
+            Sink::Console(_) | Sink::Syslog(_) => Vec::new(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! File as target of the log. It can be a regular file, a named pipe or a device.
+//! File as sink of the log. It can be a regular file, a named pipe or a device.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

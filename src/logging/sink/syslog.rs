@@ -1,7 +1,7 @@
-//! Syslog server as target of the log.
+//! Syslog server as sink of the log.
 //!
 //! A lost connection is established again on another thread, because name resolution and TCP can
-//! take seconds. Meanwhile, the target accepts nothing.
+//! take seconds. Meanwhile, the sink accepts nothing.
 
 use std::io;
 use std::thread;
