@@ -1,4 +1,4 @@
-//! Entry points for the fuzz targets in `src/tls/fuzz`. Each panics if it finds a fault.
+//! Entry points for the fuzz targets in `tests/fuzz`. Each panics if it finds a fault.
 
 use rustls::pki_types::{
     AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm, alg_id,
@@ -118,11 +118,11 @@ mod tests {
 
     #[test]
     fn the_seeds_reach_the_last_checks() {
-        let chain = include_bytes!("fuzz/seeds/certificate_chain/constrained");
+        let chain = include_bytes!("../../tests/fuzz/seeds/certificate_chain/constrained");
         check_seed(certificate_chain, chain);
         check_seed(
             client_hello,
-            include_bytes!("fuzz/seeds/client_hello/odd_name"),
+            include_bytes!("../../tests/fuzz/seeds/client_hello/odd_name"),
         );
     }
 }

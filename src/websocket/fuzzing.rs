@@ -1,4 +1,4 @@
-//! Entry points for the fuzz targets in `src/websocket/fuzz`, and the simulated socket that the
+//! Entry points for the fuzz targets in `tests/fuzz`, and the simulated socket that the
 //! tests use, too. Each entry point panics if it finds a fault.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};

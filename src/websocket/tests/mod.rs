@@ -74,8 +74,8 @@ fn config(cases: u32) -> ProptestConfig {
     }
 }
 
-const FRAMES_SEED: &[u8] = include_bytes!("../fuzz/seeds/frames/mixed");
-const REQUEST_SEED: &[u8] = include_bytes!("../fuzz/seeds/request/browser");
+const FRAMES_SEED: &[u8] = include_bytes!("../../../tests/fuzz/seeds/websocket_frames/mixed");
+const REQUEST_SEED: &[u8] = include_bytes!("../../../tests/fuzz/seeds/websocket_request/browser");
 
 #[test]
 fn the_seeds_of_the_fuzz_targets_are_valid() {

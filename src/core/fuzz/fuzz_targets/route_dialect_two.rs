@@ -1,7 +1,0 @@
-//! Fuzz target for the input of a server that uses dialect two, as nats-server 2.x does.
-#![no_main]
-
-use gnatsd_core_fuzz::cluster;
-use libfuzzer_sys::fuzz_target;
-
-fuzz_target!(|input: &[u8]| cluster::check(input, 2));
