@@ -18,8 +18,7 @@ use super::interfaces::interface_addresses;
 use super::websocket::WebSocketPort;
 use crate::config::{Advertise, ClusterOptions, Options};
 use crate::listen::{Acceptor, BoundSocket, ConnectionIds, OpenCounts};
-use crate::shard::control::Control;
-use crate::shard::routes::{ClusterChange, RouteServices};
+use crate::shard::control::{ClusterChange, Control, RouteServices};
 use crate::shard::{ShardConfig, roll_out};
 use crate::text::{error_text, host_port};
 

@@ -11,8 +11,7 @@ use gnatsd_core::time::Time;
 use gnatsd_shards::Handle;
 use log::debug;
 
-use crate::shard::control::Control;
-use crate::shard::moves::FlowReport;
+use crate::shard::control::{Control, FlowReport};
 
 /// Shortest time between two samples.
 const WINDOW: Duration = Duration::from_millis(200);

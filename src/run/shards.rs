@@ -15,7 +15,7 @@ use crate::shard::clock::Clock;
 use crate::shard::control::Control;
 use crate::shard::logins::LoginService;
 use crate::shard::memory::ClientMemory;
-use crate::shard::{ShardConfig, ShardIo, lanes, moves};
+use crate::shard::{HandshakeHelpers, ShardConfig, ShardService, lanes, moves};
 
 /// Longest list of closed connections that is not divided among the shards.
 const CLOSED_UNDIVIDED_MAX: usize = 1024;
@@ -88,6 +88,8 @@ pub(super) fn start_shards(
     let (config, logins) = (Arc::clone(config), Arc::clone(logins));
     let (clock, counts) = (clock.clone(), Arc::clone(counts));
     let memory = Arc::new(ClientMemory::new(shards));
+    let helpers = Arc::new(HandshakeHelpers::default());
+    let shared_helpers = Arc::clone(&helpers);
     let all_closed_max = options.monitoring.closed_max;
     let shortens_time_slice = runtime_config.pin && scheduling::may_change();
     let (ports, samples) = moves::connect(shards);
@@ -108,17 +110,18 @@ pub(super) fn start_shards(
             .lock()
             .ok()
             .and_then(|mut all| all[shard.index()].take());
-        ShardIo::new(
+        ShardService::new(
             Engine::new(setup, clock.now()),
             &config,
             (lanes, port.expect("each shard starts once")),
             clock.clone(),
             Arc::clone(&counts),
             Arc::clone(&memory),
-            Arc::clone(&logins),
+            (Arc::clone(&logins), Arc::clone(&shared_helpers)),
         )
     });
     let runtime = start.map_err(|e| format!("Can't start shards: {e}"))?;
+    helpers.set_shards(runtime.handles());
     Ok((runtime, samples))
 }
 

@@ -33,34 +33,45 @@ fn recycle<T, U>(mut list: Vec<T>) -> Vec<U> {
     list.into_iter().map_while(|_| None).collect()
 }
 
-/// Makes the write of each transmit, and stores its result there.
-#[inline]
-pub(super) fn send_each(io: &mut impl Io, sockets: &mut Sockets, transmits: &mut [Transmit<'_>]) {
-    let mut writes = recycle(mem::take(&mut sockets.batch.writes));
-    writes.extend(transmits.iter().filter_map(|transmit| {
-        Some(SocketWrite::new(
-            sockets.find_clear(transmit.key)?,
-            transmit.slices,
-        ))
-    }));
-    let has_layers = writes.len() < transmits.len();
-    io.write_each(&mut writes);
-    let clear = transmits
-        .iter_mut()
-        .filter(|transmit| !has_layers || sockets.find_clear(transmit.key).is_some());
-    for (transmit, write) in clear.zip(&writes) {
-        transmit.sent = sent(&write.result);
-    }
-    sockets.batch.writes = recycle(writes);
-    if has_layers {
-        send_through_layers(io, sockets, transmits);
+impl WriteBatch {
+    /// Makes the write of each transmit, and stores its result there.
+    #[inline]
+    pub(super) fn send_each(
+        &mut self,
+        io: &mut impl Io,
+        sockets: &mut Sockets,
+        transmits: &mut [Transmit<'_>],
+    ) {
+        let mut writes = recycle(mem::take(&mut self.writes));
+        writes.extend(transmits.iter().filter_map(|transmit| {
+            Some(SocketWrite::new(
+                sockets.find_clear(transmit.key)?,
+                transmit.slices,
+            ))
+        }));
+        let has_layers = writes.len() < transmits.len();
+        io.write_each(&mut writes);
+        let clear = transmits
+            .iter_mut()
+            .filter(|transmit| !has_layers || sockets.find_clear(transmit.key).is_some());
+        for (transmit, write) in clear.zip(&writes) {
+            transmit.sent = sent(&write.result);
+        }
+        self.writes = recycle(writes);
+        if has_layers {
+            send_through_layers(io, sockets, transmits, self);
+        }
     }
 }
 
 /// Makes the writes for the connections with TLS or WebSocket.
 #[inline(never)]
-fn send_through_layers(io: &mut impl Io, sockets: &mut Sockets, transmits: &mut [Transmit<'_>]) {
-    let mut batch = mem::take(&mut sockets.batch);
+fn send_through_layers(
+    io: &mut impl Io,
+    sockets: &mut Sockets,
+    transmits: &mut [Transmit<'_>],
+    batch: &mut WriteBatch,
+) {
     let sizes = sockets.workspace.sizes;
     for (at, transmit) in transmits.iter_mut().enumerate() {
         let websocket = sockets.clear_websocket(transmit.key);
@@ -72,7 +83,7 @@ fn send_through_layers(io: &mut impl Io, sockets: &mut Sockets, transmits: &mut 
         }
     }
     if !batch.framings.is_empty() {
-        write_frames(io, sockets, transmits, &mut batch);
+        write_frames(io, sockets, transmits, batch);
     }
     for (at, framing) in batch.framings.drain(..) {
         let transmit = &mut transmits[at];
@@ -83,7 +94,6 @@ fn send_through_layers(io: &mut impl Io, sockets: &mut Sockets, transmits: &mut 
             transmit.sent = Sent::Bytes(frames.record_write(&framing, written));
         }
     }
-    sockets.batch = batch;
 }
 
 /// Writes the frames of `batch`. The result in each transmit counts the headers, too.
@@ -101,7 +111,7 @@ fn write_frames(
     }
     let mut writes = recycle(mem::take(&mut batch.writes));
     for ((at, _), range) in batch.framings.iter().zip(batch.ranges.drain(..)) {
-        let socket = sockets.find(transmits[*at].key.0 as usize);
+        let socket = sockets.find(transmits[*at].key);
         let socket = socket.expect("a connection with frames has a socket");
         writes.push(SocketWrite::new(&socket.stream, &slices[range]));
     }

@@ -1,28 +1,28 @@
-//! Messages that other threads send to a shard.
+//! Messages that other threads send to a shard, and what they carry.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use crossbeam_channel::Sender;
 use gnatsd_core::auth::Login;
-use gnatsd_core::engine::Move;
 use gnatsd_core::engine::snapshot::{
     ConnQuery, ConnSnapshot, Page, RouteSnapshot, ShardStats, SubSnapshot,
 };
+use gnatsd_core::engine::{Flow, Move};
 use gnatsd_core::interest::ConnKey;
-use gnatsd_core::route::{Dial, DialId, DownRoute};
+use gnatsd_core::route::{ClientUrls, Dial, DialId, DownRoute};
 use gnatsd_core::time::Time;
-use gnatsd_shards::LoopStats;
+use gnatsd_shards::{Handle, LoopStats};
 
 use super::config::ShardConfig;
-use super::handshakes::SlowStep;
-use super::moves::FlowReport;
-use super::rollout::Rollout;
-use super::routes::RouteServices;
+use super::handshake::SlowStep;
 use super::summary::Summary;
 use super::system::SystemControl;
-use crate::listen::Accepted;
+use crate::listen::{Accepted, ConnectionIds};
 
 /// Control message sent to a shard by another thread.
 ///
@@ -118,4 +118,74 @@ pub struct LoginDecision {
     pub cid: u64,
     /// Result of the login.
     pub login: Login,
+}
+
+/// What a shard knows about its load, and about who has sent to whom since its last report.
+#[derive(Clone, Debug, Default)]
+pub struct FlowReport {
+    /// Shard index.
+    pub shard: u16,
+    /// Whether the shard owns the cluster routes. If so, it serves no clients.
+    pub owns_routes: bool,
+    /// Time at which the shard has made this report.
+    pub at: Time,
+    /// Time that the shard has waited for work since its start, asleep or spinning.
+    pub parked: Duration,
+    /// Sample of its deliveries.
+    pub flows: Vec<Flow>,
+}
+
+/// Handle that tracks a configuration change across all shards. Each shard drops its clone once it
+/// has updated all its connections.
+#[derive(Clone, Debug)]
+pub struct Rollout {
+    /// Number of shards that have not received the options yet.
+    missing: Arc<AtomicUsize>,
+    shards: Arc<[Handle<Control>]>,
+    /// Disconnects its channel when the last clone is dropped.
+    _running: Sender<Infallible>,
+}
+
+impl Rollout {
+    pub(super) fn new(shards: &[Handle<Control>], running: Sender<Infallible>) -> Self {
+        Rollout {
+            missing: Arc::new(AtomicUsize::new(shards.len())),
+            shards: shards.into(),
+            _running: running,
+        }
+    }
+
+    /// Records that this shard has received the new configuration. The last shard to do so wakes
+    /// all shards.
+    pub(super) fn received(&self) {
+        if self.missing.fetch_sub(1, Ordering::SeqCst) == 1 {
+            for shard in &*self.shards {
+                shard.wake();
+            }
+        }
+    }
+
+    pub(super) fn is_received_by_all(&self) -> bool {
+        self.missing.load(Ordering::SeqCst) == 0
+    }
+}
+
+/// Change of the cluster that clients must learn.
+#[derive(Debug)]
+pub enum ClusterChange {
+    /// New client URLs of all other servers.
+    ClientUrls(ClientUrls),
+    /// New name of the cluster.
+    Name(String),
+}
+
+/// Services that the cluster shard uses to reach peer servers and to report changes.
+#[derive(Clone, Debug)]
+pub struct RouteServices {
+    /// Shard that owns the routes.
+    pub shard: Handle<Control>,
+    /// Connection id generator.
+    pub ids: Arc<ConnectionIds>,
+    /// Channel to the thread that changes the INFO for clients.
+    pub changes: Sender<ClusterChange>,
 }

@@ -1,5 +1,4 @@
-//! Handshakes of new connections: their scheduling, their timeouts and how many run at once. A
-//! handshake consists of TLS, of the HTTP exchange that starts WebSocket, or of both.
+//! Handshakes of new connections: their scheduling, their timeouts and how many run at once.
 //!
 //! TLS costs as much CPU time as a few thousand messages. Each turn therefore runs only a few
 //! handshake steps, in the order in which clients have sent data, and the number of handshakes in
@@ -11,37 +10,31 @@
 //! Each handshake has one deadline, which the client cannot extend. Data that the client sent in
 //! time is still processed if this process was stopped or very busy when the deadline passed.
 
-mod exchange;
-mod hello;
+mod failure_log;
 mod helpers;
+mod pending;
 mod places;
-mod websocket;
 
-use std::collections::{BTreeMap, VecDeque};
-use std::io::{Read, Write};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
-use std::net::{IpAddr, Shutdown, SocketAddr, TcpStream};
-use std::ops::ControlFlow;
-use std::rc::Rc;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use gnatsd_core::auth::Nonce;
 use gnatsd_core::client::Transport;
-use gnatsd_core::proto::info::ServerInfo;
-use gnatsd_core::route::DialId;
+use gnatsd_core::engine::NewConnection;
+use gnatsd_core::route::Dial;
 use gnatsd_shards::{Io, Token};
 
-use self::exchange::{Exchange, FailureLog};
-use self::hello::{HandshakeStream, Hello, HelloState, is_silent};
-use self::helpers::Prepared;
-pub(super) use self::helpers::{HandshakeHelpers, SlowStep};
-use self::places::{PlaceAction, Places};
+use self::failure_log::FailureLog;
+pub use self::helpers::HandshakeHelpers;
+use self::pending::{Pending, Timer};
+use self::places::Places;
 use super::config::ShardConfig;
-use super::sockets::{Socket, Sockets, Stage};
-use super::stream::{Stream, Workspace};
-use crate::tls::{HandshakeFirst, Scratch, Session, Step};
-use crate::websocket::Refusal;
+use super::handshake::{Ending, Handshake, Part, Progress, SlowStep};
+use super::peer_name::PeerName;
+use super::sockets::Socket;
+use crate::tls::{HandshakeFirst, Scratch};
 
 /// Maximum number of TLS handshake steps per event loop turn. Together they take about 0.5 ms with
 /// ECDSA keys.
@@ -56,93 +49,49 @@ const STEPS_AWAY_MAX: usize = 16;
 /// period.
 const LATE_MIN: Duration = Duration::from_millis(100);
 /// Grace period for a handshake whose timeout was detected late, measured from detection. It allows
-/// for processing data that has already arrived, plus one more round trip.
+/// for processing data that has already arrived, plus one more round trip. A refused client has the
+/// same time to read its response.
 const GRACE: Duration = Duration::from_secs(1);
-/// Approximate memory freed by a failed handshake, in bytes, excluding buffered TLS records.
-const FAILED_BYTES: usize = 4096;
 /// Minimum amount of memory, in bytes, that failed handshakes must free before it is returned to
 /// the system.
 const FREED_BYTES_MIN: usize = 8 * 1024 * 1024;
 /// Maximum number of WebSocket handshakes on a shard that only serve to tell a client that the
 /// server has too many connections. Further such clients are closed at once.
 const SURPLUS_MAX: usize = 256;
-/// Error message for a handshake timeout.
-const TIMED_OUT: &str = "i/o timeout";
-/// Error message for a client that sends non-TLS data instead of a handshake.
-const NOT_TLS: &str = "tls: first record does not look like a TLS handshake";
 /// Error message for a stalled handshake that is aborted to make room for waiting ones.
 const TOO_SLOW: &str = "too slow, and others are waiting";
 
-/// State of a new connection until it is handed to the engine.
+/// Handshake that has ended.
 #[derive(Debug)]
-pub(super) struct Handshake {
-    /// Configuration in effect when the handshake started.
-    config: Arc<ShardConfig>,
-    pub(super) peer: SocketAddr,
-    pub(super) transport: Transport,
-    /// Address for which a proxy claims to connect.
-    pub(super) forwarded_for: Option<IpAddr>,
-    pub(super) nonce: Option<Nonce>,
+pub(super) struct Finished {
+    pub(super) socket: Socket,
+    pub(super) handshake: Handshake,
     pub(super) start: Instant,
-    /// Outbound connection attempt that produced this connection. `None` for inbound connections.
-    pub(super) dial: Option<DialId>,
-    /// Whether INFO has been sent, in plaintext before TLS or with the response of WebSocket.
-    pub(super) is_greeted: bool,
-    /// Whether the handshake is queued in [`Handshakes::ready`] or waiting for a concurrency slot.
-    is_ready: bool,
-    /// Whether the TLS handshake has started.
-    is_tls: bool,
-    /// Whether the handshake is past its deadline and will end unless its next step transfers data.
-    /// A transfer clears the flag, leaving [`GRACE`] as the only limit.
-    is_late: bool,
-    /// When the handshake last sent or received data.
-    last_transfer: Instant,
-    /// Whether the handshake holds a concurrency slot. See [`Places`].
-    has_place: bool,
-    /// Whether this handshake's steps are slow enough to run on a helper thread. See
-    /// [`HandshakeHelpers`].
-    is_slow: bool,
-    /// Whether the TLS session is currently held by a helper thread.
-    is_away: bool,
-    hello: Hello,
-    /// Setup error that will fail the handshake at its next step.
-    start_error: Option<String>,
-    /// TLS session. For inbound connections, this is `None` until the first TLS record arrives.
-    session: Option<Box<Session>>,
-    /// HTTP exchange of a WebSocket client. It starts after TLS, and takes over its session.
-    exchange: Option<Exchange>,
+    pub(super) ending: Ending,
 }
 
-/// Finished handshake. Its socket is already in [`Stage::Layered`] or [`Stage::Clear`].
-#[derive(Debug)]
-pub(super) struct FinishedHandshake {
-    pub(super) token: Token,
-    pub(super) handshake: Box<Handshake>,
-    /// Outcome of the handshake. On failure, holds the reason for closing the connection.
-    pub(super) result: Result<(), String>,
-}
-
-/// Handshakes in progress on one shard.
+/// Handshakes in progress on one shard. Each is known by its connection id, which is never reused.
 #[derive(Debug, Default)]
 pub(super) struct Handshakes {
-    /// Handshakes that can continue, oldest first.
-    ready: VecDeque<Token>,
-    /// Token of each handshake, by its deadline and connection id.
-    deadlines: BTreeMap<(Instant, u64), Token>,
-    /// End of the grace period for each overdue handshake, with its token and connection id. Sorted
-    /// by time.
-    final_deadlines: VecDeque<(Instant, Token, u64)>,
-    /// Deadlines for falling back to a plaintext INFO if a client has not started TLS, each with
-    /// the token and connection id. Sorted by time.
-    info_deadlines: VecDeque<(Instant, Token, u64)>,
+    shard: usize,
+    /// Whether the peers are other servers.
+    is_for_routes: bool,
+    helpers: Arc<HandshakeHelpers>,
+    pending: BTreeMap<u64, Box<Pending>>,
+    /// Connection id for the token index of each pending socket.
+    ids: BTreeMap<usize, u64>,
+    /// Time of the [`Timer`] of each pending handshake.
+    timers: BTreeSet<(Instant, u64)>,
+    /// Handshakes that can continue, oldest first. Some of them may have ended.
+    ready: VecDeque<u64>,
     places: Places,
+    /// Handshakes that have ended in this turn.
+    finished: Vec<Finished>,
     /// Number of handshake steps pending on helper threads.
     steps_away: usize,
-    /// Number of connections whose handshake has not finished.
-    count: usize,
-    /// Number of those connections that are on the WebSocket port.
-    websocket_count: usize,
-    /// Number of those connections that exceed the limit of connections.
+    /// Number of pending connections that are not on the WebSocket port.
+    client_count: usize,
+    /// Number of pending connections that exceed the limit of connections.
     surplus_count: usize,
     failures: FailureLog,
     /// Memory freed by failed handshakes since it was last returned to the system, in bytes.
@@ -150,10 +99,19 @@ pub(super) struct Handshakes {
 }
 
 impl Handshakes {
+    pub(super) fn new(shard: usize, is_for_routes: bool, helpers: Arc<HandshakeHelpers>) -> Self {
+        Handshakes {
+            shard,
+            is_for_routes,
+            helpers,
+            ..Handshakes::default()
+        }
+    }
+
     /// Returns the number of TCP clients that have not been handed to the engine yet. What connects
     /// to the WebSocket port counts as a client only after its handshake.
     pub(super) fn client_count(&self) -> usize {
-        self.count - self.websocket_count
+        self.client_count
     }
 
     /// Returns whether a further client beyond the limit of connections may have a handshake.
@@ -161,77 +119,14 @@ impl Handshakes {
         self.surplus_count < SURPLUS_MAX
     }
 
-    /// Frees unused memory and returns `true` if no handshake is in progress.
-    pub(super) fn free_if_idle(&mut self) -> bool {
-        let rests = self.count == 0;
-        if rests && !self.deadlines.is_empty() {
-            *self = Handshakes {
-                freed: self.freed,
-                steps_away: self.steps_away,
-                failures: self.failures,
-                ..Handshakes::default()
-            };
-        }
-        rests
-    }
-
-    /// Registers the handshake of a new connection. The caller stores the returned state in
-    /// [`Stage::Handshake`].
-    pub(super) fn begin(
-        &mut self,
-        config: &Arc<ShardConfig>,
-        transport: Transport,
-        socket: &Socket,
-        peer: SocketAddr,
-        nonce: Option<Nonce>,
-        now: Instant,
-    ) -> Handshake {
-        let (token, cid) = (socket.token, socket.cid);
-        let tls = config.tls(transport);
-        self.count += 1;
-        self.websocket_count += usize::from(transport == Transport::WebSocket);
-        self.surplus_count += usize::from(!socket.is_counted);
-        self.deadlines
-            .insert((now + config.handshake_timeout(transport), cid), token);
-        if let Some(HandshakeFirst::After(wait)) = tls.map(|tls| tls.handshake_first) {
-            self.info_deadlines.push_back((now + wait, token, cid));
-        }
-        Handshake {
-            config: Arc::clone(config),
-            peer,
-            transport,
-            forwarded_for: None,
-            nonce,
-            start: now,
-            dial: None,
-            is_greeted: false,
-            is_ready: false,
-            is_tls: false,
-            is_late: false,
-            last_transfer: now,
-            has_place: false,
-            is_slow: tls.is_some_and(|tls| tls.routes.is_none() && tls.server.is_slow()),
-            is_away: false,
-            hello: Hello::default(),
-            start_error: None,
-            session: None,
-            exchange: tls.is_none().then(|| Exchange::new(None)),
-        }
-    }
-
-    /// Queues a handshake whose socket has become ready.
-    pub(super) fn mark_ready(&mut self, sockets: &mut Sockets, token: Token) {
-        if let Some(handshake) = handshake_at(sockets, token.index())
-            && !handshake.is_ready
-        {
-            handshake.is_ready = true;
-            self.ready.push_back(token);
-        }
+    #[inline]
+    pub(super) fn is_idle(&self) -> bool {
+        self.pending.is_empty()
     }
 
     /// Returns whether a handshake can continue without waiting for its socket.
     pub(super) fn has_ready(&self) -> bool {
-        !self.ready.is_empty() && self.steps_away < STEPS_AWAY_MAX
+        (!self.ready.is_empty() || self.places.has_next()) && self.steps_away < STEPS_AWAY_MAX
     }
 
     /// Returns whether failed handshakes have freed at least [`FREED_BYTES_MIN`] since this last
@@ -244,419 +139,268 @@ impl Handshakes {
         has
     }
 
-    /// Runs up to [`STEPS_PER_TURN`] handshake steps and appends the finished handshakes to `done`.
-    pub(super) fn run_steps(
+    /// Starts the handshake of a new connection. `dial` is `Some` for outbound connections.
+    pub(super) fn begin(
         &mut self,
         io: &mut impl Io,
-        sockets: &mut Sockets,
-        done: &mut Vec<FinishedHandshake>,
+        config: &Arc<ShardConfig>,
+        socket: Socket,
+        mut connection: NewConnection,
+        dial: Option<Dial>,
     ) {
-        self.end_overdue(sockets, io.now(), done);
-        let begin = Instant::now();
-        for _ in 0..STEPS_PER_TURN {
-            let Some(token) = self
-                .ready
-                .pop_front_if(|_| self.steps_away < STEPS_AWAY_MAX)
-            else {
-                return;
-            };
-            if let Some(result) = self.step(io, sockets, token) {
-                self.end(sockets, token, result, done);
+        let (cid, token, now) = (socket.cid, socket.token, io.now());
+        let tls = config.tls(connection.transport);
+        // The log names a WebSocket client only after its handshake.
+        connection.is_logged = connection.transport == Transport::Tcp;
+        if connection.is_logged {
+            self.name(&connection).log_start(dial.is_some());
+        }
+        let handshake = match dial.zip(tls.and_then(|tls| tls.routes.as_ref())) {
+            Some((dial, routes)) => {
+                Handshake::dialled(config, connection, routes.connect(&dial.certificate_host))
             }
-            if begin.elapsed() >= STEPS_TIME {
-                return;
-            }
-        }
-    }
-
-    /// Ends the handshakes that have timed out. If the shard noticed a timeout late, that handshake
-    /// is queued for one last step instead.
-    fn end_overdue(
-        &mut self,
-        sockets: &mut Sockets,
-        now: Instant,
-        done: &mut Vec<FinishedHandshake>,
-    ) {
-        while let Some((&(at, cid), &token)) = self.deadlines.first_key_value() {
-            let handshake = find(sockets, token, cid);
-            if handshake.is_some() && at > now {
-                break;
-            }
-            self.deadlines.pop_first();
-            let Some(handshake) = handshake else { continue };
-            if now.duration_since(at) < LATE_MIN {
-                let result = handshake.timeout_result();
-                self.end(sockets, token, result, done);
-                continue;
-            }
-            // If a step has ended after the deadline, the client had no time yet to answer it.
-            handshake.is_late = handshake.last_transfer <= at;
-            self.final_deadlines.push_back((now + GRACE, token, cid));
-            self.mark_ready(sockets, token);
-        }
-    }
-
-    /// Runs one step of a handshake. Returns its result if it has finished, and `None` if it
-    /// continues.
-    fn step(
-        &mut self,
-        io: &mut impl Io,
-        sockets: &mut Sockets,
-        token: Token,
-    ) -> Option<Result<(), String>> {
-        let socket = sockets.find(token.index())?;
-        let (stream, cid) = (Rc::clone(&socket.stream), socket.cid);
-        let handshake = handshake_at(sockets, token.index())?;
-        handshake.is_ready = false;
-        if handshake.is_away {
-            return None;
-        }
-        if handshake.exchange.is_none() {
-            let transport = handshake.transport;
-            match self.step_tls(io, sockets, token, (&stream, cid))? {
-                Ok(()) if transport == Transport::WebSocket => self.begin_exchange(sockets, token),
-                result => return Some(result),
-            }
-        }
-        self.step_exchange(io, sockets, token, (&stream, cid))
-    }
-
-    /// Runs one step of a TLS handshake. The return value is the same as for [`step`](Self::step).
-    fn step_tls(
-        &mut self,
-        io: &mut impl Io,
-        sockets: &mut Sockets,
-        token: Token,
-        (mut stream, cid): (&TcpStream, u64),
-    ) -> Option<Result<(), String>> {
-        let handshake = handshake_at(sockets, token.index())?;
-        let config = Arc::clone(&handshake.config);
-        let tls = config.tls(handshake.transport)?;
-        if let Some(text) = handshake.start_error.take() {
-            return Some(Err(text));
-        }
-        if handshake.session.is_none() {
-            match handshake.hello.poll(stream) {
-                HelloState::NoData if handshake.is_late => {
-                    return Some(handshake.timeout_result());
-                }
-                HelloState::NoData => {
-                    io.arm_read(token);
-                    return None;
-                }
-                HelloState::Partial => {
-                    handshake.is_tls = true;
-                    handshake.is_late = false;
-                    io.arm_read(token);
-                    return None;
-                }
-                HelloState::Ready => {
-                    handshake.is_tls = true;
-                    if !self.places.take(handshake, token, cid, io.now()) {
-                        handshake.is_ready = true;
-                        return None;
-                    }
-                    handshake.session = Some(Box::new(tls.server.session()));
-                }
-                HelloState::Closed if handshake.is_tls => {
-                    return Some(Err("unexpected EOF".to_owned()));
-                }
-                HelloState::Closed => return Some(Err("EOF".to_owned())),
-                HelloState::Clear if tls.is_optional => return Some(Ok(())),
-                HelloState::Clear if handshake.transport == Transport::WebSocket => {
-                    self.refuse(io, sockets, token, (stream, cid), &Refusal::without_tls());
-                    return None;
-                }
-                HelloState::Clear => {
-                    // Closing a socket with unread data resets the connection, so read the data
-                    // first.
-                    let _ = stream.read(&mut [0; 4096]);
-                    return Some(Err(NOT_TLS.to_owned()));
-                }
-            }
-        }
-        if handshake.is_slow
-            && let ControlFlow::Break(result) = self.step_elsewhere(io, sockets, token)
-        {
-            return result;
-        }
-        step_here(io, sockets, token, stream)
-    }
-
-    /// Offloads the next handshake step to a helper thread if it may be slow.
-    ///
-    /// Returns `Continue` if the shard must run the step itself, or `Break` with the value for
-    /// [`step`](Self::step) to return.
-    fn step_elsewhere(
-        &mut self,
-        io: &mut impl Io,
-        sockets: &mut Sockets,
-        token: Token,
-    ) -> ControlFlow<Option<Result<(), String>>> {
-        let (helpers, shard) = (Arc::clone(&sockets.logins), sockets.shard);
-        let Some(socket) = sockets.find(token.index()) else {
-            return ControlFlow::Break(None);
+            None => Handshake::accepted(config, connection),
         };
-        let (stream, cid) = (Rc::clone(&socket.stream), socket.cid);
-        let Some((handshake, scratch)) = with_scratch(sockets, token.index()) else {
-            return ControlFlow::Break(None);
-        };
-        match SlowStep::prepare(handshake, &stream, token, cid) {
-            Prepared::Fast => return ControlFlow::Continue(()),
-            Prepared::Blocked { .. } if handshake.is_late => {
-                return ControlFlow::Break(Some(handshake.timeout_result()));
+        let deadline = now + config.handshake_timeout(connection.transport);
+        let mut pending = Box::new(Pending {
+            socket,
+            handshake,
+            start: now,
+            timer: (deadline, Timer::Deadline),
+            place: None,
+            is_queued: false,
+            last_transfer: now,
+            is_late: false,
+        });
+        match tls.map(|tls| tls.handshake_first) {
+            Some(HandshakeFirst::No) => pending.on_wire(|it, wire| it.greet(wire)),
+            Some(HandshakeFirst::After(wait)) if now + wait < deadline => {
+                pending.timer = (now + wait, Timer::Greeting(deadline));
             }
-            Prepared::Blocked { wants_write: true } => io.arm_write(token),
-            Prepared::Blocked { wants_write: false } => io.arm_read(token),
-            Prepared::Slow(step) => {
-                (handshake.is_away, handshake.is_late) = (true, false);
-                self.steps_away += 1;
-                if let Err(mut step) = helpers.run_handshake_step(shard, step) {
-                    step.run(scratch);
-                    self.finish_slow_step(sockets, step);
-                }
-            }
+            _ => {}
         }
-        ControlFlow::Break(None)
+        self.client_count += usize::from(connection.transport == Transport::Tcp);
+        self.surplus_count += usize::from(connection.is_refused);
+        self.timers.insert((pending.timer.0, cid));
+        self.ids.insert(token.index(), cid);
+        self.pending.insert(cid, pending);
+        match connection.dial {
+            Some(_) => self.queue(cid),
+            None => io.arm_read(token),
+        }
+    }
+
+    /// Queues a handshake whose socket has become ready.
+    pub(super) fn mark_ready(&mut self, token: Token) {
+        if let Some(&cid) = self.ids.get(&token.index()) {
+            self.queue(cid);
+        }
     }
 
     /// Continues a handshake after a step that ran on another thread.
-    pub(super) fn finish_slow_step(&mut self, sockets: &mut Sockets, step: SlowStep) {
+    pub(super) fn resume(&mut self, step: SlowStep) {
         self.steps_away -= 1;
-        let socket = sockets.find(step.token.index());
-        let stream = socket.map(|socket| Rc::clone(&socket.stream));
+        let cid = step.cid;
         // The handshake may have timed out meanwhile.
-        let (Some(stream), Some(handshake)) = (stream, find(sockets, step.token, step.cid)) else {
-            return;
-        };
-        let mut session = step.session;
-        if let Some(Step::Failed(text)) = step.result {
-            // If the socket does not accept the alert now, the client does not receive it.
-            let _ = session.flush(&mut &*stream);
-            handshake.start_error = Some(text);
+        if let Some(pending) = self.pending.get_mut(&cid) {
+            pending.on_wire(|it, wire| it.resume(step, wire));
+            self.queue(cid);
         }
-        handshake.session = Some(session);
-        handshake.is_away = false;
-        self.mark_ready(sockets, step.token);
     }
 
-    /// Ends a handshake, appends its result to `done` and passes its concurrency slot to a waiting
-    /// handshake.
-    fn end(
+    /// Runs the timers that are due and up to [`STEPS_PER_TURN`] steps. Returns the time of the
+    /// next timer.
+    pub(super) fn run(
         &mut self,
-        sockets: &mut Sockets,
-        token: Token,
-        result: Result<(), String>,
-        done: &mut Vec<FinishedHandshake>,
-    ) {
-        let Some(socket) = sockets.find_mut(token.index()) else {
-            return;
-        };
-        let mut handshake = match mem::replace(&mut socket.stage, Stage::Clear) {
-            Stage::Handshake(handshake) => handshake,
-            other => {
-                socket.stage = other;
-                return;
-            }
-        };
-        self.count = self.count.saturating_sub(1);
-        self.surplus_count -= usize::from(!socket.is_counted);
-        if handshake.transport == Transport::WebSocket {
-            self.websocket_count -= 1;
-            if let Err(text) = &result {
-                self.log_failure(&handshake, text);
-            }
-        }
-        let (session, exchange) = (handshake.session.take(), handshake.exchange.take());
-        if result.is_err() {
-            self.freed += exchange.map_or(0, |exchange| exchange.head_bytes());
-            let session_bytes = session.as_ref().map(|s| s.buffered_bytes() + FAILED_BYTES);
-            self.freed += handshake.hello.buffered_bytes() + session_bytes.unwrap_or(0);
-        } else if let Some(mut exchange) = exchange {
-            socket.stage = Stage::Layered(mem::take(exchange.stream_mut()));
-        } else if session.is_some() {
-            socket.stage = Stage::Layered(Stream::new(session));
-        }
-        if handshake.has_place {
-            self.ready.extend(self.places.reassign(sockets));
-        }
-        done.push(FinishedHandshake {
-            token,
-            handshake,
-            result,
-        });
-    }
-
-    /// Runs the timers that are due, and returns the time of the next one.
-    ///
-    /// The timers send INFO to clients that have not started TLS, end handshakes that have timed
-    /// out, and reassign concurrency slots to waiting handshakes.
-    pub(super) fn poll(
-        &mut self,
-        sockets: &mut Sockets,
-        now: Instant,
-        done: &mut Vec<FinishedHandshake>,
+        io: &mut impl Io,
+        config: &Arc<ShardConfig>,
+        scratch: &mut Scratch,
     ) -> Option<Instant> {
-        while let Some(&(at, token, cid)) = self.info_deadlines.front() {
-            let is_waiting = |h: &mut Handshake| !h.is_tls && !h.is_greeted;
-            let waits = find(sockets, token, cid).is_some_and(is_waiting);
-            if waits && at > now {
+        let now = io.now();
+        while let Some(&(_, cid)) = self.timers.first().filter(|(at, _)| *at <= now) {
+            self.run_timer(cid, now);
+        }
+        let begin = Instant::now();
+        for _ in 0..STEPS_PER_TURN {
+            let Some(cid) = self.next() else { break };
+            self.step(io, cid, config, scratch);
+            if begin.elapsed() >= STEPS_TIME {
                 break;
             }
-            self.info_deadlines.pop_front();
-            // A client that has sent data has started by itself, even if the data has not been
-            // processed yet.
-            let is_silent = sockets
-                .find(token.index())
-                .is_some_and(|s| is_silent(&s.stream));
-            if waits && is_silent {
-                send_info(sockets, token);
-            }
         }
-        while let Some(&(at, token, cid)) = self.final_deadlines.front() {
-            let result = find(sockets, token, cid).map(|h| h.timeout_result());
-            if result.is_some() && at > now {
-                break;
-            }
-            self.final_deadlines.pop_front();
-            let Some(result) = result else { continue };
-            self.end(sockets, token, result, done);
+        while let Some((_, cid)) = self.places.next_expiry().filter(|(at, _)| *at <= now) {
+            self.take_place_from(cid);
         }
-        let place_at = loop {
-            match self.places.check_oldest(sockets, now) {
-                PlaceAction::Wait(until) => break until,
-                PlaceAction::Release => self.ready.extend(self.places.reassign(sockets)),
-                PlaceAction::Abort(token) => {
-                    self.end(sockets, token, Err(TOO_SLOW.to_owned()), done)
-                }
-            }
+        let timers = self.timers.first().copied().into_iter();
+        Some(timers.chain(self.places.next_expiry()).min()?.0)
+    }
+
+    /// Removes and returns the handshakes that have ended.
+    pub(super) fn take_finished(&mut self) -> Vec<Finished> {
+        mem::take(&mut self.finished)
+    }
+
+    /// Logs the final result of a handshake, and counts the memory that it has freed.
+    pub(super) fn record_ending(&mut self, it: &NewConnection, ending: &Ending, now: Instant) {
+        let name = self.name(it);
+        let failure = match ending {
+            Ending::Open(layers) => return layers.tls().into_iter().for_each(|s| name.log_tls(s)),
+            Ending::Failed(failure) => failure,
+            Ending::Refused => return,
         };
-        let lists = [&self.info_deadlines, &self.final_deadlines];
-        let next = lists.into_iter().filter_map(VecDeque::front);
-        let timeout = self.deadlines.keys().next().map(|&(at, _)| at);
-        next.map(|&(at, ..)| at)
-            .chain(timeout)
-            .chain(place_at)
-            .min()
-    }
-}
-
-impl Handshake {
-    /// Marks the handshake as belonging to an outgoing connection to another server. Such a
-    /// handshake starts without waiting for data, and is exempt from the limit on handshakes in
-    /// progress.
-    ///
-    /// If `session` is an error, the handshake fails with that error text.
-    pub(super) fn dialled(self, dial: DialId, session: Result<Session, String>) -> Self {
-        let (session, start_error) = match session {
-            Ok(session) => (Some(Box::new(session)), None),
-            Err(text) => (None, Some(text)),
+        self.freed += failure.freed_bytes;
+        let part = match (it.transport, failure.part) {
+            (Transport::Tcp, _) => {
+                name.log_tls_error(&failure.reason);
+                return name.log_closed();
+            }
+            (Transport::WebSocket, Part::Tls) => "websocket TLS",
+            (Transport::WebSocket, Part::Upgrade) => "websocket",
         };
-        Handshake {
-            dial: Some(dial),
-            is_tls: true,
-            start_error,
-            session,
-            ..self
+        let text = format!("{part} handshake error: {}", failure.reason);
+        self.failures
+            .add(peer_of(it), &text, failure.is_silent, now);
+    }
+
+    fn name(&self, it: &NewConnection) -> PeerName {
+        PeerName::new(peer_of(it), it.cid, self.is_for_routes, it.transport)
+    }
+
+    fn queue(&mut self, cid: u64) {
+        if let Some(pending) = self.pending.get_mut(&cid)
+            && !mem::replace(&mut pending.is_queued, true)
+        {
+            self.ready.push_back(cid);
         }
     }
 
-    /// Returns the INFO that the client has received or will receive during the handshake.
-    pub(super) fn info(&self) -> &ServerInfo {
-        self.config.engine.info_for(self.transport)
-    }
-
-    /// Returns the result of a handshake that has timed out.
-    fn timeout_result(&self) -> Result<(), String> {
-        let is_optional = self
-            .config
-            .tls(self.transport)
-            .is_some_and(|tls| tls.is_optional);
-        // If TLS is optional, a client that has received INFO may stay silent for a while.
-        if is_optional && !self.is_tls {
-            Ok(())
-        } else {
-            Err(TIMED_OUT.to_owned())
+    /// Removes and returns the handshake that runs next.
+    fn next(&mut self) -> Option<u64> {
+        while self.steps_away < STEPS_AWAY_MAX {
+            let cid = self.places.next().or_else(|| self.ready.pop_front())?;
+            if self.pending.contains_key(&cid) {
+                return Some(cid);
+            }
         }
-    }
-}
-
-/// Runs a TLS handshake step on the shard's own thread. The return value is the same as for
-/// [`Handshakes::step`].
-fn step_here(
-    io: &mut impl Io,
-    sockets: &mut Sockets,
-    token: Token,
-    stream: &TcpStream,
-) -> Option<Result<(), String>> {
-    let (handshake, scratch) = with_scratch(sockets, token.index())?;
-    let session = handshake.session.as_mut()?;
-    let mut wire = HandshakeStream {
-        hello: &mut handshake.hello,
-        stream,
-        has_transferred: false,
-    };
-    let step = session.handshake(&mut wire, scratch);
-    if wire.has_transferred {
-        (handshake.is_late, handshake.last_transfer) = (false, Instant::now());
-    }
-    match step {
-        Step::Done => return Some(Ok(())),
-        Step::Failed(text) => return Some(Err(text)),
-        Step::Blocked { .. } if handshake.is_late => {
-            return Some(handshake.timeout_result());
-        }
-        Step::Blocked { wants_write: true } => io.arm_write(token),
-        Step::Blocked { wants_write: false } => io.arm_read(token),
-    }
-    None
-}
-
-/// Sends INFO in plaintext. A new socket always has room for the whole line, so a short write shuts
-/// the connection down.
-pub(super) fn send_info(sockets: &mut Sockets, token: Token) {
-    let Some(socket) = sockets.find_mut(token.index()) else {
-        return;
-    };
-    let cid = socket.cid;
-    let Stage::Handshake(handshake) = &mut socket.stage else {
-        return;
-    };
-    handshake.is_greeted = true;
-    let line = handshake
-        .info()
-        .line(cid, handshake.peer.ip(), handshake.nonce.as_ref());
-    if !matches!((&*socket.stream).write(&line), Ok(n) if n == line.len()) {
-        let _ = socket.stream.shutdown(Shutdown::Both);
-    }
-}
-
-/// Returns the handshake on the socket with index `at`.
-fn handshake_at(sockets: &mut Sockets, at: usize) -> Option<&mut Handshake> {
-    with_scratch(sockets, at).map(|(handshake, _)| handshake)
-}
-
-/// Returns the handshake for the socket at index `at`, along with the shared TLS scratch buffers.
-fn with_scratch(sockets: &mut Sockets, at: usize) -> Option<(&mut Handshake, &mut Scratch)> {
-    with_workspace(sockets, at).map(|(handshake, workspace)| (handshake, &mut workspace.tls))
-}
-
-/// Returns the handshake for the socket at index `at`, along with the buffers of all layers.
-fn with_workspace(sockets: &mut Sockets, at: usize) -> Option<(&mut Handshake, &mut Workspace)> {
-    let (socket, workspace) = sockets.with_workspace(at)?;
-    match &mut socket.stage {
-        Stage::Handshake(handshake) => Some((handshake, workspace)),
-        Stage::Clear | Stage::Layered(_) => None,
-    }
-}
-
-/// Returns the handshake of connection `cid`, or `None` if it has ended. Tokens are reused, so the
-/// token alone does not identify the connection.
-fn find(sockets: &mut Sockets, token: Token, cid: u64) -> Option<&mut Handshake> {
-    let is_same = sockets.find(token.index()).is_some_and(|s| s.cid == cid);
-    if is_same {
-        handshake_at(sockets, token.index())
-    } else {
         None
     }
+
+    fn step(
+        &mut self,
+        io: &mut impl Io,
+        cid: u64,
+        config: &Arc<ShardConfig>,
+        scratch: &mut Scratch,
+    ) {
+        let Some(pending) = self.pending.get_mut(&cid) else {
+            return;
+        };
+        let (token, now) = (pending.socket.token, io.now());
+        let progress = pending.on_wire(|it, wire| it.step(wire, config, scratch));
+        pending.is_queued = false;
+        if !pending.handshake.uses_place() {
+            self.places.release(pending.place.take());
+        }
+        match progress {
+            Progress::WantsRead | Progress::WantsWrite if pending.is_late => {
+                self.end(cid, Handshake::time_out);
+            }
+            Progress::WantsRead => io.arm_read(token),
+            Progress::WantsWrite => io.arm_write(token),
+            Progress::WantsPlace => {
+                pending.place = self.places.take(cid, now);
+                pending.is_queued = true;
+                if pending.place.is_some() {
+                    pending.handshake.admit();
+                    self.step(io, cid, config, scratch);
+                }
+            }
+            Progress::Offload(step) => {
+                pending.is_late = false;
+                self.steps_away += 1;
+                if let Err(mut step) = self.helpers.run(self.shard, step) {
+                    step.run(scratch);
+                    self.resume(step);
+                }
+            }
+            Progress::OnHelper => {}
+            Progress::Refused(reason) => {
+                let text = format!("websocket handshake error: {reason}");
+                let peer = peer_of(pending.handshake.connection());
+                self.failures.add(peer, &text, false, now);
+                let end = pending.timer.0.min(now + GRACE);
+                self.set_timer(cid, end, Timer::End);
+                io.arm_read(token);
+            }
+            Progress::Ended(ending) => self.end(cid, |_| ending),
+        }
+    }
+
+    fn set_timer(&mut self, cid: u64, at: Instant, timer: Timer) {
+        if let Some(pending) = self.pending.get_mut(&cid) {
+            self.timers.remove(&(pending.timer.0, cid));
+            self.timers.insert((at, cid));
+            pending.timer = (at, timer);
+        }
+    }
+
+    /// Runs the timer of a handshake, which replaces or removes that timer.
+    fn run_timer(&mut self, cid: u64, now: Instant) {
+        let pending = self
+            .pending
+            .get_mut(&cid)
+            .expect("timers end with their handshakes");
+        match pending.timer {
+            (_, Timer::Greeting(deadline)) => {
+                pending.on_wire(|it, wire| it.greet_if_silent(wire));
+                self.set_timer(cid, deadline, Timer::Deadline);
+            }
+            (at, Timer::Deadline) if now.duration_since(at) >= LATE_MIN => {
+                // If a step has ended after the deadline, the client had no time yet to answer it.
+                pending.is_late = pending.last_transfer <= at;
+                self.set_timer(cid, now + GRACE, Timer::End);
+                self.queue(cid);
+            }
+            (_, Timer::Deadline | Timer::End) => self.end(cid, Handshake::time_out),
+        }
+    }
+
+    /// Frees the place of a handshake for a waiting one. The handshake ends if it holds memory.
+    fn take_place_from(&mut self, cid: u64) {
+        let pending = self
+            .pending
+            .get_mut(&cid)
+            .expect("places end with their handshakes");
+        self.places.release(pending.place.take());
+        if pending.handshake.holds_memory(pending.is_queued) {
+            self.end(cid, |handshake| handshake.abort(TOO_SLOW));
+        }
+    }
+
+    /// Ends a handshake with the result that `ending` returns.
+    fn end(&mut self, cid: u64, ending: impl FnOnce(&mut Handshake) -> Ending) {
+        let Some(mut pending) = self.pending.remove(&cid) else {
+            return;
+        };
+        let connection = pending.handshake.connection();
+        self.client_count -= usize::from(connection.transport == Transport::Tcp);
+        self.surplus_count -= usize::from(connection.is_refused);
+        self.ids.remove(&pending.socket.token.index());
+        self.timers.remove(&(pending.timer.0, cid));
+        self.places.release(pending.place);
+        if self.is_idle() {
+            // This frees the memory of the queues.
+            (self.ready, self.places) = Default::default();
+        }
+        self.finished.push(Finished {
+            ending: ending(&mut pending.handshake),
+            socket: pending.socket,
+            handshake: pending.handshake,
+            start: pending.start,
+        });
+    }
+}
+
+fn peer_of(connection: &NewConnection) -> SocketAddr {
+    SocketAddr::new(connection.ip, connection.port)
 }

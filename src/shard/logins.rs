@@ -9,7 +9,6 @@ use gnatsd_core::interest::ConnKey;
 use gnatsd_shards::Handle;
 
 use super::control::{Control, LoginDecision};
-use super::handshakes::{HandshakeHelpers, SlowStep};
 use crate::auth::{Check, HashPool, PeerState};
 
 /// How long a login may wait for a password hashing thread. The login timeout is used instead if it
@@ -22,8 +21,6 @@ const HASH_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub struct LoginService {
     pool: HashPool,
-    /// Threads for the slow steps of TLS handshakes.
-    helpers: HandshakeHelpers,
     /// Handles for sending password check results back to the shards. Set once the shards are
     /// running.
     shards: OnceLock<Vec<Handle<Control>>>,
@@ -42,15 +39,6 @@ impl LoginService {
     /// Sets the shards that receive the results of password checks.
     pub fn set_shards(&self, shards: &[Handle<Control>]) {
         let _ = self.shards.set(shards.to_vec());
-    }
-
-    /// Runs a slow TLS handshake step on a helper thread, which sends the result to `shard` as
-    /// [`Control::HandshakeStep`]. Returns the step as `Err` if it cannot be offloaded.
-    pub(super) fn run_handshake_step(&self, shard: usize, step: SlowStep) -> Result<(), SlowStep> {
-        match self.shards.get().and_then(|all| all.get(shard)) {
-            Some(shard) => self.helpers.run(shard.clone(), step),
-            None => Err(step),
-        }
     }
 
     /// Turns a credential check into a login result.

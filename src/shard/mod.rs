@@ -4,6 +4,8 @@ mod batch;
 pub mod clock;
 mod config;
 pub mod control;
+mod edge;
+mod handshake;
 mod handshakes;
 pub mod lanes;
 pub mod logins;
@@ -11,24 +13,23 @@ mod long_turns;
 pub mod memory;
 pub mod moves;
 mod pace;
+mod peer_name;
 mod planted;
 mod recheck;
 mod rollout;
-pub mod routes;
+mod routes;
 mod sockets;
 mod stream;
 pub mod summary;
 pub mod system;
 mod turn_cause;
 
-use std::fmt;
-use std::net::{Shutdown, SocketAddr};
-use std::rc::Rc;
+use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use gnatsd_core::client::{CloseReason, Transport};
-use gnatsd_core::engine::snapshot::Encryption;
 use gnatsd_core::engine::{self, Batch, Engine, NewConnection};
 use gnatsd_core::route::Dial;
 use gnatsd_core::time::Time;
@@ -36,34 +37,38 @@ use gnatsd_shards::{Io, Next, Ready, Service, Token};
 
 use crate::auth::new_nonce;
 use crate::listen::{Accepted, OpenCounts};
-use crate::tls::{HandshakeFirst, Session};
+use crate::websocket::Sizes;
+use batch::WriteBatch;
 use clock::Clock;
 pub use config::ShardConfig;
-use control::{Control, LoginDecision, RouteReport, ShardReport};
-use handshakes::{FinishedHandshake, Handshake, Handshakes};
+use control::{Control, FlowReport, LoginDecision, RouteReport, ShardReport};
+use edge::{Services, SocketEdge, write_log};
+use handshake::Ending;
+pub use handshakes::HandshakeHelpers;
+use handshakes::{Finished, Handshakes};
 use lanes::ShardLanes;
 use logins::LoginService;
 use long_turns::LongTurns;
 use memory::ClientMemory;
-use moves::{FlowReport, MovePort};
+use moves::MovePort;
 use pace::Pace;
 use planted::PlantedPanic;
 use recheck::CertificateRecheck;
 use rollout::LiveConfig;
-pub use rollout::{Rollout, roll_out};
-use sockets::{Socket, SocketEdge, Sockets, Stage, key_of, write_log};
+pub use rollout::roll_out;
+use sockets::{Socket, Sockets, key_of};
+use stream::Stream;
 use system::{EventSender, SystemControl};
 use turn_cause::TurnCause;
 
 /// Per-shard service that connects the engine to its sockets and inter-shard queues.
 #[derive(Debug)]
-pub struct ShardIo {
+pub struct ShardService {
     engine: Engine,
     sockets: Sockets,
     lanes: ShardLanes,
+    services: Services,
     handshakes: Handshakes,
-    /// Handshakes that have finished in this turn. Empty between turns.
-    finished_handshakes: Vec<FinishedHandshake>,
     clock: Clock,
     ready: Vec<Ready>,
     engine_ready: Vec<engine::Ready>,
@@ -75,7 +80,7 @@ pub struct ShardIo {
     events: Option<EventSender>,
 }
 
-impl ShardIo {
+impl ShardService {
     /// Creates the service for one shard. `engine` must use the same options as `config`.
     pub fn new(
         engine: Engine,
@@ -84,23 +89,26 @@ impl ShardIo {
         clock: Clock,
         counts: Arc<OpenCounts>,
         memory: Arc<ClientMemory>,
-        logins: Arc<LoginService>,
+        (logins, helpers): (Arc<LoginService>, Arc<HandshakeHelpers>),
     ) -> Self {
         let shard = usize::from(engine.shard());
-        ShardIo {
+        let sizes = Sizes::new(config.engine.limits.payload_bytes_max);
+        ShardService {
             planted: PlantedPanic::from_env(engine.shard()),
             lanes: ShardLanes::new(engine.shard(), lanes),
-            sockets: Sockets::new(
-                LiveConfig::new(config, engine.is_cluster_shard()),
-                counts,
-                memory,
-                shard,
+            sockets: Sockets::new(counts, shard, sizes),
+            services: Services {
+                config: LiveConfig::new(config, engine.is_cluster_shard()),
                 logins,
+                memory,
                 moves,
-            ),
+                routes: None,
+                recheck: CertificateRecheck::default(),
+                batch: WriteBatch::default(),
+                late_time: Duration::MAX,
+            },
+            handshakes: Handshakes::new(shard, engine.is_cluster_shard(), helpers),
             engine,
-            handshakes: Handshakes::default(),
-            finished_handshakes: Vec::new(),
             clock,
             ready: Vec::new(),
             engine_ready: Vec::new(),
@@ -109,6 +117,19 @@ impl ShardIo {
             turn_cause: TurnCause::default(),
             events: None,
         }
+    }
+
+    /// Returns the engine with the edge and the time that its methods take.
+    #[inline]
+    fn parts<'a, I: Io>(&'a mut self, io: &'a mut I) -> (&'a mut Engine, SocketEdge<'a, I>, Time) {
+        let now = self.clock.time_at(io.now());
+        let edge = SocketEdge {
+            io,
+            sockets: &mut self.sockets,
+            lanes: &mut self.lanes,
+            services: &mut self.services,
+        };
+        (&mut self.engine, edge, now)
     }
 
     /// Starts serving a connection. `dial` is `Some` for outbound connections.
@@ -122,7 +143,7 @@ impl ShardIo {
             transport,
             is_refused,
         } = accepted;
-        let config = Arc::clone(self.sockets.config.current());
+        let config = Arc::clone(self.services.config.current());
         let is_websocket = transport == Transport::WebSocket;
         // A reload may have removed the port since the connection was accepted.
         let port = config.port(transport);
@@ -131,80 +152,29 @@ impl ShardIo {
         else {
             return self.abandon(io, is_refused, dial, "no port");
         };
-        let stream = Rc::new(stream);
-        let token = match io.attach(Rc::clone(&stream)) {
-            Ok(token) => token,
+        let socket = match Socket::attach(io, stream, cid, !is_refused) {
+            Ok(socket) => socket,
             Err(error) => {
                 log::error!("{peer} - cid:{cid} - cannot watch connection: {error}");
                 return self.abandon(io, is_refused, dial, &error.to_string());
             }
         };
-        // Clients only need a nonce if a user logs in with a signature.
-        let nonce = port.authenticator.wants_nonce().then(new_nonce);
-        let socket = Socket {
-            stream,
-            token,
-            cid,
-            is_counted: !is_refused,
-            stage: Stage::Clear,
+        let connection = NewConnection {
+            transport,
+            is_refused,
+            // Clients only need a nonce if a user logs in with a signature.
+            nonce: port.authenticator.wants_nonce().then(new_nonce),
+            dial: dial.as_ref().map(|dial| dial.id),
+            ..NewConnection::new(cid, peer.ip(), peer.port())
         };
         // A refused TCP client gets its error message without TLS, because a handshake would only
         // cost time.
         if is_websocket || port.tls.is_some() && !is_refused {
-            let handshake =
-                self.handshakes
-                    .begin(&config, transport, &socket, peer, nonce, io.now());
-            return self.begin_handshake(io, socket, handshake, dial);
+            return self.handshakes.begin(io, &config, socket, connection, dial);
         }
-        self.sockets.insert(socket);
-        let opening = NewConnection {
-            is_refused,
-            nonce,
-            dial: dial.map(|dial| dial.id),
-            ..NewConnection::new(cid, peer.ip(), peer.port())
-        };
-        self.open_in_engine(io, token, opening);
-    }
-
-    /// Stores a new connection with its handshake, and starts that.
-    fn begin_handshake(
-        &mut self,
-        io: &mut impl Io,
-        mut socket: Socket,
-        mut handshake: Handshake,
-        dial: Option<Dial>,
-    ) {
-        let (config, token) = (Arc::clone(self.sockets.config.current()), socket.token);
-        // A WebSocket client always speaks first, and the log names it only after its handshake.
-        let Some(tls) = config
-            .tls(Transport::Tcp)
-            .filter(|_| handshake.transport == Transport::Tcp)
-        else {
-            socket.stage = Stage::Handshake(Box::new(handshake));
-            self.sockets.insert(socket);
-            return io.arm_read(token);
-        };
-        let (is_route, is_dialled) = (tls.routes.is_some(), dial.is_some());
-        let name = PeerName::new(handshake.peer, socket.cid, is_route, Transport::Tcp);
-        name.log_created();
-        if let (Some(dial), Some(routes)) = (dial, &tls.routes) {
-            handshake = handshake.dialled(dial.id, routes.connect(&dial.certificate_host));
-        }
-        socket.stage = Stage::Handshake(Box::new(handshake));
-        self.sockets.insert(socket);
-        if tls.handshake_first == HandshakeFirst::No {
-            handshakes::send_info(&mut self.sockets, token);
-        }
-        name.debug(match (is_route, is_dialled) {
-            (false, _) => "Starting TLS client connection handshake",
-            (true, false) => "Starting TLS route server handshake",
-            (true, true) => "Starting TLS route client handshake",
-        });
-        if is_dialled {
-            self.handshakes.mark_ready(&mut self.sockets, token);
-        } else {
-            io.arm_read(token);
-        }
+        let key = self.sockets.insert(socket, Stream::default());
+        let (engine, mut edge, now) = self.parts(io);
+        engine.open(&mut edge, key, connection, now);
     }
 
     /// Reports the failure of a new connection that is closed before it is served.
@@ -218,184 +188,118 @@ impl ShardIo {
         }
     }
 
-    /// Hands a connection to the engine.
-    fn open_in_engine(&mut self, io: &mut impl Io, token: Token, opening: NewConnection) {
-        let now = self.clock.time_at(io.now());
-        let mut edge = SocketEdge {
-            io,
-            sockets: &mut self.sockets,
-            lanes: &mut self.lanes,
-        };
-        self.engine.open(&mut edge, key_of(token), opening, now);
-    }
-
     /// Runs a few handshake steps and hands the finished connections to the engine.
     ///
     /// Returns whether more steps are ready to run, and the next timer deadline.
     fn run_handshakes(&mut self, io: &mut impl Io) -> (bool, Option<Instant>) {
-        if self.handshakes.free_if_idle() {
+        if self.handshakes.is_idle() {
             return (false, None);
         }
         let start = Instant::now();
         self.poll_config(io);
-        let mut finished_handshakes = std::mem::take(&mut self.finished_handshakes);
-        self.handshakes
-            .run_steps(io, &mut self.sockets, &mut finished_handshakes);
-        let now = io.now();
-        let next = self
-            .handshakes
-            .poll(&mut self.sockets, now, &mut finished_handshakes);
-        for finished in finished_handshakes.drain(..) {
+        let (config, scratch) = (
+            self.services.config.current(),
+            &mut self.sockets.workspace.tls,
+        );
+        let next = self.handshakes.run(io, config, scratch);
+        for finished in self.handshakes.take_finished() {
             self.finish_handshake(io, finished);
         }
-        self.finished_handshakes = finished_handshakes;
         self.turn_cause.record("TLS handshakes", start);
         (self.handshakes.has_ready(), next)
     }
 
-    fn finish_handshake(&mut self, io: &mut impl Io, finished: FinishedHandshake) {
-        let FinishedHandshake {
-            token,
-            handshake,
-            result,
-        } = finished;
+    /// Hands a connection to the engine after its handshake, or closes it.
+    fn finish_handshake(&mut self, io: &mut impl Io, finished: Finished) {
         self.poll_config(io);
-        let Some(socket) = self.sockets.find(token.index()) else {
-            return;
-        };
-        let config = self.sockets.config.current();
-        let result = result.and_then(|()| recheck::check_new(socket, &handshake, config));
-        let (cid, peer, transport) = (socket.cid, handshake.peer, handshake.transport);
-        // A reload may have removed the port in this turn.
-        let result = result.and_then(|()| config.port(transport).map(drop).ok_or_else(String::new));
-        let name = PeerName::new(peer, cid, self.engine.is_cluster_shard(), transport);
-        let suite = socket.tls().and_then(Session::suite_number);
-        let is_first = !handshake.is_greeted;
-        let opening = NewConnection {
-            transport,
-            forwarded_for: handshake.forwarded_for,
-            is_refused: !socket.is_counted,
-            encryption: suite.map(|suite| Encryption { suite, is_first }),
-            nonce: handshake.nonce,
-            is_greeted: handshake.is_greeted,
-            misses_info: handshake.is_greeted
-                && handshake.info() != config.engine.info_for(transport),
-            is_logged: transport == Transport::Tcp,
-            dial: handshake.dial,
-            ..NewConnection::new(cid, peer.ip(), peer.port())
-        };
-        match result {
-            Ok(()) => {
-                if let Some(session) = socket.tls() {
-                    name.debug("TLS handshake complete");
-                    let (version, suite) = (session.version(), session.cipher());
-                    name.debug(format_args!("TLS version {version}, cipher suite {suite}"));
-                }
+        let (token, socket) = (finished.socket.token, finished.socket);
+        let config = self.services.config.current();
+        let (connection, ending) = finished.handshake.finish(finished.ending, config);
+        self.handshakes
+            .record_ending(&connection, &ending, io.now());
+        match ending {
+            Ending::Open(layers) => {
+                let key = self.sockets.insert(socket, layers);
                 self.sockets.flush_layers(io, token);
-                self.open_in_engine(io, token, opening);
+                let (engine, mut edge, now) = self.parts(io);
+                engine.open(&mut edge, key, connection, now);
                 // The session may already have received data behind the end of the handshake.
-                self.engine_ready.push(readable(token));
+                return self.engine_ready.push(readable(token));
             }
-            // The handshakes have logged the reason.
-            Err(_) if transport == Transport::WebSocket => self.discard(io, token),
-            Err(text) => {
-                name.log_tls_error(&text);
-                name.log_closed();
-                let (start, now) = (handshake.start, io.now());
-                let time = |at| self.clock.time_at(at);
+            // What connects to the WebSocket port is a client only after its handshake.
+            Ending::Failed(failure) if connection.transport == Transport::Tcp => {
+                let [start, now] = [finished.start, io.now()].map(|at| self.clock.time_at(at));
                 let reason = CloseReason::TlsHandshakeFailure;
                 self.engine
-                    .record_failed_connection(&opening, reason, time(start), time(now));
-                if let Some(dial) = handshake.dial {
-                    let error = format!("{peer}: TLS handshake error: {text}");
-                    self.engine.handle_failed_dial(dial, &error, time(now));
+                    .record_failed_connection(&connection, reason, start, now);
+                if let Some(dial) = connection.dial {
+                    let peer = SocketAddr::new(connection.ip, connection.port);
+                    let error = format!("{peer}: TLS handshake error: {}", failure.reason);
+                    self.engine.handle_failed_dial(dial, &error, now);
                 }
-                self.discard(io, token);
             }
+            Ending::Failed(_) | Ending::Refused => {}
         }
-    }
-
-    /// Closes a connection that has not been handed to the engine.
-    fn discard(&mut self, io: &mut impl Io, token: Token) {
-        self.sockets.ended(key_of(token));
-        if let Some(socket) = self.sockets.remove(token.index()) {
-            let _ = socket.stream.shutdown(Shutdown::Both);
-        }
+        self.sockets.ended(&socket);
+        let _ = socket.stream.shutdown(Shutdown::Both);
         io.detach(token);
-    }
-
-    fn finish_login(&mut self, io: &mut impl Io, decision: LoginDecision) {
-        let now = self.clock.time_at(io.now());
-        let mut edge = SocketEdge {
-            io,
-            sockets: &mut self.sockets,
-            lanes: &mut self.lanes,
-        };
-        let LoginDecision { key, cid, login } = decision;
-        self.engine
-            .handle_login_result(&mut edge, key, cid, login, now);
     }
 
     /// Switches to new options if all shards have received them.
     fn poll_config(&mut self, io: &mut impl Io) {
-        let now = self.clock.time_at(io.now());
-        let mut edge = SocketEdge {
-            io,
-            sockets: &mut self.sockets,
-            lanes: &mut self.lanes,
-        };
-        self.engine.poll_config(&mut edge, now);
+        let (engine, mut edge, now) = self.parts(io);
+        engine.poll_config(&mut edge, now);
     }
 
-    /// Stores new options until all shards have received them.
-    fn receive_config(&mut self, io: &mut impl Io, config: &Arc<ShardConfig>, rollout: Rollout) {
-        let now = self.clock.time_at(io.now());
-        let mut edge = SocketEdge {
-            io,
-            sockets: &mut self.sockets,
-            lanes: &mut self.lanes,
-        };
-        self.engine.prepare_reconfiguration(&mut edge, now);
-        self.sockets.config.receive(config, rollout);
-    }
-
-    fn close_clients(&mut self, io: &mut impl Io, ids: &[u64]) {
-        let now = self.clock.time_at(io.now());
-        let mut edge = SocketEdge {
-            io,
-            sockets: &mut self.sockets,
-            lanes: &mut self.lanes,
-        };
-        self.engine.close_clients(&mut edge, ids, now);
-    }
-
+    /// Carries out a request of the system account.
     fn serve_system(&mut self, io: &mut impl Io, request: SystemControl) {
-        let now = self.clock.time_at(io.now());
-        let mut edge = SocketEdge {
-            io,
-            sockets: &mut self.sockets,
-            lanes: &mut self.lanes,
-        };
-        request.apply(&mut self.engine, &mut edge, &mut self.events, now);
+        let (engine, mut edge, now) = self.parts(io);
+        match request {
+            SystemControl::Report(to) => {
+                engine.record_events();
+                self.events = Some(to);
+            }
+            SystemControl::Open(_) if engine.is_stopping() => {}
+            SystemControl::Open(stream) => {
+                // The drivers only use the calls that all stream sockets have.
+                let stream = TcpStream::from(OwnedFd::from(stream));
+                // After a failure the socket is closed, and the internal client tries again.
+                if let Ok(socket) = Socket::attach(edge.io, stream, 0, false) {
+                    let key = edge.sockets.insert(socket, Stream::default());
+                    engine.open_internal(&mut edge, key, now);
+                }
+            }
+            SystemControl::Kick(cid, to) => {
+                if engine.kick(&mut edge, cid, now) {
+                    let _ = to.try_send(Ok(()));
+                }
+            }
+            SystemControl::SendLameDuck(cid, to) => {
+                if let Some(is_sent) = engine.send_lame_duck(cid, now) {
+                    let error = "client does not support Lame Duck Mode or is not ready to \
+                                 receive the notification";
+                    let _ = to.try_send(is_sent.then_some(()).ok_or(error));
+                }
+            }
+        }
     }
 
     /// Closes clients whose certificates are no longer trusted. Returns whether some certificates
     /// have not been checked yet.
     #[inline]
-    fn recheck_certificates(&mut self, io: &mut impl Io, now: Time) -> bool {
-        if !self.sockets.recheck.is_running() {
+    fn recheck_certificates(&mut self, io: &mut impl Io) -> bool {
+        if !self.services.recheck.is_running() {
             return false;
         }
-        let untrusted = CertificateRecheck::run(&mut self.sockets);
-        let mut edge = SocketEdge {
-            io,
-            sockets: &mut self.sockets,
-            lanes: &mut self.lanes,
-        };
-        for token in untrusted {
-            self.engine.close_untrusted(&mut edge, key_of(token), now);
+        let services = &mut self.services;
+        for key in services
+            .recheck
+            .run(&self.sockets, services.config.current())
+        {
+            let (engine, mut edge, now) = self.parts(io);
+            engine.close_untrusted(&mut edge, key, now);
         }
-        self.sockets.recheck.is_running()
+        self.services.recheck.is_running()
     }
 
     /// Dispatches socket readiness events to the handshakes or the engine.
@@ -405,16 +309,12 @@ impl ShardIo {
             self.engine_ready.push(readable(token));
         }
         for ready in self.ready.drain(..) {
-            let Some(socket) = self.sockets.find(ready.token.index()) else {
+            if self.sockets.find(key_of(ready.token)).is_none() {
+                self.handshakes.mark_ready(ready.token);
                 continue;
-            };
-            match &socket.stage {
-                Stage::Handshake(_) => {
-                    self.handshakes.mark_ready(&mut self.sockets, ready.token);
-                    continue;
-                }
-                Stage::Layered(_) if ready.writable => self.sockets.flush_layers(io, ready.token),
-                Stage::Layered(_) | Stage::Clear => {}
+            }
+            if ready.writable {
+                self.sockets.flush_layers(io, ready.token);
             }
             self.engine_ready.push(engine::Ready {
                 key: key_of(ready.token),
@@ -425,7 +325,7 @@ impl ShardIo {
     }
 
     fn take_flows(&mut self, io: &impl Io) -> FlowReport {
-        self.sockets.moves.begin_sample();
+        self.services.moves.begin_sample();
         FlowReport {
             shard: self.engine.shard(),
             owns_routes: self.engine.is_cluster_shard(),
@@ -439,7 +339,7 @@ impl ShardIo {
     #[cold]
     fn resume_control(&mut self, io: &mut impl Io) {
         while !self.engine.is_moving()
-            && let Some(message) = self.sockets.moves.take_deferred()
+            && let Some(message) = self.services.moves.take_deferred()
         {
             self.control(io, message);
         }
@@ -467,71 +367,61 @@ impl ShardIo {
     }
 }
 
-impl Service for ShardIo {
+impl Service for ShardService {
     type Control = Control;
     type Batch = Batch;
 
     fn control(&mut self, io: &mut impl Io, message: Control) {
         self.turn_cause.has_control_messages = true;
+        // In particular, new options wait, so that a connection arrives under those it had.
+        if self.engine.is_moving() && !matches!(message, Control::Stop) {
+            return self.services.moves.defer(message);
+        }
+        let (engine, mut edge, now) = self.parts(io);
         // Sending a response fails if the requester has stopped waiting.
         match message {
-            Control::Stop => self.engine.stop(self.clock.time_at(io.now())),
-            // In particular, new options wait, so that a connection arrives under those it had.
-            message if self.engine.is_moving() => self.sockets.moves.defer(message),
-            Control::Move(moves) => self
-                .engine
-                .begin_moves(&moves, self.clock.time_at(io.now())),
+            Control::Stop => engine.stop(now),
+            Control::Move(moves) => engine.begin_moves(&moves, now),
             Control::Flows(to) => drop(to.try_send(self.take_flows(io))),
             #[cfg(feature = "mutants")]
-            Control::Members(to) => drop(to.try_send(self.engine.members())),
+            Control::Members(to) => drop(to.try_send(engine.members())),
             // Dropping the connection closes it.
-            Control::Open(_) | Control::Dialled(_, Ok(_)) if self.engine.is_stopping() => {}
+            Control::Open(_) | Control::Dialled(_, Ok(_)) if engine.is_stopping() => {}
             Control::Open(accepted) => self.open(io, accepted, None),
-            Control::Configure(config, rollout) => self.receive_config(io, &config, rollout),
-            Control::StartRoutes(services) => {
-                self.sockets.route_services = Some(services);
-                self.engine.start_routes(self.clock.time_at(io.now()));
+            Control::Configure(config, rollout) => {
+                engine.prepare_reconfiguration(&mut edge, now);
+                self.services.config.receive(&config, rollout);
+            }
+            Control::StartRoutes(routes) => {
+                edge.services.routes = Some(routes);
+                engine.start_routes(now);
             }
             Control::Dialled(dial, Ok(accepted)) => self.open(io, accepted, Some(dial)),
-            Control::Dialled(dial, Err(error)) => {
-                let now = self.clock.time_at(io.now());
-                self.engine.handle_failed_dial(dial.id, &error, now);
-            }
+            Control::Dialled(dial, Err(error)) => engine.handle_failed_dial(dial.id, &error, now),
             Control::Resolved(id, result) => {
-                let result = result.as_deref().map_err(String::as_str);
-                self.engine
-                    .handle_lookup(id, result, self.clock.time_at(io.now()));
+                engine.handle_lookup(id, result.as_deref().map_err(String::as_str), now);
             }
             Control::Routes(to) => {
-                let (open, down) = (self.engine.routes(), self.engine.down_routes());
+                let (open, down) = (engine.routes(), engine.down_routes());
                 drop(to.try_send(RouteReport { open, down }));
             }
-            Control::LoginDecided(decision) => self.finish_login(io, decision),
-            Control::HandshakeStep(step) => {
-                self.handshakes.finish_slow_step(&mut self.sockets, step);
+            Control::LoginDecided(LoginDecision { key, cid, login }) => {
+                engine.handle_login_result(&mut edge, key, cid, login, now);
             }
-            Control::CheckCertificates => self.sockets.recheck.start(),
+            Control::HandshakeStep(step) => self.handshakes.resume(step),
+            Control::CheckCertificates => self.services.recheck.start(),
             Control::Stats(to) => drop(to.try_send(self.report(io))),
             Control::Connections(query, to) => {
-                let now = self.clock.time_at(io.now());
-                drop(to.try_send(self.engine.connections_page(&query, now)))
+                drop(to.try_send(engine.connections_page(&query, now)));
             }
-            Control::Summary(query) => query.answer(&mut self.engine, self.clock.time_at(io.now())),
+            Control::Summary(query) => query.answer(engine, now),
             Control::System(request) => self.serve_system(io, request),
-            Control::KeepClosed(count) => self.engine.set_closed_max(count),
-            Control::ClientIds(to) => drop(to.try_send(self.engine.client_ids())),
-            Control::CloseSurplus(ids) => {
-                let now = self.clock.time_at(io.now());
-                let mut edge = SocketEdge {
-                    io,
-                    sockets: &mut self.sockets,
-                    lanes: &mut self.lanes,
-                };
-                self.engine.close_surplus(&mut edge, ids, now);
-            }
-            Control::CloseClients(ids) => self.close_clients(io, &ids),
+            Control::KeepClosed(count) => engine.set_closed_max(count),
+            Control::ClientIds(to) => drop(to.try_send(engine.client_ids())),
+            Control::CloseSurplus(ids) => engine.close_surplus(&mut edge, ids, now),
+            Control::CloseClients(ids) => engine.close_clients(&mut edge, &ids, now),
             Control::Subscriptions(from, limit, to) => {
-                drop(to.try_send(self.engine.subscriptions_page(from, limit)));
+                drop(to.try_send(engine.subscriptions_page(from, limit)));
             }
         }
     }
@@ -546,16 +436,17 @@ impl Service for ShardIo {
             self.run_handshakes(io)
         };
         let now = self.clock.time_at(io.now());
-        let has_more = !is_moving && self.recheck_certificates(io, now) || has_more;
+        let has_more = !is_moving && self.recheck_certificates(io) || has_more;
         let work_max = self
             .pace
             .begin_turn(now, self.engine.has_quiet_clients(now));
         let time_outside_engine = self.turn_cause.time_outside_engine();
-        self.sockets.late_time = time_outside_engine + pace::LATE_TIME;
+        self.services.late_time = time_outside_engine + pace::LATE_TIME;
         let mut edge = SocketEdge {
             io,
             sockets: &mut self.sockets,
             lanes: &mut self.lanes,
+            services: &mut self.services,
         };
         let next = self
             .engine
@@ -575,14 +466,14 @@ impl Service for ShardIo {
         }
         // The log line about the end of a reload follows all others of it.
         if !self.engine.is_reconfiguring() {
-            self.sockets.config.finish();
+            self.services.config.finish();
         }
         if self.engine.has_freed_much() | self.handshakes.has_freed_much() {
-            self.sockets.memory.request_release();
+            self.services.memory.request_release();
         }
         self.engine_ready.clear();
         if self.engine.has_flows() {
-            self.sockets.moves.announce_sample();
+            self.services.moves.announce_sample();
         }
         if is_moving {
             // The engine asks for another turn when its halt ends.
@@ -601,7 +492,7 @@ impl Service for ShardIo {
     }
 
     fn has_inbound(&self) -> bool {
-        self.lanes.has_inbound() || self.sockets.config.is_next_ready()
+        self.lanes.has_inbound() || self.services.config.is_next_ready()
     }
 
     fn yield_interval(&self) -> Option<Duration> {
@@ -634,62 +525,5 @@ fn readable(token: Token) -> engine::Ready {
         key: key_of(token),
         readable: true,
         writable: false,
-    }
-}
-
-/// Log prefix for a connection that has not been handed to the engine yet. It shows the address and
-/// id in the engine's format.
-#[derive(Clone, Copy, Debug)]
-struct PeerName {
-    peer: SocketAddr,
-    cid: u64,
-    /// Whether the peer is another server.
-    is_route: bool,
-    transport: Transport,
-}
-
-impl PeerName {
-    fn new(peer: SocketAddr, cid: u64, is_route: bool, transport: Transport) -> Self {
-        PeerName {
-            peer,
-            cid,
-            is_route,
-            transport,
-        }
-    }
-
-    fn debug(self, text: impl fmt::Display) {
-        log::debug!("{self} - {text}");
-    }
-
-    fn log_created(self) {
-        if self.is_route {
-            log::info!("{self} - Route connection created");
-        } else {
-            self.debug("Client connection created");
-        }
-    }
-
-    /// Logs that the TLS handshake has failed.
-    fn log_tls_error(self, text: &str) {
-        let kind = if self.is_route { "route " } else { "" };
-        log::error!("{self} - TLS {kind}handshake error: {text}");
-    }
-
-    fn log_closed(self) {
-        let kind = if self.is_route { "Router" } else { "Client" };
-        self.debug(format_args!("{kind} connection closed"));
-    }
-}
-
-impl fmt::Display for PeerName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = match self.transport {
-            _ if self.is_route => "rid",
-            Transport::Tcp => "cid",
-            Transport::WebSocket => "wid",
-        };
-        let (ip, port) = (self.peer.ip(), self.peer.port());
-        write!(f, "{ip}:{port} - {kind}:{}", self.cid)
     }
 }

@@ -3,40 +3,22 @@
 use std::collections::VecDeque;
 use std::mem;
 use std::net::TcpStream;
-use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
-use gnatsd_core::engine::{Flow, MovedConnection};
+use gnatsd_core::engine::MovedConnection;
 use gnatsd_core::interest::ConnKey;
-use gnatsd_core::time::Time;
 use gnatsd_shards::Io;
 
 use super::control::Control;
-use super::sockets::{Socket, Sockets, Stage, key_of};
+use super::sockets::{Socket, Sockets};
 use super::stream::Stream;
-
-/// What a shard knows about its load, and about who has sent to whom since its last report.
-#[derive(Clone, Debug, Default)]
-pub struct FlowReport {
-    /// Shard index.
-    pub shard: u16,
-    /// Whether the shard owns the cluster routes. If so, it serves no clients.
-    pub owns_routes: bool,
-    /// Time at which the shard has made this report.
-    pub at: Time,
-    /// Time that the shard has waited for work since its start, asleep or spinning.
-    pub parked: Duration,
-    /// Sample of its deliveries.
-    pub flows: Vec<Flow>,
-}
 
 /// Connection on its way to another shard.
 #[derive(Debug)]
 struct Parcel {
     stream: TcpStream,
-    layers: Option<Stream>,
+    layers: Stream,
     cid: u64,
     connection: MovedConnection,
 }
@@ -89,71 +71,53 @@ impl MovePort {
     pub(super) fn take_deferred(&mut self) -> Option<Control> {
         self.deferred.pop_front()
     }
-}
 
-impl Sockets {
     /// Implements [`Edge::send_connection`](gnatsd_core::engine::Edge::send_connection).
     pub(super) fn send_away(
-        &mut self,
+        &self,
         io: &mut impl Io,
+        sockets: &mut Sockets,
         (key, to): (ConnKey, u16),
         detach: impl FnOnce() -> MovedConnection,
     ) {
-        let is_free = |socket: &&Socket| {
-            socket.is_counted && !socket.layers().is_some_and(Stream::has_unsent)
-        };
+        let is_free = |socket: &&Socket| socket.is_counted && !socket.layers.has_unsent();
         // The driver may keep its descriptor until it has cancelled its polls.
-        let socket = self.find(key.0 as usize).filter(is_free);
+        let socket = sockets.find(key).filter(is_free);
         let Some(Ok(stream)) = socket.map(|socket| socket.stream.try_clone()) else {
             return;
         };
-        // The check of the certificates visits the sockets in the order of their keys.
-        if self.recheck.is_running() {
-            return;
-        }
-        let Some(socket) = self.remove(key.0 as usize) else {
+        let Some(socket) = sockets.remove(key) else {
             return;
         };
         io.detach(socket.token);
-        self.readable.retain(|&token| token != socket.token);
-        self.counts.moved(self.shard, usize::from(to));
+        sockets.readable.retain(|&token| token != socket.token);
+        sockets.counts.moved(sockets.shard, usize::from(to));
         let parcel = Parcel {
             stream,
-            layers: match socket.stage {
-                Stage::Layered(layers) => Some(layers),
-                Stage::Clear | Stage::Handshake(_) => None,
-            },
+            layers: socket.layers,
             cid: socket.cid,
             connection: detach(),
         };
         // This fails only if that shard has given up waiting for the others at a stop.
-        let _ = self.moves.to_shards[usize::from(to)].send(parcel);
+        let _ = self.to_shards[usize::from(to)].send(parcel);
     }
 
     /// Implements [`Edge::take_connection`](gnatsd_core::engine::Edge::take_connection).
     pub(super) fn take_in(
-        &mut self,
+        &self,
         io: &mut impl Io,
+        sockets: &mut Sockets,
     ) -> Option<(Option<ConnKey>, MovedConnection)> {
-        let parcel = self.moves.arrivals.try_recv().ok()?;
-        let (stream, cid) = (Rc::new(parcel.stream), parcel.cid);
-        let token = match io.attach(Rc::clone(&stream)) {
-            Ok(token) => token,
+        let parcel = self.arrivals.try_recv().ok()?;
+        let cid = parcel.cid;
+        let key = match Socket::attach(io, parcel.stream, cid, true) {
+            Ok(socket) => Some(sockets.insert(socket, parcel.layers)),
             Err(error) => {
                 log::error!("cid:{cid} - cannot watch connection after its move: {error}");
-                self.counts.ended(self.shard);
-                return Some((None, parcel.connection));
+                sockets.counts.ended(sockets.shard);
+                None
             }
         };
-        let socket = Socket {
-            stream,
-            token,
-            cid,
-            is_counted: true,
-            stage: parcel.layers.map_or(Stage::Clear, Stage::Layered),
-        };
-        self.recheck.check_arrival(&socket, self.config.current());
-        self.insert(socket);
-        Some((Some(key_of(token)), parcel.connection))
+        Some((key, parcel.connection))
     }
 }

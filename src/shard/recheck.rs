@@ -3,28 +3,25 @@
 //! Such a change can remove an authority, and certificates expire. Each check takes as long as in a
 //! handshake, so a turn has only a few of them.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use gnatsd_core::client::Transport;
-use gnatsd_shards::Token;
+use gnatsd_core::interest::ConnKey;
 
-use super::PeerName;
 use super::config::{ConnectionTls, ShardConfig};
-use super::handshakes::Handshake;
-use super::sockets::{Socket, Sockets, Stage};
+use super::sockets::{Socket, Sockets};
 
 /// Time budget per event loop turn for revalidating certificates.
 const CHECKS_TIME: Duration = Duration::from_micros(250);
 
 /// Maximum number of sockets to scan per turn when revalidating certificates.
-const SOCKETS_PER_TURN: usize = 1024;
+const SOCKETS_PER_TURN: u32 = 1024;
 
 /// Progress of revalidating all client certificates on a shard.
 #[derive(Debug, Default)]
 pub(super) struct CertificateRecheck {
-    /// Index of the next socket to check. `None` if there is nothing to do.
-    next: Option<usize>,
+    /// Key of the next socket to check. `None` if there is nothing to do.
+    next: Option<u32>,
     /// Number of clients whose certificates are no longer trusted, and who are closed.
     closed: usize,
     /// Number of such clients who stay connected.
@@ -64,7 +61,8 @@ impl CertificateRecheck {
     /// Starts revalidating client certificates if a client from another shard must be closed. That
     /// shard may have learned of a change only after the client had left.
     pub(super) fn check_arrival(&mut self, socket: &Socket, config: &ShardConfig) {
-        if let (Some(session), Some(tls)) = (socket.tls(), config.tls(socket.transport()))
+        if let (Some(session), Some(tls)) =
+            (socket.layers.tls(), config.tls(socket.layers.transport()))
             && tls.rechecks
             && tls.server.check_new(session).is_err()
         {
@@ -74,56 +72,49 @@ impl CertificateRecheck {
 
     /// Revalidates the next few client certificates and returns the clients to disconnect. The list
     /// is empty unless the `recheck` option is set.
-    pub(super) fn run(sockets: &mut Sockets) -> Vec<Token> {
+    pub(super) fn run(&mut self, sockets: &Sockets, config: &ShardConfig) -> Vec<ConnKey> {
         let mut untrusted = Vec::new();
-        let config = Arc::clone(sockets.config.current());
-        let Some(first) = sockets.recheck.next else {
+        let Some(first) = self.next else {
             return untrusted;
         };
         let begin = Instant::now();
-        let end = sockets.len().min(first + SOCKETS_PER_TURN);
+        let end = sockets.keys_end().min(first + SOCKETS_PER_TURN);
         let mut next = first;
         while next < end {
             // The internal client has no certificate, and a refused client is closed anyway.
-            let socket = sockets.find(next).filter(|socket| socket.is_counted);
+            let key = ConnKey(next);
+            let socket = sockets.find(key).filter(|socket| socket.is_counted);
             next += 1;
             let Some(socket) = socket else { continue };
-            let Some(tls) = config.tls(socket.transport()) else {
+            let Some(tls) = config.tls(socket.layers.transport()) else {
                 continue;
             };
-            let result = match (&socket.stage, socket.tls()) {
-                (Stage::Handshake(_), _) => continue,
-                (_, Some(session)) => tls.server.check_again(session),
-                (_, None) if tls.rechecks && !tls.is_optional => {
+            let result = match socket.layers.tls() {
+                Some(session) => tls.server.check_again(session),
+                None if tls.rechecks && !tls.is_optional => {
                     Err("the connection does not use TLS".to_owned())
                 }
-                (_, None) => continue,
+                None => continue,
             };
             if let Err(reason) = result {
                 if tls.rechecks {
-                    if let Ok(peer) = socket.stream.peer_addr() {
-                        let name = PeerName::new(
-                            peer,
-                            socket.cid,
-                            tls.routes.is_some(),
-                            socket.transport(),
-                        );
+                    if let Some(name) = socket.name(tls.routes.is_some()) {
                         log::error!("{name} - Certificate is no longer trusted: {reason}");
                     }
-                    untrusted.push(socket.token);
-                    sockets.recheck.closed += 1;
+                    untrusted.push(key);
+                    self.closed += 1;
                 } else {
-                    sockets.recheck.kept += 1;
+                    self.kept += 1;
                 }
             }
             if begin.elapsed() >= CHECKS_TIME {
                 break;
             }
         }
-        if next < sockets.len() {
-            sockets.recheck.next = Some(next);
+        if next < sockets.keys_end() {
+            self.next = Some(next);
         } else {
-            sockets.recheck.finish();
+            self.finish();
         }
         untrusted
     }
@@ -138,22 +129,5 @@ impl CertificateRecheck {
                 "{count} client(s) with certificates that are no longer trusted stay connected"
             );
         }
-    }
-}
-
-/// Revalidates a new client's certificate if the trusted certificates may have changed during its
-/// handshake.
-///
-/// # Errors
-///
-/// Returns the reason for closing the connection.
-pub(super) fn check_new(
-    socket: &Socket,
-    handshake: &Handshake,
-    config: &ShardConfig,
-) -> Result<(), String> {
-    match (socket.tls(), config.tls(handshake.transport)) {
-        (Some(session), Some(tls)) if handshake.dial.is_none() => tls.server.check_new(session),
-        _ => Ok(()),
     }
 }

@@ -9,15 +9,14 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crossbeam_channel::{Receiver, Sender, bounded};
+use crossbeam_channel::{Receiver, bounded};
 use gnatsd_core::client::Transport;
 use gnatsd_core::engine::EngineConfig;
 use gnatsd_shards::Handle;
 
 use super::config::ShardConfig;
-use super::control::Control;
+use super::control::{Control, Rollout};
 use crate::auth::Authenticator;
 
 /// Sends new options to all shards.
@@ -26,43 +25,12 @@ use crate::auth::Authenticator;
 /// Only clients with a bcrypt check still in progress may keep their old permissions for longer.
 pub fn roll_out(shards: &[Handle<Control>], config: &Arc<ShardConfig>) -> Receiver<Infallible> {
     let (running, is_done) = bounded(0);
-    let rollout = Rollout {
-        missing: Arc::new(AtomicUsize::new(shards.len())),
-        shards: shards.into(),
-        _running: running,
-    };
+    let rollout = Rollout::new(shards, running);
     for shard in shards {
         // Sending fails only if the shard has ended, and then the process ends, too.
         let _ = shard.send(Control::Configure(Arc::clone(config), rollout.clone()));
     }
     is_done
-}
-
-/// Handle that tracks a configuration change across all shards. Each shard drops its clone once it
-/// has updated all its connections.
-#[derive(Clone, Debug)]
-pub struct Rollout {
-    /// Number of shards that have not received the options yet.
-    missing: Arc<AtomicUsize>,
-    shards: Arc<[Handle<Control>]>,
-    /// Disconnects the channel returned by [`roll_out`] when the last clone is dropped.
-    _running: Sender<Infallible>,
-}
-
-impl Rollout {
-    /// Records that this shard has received the new configuration. The last shard to do so wakes
-    /// all shards.
-    fn received(&self) {
-        if self.missing.fetch_sub(1, Ordering::SeqCst) == 1 {
-            for shard in &*self.shards {
-                shard.wake();
-            }
-        }
-    }
-
-    fn is_received_by_all(&self) -> bool {
-        self.missing.load(Ordering::SeqCst) == 0
-    }
 }
 
 /// A shard's current configuration and any pending replacements.

@@ -3,32 +3,10 @@
 use std::sync::Arc;
 use std::thread;
 
-use crossbeam_channel::Sender;
-use gnatsd_core::route::{ClientUrls, Dial, Lookup};
-use gnatsd_shards::Handle;
+use gnatsd_core::route::{Dial, Lookup};
 
-use super::control::Control;
-use crate::listen::{self, ConnectionIds};
-
-/// Change of the cluster that clients must learn.
-#[derive(Debug)]
-pub enum ClusterChange {
-    /// New client URLs of all other servers.
-    ClientUrls(ClientUrls),
-    /// New name of the cluster.
-    Name(String),
-}
-
-/// Services that the cluster shard uses to reach peer servers and to report changes.
-#[derive(Clone, Debug)]
-pub struct RouteServices {
-    /// Shard that owns the routes.
-    pub shard: Handle<Control>,
-    /// Connection id generator.
-    pub ids: Arc<ConnectionIds>,
-    /// Channel to the thread that changes the INFO for clients.
-    pub changes: Sender<ClusterChange>,
-}
+use super::control::{ClusterChange, Control, RouteServices};
+use crate::listen;
 
 impl RouteServices {
     /// Resolves a name. The shard gets the result as [`Control::Resolved`].

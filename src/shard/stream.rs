@@ -1,8 +1,8 @@
 //! The layers between a socket and the engine: TLS, WebSocket, or WebSocket over TLS.
 //!
 //! A [`Stream`] has the same few operations whatever its layers are. It is plain data that can move
-//! to another thread: the socket and the buffers of the shard are passed with each call. A
-//! connection without layers has no `Stream`, and the shard uses its socket directly.
+//! to another thread: the socket and the buffers of the shard are passed with each call. If it
+//! has no layers, the shard uses the socket directly.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::mem;
@@ -76,7 +76,7 @@ pub(super) struct Arrival {
 }
 
 impl Stream {
-    /// Creates a stream with TLS if there is a session. Without one, it passes all data through.
+    /// Creates a stream with TLS if there is a session.
     pub(super) fn new(tls: Option<Box<Session>>) -> Self {
         Stream {
             tls,
@@ -85,8 +85,19 @@ impl Stream {
     }
 
     /// Puts WebSocket on top of the stream.
-    pub(super) fn upgrade(&mut self, frames: WebSocket, cookies: Option<Box<Credentials>>) {
-        self.websocket = Some(Box::new(WebSocketLayer { frames, cookies }));
+    pub(super) fn with_websocket(
+        self,
+        frames: WebSocket,
+        cookies: Option<Box<Credentials>>,
+    ) -> Self {
+        let websocket = Some(Box::new(WebSocketLayer { frames, cookies }));
+        Stream { websocket, ..self }
+    }
+
+    /// Returns whether the connection has no layers.
+    #[inline]
+    pub(super) fn is_clear(&self) -> bool {
+        self.tls.is_none() && self.websocket.is_none()
     }
 
     pub(super) fn tls(&self) -> Option<&Session> {

@@ -1,19 +1,11 @@
-//! What a shard does for the system account: it serves the internal client, reports events, and
-//! closes or warns single clients.
+//! Requests of the system account to a shard, and the queue of events from the shards to it.
 
-use std::net::TcpStream;
-use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
-use gnatsd_core::engine::{Engine, SystemEvent};
-use gnatsd_core::time::Time;
-use gnatsd_shards::Io;
-
-use super::sockets::{Socket, SocketEdge, Stage, key_of};
+use gnatsd_core::engine::SystemEvent;
 
 /// Maximum memory of the events that wait to be published, in bytes. Further ones are dropped.
 const EVENT_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -29,59 +21,6 @@ pub enum SystemControl {
     Kick(u64, Sender<Result<(), &'static str>>),
     /// Asks the client with this id to move to another server. Only its shard responds.
     SendLameDuck(u64, Sender<Result<(), &'static str>>),
-}
-
-impl SystemControl {
-    /// Carries out the request. `events` is where the shard reports its events.
-    pub(super) fn apply<I: Io>(
-        self,
-        engine: &mut Engine,
-        edge: &mut SocketEdge<'_, I>,
-        events: &mut Option<EventSender>,
-        now: Time,
-    ) {
-        match self {
-            SystemControl::Report(to) => {
-                engine.record_events();
-                *events = Some(to);
-            }
-            SystemControl::Open(_) if engine.is_stopping() => {}
-            SystemControl::Open(stream) => open_internal(engine, edge, stream, now),
-            SystemControl::Kick(cid, to) => {
-                if engine.kick(edge, cid, now) {
-                    let _ = to.try_send(Ok(()));
-                }
-            }
-            SystemControl::SendLameDuck(cid, to) => {
-                if let Some(is_sent) = engine.send_lame_duck(cid, now) {
-                    let error = "client does not support Lame Duck Mode or is not ready to \
-                                 receive the notification";
-                    let _ = to.try_send(is_sent.then_some(()).ok_or(error));
-                }
-            }
-        }
-    }
-}
-
-/// Starts serving the internal client. After a failure its socket is closed, and it tries again.
-fn open_internal<I: Io>(
-    engine: &mut Engine,
-    edge: &mut SocketEdge<'_, I>,
-    stream: UnixStream,
-    now: Time,
-) {
-    // The drivers only use the calls that all stream sockets have.
-    let stream = Rc::new(TcpStream::from(OwnedFd::from(stream)));
-    if let Ok(token) = edge.io.attach(Rc::clone(&stream)) {
-        edge.sockets.insert(Socket {
-            stream,
-            token,
-            cid: 0,
-            is_counted: false,
-            stage: Stage::Clear,
-        });
-        engine.open_internal(edge, key_of(token), now);
-    }
 }
 
 /// Creates the queue of events from all shards to the system account.

@@ -32,7 +32,7 @@ mod scratch;
 mod server;
 mod session;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod traffic;
 mod trust;
 mod verifier;

@@ -1,114 +1,86 @@
 //! Limits how many TLS handshakes and large HTTP requests a shard handles at once.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use gnatsd_shards::Token;
-
-use super::exchange::Exchange;
-use super::{Handshake, Sockets, find};
-
-/// Number of concurrency slots for TLS handshakes on each shard. See [`Places`].
+/// Number of places on each shard.
 const PLACES_MAX: usize = 1024;
-/// How long a handshake may hold its concurrency slot before it must yield to a waiting one.
+/// How long a handshake may hold its place before it must yield to a waiting one.
 ///
 /// A shard can start about [`PLACES_MAX`] handshakes in this time, so the handshake rate is limited
 /// by the CPU rather than by slow clients.
 const PLACE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Concurrency limiter for TLS handshakes. Each handshake needs a slot (a "place") to start.
+/// Concurrency limit of handshakes. A **place** is the permission to start TLS, or to read a large
+/// HTTP request.
 ///
-/// A handshake may continue after losing its slot. Under heavy load, new handshakes wait so that
+/// A handshake may continue after losing its place. Under heavy load, new handshakes wait so that
 /// those in progress can finish.
 #[derive(Debug, Default)]
 pub(super) struct Places {
-    /// Start time, token and connection id of each handshake that was given a slot, oldest first.
-    /// May contain stale entries.
-    started: VecDeque<(Instant, Token, u64)>,
-    /// Token and connection id of each handshake waiting for a slot. May contain stale entries.
-    /// Empty while a slot is free.
-    waiting: VecDeque<(Token, u64)>,
-    /// Number of handshake slots in use.
-    count: usize,
+    /// Places in use, oldest first.
+    used: BTreeSet<Place>,
+    /// Connection id of each handshake that waits for a place. Some of them may have ended.
+    waiting: VecDeque<u64>,
 }
 
-/// What to do with the handshake that has held its concurrency slot the longest.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum PlaceAction {
-    /// Check again at the given time. `None` means that no handshake is waiting for a slot.
-    Wait(Option<Instant>),
-    /// Let the handshake continue, but give its slot to a waiting one.
-    Release,
-    /// Abort the handshake, because it is holding memory for an incomplete TLS message or a large
-    /// HTTP request.
-    Abort(Token),
-}
+/// Place in use: the time at which it was taken, and the connection id.
+pub(super) type Place = (Instant, u64);
 
 impl Places {
-    /// Acquires a concurrency slot for `handshake`, unless it already has one.
-    ///
-    /// Returns `false` if no slot is free. The handshake then waits until
-    /// [`reassign`](Self::reassign) gives it one.
-    pub(super) fn take(
-        &mut self,
-        handshake: &mut Handshake,
-        token: Token,
-        cid: u64,
-        now: Instant,
-    ) -> bool {
-        if !handshake.has_place {
-            if self.count >= PLACES_MAX {
-                self.waiting.push_back((token, cid));
-                return false;
-            }
-            self.count += 1;
-            handshake.has_place = true;
+    /// Returns a place. If none is free, this queues the connection and returns `None`.
+    pub(super) fn take(&mut self, cid: u64, now: Instant) -> Option<Place> {
+        if self.used.len() >= PLACES_MAX {
+            self.waiting.push_back(cid);
+            return None;
         }
-        self.started.push_back((now, token, cid));
-        true
+        self.used.insert((now, cid));
+        Some((now, cid))
     }
 
-    /// Releases a concurrency slot to the next waiting handshake. Returns that handshake's token,
-    /// or `None` if none is waiting.
-    pub(super) fn reassign(&mut self, sockets: &mut Sockets) -> Option<Token> {
-        self.count = self.count.saturating_sub(1);
-        while let Some((token, cid)) = self.waiting.pop_front() {
-            if let Some(handshake) = find(sockets, token, cid) {
-                handshake.has_place = true;
-                self.count += 1;
-                return Some(token);
-            }
+    pub(super) fn release(&mut self, place: Option<Place>) {
+        if let Some(place) = place {
+            self.used.remove(&place);
         }
-        None
     }
 
-    /// Decides what to do with the handshake that has held its slot the longest. Call this
-    /// repeatedly until it returns [`PlaceAction::Wait`].
-    pub(super) fn check_oldest(&mut self, sockets: &mut Sockets, now: Instant) -> PlaceAction {
-        while let Some(&(at, token, cid)) = self.started.front() {
-            let Some(handshake) = find(sockets, token, cid).filter(|h| h.has_place) else {
-                self.started.pop_front();
-                continue;
-            };
-            if self.waiting.is_empty() {
-                return PlaceAction::Wait(None);
-            }
-            if at + PLACE_TIMEOUT > now {
-                return PlaceAction::Wait(Some(at + PLACE_TIMEOUT));
-            }
-            self.started.pop_front();
-            // A ready handshake may continue, because its new data has not been processed yet.
-            let holds = handshake
-                .session
-                .as_ref()
-                .is_some_and(|s| s.buffered_bytes() > 0);
-            let holds_request = handshake.exchange.as_ref().is_some_and(Exchange::is_large);
-            if holds && !handshake.is_ready || holds_request {
-                return PlaceAction::Abort(token);
-            }
-            handshake.has_place = false;
-            return PlaceAction::Release;
-        }
-        PlaceAction::Wait(None)
+    /// Returns whether a place is free for a waiting connection.
+    pub(super) fn has_next(&self) -> bool {
+        self.used.len() < PLACES_MAX && !self.waiting.is_empty()
+    }
+
+    /// Removes and returns the connection that has waited longest, if a place is free for it.
+    pub(super) fn next(&mut self) -> Option<u64> {
+        self.waiting.pop_front_if(|_| self.used.len() < PLACES_MAX)
+    }
+
+    /// Returns when the oldest place must be given up, and its connection id. Returns `None` if
+    /// there are enough places for all who wait.
+    pub(super) fn next_expiry(&self) -> Option<(Instant, u64)> {
+        let &(at, cid) = self.used.first()?;
+        (self.used.len() + self.waiting.len() > PLACES_MAX).then_some((at + PLACE_TIMEOUT, cid))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn oldest_place_expires_only_while_somebody_waits() {
+        let (mut places, start) = (Places::default(), Instant::now());
+        let at = |cid| start + Duration::from_micros(cid);
+        let taken: Vec<_> = (0..1024).map(|cid| places.take(cid, at(cid))).collect();
+        assert!(taken.iter().all(Option::is_some));
+        assert_eq!(places.next_expiry(), None);
+        assert_eq!(places.take(2000, at(2000)), None);
+        assert_eq!(places.take(2001, at(2001)), None);
+        assert_eq!((places.has_next(), places.next()), (false, None));
+        assert_eq!(places.next_expiry(), Some((start + PLACE_TIMEOUT, 0)));
+        places.release(taken[0]);
+        assert_eq!(places.next_expiry(), Some((at(1) + PLACE_TIMEOUT, 1)));
+        places.release(taken[7]);
+        assert_eq!((places.has_next(), places.next_expiry()), (true, None));
+        assert_eq!((places.next(), places.next()), (Some(2000), Some(2001)));
     }
 }

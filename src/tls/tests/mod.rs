@@ -37,18 +37,18 @@ use crate::tls::TlsOptions;
 const CALLS_MAX: usize = 1_000_000;
 
 /// Test CA with a temporary directory for the certificates and keys it issues.
-pub(super) struct Certs {
+pub(crate) struct Certs {
     pub(super) dir: TempDir,
     issuer: Issuer<'static, KeyPair>,
     root: CertificateDer<'static>,
 }
 
 impl Certs {
-    pub(super) fn new() -> Certs {
+    pub(crate) fn new() -> Certs {
         Certs::of("test authority")
     }
 
-    pub(super) fn of(authority: &str) -> Certs {
+    pub(crate) fn of(authority: &str) -> Certs {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
@@ -71,7 +71,7 @@ impl Certs {
     }
 
     /// Issues a certificate and writes it to `NAME-cert.pem` and its key to `NAME-key.pem`.
-    pub(super) fn issue(&self, name: &str, params: CertificateParams) -> Certificate {
+    pub(crate) fn issue(&self, name: &str, params: CertificateParams) -> Certificate {
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
         self.write(&format!("{name}-cert.pem"), &certificate.pem());
@@ -79,11 +79,11 @@ impl Certs {
         certificate
     }
 
-    pub(super) fn write(&self, name: &str, text: &str) {
+    pub(crate) fn write(&self, name: &str, text: &str) {
         fs::write(self.dir.path().join(name), text).unwrap();
     }
 
-    pub(super) fn path(&self, name: &str) -> String {
+    pub(crate) fn path(&self, name: &str) -> String {
         path_text(&self.dir.path().join(name))
     }
 
@@ -107,7 +107,7 @@ impl Certs {
 
     /// Returns a client configuration that trusts the test CA. `shown` names the client certificate
     /// to present, if any.
-    pub(super) fn client(
+    pub(crate) fn client(
         &self,
         version: &'static SupportedProtocolVersion,
         shown: Option<&str>,
@@ -222,14 +222,14 @@ impl Write for Wire {
 }
 
 /// TLS client that uses rustls, for testing the server side.
-pub(super) struct Peer {
-    pub(super) tls: ClientConnection,
+pub(crate) struct Peer {
+    pub(crate) tls: ClientConnection,
     /// Decrypted data that the client has received.
     pub(super) got: Vec<u8>,
 }
 
 impl Peer {
-    pub(super) fn new(config: &Arc<ClientConfig>) -> Peer {
+    pub(crate) fn new(config: &Arc<ClientConfig>) -> Peer {
         let name = "localhost".try_into().unwrap();
         let mut tls = ClientConnection::new(Arc::clone(config), name).unwrap();
         tls.set_buffer_limit(None);

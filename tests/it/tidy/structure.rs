@@ -269,7 +269,7 @@ fn circle(mut arrows: BTreeMap<String, BTreeSet<String>>) -> BTreeMap<String, BT
 }
 
 /// Folders in which the ban on import cycles also applies to individual files.
-const FOLDERS_WITHOUT_CIRCLES: [&str; 9] = [
+const FOLDERS_WITHOUT_CIRCLES: [&str; 10] = [
     "shards/src/",
     "src/config/",
     "src/core/src/client/",
@@ -278,6 +278,7 @@ const FOLDERS_WITHOUT_CIRCLES: [&str; 9] = [
     "src/core/src/route/",
     "src/listen/",
     "src/run/",
+    "src/shard/",
     "src/websocket/",
 ];
 
