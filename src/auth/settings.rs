@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gnatsd_core::auth::Secret;
-use gnatsd_core::client::Transport;
 use gnatsd_core::permissions::Rules;
+use gnatsd_core::port::PortKind;
 
 use super::verifier::fingerprint;
 
@@ -63,12 +63,12 @@ impl Authorization {
             || !self.user.is_empty() && self.password.is_empty() && self.token.is_empty()
     }
 
-    /// Returns the settings for the port of `transport`, without the users who cannot log in there.
+    /// Returns the settings for the port of this `kind`, without the users who cannot log in there.
     ///
     /// These are users with other connection types, and users without a password whom the port
     /// neither identifies by a certificate nor has as its `no_auth_user`. Their names alone would
     /// otherwise be enough. If the `no_auth_user` is left out, clients need credentials.
-    pub fn for_port(&self, transport: Transport, maps_certificates: bool) -> Authorization {
+    pub fn for_port(&self, kind: PortKind, maps_certificates: bool) -> Authorization {
         let mut port = self.clone();
         if let Some(users) = &mut port.users {
             let is_anonymous = |user: &UserEntry| self.no_auth_user.as_ref() == Some(&user.name);
@@ -76,7 +76,7 @@ impl Authorization {
             users.retain(|user| {
                 let has_proof =
                     user.nkey.is_some() || !user.password.is_empty() || maps_certificates;
-                user.may_use(transport) && (has_proof || is_anonymous(user))
+                user.may_use(kind) && (has_proof || is_anonymous(user))
             });
             port.no_auth_user
                 .take_if(|_| was_listed && !users.iter().any(is_anonymous));
@@ -114,15 +114,15 @@ pub struct UserEntry {
     pub nkey: Option<[u8; 32]>,
     /// Permissions of the user, including `default_permissions`. `None` means no restrictions.
     pub permissions: Option<Rules>,
-    /// Only transport that the user may use. `None` allows both.
-    pub transport: Option<Transport>,
+    /// Only port on which the user may log in. `None` allows all ports for clients.
+    pub transport: Option<PortKind>,
     /// Name of the user's account. `None` is `$G`.
     pub account: Option<Arc<str>>,
 }
 
 impl UserEntry {
-    /// Returns whether the connection types of the user include `transport`.
-    pub fn may_use(&self, transport: Transport) -> bool {
-        self.transport.is_none_or(|only| only == transport)
+    /// Returns whether the connection types of the user include the port of this `kind`.
+    pub fn may_use(&self, kind: PortKind) -> bool {
+        self.transport.is_none_or(|only| only == kind)
     }
 }

@@ -296,10 +296,7 @@ fn tested_reload(
         Err(FinishError::Flag(error)) => return usage_error(program, &error),
         Err(FinishError::File(errors)) => return file_error(&errors),
     };
-    old.authorization.forget_secrets();
-    if let Some(websocket) = &mut old.websocket {
-        websocket.authorization.forget_secrets();
-    }
+    old.forget_secrets();
     match changes(&old, &new.options) {
         Ok(lines) if lines.is_empty() => print(format!("{program}: a reload changes nothing\n")),
         Ok(lines) => print(lines.iter().map(|line| format!("{line}\n")).collect()),

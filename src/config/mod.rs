@@ -5,7 +5,7 @@
 //! ```text
 //! load                    command line to Outcome
 //! file, flags, prepare    apply the file and the flags, then load certificates and users
-//! changes                 differences for a reload
+//! changes, ports          differences for a reload, and certificates and logins of each port
 //! table, options/         definitions of all options
 //! entries                 applies the entries of a block to its options
 //! block                   Opt, the definition of one option
@@ -34,6 +34,7 @@ mod flags;
 mod help_tls;
 mod load;
 mod options;
+mod ports;
 mod prepare;
 mod settings;
 mod spelling;
@@ -47,11 +48,12 @@ pub use error::{
 };
 pub use flags::{flag_error, secret_values};
 pub use load::{ConfigSource, Outcome, load, program_name};
-pub use prepare::{Prepared, PreparedWebSocket};
+pub use ports::{PortSettings, PortTls};
+pub use prepare::Prepared;
 pub use settings::{
     Advertise, Authorization, CONNECTIONS_MAX_DEFAULT, ClusterOptions, HOST_DEFAULT,
-    HandshakeFirst, MonitoringOptions, Options, PORT_DEFAULT, PORT_RANDOM, Pin, TlsOptions,
-    UserEntry, VERSION, WebSocketOptions,
+    HandshakeFirst, MonitoringOptions, Options, PORT_DEFAULT, PORT_RANDOM, Pin, PortAddress,
+    TlsOptions, UserEntry, VERSION, WebSocketOptions,
 };
 pub use url::Url;
 

@@ -2,6 +2,7 @@
 //!
 //! This module does not depend on the definitions of the options.
 
+mod address;
 mod advertise;
 mod cluster;
 pub(super) mod monitoring;
@@ -13,10 +14,12 @@ use std::time::Duration;
 
 use gnatsd_core::accounts::{AccountsSpec, DEFAULT_SYSTEM_ACCOUNT};
 use gnatsd_core::engine::{ErrorReports, Limits};
+use gnatsd_core::port::PortKind;
 use gnatsd_shards::DriverChoice;
 
 pub use crate::auth::{Authorization, UserEntry};
 pub use crate::tls::{HandshakeFirst, TlsOptions};
+pub use address::PortAddress;
 pub use advertise::Advertise;
 pub use cluster::ClusterOptions;
 pub use monitoring::MonitoringOptions;
@@ -161,6 +164,52 @@ with_defaults! {
         pub websocket: Option<WebSocketOptions>,
         /// Cluster settings, or `None` for a standalone server.
         pub cluster: Option<ClusterOptions>,
+    }
+}
+
+impl Options {
+    /// Returns the address of a port, or `None` if the server has no port of this kind.
+    pub fn address(&self, kind: PortKind) -> Option<PortAddress<'_>> {
+        let (host, port, advertise) = match kind {
+            PortKind::Monitor => {
+                let port = [self.http_port, self.https_port]
+                    .into_iter()
+                    .find(|&port| port != 0)?;
+                (&*self.http_host, port, None)
+            }
+            PortKind::Client => (&*self.host, self.port, self.client_advertise.as_ref()),
+            PortKind::WebSocket => {
+                let block = self.websocket.as_ref()?;
+                (&*block.host, block.port, block.advertise.as_ref())
+            }
+            PortKind::Route => {
+                let block = self.cluster.as_ref()?;
+                let host = Some(&*block.host).filter(|host| !host.is_empty());
+                (
+                    host.unwrap_or(HOST_DEFAULT),
+                    block.port,
+                    block.advertise.as_ref(),
+                )
+            }
+        };
+        Some(PortAddress {
+            host,
+            port,
+            advertise,
+        })
+    }
+
+    /// Replaces the passwords and tokens of clients and of monitoring with fingerprints.
+    pub(super) fn forget_secrets(&mut self) {
+        let websocket = self.websocket.as_mut().map(|port| &mut port.authorization);
+        let all = [
+            Some(&mut self.authorization),
+            websocket,
+            self.monitoring.login.as_mut(),
+        ];
+        all.into_iter()
+            .flatten()
+            .for_each(Authorization::forget_secrets);
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use gnatsd_core::client::Transport;
+use gnatsd_core::port::PortKind;
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
@@ -36,8 +36,8 @@ pub struct Accepted {
     pub cid: u64,
     /// Address of the client. An IPv4-mapped IPv6 address is converted to IPv4.
     pub peer: SocketAddr,
-    /// Transport of the port that the client has connected to.
-    pub transport: Transport,
+    /// Kind of the port that the connection was made to.
+    pub kind: PortKind,
     /// Whether the connection must be refused because the server is at its connection limit.
     pub is_refused: bool,
 }
@@ -55,8 +55,8 @@ impl ConnectionIds {
 
 /// Accepts client connections and hands each to the shard with the fewest connections.
 pub struct Acceptor {
-    /// Transport of the port.
-    pub transport: Transport,
+    /// Kind of the port.
+    pub kind: PortKind,
     /// Per-shard connection counts and the server-wide connection limit.
     pub counts: Arc<OpenCounts>,
     /// Callback that hands a connection to the shard with the given index.
@@ -144,7 +144,7 @@ impl Acceptor {
             stream,
             cid,
             peer,
-            transport: self.transport,
+            kind: self.kind,
             is_refused: !is_admitted,
         };
         (self.send_to_shard)(shard, accepted);

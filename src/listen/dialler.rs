@@ -4,9 +4,8 @@ use std::io;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
+use gnatsd_core::port::PortKind;
 use gnatsd_core::quote::Printable;
-
-use gnatsd_core::client::Transport;
 
 use super::acceptor::{Accepted, ConnectionIds, prepare};
 use crate::text::error_text;
@@ -39,7 +38,7 @@ pub fn connect(address: SocketAddr, ids: &ConnectionIds) -> Result<Accepted, Str
             stream,
             cid: ids.next(),
             peer: address,
-            transport: Transport::Tcp,
+            kind: PortKind::Route,
             is_refused: false,
         }),
         Err(e) if e.kind() == io::ErrorKind::TimedOut => {

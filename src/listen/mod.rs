@@ -11,4 +11,4 @@ mod socket;
 pub use acceptor::{Accepted, Acceptor, ConnectionIds};
 pub use dialler::{connect, resolve};
 pub use open_counts::OpenCounts;
-pub use socket::{BoundSocket, is_shut_down, listen_in_place_of};
+pub use socket::{bind, is_shut_down, listen, listen_in_place_of};

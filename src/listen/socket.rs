@@ -15,60 +15,40 @@ use crate::text::{bracketed, error_text, host_port};
 /// Requested listen backlog. The kernel caps it at `net.core.somaxconn`.
 const BACKLOG: i32 = i32::MAX;
 
-/// Socket that is bound but not yet listening. Used to detect port conflicts early.
-#[derive(Debug)]
-pub struct BoundSocket {
-    socket: Socket,
-    address: SocketAddr,
+/// Binds a socket to a host and port, which detects a conflict early. Port -1 selects a free port.
+/// Connections are refused until [`listen`] is called.
+///
+/// # Errors
+/// Returns the same message as Go, which scripts rely on: `listen tcp H:P: bind: address already in
+/// use`.
+pub fn bind(host: &str, port: i64) -> Result<TcpListener, String> {
+    bind_with(host, port, false)
 }
 
-impl BoundSocket {
-    /// Binds a socket to a host and port. Port -1 selects a free port.
-    ///
-    /// # Errors
-    /// Returns the same message as Go, which scripts rely on: `listen tcp H:P: bind: address
-    /// already in use`.
-    pub fn bind(host: &str, port: i64) -> Result<BoundSocket, String> {
-        Self::bind_with(host, port, false)
-    }
+/// Binds a socket. `shares_port` sets SO_REUSEPORT.
+fn bind_with(host: &str, port: i64, shares_port: bool) -> Result<TcpListener, String> {
+    let shown = format!("{}:{port}", bracketed(host));
+    let number = match port {
+        -1 => 0,
+        port => {
+            u16::try_from(port).map_err(|_| format!("listen tcp: address {port}: invalid port"))?
+        }
+    };
+    let bound = match resolve(host, number) {
+        Some(address) if address.ip().is_unspecified() => bind_to_all(number, shares_port),
+        Some(address) => bind_socket(address, false, shares_port),
+        None => return Err(format!("listen tcp: lookup {host}: no such host")),
+    };
+    let socket = bound.map_err(|e| format!("listen tcp {shown}: bind: {}", error_text(&e)))?;
+    Ok(socket.into())
+}
 
-    /// Binds a socket. `shares_port` sets SO_REUSEPORT.
-    fn bind_with(host: &str, port: i64, shares_port: bool) -> Result<BoundSocket, String> {
-        let shown = format!("{}:{port}", bracketed(host));
-        let number = match port {
-            -1 => 0,
-            port => u16::try_from(port)
-                .map_err(|_| format!("listen tcp: address {port}: invalid port"))?,
-        };
-        let bound = match resolve(host, number) {
-            Some(address) if address.ip().is_unspecified() => bind_to_all(number, shares_port),
-            Some(address) => bind_socket(address, false, shares_port),
-            None => return Err(format!("listen tcp: lookup {host}: no such host")),
-        };
-        let socket = bound.map_err(|e| format!("listen tcp {shown}: bind: {}", error_text(&e)))?;
-        let address = socket.local_addr().ok().and_then(|a| a.as_socket());
-        let address = address.ok_or_else(|| format!("listen tcp {shown}: no local address"))?;
-        Ok(BoundSocket { socket, address })
-    }
-
-    /// Returns the address that the socket is bound to.
-    pub fn address(&self) -> SocketAddr {
-        self.address
-    }
-
-    /// Returns the port that the socket is bound to.
-    pub fn port(&self) -> u16 {
-        self.address.port()
-    }
-
-    /// Starts listening for connections.
-    ///
-    /// # Errors
-    /// Returns an error if the `listen` system call fails.
-    pub fn listen(self) -> io::Result<TcpListener> {
-        self.socket.listen(BACKLOG)?;
-        Ok(self.socket.into())
-    }
+/// Lets a socket from [`bind`] listen for connections.
+///
+/// # Errors
+/// Returns an error if another socket has begun to listen on the same address.
+pub fn listen(socket: &TcpListener) -> io::Result<()> {
+    SockRef::from(socket).listen(BACKLOG)
 }
 
 /// Opens a replacement listener while `old` is still open.
@@ -77,7 +57,7 @@ impl BoundSocket {
 /// and `0.0.0.0:4222`.
 ///
 /// # Errors
-/// Returns a Go-style message, like [`BoundSocket::bind`].
+/// Returns a Go-style message, like [`bind`].
 pub fn listen_in_place_of(
     old: Option<&TcpListener>,
     host: &str,
@@ -93,11 +73,9 @@ pub fn listen_in_place_of(
     if let Some(old) = old {
         share(old, true);
     }
-    let new = BoundSocket::bind_with(host, port, old.is_some()).and_then(|bound| {
-        let address = host_port(host, bound.port());
-        bound
-            .listen()
-            .map_err(|e| format!("listen tcp {address}: {}", error_text(&e)))
+    let new = bind_with(host, port, old.is_some()).and_then(|socket| {
+        let refuse = |e| format!("listen tcp {}: {}", host_port(host, port), error_text(&e));
+        listen(&socket).map_err(refuse).map(|()| socket)
     });
     if let Some(old) = old {
         for listener in new.iter().chain([old]) {
@@ -176,7 +154,7 @@ mod tests {
     /// Asserts that a port cannot be bound again.
     #[track_caller]
     fn assert_in_use(host: &str, port: u16) {
-        let error = BoundSocket::bind(host, port.into()).unwrap_err();
+        let error = bind(host, port.into()).unwrap_err();
         let address = host_port(host, port);
         assert_eq!(
             error,
@@ -189,9 +167,9 @@ mod tests {
         // The machine may have no IPv6.
         let has_v6 = TcpListener::bind("[::1]:0").is_ok();
         for host in ["0.0.0.0", "", "::", "[::]"] {
-            let bound = BoundSocket::bind(host, -1).unwrap();
-            let port = bound.port();
-            let _listener = bound.listen().unwrap();
+            let bound = bind(host, -1).unwrap();
+            let port = bound.local_addr().unwrap().port();
+            listen(&bound).unwrap();
             TcpStream::connect(("127.0.0.1", port)).unwrap();
             if has_v6 {
                 TcpStream::connect(("::1", port)).unwrap();
@@ -218,9 +196,9 @@ mod tests {
 
     #[test]
     fn ipv4_address_can_be_written_as_ipv6() {
-        let bound = BoundSocket::bind("::ffff:127.0.0.1", -1).unwrap();
-        let port = bound.port();
-        let _listener = bound.listen().unwrap();
+        let bound = bind("::ffff:127.0.0.1", -1).unwrap();
+        let port = bound.local_addr().unwrap().port();
+        listen(&bound).unwrap();
         TcpStream::connect(("127.0.0.1", port)).unwrap();
     }
 
@@ -247,11 +225,11 @@ mod tests {
     #[test]
     fn error_texts() {
         assert_eq!(
-            BoundSocket::bind("127.0.0.1", 70000).unwrap_err(),
+            bind("127.0.0.1", 70000).unwrap_err(),
             "listen tcp: address 70000: invalid port"
         );
         assert_eq!(
-            BoundSocket::bind("no.such.host.invalid", 1).unwrap_err(),
+            bind("no.such.host.invalid", 1).unwrap_err(),
             "listen tcp: lookup no.such.host.invalid: no such host"
         );
     }

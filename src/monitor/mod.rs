@@ -27,6 +27,7 @@ use std::io;
 use std::sync::Arc;
 
 use gnatsd_core::accounts::Accounts;
+use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::time::Time;
 
@@ -50,20 +51,12 @@ pub struct ActiveConfig {
     pub info: ServerInfo,
     /// Accounts of the server.
     pub accounts: Arc<Accounts>,
-    /// Port that other servers connect to. `None` if the server is not in a cluster.
-    pub route_port: Option<u16>,
-    /// TLS configuration for the monitoring port. `None` means HTTP without TLS.
-    pub tls: Option<TlsServer>,
-    /// TLS configuration for clients.
-    pub client_tls: Option<TlsServer>,
-    /// TLS configuration for routes from other servers.
-    pub route_tls: Option<TlsServer>,
+    /// Ports that the server listens on.
+    pub ports: Ports<ActivePort>,
     /// Time at which the configuration was loaded.
     pub loaded: Time,
     /// Digest of the configuration file. Empty without a file.
     pub digest: String,
-    /// Port for WebSocket clients. `None` if the server has none.
-    pub websocket: Option<ActiveWebSocket>,
     /// Login for the monitoring port. `None` admits everybody.
     pub login: Option<Arc<Authenticator>>,
     /// Number of reloads that have failed since the start.
@@ -72,29 +65,39 @@ pub struct ActiveConfig {
     pub has_failed_reload: bool,
 }
 
-/// Port for WebSocket clients that the server currently has.
+/// Port that the server listens on.
 #[derive(Clone, Debug)]
-pub struct ActiveWebSocket {
+pub struct ActivePort {
     /// Number of the port.
-    pub port: u16,
-    /// Addresses of the WebSocket ports in the cluster.
+    pub number: u16,
+    /// Addresses of the ports of this kind in the cluster, if clients connect to them.
     pub connect_urls: Vec<String>,
     /// TLS configuration of the port. `None` means no TLS.
     pub tls: Option<TlsServer>,
 }
 
 impl ActiveConfig {
+    /// Returns the port that other servers connect to, or `None` outside of a cluster.
+    pub fn route_port(&self) -> Option<u16> {
+        Some(self.ports.get(PortKind::Route)?.number)
+    }
+
+    /// Returns the TLS configuration of a port, or `None` if there is no such port with TLS.
+    fn tls(&self, kind: PortKind) -> Option<&TlsServer> {
+        self.ports.get(kind)?.tls.as_ref()
+    }
+
     /// Returns the name and the TLS configuration of each port with a certificate of its own.
     fn certificates(&self) -> impl Iterator<Item = (&'static str, &TlsServer)> {
-        let websocket = self.websocket.as_ref().and_then(|port| port.tls.as_ref());
-        let ports = [
-            ("client", self.client_tls.as_ref()),
-            ("cluster", self.route_tls.as_ref()),
-            ("websocket", websocket),
-        ];
-        ports
-            .into_iter()
-            .filter_map(|(name, tls)| Some((name, tls?)))
+        self.ports.iter().filter_map(|(kind, port)| {
+            let name = match kind {
+                PortKind::Monitor => return None,
+                PortKind::Client => "client",
+                PortKind::WebSocket => "websocket",
+                PortKind::Route => "cluster",
+            };
+            Some((name, port.tls.as_ref()?))
+        })
     }
 }
 

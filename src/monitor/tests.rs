@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use gnatsd_core::client::Transport;
 use gnatsd_core::engine::snapshot::{
     AccountTotals, ConnAccount, ConnLoad, ConnQuery, ConnSnapshot, OwnerTotals, ShardStats,
     SubSnapshot, SubjectCount, Traffic,
 };
 use gnatsd_core::interest::{AccountId, ConnKey};
+use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::route::DownRoute;
 use gnatsd_core::time::Time;
@@ -34,7 +34,7 @@ pub(super) fn conn(cid: u64) -> ConnSnapshot {
         cid,
         ip: IpAddr::V4(Ipv4Addr::LOCALHOST),
         port: 4000,
-        transport: Transport::Tcp,
+        kind: PortKind::Client,
         encryption: None,
         start: Time(1_000),
         last_activity: Time(2_000),
@@ -198,9 +198,7 @@ impl ShardQueries for Arc<FakeShards> {
 pub(super) fn config() -> ActiveConfig {
     ActiveConfig {
         accounts: Arc::default(),
-        route_port: None,
-        client_tls: None,
-        route_tls: None,
+        ports: Ports::default(),
         options: Arc::new(Options {
             host: "127.0.0.1".into(),
             http_host: "127.0.0.1".into(),
@@ -217,10 +215,8 @@ pub(super) fn config() -> ActiveConfig {
             port: 4333,
             ..ServerInfo::default()
         },
-        tls: None,
         loaded: Time::ZERO,
         digest: String::new(),
-        websocket: None,
         login: None,
         failed_reloads: 0,
         has_failed_reload: false,

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use gnatsd_core::port::PortKind;
+
 use super::ActiveConfig;
 use super::http::{Effort, SHARD_UNAVAILABLE_BODY, Site};
 use super::pages::{Content, Kind, PageError, Pages};
@@ -45,7 +47,7 @@ impl<'a> Destination<'a> {
 
 impl Site for Pages {
     fn tls(&self) -> Option<TlsServer> {
-        self.config().tls.clone()
+        self.config().tls(PortKind::Monitor).cloned()
     }
 
     fn login(&self, request: &Request) -> Option<Arc<Authenticator>> {

@@ -1,50 +1,70 @@
-//! Starts the threads that accept clients and distribute them to the shards.
+//! Starts the threads that accept the connections of each port.
 
+use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
 
-use gnatsd_core::client::Transport;
+use gnatsd_core::port::PortKind;
 use gnatsd_shards::Handle;
 
-use super::websocket::WebSocketPort;
-use crate::config::Options;
 use crate::listen::{Acceptor, ConnectionIds, OpenCounts};
+use crate::monitor::{self, Pages};
 use crate::shard::control::Control;
+use crate::text::error_text;
 
-/// What the acceptors of all ports for clients share.
+/// Destinations of accepted connections.
 pub(super) struct Acceptors {
+    /// Numbers of the open connections of all ports for clients.
     counts: Arc<OpenCounts>,
+    /// All shards. In a cluster, the last one owns the routes.
     shards: Vec<Handle<Control>>,
     ids: Arc<ConnectionIds>,
+    pages: Arc<Pages>,
+    /// Threads of the monitoring port. They start with its first listener.
+    monitor: Option<monitor::Port>,
 }
 
 impl Acceptors {
-    pub(super) fn new(counts: &Arc<OpenCounts>, shards: &[Handle<Control>]) -> Self {
+    pub(super) fn new(
+        counts: &Arc<OpenCounts>,
+        shards: &[Handle<Control>],
+        pages: &Arc<Pages>,
+    ) -> Self {
         Acceptors {
             counts: Arc::clone(counts),
             shards: shards.to_vec(),
             ids: Arc::default(),
+            pages: Arc::clone(pages),
+            monitor: None,
         }
     }
 
-    /// Returns the generator of connection ids, which routes use, too.
+    /// Returns the generator of connection ids, which dialled routes use, too.
     pub(super) fn ids(&self) -> &Arc<ConnectionIds> {
         &self.ids
     }
 
-    /// Starts the thread for one port.
+    /// Starts accepting the connections of `listener`, until it is shut down.
     ///
     /// # Errors
-    /// Returns an error message if the thread cannot be started.
+    /// Returns an error message if the process runs out of threads or file descriptors.
     pub(super) fn start(
-        &self,
+        &mut self,
+        kind: PortKind,
         listener: &Arc<TcpListener>,
-        transport: Transport,
     ) -> Result<(), String> {
-        let shards = self.shards.clone();
+        let (counts, first_shard) = match kind {
+            PortKind::Monitor => {
+                let started = self.start_monitor(listener);
+                return started.map_err(|e| format!("Can't start monitoring: {}", error_text(&e)));
+            }
+            PortKind::Client | PortKind::WebSocket => (Arc::clone(&self.counts), 0),
+            PortKind::Route => (Arc::new(OpenCounts::new(1)), self.shards.len() - 1),
+        };
+        let shards = self.shards[first_shard..].to_vec();
         let acceptor = Acceptor {
-            transport,
-            counts: Arc::clone(&self.counts),
+            kind,
+            counts,
             send_to_shard: Box::new(move |shard, accepted| {
                 // Sending fails only if the shard has ended, and then the process ends, too.
                 if let Some(shard) = shards.get(shard) {
@@ -59,19 +79,12 @@ impl Acceptors {
             .map_err(|e| format!("cannot start the acceptor: {e}"))
     }
 
-    /// Logs the WebSocket port and starts its thread, if there is such a port.
-    ///
-    /// # Errors
-    /// Like [`start`](Self::start).
-    pub(super) fn start_websocket(
-        &self,
-        port: Option<&WebSocketPort>,
-        options: &Options,
-    ) -> Result<(), String> {
-        let (Some(port), Some(options)) = (port, &options.websocket) else {
-            return Ok(());
+    fn start_monitor(&mut self, listener: &TcpListener) -> io::Result<()> {
+        let threads = match &mut self.monitor {
+            Some(threads) => threads,
+            none => none.insert(monitor::serve(Arc::clone(&self.pages))?),
         };
-        port.log(options);
-        self.start(port.listener(), Transport::WebSocket)
+        threads.listen(listener.try_clone()?);
+        Ok(())
     }
 }

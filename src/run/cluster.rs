@@ -1,113 +1,32 @@
-//! Starts the cluster: the port for other servers, and the routes to them.
+//! Configures the routes to other servers, and tells clients about the cluster.
 
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, never, unbounded};
-use gnatsd_core::client::Transport;
-use gnatsd_core::engine::ClusterConfig;
+use gnatsd_core::engine::{ClusterConfig, EngineConfig};
 use gnatsd_core::permissions::{AccessLists, Permissions, Rules};
+use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::proto::route::RouteInfo;
 use gnatsd_core::route::{Address, ClientUrls, MeshConfig, RouteUrl};
 use gnatsd_shards::Handle;
-use log::{error, info};
+use log::error;
 
 use super::Server;
 use super::interfaces::interface_addresses;
-use super::websocket::WebSocketPort;
-use crate::config::{Advertise, ClusterOptions, Options};
-use crate::listen::{Acceptor, BoundSocket, ConnectionIds, OpenCounts};
+use crate::config::{ClusterOptions, Options, PortAddress};
+use crate::listen::ConnectionIds;
 use crate::shard::control::{ClusterChange, Control, RouteServices};
 use crate::shard::{ShardConfig, roll_out};
-use crate::text::{error_text, host_port};
+use crate::text::host_port;
 
 /// Route protocol version that this server announces to other servers. See [`RouteInfo::proto`].
 const ROUTE_PROTO: i64 = 2;
 
-/// Listening socket for incoming route connections from cluster peers. They wait in its backlog
-/// until the server is ready.
-#[derive(Debug)]
-pub(super) struct RoutePort {
-    /// Configured listen host, used in log messages.
-    host: String,
-    address: SocketAddr,
-    listener: TcpListener,
-}
-
-impl RoutePort {
-    /// Listens on the configured cluster port.
-    ///
-    /// # Errors
-    /// Returns a fatal error message for the caller to log.
-    pub(super) fn open(cluster: &ClusterOptions) -> Result<Self, String> {
-        let (host, port) = (listen_host(cluster), cluster.port);
-        let refuse = |text: String| format!("Error listening on router port: {port} - {text}");
-        let bound = BoundSocket::bind(host, port.into()).map_err(refuse)?;
-        Ok(RoutePort {
-            host: host.to_owned(),
-            address: bound.address(),
-            listener: bound.listen().map_err(|e| refuse(error_text(&e)))?,
-        })
-    }
-
-    /// Returns the port number for incoming route connections.
-    pub(super) fn port(&self) -> u16 {
-        self.address.port()
-    }
-
-    /// Returns the local address for incoming route connections.
-    pub(super) fn address(&self) -> SocketAddr {
-        self.address
-    }
-
-    /// Starts accepting route connections and connecting to the configured peers. All routes are
-    /// handled by `shard`.
-    ///
-    /// # Errors
-    /// Returns a fatal error message for the caller to log.
-    pub(super) fn start(
-        self,
-        shard: &Handle<Control>,
-        ids: &Arc<ConnectionIds>,
-        cluster_name: &str,
-    ) -> Result<OtherServers, String> {
-        let address = host_port(&self.host, self.port());
-        info!("Listening for route connections on {address}");
-        let to = shard.clone();
-        let acceptor = Acceptor {
-            transport: Transport::Tcp,
-            counts: Arc::new(OpenCounts::new(1)),
-            send_to_shard: Box::new(move |_, accepted| {
-                // Sending fails only if the shard has ended, and then the process ends, too.
-                let _ = to.send(Control::Open(accepted));
-            }),
-            ids: Arc::clone(ids),
-        };
-        acceptor
-            .spawn(Arc::new(self.listener))
-            .map_err(|e| format!("cannot start the acceptor: {e}"))?;
-        let (sender, changes) = unbounded();
-        let services = RouteServices {
-            shard: shard.clone(),
-            ids: Arc::clone(ids),
-            changes: sender,
-        };
-        let _ = shard.send(Control::StartRoutes(services));
-        Ok(OtherServers {
-            own_address: Some(self.address),
-            changes,
-            cluster_name: cluster_name.to_owned(),
-            client_urls: None,
-        })
-    }
-}
-
 /// What the server tells its clients about the cluster.
 #[derive(Debug)]
 pub(super) struct OtherServers {
-    /// Address on which this server listens for routes.
-    pub(super) own_address: Option<SocketAddr>,
     /// Receives the changes that clients must learn.
     pub(super) changes: Receiver<ClusterChange>,
     /// Name of the cluster, which may be adopted from a peer. Empty if there is none.
@@ -117,12 +36,25 @@ pub(super) struct OtherServers {
 }
 
 impl OtherServers {
-    /// Creates the state for a standalone server with no cluster peers.
-    pub(super) fn none() -> Self {
+    /// Lets `shard` connect to the configured servers. It is `None` outside of a cluster.
+    pub(super) fn start(
+        shard: Option<&Handle<Control>>,
+        ids: &Arc<ConnectionIds>,
+        cluster_name: &str,
+    ) -> Self {
+        let changes = shard.map_or_else(never, |shard| {
+            let (sender, changes) = unbounded();
+            let services = RouteServices {
+                shard: shard.clone(),
+                ids: Arc::clone(ids),
+                changes: sender,
+            };
+            let _ = shard.send(Control::StartRoutes(services));
+            changes
+        });
         OtherServers {
-            own_address: None,
-            changes: never(),
-            cluster_name: String::new(),
+            changes,
+            cluster_name: cluster_name.to_owned(),
             client_urls: None,
         }
     }
@@ -135,10 +67,24 @@ impl Server {
             ClusterChange::ClientUrls(urls) => self.other_servers.client_urls = Some(urls),
             ClusterChange::Name(name) => self.other_servers.cluster_name = name,
         }
-        let config = self.with_other_servers((*self.config).clone());
-        let differs =
-            |transport| config.engine.info_for(transport) != self.config.engine.info_for(transport);
-        if differs(Transport::Tcp) || differs(Transport::WebSocket) {
+        self.update_info((*self.config).clone());
+    }
+
+    /// Tells the clients and the other servers that this server is in lame duck mode.
+    pub(super) fn announce_lame_duck(&mut self) {
+        let mut config = (*self.config).clone();
+        config.change_info(|info, _| info.ldm = true);
+        if let Some(cluster) = &mut Arc::make_mut(&mut config.engine).cluster {
+            cluster.info.ldm = true;
+        }
+        self.update_info(config);
+    }
+
+    /// Adds the state of the cluster to `config`, and switches to it if an INFO has changed.
+    fn update_info(&mut self, config: ShardConfig) {
+        let config = self.with_other_servers(config);
+        let differs = |kind| config.engine.info_for(kind) != self.config.engine.info_for(kind);
+        if PortKind::ALL.into_iter().any(differs) {
             self.config = Arc::new(config);
             self.monitor.set_info(&self.config.engine);
             drop(roll_out(self.runtime.handles(), &self.config));
@@ -146,85 +92,78 @@ impl Server {
     }
 
     /// Adds what the server has learned from other servers to the INFO for clients.
+    ///
+    /// `connect_urls` stays empty until a server has joined. It then begins with the addresses of
+    /// this server, except in lame duck mode.
     pub(super) fn with_other_servers(&self, mut config: ShardConfig) -> ShardConfig {
-        if self
-            .options
-            .cluster
-            .as_ref()
-            .is_some_and(|c| c.name.is_none())
-        {
-            config = config.with_cluster_name(&self.other_servers.cluster_name);
-        }
-        match self.all_client_urls() {
-            Some(urls) => config.with_connect_urls(&urls),
-            None => config,
-        }
-    }
-
-    /// Returns the URLs to advertise to clients: the local server's first, then its peers'. Returns
-    /// `None` if no peer has joined yet or `no_advertise` is set.
-    fn all_client_urls(&self) -> Option<ClientUrls> {
-        let cluster = self.options.cluster.as_ref();
-        let is_hidden = cluster.is_none_or(|cluster| cluster.no_advertise);
-        let others = self.other_servers.client_urls.as_ref();
-        let others = others.filter(|_| !is_hidden)?;
-        let all = |transport| [self.own_client_urls.of(transport), others.of(transport)].concat();
-        Some(ClientUrls {
-            tcp: all(Transport::Tcp),
-            websocket: all(Transport::WebSocket),
-        })
+        let Some(cluster) = &self.options.cluster else {
+            return config;
+        };
+        let (own, others) = (own_client_urls(&config.engine), &self.other_servers);
+        config.change_info(|info, kind| {
+            if cluster.name.is_none() {
+                info.cluster.clone_from(&others.cluster_name);
+            }
+            if let Some(others) = others
+                .client_urls
+                .as_ref()
+                .filter(|_| !cluster.no_advertise)
+            {
+                info.connect_urls = [own.of(kind), others.of(kind)].concat();
+            }
+        });
+        config
     }
 }
 
-/// Returns the host to listen on for route connections, defaulting to `0.0.0.0`.
-fn listen_host(cluster: &ClusterOptions) -> &str {
-    match cluster.host.as_str() {
-        "" => "0.0.0.0",
-        host => host,
-    }
+/// Returns the addresses at which this server wants new clients.
+fn own_client_urls(engine: &EngineConfig) -> ClientUrls {
+    let cluster = engine.cluster.as_ref().filter(|cluster| !cluster.info.ldm);
+    cluster.map_or_else(ClientUrls::default, |cluster| ClientUrls {
+        tcp: cluster.info.connect_urls.clone(),
+        websocket: cluster.info.ws_connect_urls.clone(),
+    })
 }
 
-/// Builds the runtime configuration for cluster routes.
+/// Builds the configuration for the routes, or returns `None` outside of a cluster.
 ///
-/// `port` and `client_port` are the bound ports, and `client` is the INFO sent to clients.
-/// `client_urls` are the local server's addresses, which peers advertise to their clients.
+/// `bound` has the addresses that the server listens on, and `client` is the INFO for clients.
 pub(super) fn cluster_config(
     options: &Options,
-    cluster: &ClusterOptions,
-    (port, client_port): (u16, u16),
+    bound: &Ports<SocketAddr>,
     client: &ServerInfo,
-    client_urls: &ClientUrls,
-) -> ClusterConfig {
-    let mesh = mesh_config(options, cluster, port, client_port);
-    let (host, port, ip) = match &cluster.advertise {
-        None => (listen_host(cluster).to_owned(), port, String::new()),
-        Some(advertise) => {
-            let port = advertise.port.unwrap_or(port);
-            let ip = format!("nats-route://{}/", host_port(&advertise.host, port));
-            (advertise.host.clone(), port, ip)
-        }
+) -> Option<ClusterConfig> {
+    let (cluster, address) = (options.cluster.as_ref()?, options.address(PortKind::Route)?);
+    let route_port = bound.get(PortKind::Route)?.port();
+    let (host, port) = address.advertised(route_port);
+    let ip = address
+        .advertise
+        .map(|_| format!("nats-route://{}/", host_port(host, port)));
+    let client_urls = |kind| match (options.address(kind), bound.get(kind)) {
+        (Some(address), Some(bound)) if !cluster.no_advertise => port_urls(address, bound.port()),
+        _ => Vec::new(),
     };
     let permissions = cluster.permissions.as_ref();
     let has_login = !cluster.user.is_empty();
-    ClusterConfig {
+    Some(ClusterConfig {
         info: RouteInfo {
             server_id: client.server_id.clone(),
             server_name: client.server_name.clone(),
             version: client.version.clone(),
             proto: ROUTE_PROTO,
             go: client.go.clone(),
-            host,
+            host: host.to_owned(),
             port,
             headers: client.headers,
             auth_required: has_login,
             tls_required: cluster.tls.is_some(),
             tls_verify: cluster.tls.is_some(),
             max_payload: client.max_payload,
-            ip,
+            ip: ip.unwrap_or_default(),
             cluster: cluster.name.clone().unwrap_or_default(),
             cluster_dynamic: cluster.name.is_none(),
-            connect_urls: client_urls.tcp.clone(),
-            ws_connect_urls: client_urls.websocket.clone(),
+            connect_urls: client_urls(PortKind::Client),
+            ws_connect_urls: client_urls(PortKind::WebSocket),
             route_pool_size: cluster.pool_size.into(),
             bilingual: true,
             via: true,
@@ -236,43 +175,44 @@ pub(super) fn cluster_config(
             ..RouteInfo::default()
         },
         credentials: has_login.then(|| (cluster.user.clone(), cluster.password.clone())),
-        mesh,
+        mesh: mesh_config(cluster, (address.host, route_port), bound),
         error_reports: options.error_reports,
         import: permissions.map(|rules| subscriptions(&rules.publish)),
         export: permissions.map(|rules| subscriptions(&rules.subscribe)),
-    }
+    })
 }
 
+/// Builds the options for dialling. `host` and `port` are those of the port for routes.
 fn mesh_config(
-    options: &Options,
     cluster: &ClusterOptions,
-    port: u16,
-    client_port: u16,
+    (host, port): (&str, u16),
+    bound: &Ports<SocketAddr>,
 ) -> MeshConfig {
     let interfaces = interface_addresses();
-    let addresses = |host: &str, port| listen_addresses(host, port, &interfaces);
-    let mut service_addresses = addresses(&options.host, client_port);
-    if let Ok(port @ 1..) = u16::try_from(options.http_port.max(options.https_port)) {
-        service_addresses.extend(addresses(&options.http_host, port));
-    }
+    let addresses = |at| listen_addresses(at, &interfaces);
+    let own = host.parse().ok().map(|ip| SocketAddr::new(ip, port));
+    let services = bound.iter().filter(|&(kind, _)| kind != PortKind::Route);
     MeshConfig {
         routes: cluster.routes.iter().map(route_url).collect(),
         has_backoff: cluster.connect_backoff,
         retries: cluster.connect_retries,
-        own_addresses: addresses(listen_host(cluster), port),
-        service_addresses,
+        own_addresses: own.into_iter().flat_map(addresses).collect(),
+        service_addresses: services.flat_map(|(_, &at)| addresses(at)).collect(),
         pinned_accounts: cluster.pinned_accounts.clone(),
     }
 }
 
-/// Returns the addresses of a socket that listens on `host`. It is empty if `host` is a name.
-fn listen_addresses(host: &str, port: u16, interfaces: &[IpAddr]) -> Vec<SocketAddr> {
-    let Ok(host) = host.parse::<IpAddr>() else {
-        return Vec::new();
-    };
-    let is_served = |ip: &&IpAddr| host.is_unspecified() && (ip.is_ipv4() || host.is_ipv6());
-    let ips = interfaces.iter().filter(is_served).chain([&host]);
-    ips.map(|&ip| SocketAddr::new(ip, port)).collect()
+/// Returns the addresses that lead to a socket that is bound to `at`.
+fn listen_addresses(at: SocketAddr, interfaces: &[IpAddr]) -> Vec<SocketAddr> {
+    let is_served = |ip: &IpAddr| at.ip().is_unspecified() && (ip.is_ipv4() || at.is_ipv6());
+    let ips = interfaces
+        .iter()
+        .copied()
+        .chain([Ipv4Addr::UNSPECIFIED.into()]);
+    let others = ips
+        .filter(is_served)
+        .map(|ip| SocketAddr::new(ip, at.port()));
+    others.chain([at]).collect()
 }
 
 /// Builds subscribe permissions from the given allow and deny lists.
@@ -294,36 +234,11 @@ fn route_url(url: &crate::config::Url) -> RouteUrl {
     }
 }
 
-/// Returns the local server's `host:port` addresses, which cluster peers advertise to their
-/// clients. `port` is the port for TCP clients. There are none without a cluster.
-pub(super) fn own_client_urls(
-    options: &Options,
-    port: u16,
-    websocket: Option<&WebSocketPort>,
-) -> ClientUrls {
-    if options
-        .cluster
-        .as_ref()
-        .is_none_or(|cluster| cluster.no_advertise)
-    {
-        return ClientUrls::default();
-    }
-    let websocket = options.websocket.as_ref().zip(websocket);
-    ClientUrls {
-        tcp: listener_urls(options.client_advertise.as_ref(), &options.host, port),
-        websocket: websocket.map_or_else(Vec::new, |(options, port)| {
-            listener_urls(options.advertise.as_ref(), &options.host, port.port())
-        }),
-    }
-}
-
-/// Returns the addresses at which clients can reach a listener.
-fn listener_urls(advertise: Option<&Advertise>, host: &str, port: u16) -> Vec<String> {
-    if let Some(advertise) = advertise {
-        return vec![host_port(&advertise.host, advertise.port.unwrap_or(port))];
-    }
-    let is_any = host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
-    if !is_any && !host.is_empty() {
+/// Returns the addresses at which clients can reach the port with the number `bound`.
+fn port_urls(address: PortAddress<'_>, bound: u16) -> Vec<String> {
+    let (host, port) = address.advertised(bound);
+    let is_any = host.is_empty() || host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+    if address.advertise.is_some() || !is_any {
         return vec![host_port(host, port)];
     }
     let reachable = interface_addresses().into_iter().filter(is_reachable);

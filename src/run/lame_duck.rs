@@ -6,19 +6,15 @@
 //! cluster then keeps its routes for [`ROUTE_DRAIN_TIME`].
 
 use std::hash::BuildHasher;
-use std::net::Shutdown;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, at, bounded, never};
+use gnatsd_core::port::PortKind;
 use gnatsd_shards::Handle;
 use log::info;
-use socket2::SockRef;
 
 use super::Server;
-use super::websocket::WebSocketPort;
 use crate::shard::control::Control;
-use crate::shard::roll_out;
 
 /// How long to wait for the shards to list their clients.
 const LIST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -81,15 +77,10 @@ impl Server {
         info!("Entering lame duck mode, stop accepting new clients");
         self.service_manager
             .notify("STOPPING=1\nSTATUS=Lame duck mode, closing all clients");
-        // This fails only if the socket is already shut down.
-        let _ = SockRef::from(&self.listener).shutdown(Shutdown::Both);
-        self.websocket.iter().for_each(WebSocketPort::close);
+        self.listeners.close(PortKind::has_clients);
         // A configuration that is being read must not replace the options below.
         self.reloads.cancel();
-        let own_urls = std::mem::take(&mut self.own_client_urls);
-        self.config = Arc::new(self.config.for_lame_duck(&own_urls));
-        drop(roll_out(self.runtime.handles(), &self.config));
-        self.monitor.set_info(&self.config.engine);
+        self.announce_lame_duck();
         self.system.announce_lame_duck();
         let total = self.options.lame_duck_duration;
         let (grace, drain_time) = match self.counts.total() {

@@ -7,6 +7,7 @@ mod cluster;
 mod forced_moves;
 mod interfaces;
 mod lame_duck;
+mod listeners;
 pub mod mkpasswd;
 mod monitoring;
 mod notify;
@@ -22,44 +23,42 @@ pub mod signal_command;
 mod signals;
 mod stop;
 mod surplus;
-mod websocket;
 
-use std::net::TcpListener;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ::log::{debug, error, info, warn};
 use crossbeam_channel::{Receiver, never, select};
-use gnatsd_core::client::Transport;
 use gnatsd_core::client::outbox::BACKLOG_CHUNK_BYTES;
-use gnatsd_core::route::ClientUrls;
+use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::time::Time;
 use gnatsd_shards::{Handle, Runtime};
 
 use crate::auth::nkey::new_server_id;
 use crate::config::{self, ConfigSource, Options, Prepared};
-use crate::listen::{BoundSocket, OpenCounts};
+use crate::listen::OpenCounts;
 use crate::logging::{Destination, FATAL, Log, LogOptions};
 use crate::shard::ShardConfig;
 use crate::shard::clock::Clock;
 use crate::shard::control::Control;
 use crate::shard::logins::LoginService;
 use crate::system::System;
-use crate::text::{SyslogAddress, error_text, host_port, log_error_line};
+use crate::text::{SyslogAddress, error_text, log_error_line};
 use crate::tls::WatchThread;
 use acceptors::Acceptors;
-use cluster::{OtherServers, RoutePort};
+use cluster::{OtherServers, cluster_config};
 use lame_duck::LameDuck;
-use monitoring::{Monitor, active_config, log_monitoring_port, open_monitoring_port};
+use listeners::Listeners;
+use monitoring::{Monitor, active_config};
 use notify::ServiceManager;
 use open_files::{log_open_files_limit, raise_open_files_limit};
 use pid_file::{remove_pid_file, write_pid_file};
 use placement::PlacementThread;
-use ports_file::{OpenPorts, PortsFile};
+use ports_file::PortsFile;
 use reload::Reloads;
 use shards::{ShardCounts, start_shards};
 pub use signals::EarlySignals;
 use signals::Signal;
-use websocket::WebSocketPort;
 
 /// Runs the server until a signal or an error stops it, and returns the process exit code.
 ///
@@ -134,15 +133,11 @@ struct Server {
     system: System,
     /// Number of open client connections, and their limit.
     counts: Arc<OpenCounts>,
+    shards: ShardCounts,
     clock: Clock,
-    /// Port on which the server accepts client connections.
-    port: u16,
     /// Other servers in the cluster.
     other_servers: OtherServers,
-    /// Addresses at which clients can reach this server.
-    own_client_urls: ClientUrls,
-    listener: Arc<TcpListener>,
-    websocket: Option<WebSocketPort>,
+    listeners: Listeners,
     acceptors: Acceptors,
     ports_file: Option<PortsFile>,
     /// Thread that watches the configured TLS certificates for changes and expiry.
@@ -165,18 +160,9 @@ impl Server {
     ) -> Result<Server, String> {
         let (options, clock) = (&prepared.options, Clock::start());
         log_start(prepared);
-        let monitoring_port = open_monitoring_port(options, None)?;
-        log_monitoring_port(options, monitoring_port.as_ref());
-        let bound = bind_client_port(options)?;
-        let port = bound.port();
-        let websocket = WebSocketPort::open(options, None)?;
-        let own_client_urls = cluster::own_client_urls(options, port, websocket.as_ref());
-        let shards = ShardCounts::new(options);
-        let config = ShardConfig::new(prepared, &new_server_id(), port)
-            .with_client_shards(shards.clients)
-            .with_websocket(prepared, websocket.as_ref().map(WebSocketPort::port));
-        let (config, route_port) = prepare_routes(prepared, config, port, &own_client_urls)?;
-        let config = Arc::new(config);
+        let mut listeners = Listeners::open(prepared)?;
+        let (bound, shards) = (listeners.addresses(), ShardCounts::new(options));
+        let config = Arc::new(shard_config(prepared, &new_server_id(), &bound, shards));
         let info = &config.engine.info;
         let counts = open_counts(options, shards);
         let logins = Arc::new(LoginService::default());
@@ -184,44 +170,36 @@ impl Server {
         let placement = PlacementThread::start(runtime.handles(), shards.clients, samples)?;
         logins.set_shards(runtime.handles());
         log_shards(&runtime, shards.total());
-        let mut active = active_config(prepared, &config.engine, Time::ZERO);
-        active.route_port = route_port.as_ref().map(RoutePort::port);
-        let mut monitor = Monitor::new(active, &clock, runtime.handles());
-        monitor.set_websocket(websocket.as_ref(), prepared, &config.engine);
-        monitor.set_port(monitoring_port)?;
+        let active = active_config(prepared, &config.engine, &bound, Time::ZERO);
+        let monitor = Monitor::new(active, &clock, runtime.handles());
+        let mut acceptors = Acceptors::new(&counts, runtime.handles(), &monitor.pages);
+        let ports = &prepared.ports;
+        listeners.serve(|kind| kind == PortKind::Monitor, &mut acceptors, ports)?;
         let system = start_system(&monitor, runtime.handles())?;
         log_server_id(&info.server_id);
-        let listener = listen_for_clients(bound, options)?;
+        listeners.listen_for_clients()?;
         write_process_id(options)?;
-        log_client_port(&host_port(&options.host, port), &config);
-        let acceptors = Acceptors::new(&counts, runtime.handles());
-        acceptors.start(&listener, Transport::Tcp)?;
-        acceptors.start_websocket(websocket.as_ref(), options)?;
-        let routes = route_port.as_ref().map(RoutePort::address);
-        let open_ports = OpenPorts::new(&listener, websocket.as_ref(), monitor.address(), routes);
-        let ports_file = PortsFile::write(options, info, &open_ports);
+        listeners.serve(PortKind::has_clients, &mut acceptors, ports)?;
+        let ports_file = PortsFile::write(prepared, &bound);
         info!("Server is ready");
-        let other_servers = match (route_port, runtime.handles().last()) {
-            (Some(port), Some(shard)) => port.start(shard, acceptors.ids(), &info.cluster)?,
-            _ => OtherServers::none(),
-        };
+        listeners.serve(|_| true, &mut acceptors, ports)?;
+        let route_shard = runtime.handles().get(shards.clients);
+        let other_servers = OtherServers::start(route_shard, acceptors.ids(), &info.cluster);
         Ok(Server {
-            own_client_urls,
             reloads,
             options: Arc::clone(options),
             config,
             monitor,
             system,
             counts,
+            shards,
             clock,
-            port,
             other_servers,
             certificates: watch_certificates(prepared, runtime.handles()),
             placement,
             runtime,
             signals,
-            listener,
-            websocket,
+            listeners,
             acceptors,
             ports_file,
             lame_duck: LameDuck::new(),
@@ -297,6 +275,20 @@ impl Server {
     }
 }
 
+/// Builds the configuration of the shards for a server that listens on the addresses in `bound`.
+fn shard_config(
+    prepared: &Prepared,
+    server_id: &str,
+    bound: &Ports<SocketAddr>,
+    shards: ShardCounts,
+) -> ShardConfig {
+    let mut config = ShardConfig::new(prepared, server_id, bound);
+    let engine = Arc::make_mut(&mut config.engine);
+    engine.moves_connections &= shards.clients > 1;
+    engine.cluster = cluster_config(&prepared.options, bound, &engine.info);
+    config
+}
+
 /// Returns the counters of open connections, with their limit.
 fn open_counts(options: &Options, shards: ShardCounts) -> Arc<OpenCounts> {
     let counts = OpenCounts::new(shards.clients);
@@ -332,19 +324,6 @@ fn write_process_id(options: &Options) -> Result<(), String> {
     options.pid_file.as_deref().map_or(Ok(()), write_pid_file)
 }
 
-/// Binds the port for TCP clients. They cannot connect before [`listen_for_clients`].
-fn bind_client_port(options: &Options) -> Result<BoundSocket, String> {
-    let address = host_port(&options.host, options.port);
-    BoundSocket::bind(&options.host, options.port.into())
-        .map_err(|e| format!("Error listening on port: {address}, {e:?}"))
-}
-
-fn listen_for_clients(bound: BoundSocket, options: &Options) -> Result<Arc<TcpListener>, String> {
-    let address = host_port(&options.host, options.port);
-    let refuse = |e| format!("Error listening on port: {address}, \"{}\"", error_text(&e));
-    bound.listen().map(Arc::new).map_err(refuse)
-}
-
 fn log_start(prepared: &Prepared) {
     info!("Starting nats-server version {}", config::VERSION);
     debug!("Rust build version {}", env!("CARGO_PKG_RUST_VERSION"));
@@ -371,33 +350,4 @@ fn log_shards(runtime: &Runtime<Control>, shards: usize) {
 fn log_server_id(id: &str) {
     debug!("Server id is {id}");
     log::logger().flush();
-}
-
-/// Logs how clients can connect.
-fn log_client_port(address: &str, config: &ShardConfig) {
-    let info = &config.engine.info;
-    info!("Listening for client connections on {address}");
-    if info.tls_required {
-        info!("TLS required for client connections");
-    }
-    if config.is_handshake_first() {
-        warn!("Clients that are not using \"TLS Handshake First\" option will fail to connect");
-    }
-}
-
-/// Opens the cluster port and adds the route settings to `config`. `port` is the client port.
-fn prepare_routes(
-    prepared: &Prepared,
-    config: ShardConfig,
-    port: u16,
-    urls: &ClientUrls,
-) -> Result<(ShardConfig, Option<RoutePort>), String> {
-    let Some(cluster) = &prepared.options.cluster else {
-        return Ok((config, None));
-    };
-    let route_port = RoutePort::open(cluster)?;
-    let ports = (route_port.port(), port);
-    let routes =
-        cluster::cluster_config(&prepared.options, cluster, ports, &config.engine.info, urls);
-    Ok((config.with_routes(routes, prepared), Some(route_port)))
 }

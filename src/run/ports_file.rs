@@ -2,65 +2,22 @@
 //!
 //! Test tools start a server on free ports and read their numbers from this file.
 
-use std::io::Write;
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::io::{self, Write};
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::{env, fs, process};
 
-use gnatsd_core::proto::info::ServerInfo;
+use gnatsd_core::port::{PortKind, Ports};
 use log::error;
-use serde::Serialize;
+use serde::Serializer;
 
 use super::interfaces::interface_addresses;
-use super::websocket::WebSocketPort;
-use crate::config::{self, ClusterOptions, Options};
+use crate::config::{self, Prepared};
 use crate::files;
 use crate::text::error_text;
 
 /// Mode of a new ports file (world-readable), before the umask is applied.
 const FILE_MODE: u32 = 0o644;
-
-/// Contents of the ports file: the URLs that the server listens on. Source: nats-server 2.15.
-#[derive(Debug, Serialize)]
-struct Ports {
-    /// URLs that accept client connections.
-    nats: Vec<String>,
-    /// URLs of the monitoring port.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    monitoring: Option<Vec<String>>,
-    /// URLs that accept route connections from cluster peers.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    cluster: Option<Vec<String>>,
-    /// URLs that accept WebSocket clients.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    websocket: Option<Vec<String>>,
-}
-
-/// Ports that the server listens on.
-#[derive(Debug)]
-pub(super) struct OpenPorts<'a> {
-    clients: &'a TcpListener,
-    websocket: Option<SocketAddr>,
-    monitoring: Option<SocketAddr>,
-    /// Listen address for route connections from cluster peers.
-    routes: Option<SocketAddr>,
-}
-
-impl<'a> OpenPorts<'a> {
-    pub(super) fn new(
-        clients: &'a TcpListener,
-        websocket: Option<&WebSocketPort>,
-        monitoring: Option<SocketAddr>,
-        routes: Option<SocketAddr>,
-    ) -> Self {
-        OpenPorts {
-            clients,
-            websocket: websocket.map(WebSocketPort::address),
-            monitoring,
-            routes,
-        }
-    }
-}
 
 /// Guard for the file that lists the server's listen addresses. The file is removed on drop.
 #[derive(Debug)]
@@ -72,39 +29,11 @@ impl PortsFile {
     /// Writes `<program>_<process id>.ports` to the ports file directory, if one is configured.
     ///
     /// Errors are only logged, because the server can run without the file.
-    pub(super) fn write(
-        options: &Options,
-        info: &ServerInfo,
-        open: &OpenPorts<'_>,
-    ) -> Option<PortsFile> {
-        let folder = options.ports_file_dir.as_ref()?;
+    pub(super) fn write(prepared: &Prepared, bound: &Ports<SocketAddr>) -> Option<PortsFile> {
+        let folder = prepared.options.ports_file_dir.as_ref()?;
         let program = config::program_name(env::args_os().next());
         let path = folder.join(format!("{program}_{}.ports", process::id()));
-        let interfaces = interface_addresses();
-        let client_scheme = if info.tls_required { "tls" } else { "nats" };
-        let has_tls = |cluster: &ClusterOptions| cluster.tls.is_some();
-        let route_scheme = if options.cluster.as_ref().is_some_and(has_tls) {
-            "tls"
-        } else {
-            "nats"
-        };
-        let monitoring_scheme = if options.https_port == 0 {
-            "http"
-        } else {
-            "https"
-        };
-        let write = || {
-            let ports = Ports {
-                nats: urls(client_scheme, open.clients.local_addr()?, &interfaces),
-                monitoring: open
-                    .monitoring
-                    .map(|at| urls(monitoring_scheme, at, &interfaces)),
-                cluster: open.routes.map(|at| urls(route_scheme, at, &interfaces)),
-                websocket: (open.websocket.zip(options.websocket.as_ref()))
-                    .map(|(at, port)| urls(port.scheme(), at, &interfaces)),
-            };
-            files::create(&path, FILE_MODE)?.write_all(&serde_json::to_vec(&ports)?)
-        };
+        let write = || files::create(&path, FILE_MODE)?.write_all(&content(prepared, bound)?);
         if let Err(e) = write() {
             let (shown, text) = (path.display(), error_text(&e));
             error!("Error writing ports file ({shown}): open {shown}: {text}");
@@ -117,11 +46,10 @@ impl PortsFile {
     /// [`write`](Self::write) for the other arguments.
     pub(super) fn rewrite(
         old: Option<PortsFile>,
-        options: &Options,
-        info: &ServerInfo,
-        open: &OpenPorts<'_>,
+        prepared: &Prepared,
+        bound: &Ports<SocketAddr>,
     ) -> Option<PortsFile> {
-        let new = PortsFile::write(options, info, open)?;
+        let new = PortsFile::write(prepared, bound)?;
         if let Some(mut old) = old.filter(|old| old.path == new.path) {
             // Dropping it must not remove the new file.
             old.path.clear();
@@ -135,6 +63,31 @@ impl Drop for PortsFile {
         // Somebody may have removed the file already.
         let _ = fs::remove_file(&self.path);
     }
+}
+
+/// Returns a JSON object with the URLs of each port. Its keys and their order are those of
+/// nats-server 2.15.
+fn content(prepared: &Prepared, bound: &Ports<SocketAddr>) -> io::Result<Vec<u8>> {
+    let (interfaces, mut fields) = (interface_addresses(), Vec::new());
+    for (kind, &address) in bound.iter() {
+        let (place, key) = match kind {
+            PortKind::Client => (0, "nats"),
+            PortKind::Monitor => (1, "monitoring"),
+            PortKind::Route => (2, "cluster"),
+            PortKind::WebSocket => (3, "websocket"),
+        };
+        let scheme = kind.scheme(
+            prepared
+                .ports
+                .get(kind)
+                .is_some_and(|port| port.requires_tls()),
+        );
+        fields.push((place, (key, urls(scheme, address, &interfaces))));
+    }
+    fields.sort();
+    let mut json = serde_json::Serializer::new(Vec::new());
+    json.collect_map(fields.into_iter().map(|(_, field)| field))?;
+    Ok(json.into_inner())
 }
 
 /// Returns the URLs for a listen address. A wildcard address yields one URL per entry in

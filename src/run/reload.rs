@@ -5,28 +5,23 @@
 //! which cannot fail.
 
 use std::convert::Infallible;
-use std::net::{Shutdown, TcpListener};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{env, mem, thread};
 
 use crossbeam_channel::{Receiver, after, bounded, never};
-use gnatsd_core::client::Transport;
+use gnatsd_core::port::PortKind;
 use log::{error, info, warn};
-use socket2::SockRef;
 
-use super::cluster::{cluster_config, own_client_urls};
-use super::monitoring::{has_same_port, log_monitoring_port, open_monitoring_port};
+use super::listeners::{Listeners, Replacements};
+use super::monitoring::active_config;
 use super::pid_file::{remove_pid_file, write_pid_file};
-use super::ports_file::{OpenPorts, PortsFile};
-use super::websocket::{WebSocketPort, has_same_websocket_port};
-use super::{Server, log_client_port, log_options, surplus, watch_certificates};
+use super::ports_file::PortsFile;
+use super::{Server, log_options, shard_config, surplus, watch_certificates};
 use crate::config::{self, ConfigSource, Options, Prepared};
-use crate::listen::listen_in_place_of;
 use crate::logging::{Log, PreparedLog};
-use crate::shard::{ShardConfig, roll_out};
+use crate::shard::roll_out;
 use crate::system::ReloadRequest;
-use crate::text::host_port;
 
 /// Timeout for reading the configuration files during a reload. Without it, a hung network mount or
 /// a pipe with no writer would block all future reloads.
@@ -42,10 +37,6 @@ pub(super) struct Reloads {
     log: Log,
     /// Whether a configuration reload is in progress.
     pub(super) is_running: bool,
-    /// Whether a reload has replaced the client listener and no thread is accepting on it yet.
-    has_new_client_port: bool,
-    /// Like `has_new_client_port`, for the WebSocket port.
-    has_new_websocket_port: bool,
     /// Whether another reload was requested while the current one was in progress.
     is_requested_again: bool,
     /// Requests of the system account that the running reload answers.
@@ -63,9 +54,7 @@ pub(super) struct Reloads {
 /// The server's current options and listeners, which a reload may replace.
 pub(super) struct InUse {
     options: Arc<Options>,
-    client_port: Arc<TcpListener>,
-    websocket_port: Option<WebSocketPort>,
-    monitoring_port: Option<Arc<TcpListener>>,
+    listeners: Listeners,
 }
 
 /// New configuration, ready to be applied.
@@ -73,12 +62,7 @@ pub(super) struct InUse {
 pub(super) struct Reload {
     prepared: Prepared,
     log: PreparedLog,
-    /// New listener for client connections, or `None` if the port is unchanged.
-    client_port: Option<TcpListener>,
-    /// New monitoring listener. `None` keeps the current one, and `Some(None)` disables monitoring.
-    monitoring_port: Option<Option<TcpListener>>,
-    /// New port for WebSocket clients. `None` keeps the current one, and `Some(None)` removes it.
-    websocket_port: Option<Option<WebSocketPort>>,
+    listeners: Replacements,
     /// Log line for each changed option.
     changes: Vec<String>,
 }
@@ -89,8 +73,6 @@ impl Reloads {
             source,
             log,
             is_running: false,
-            has_new_client_port: false,
-            has_new_websocket_port: false,
             is_requested_again: false,
             requests: Vec::new(),
             next_requests: Vec::new(),
@@ -144,8 +126,7 @@ impl Reloads {
         self.requests.append(&mut self.next_requests);
         self.answer(&Err(ENDING.into()));
         (self.prepared, self.timeout) = (never(), never());
-        (self.is_requested_again, self.has_new_client_port) = (false, false);
-        self.has_new_websocket_port = false;
+        self.is_requested_again = false;
     }
 
     /// Marks the current reload as finished and starts the next one, if one is queued.
@@ -167,24 +148,8 @@ impl Reload {
         let changes = config::changes(current, options)?;
         let log = log.prepare(&log_options(&prepared));
         let log = log.map_err(|error| vec![error])?;
-        let monitoring_port = (!has_same_port(current, options))
-            .then(|| open_monitoring_port(options, in_use.monitoring_port.as_deref()))
-            .transpose()
-            .map_err(|error| vec![error])?;
-        let client_port = (current.host != options.host || current.port != options.port)
-            .then(|| {
-                listen_in_place_of(
-                    Some(&in_use.client_port),
-                    &options.host,
-                    options.port.into(),
-                )
-            })
-            .transpose()
-            .map_err(|error| vec![error])?;
-        let websocket_port = (!has_same_websocket_port(current, options))
-            .then(|| WebSocketPort::open(options, in_use.websocket_port.as_ref()))
-            .transpose()
-            .map_err(|error| vec![error])?;
+        let listeners = in_use.listeners.open_changed(options);
+        let listeners = listeners.map_err(|error| vec![error])?;
         if let Some(path) = &options.pid_file
             && current.pid_file.as_ref() != Some(path)
         {
@@ -193,9 +158,7 @@ impl Reload {
         Ok(Reload {
             prepared,
             log,
-            client_port,
-            websocket_port,
-            monitoring_port,
+            listeners,
             changes,
         })
     }
@@ -218,20 +181,8 @@ impl Server {
     fn in_use(&self) -> InUse {
         InUse {
             options: Arc::clone(&self.options),
-            client_port: Arc::clone(&self.listener),
-            websocket_port: self.websocket.clone(),
-            monitoring_port: self.monitor.port.clone(),
+            listeners: self.listeners.clone(),
         }
-    }
-
-    /// Shuts down the client listener and replaces it with `listener`. Existing connections stay
-    /// open.
-    fn replace_client_port(&mut self, listener: TcpListener) {
-        self.port = listener.local_addr().map_or(self.port, |at| at.port());
-        let old = mem::replace(&mut self.listener, Arc::new(listener));
-        // This fails only if the socket is already shut down.
-        let _ = SockRef::from(&old).shutdown(Shutdown::Both);
-        self.reloads.has_new_client_port = true;
     }
 
     /// Applies a reloaded configuration to the whole server, or logs the errors if loading failed.
@@ -261,40 +212,24 @@ impl Server {
         {
             remove_pid_file(path);
         }
-        if let Some(listener) = reload.client_port {
-            self.replace_client_port(listener);
-        }
-        if let Some(port) = reload.websocket_port {
-            mem::replace(&mut self.websocket, port)
-                .iter()
-                .for_each(WebSocketPort::close);
-            self.reloads.has_new_websocket_port = true;
+        for (kind, listener) in reload.listeners {
+            self.listeners.replace(kind, listener, prepared);
         }
         self.counts.set_max(self.options.max_connections);
-        self.config = Arc::new(self.replaced_config(prepared));
-        self.monitor
-            .reconfigure(prepared, &self.config.engine, self.clock.now());
-        self.monitor
-            .set_websocket(self.websocket.as_ref(), prepared, &self.config.engine);
+        let (bound, id) = (
+            self.listeners.addresses(),
+            &self.config.engine.info.server_id,
+        );
+        let config = shard_config(prepared, id, &bound, self.shards);
+        self.config = Arc::new(self.with_other_servers(config));
+        let active = active_config(prepared, &self.config.engine, &bound, self.clock.now());
+        self.monitor.reconfigure(active);
         // The thread for the old configuration must end first.
         drop(self.certificates.take());
         self.certificates = watch_certificates(prepared, self.runtime.handles());
-        if let Some(port) = reload.monitoring_port {
-            log_monitoring_port(&self.options, port.as_ref());
-            if let Err(error) = self.monitor.set_port(port) {
-                error!("{error}");
-            }
-        }
-        let monitoring = self.monitor.address();
-        let open_ports = OpenPorts::new(
-            &self.listener,
-            self.websocket.as_ref(),
-            monitoring,
-            self.other_servers.own_address,
-        );
-        let info = &self.config.engine.info;
-        let ports_file = self.ports_file.take();
-        self.ports_file = PortsFile::rewrite(ports_file, &self.options, info, &open_ports);
+        // Monitoring has its new login already, and must not wait for a shard that hangs.
+        self.serve_new_ports(|kind| kind == PortKind::Monitor);
+        self.ports_file = PortsFile::rewrite(self.ports_file.take(), prepared, &bound);
         let shards = self.runtime.handles();
         let rollout = roll_out(shards, &self.config);
         self.reloads.applied = match usize::try_from(self.options.max_connections) {
@@ -317,45 +252,20 @@ impl Server {
     pub(super) fn finish_reload(&mut self) {
         // A more public address may come with stricter logins, so its clients must never be served
         // with the old options.
-        if mem::take(&mut self.reloads.has_new_client_port) {
-            match self.acceptors.start(&self.listener, Transport::Tcp) {
-                Ok(()) => log_client_port(&host_port(&self.options.host, self.port), &self.config),
-                Err(error) => error!("{error}"),
-            }
-        }
-        if mem::take(&mut self.reloads.has_new_websocket_port)
-            && let Err(error) = self
-                .acceptors
-                .start_websocket(self.websocket.as_ref(), &self.options)
-        {
-            error!("{error}");
-        }
+        self.serve_new_ports(|_| true);
         info!("Reloaded server configuration");
         self.system.reconfigure();
         self.reloads.answer(&Ok(()));
         self.reloads.finish(self.in_use());
     }
 
-    /// Builds the new shard configuration for a reload, preserving the server's identity.
-    fn replaced_config(&mut self, prepared: &Prepared) -> ShardConfig {
-        let server_id = &self.config.engine.info.server_id;
-        let client_shards =
-            self.runtime.handles().len() - usize::from(self.options.cluster.is_some());
-        let config = ShardConfig::new(prepared, server_id, self.port)
-            .with_client_shards(client_shards)
-            .with_websocket(prepared, self.websocket.as_ref().map(WebSocketPort::port));
-        self.own_client_urls =
-            own_client_urls(&prepared.options, self.port, self.websocket.as_ref());
-        let cluster = prepared.options.cluster.as_ref();
-        let config = match cluster.zip(self.monitor.config.read().route_port) {
-            Some((cluster, port)) => {
-                let urls = &self.own_client_urls;
-                let (options, ports) = (&prepared.options, (port, self.port));
-                let routes = cluster_config(options, cluster, ports, &config.engine.info, urls);
-                config.with_routes(routes, prepared)
-            }
-            None => config,
-        };
-        self.with_other_servers(config)
+    /// Starts accepting on the new listeners of the `chosen` kinds.
+    fn serve_new_ports(&mut self, chosen: impl Fn(PortKind) -> bool) {
+        if let Err(error) = self
+            .listeners
+            .serve(chosen, &mut self.acceptors, &self.config.ports)
+        {
+            error!("{error}");
+        }
     }
 }

@@ -101,7 +101,6 @@ pub(super) fn start_shards(
         }
         let setup = Setup {
             shard: shard.0,
-            config: Arc::clone(&config.for_shard(cluster_shard == Some(shard.0)).engine),
             seed: random_number(),
             closed_max: closed_max(all_closed_max, shard.index(), shards),
             ..setup.clone()

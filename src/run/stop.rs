@@ -1,14 +1,12 @@
 //! Stops the server without losing messages that it has confirmed.
 
-use std::net::Shutdown;
 use std::sync::Arc;
 use std::time::Duration;
 
 use gnatsd_core::engine::STOP_MAX;
+use gnatsd_core::port::PortKind;
 use log::info;
-use socket2::SockRef;
 
-use super::websocket::WebSocketPort;
 use super::{Server, remove_pid_file};
 use crate::shard::control::Control;
 
@@ -33,11 +31,9 @@ impl Server {
     ///
     /// Pending messages are still delivered, except to clients that read too slowly. See
     /// [`Engine::stop`](gnatsd_core::engine::Engine::stop).
-    fn stop(self) {
+    fn stop(mut self) {
         drop(self.ports_file);
-        // This fails only if the socket is already shut down.
-        let _ = SockRef::from(&self.listener).shutdown(Shutdown::Both);
-        self.websocket.iter().for_each(WebSocketPort::close);
+        self.listeners.close(PortKind::has_clients);
         drop(self.placement);
         self.system.announce_shutdown();
         for shard in self.runtime.handles() {

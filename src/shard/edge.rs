@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gnatsd_core::auth::{Credentials, Login, Nonce, User};
-use gnatsd_core::client::{CloseReason, Transport};
+use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{
     Batch, Edge, EngineConfig, Lane, Lanes, Level, LogLine, MovedConnection, Received, Sent,
     Transmit,
@@ -77,10 +77,10 @@ impl<I: Io> SocketEdge<'_, I> {
             return Login::Refused(Default::default());
         };
         let config = self.services.config.current();
-        let Some(port) = config.port(socket.layers.transport()) else {
+        let Some(port) = config.port(socket.kind) else {
             return Login::Refused(Default::default());
         };
-        let session = socket.layers.tls().filter(|_| port.maps_certificates);
+        let session = socket.layers.tls().filter(|_| port.maps_certificates());
         let names = session.and_then(Session::peer_names);
         let request = LoginRequest {
             stream: &socket.stream,
@@ -223,8 +223,7 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
         nonce: Option<&Nonce>,
     ) -> Login {
         let socket = self.sockets.find(key);
-        let transport = socket.map_or(Transport::Tcp, |it| it.layers.transport());
-        let previous = self.services.config.previous_users(transport);
+        let previous = socket.and_then(|it| self.services.config.previous_users(it.kind));
         self.check_credentials(key, |authenticator, names| {
             authenticator.check_again(previous, user, credentials, nonce, names)
         })

@@ -21,8 +21,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use gnatsd_core::client::Transport;
 use gnatsd_core::engine::NewConnection;
+use gnatsd_core::port::PortKind;
 use gnatsd_core::route::Dial;
 use gnatsd_shards::{Io, Token};
 
@@ -74,8 +74,6 @@ pub(super) struct Finished {
 #[derive(Debug, Default)]
 pub(super) struct Handshakes {
     shard: usize,
-    /// Whether the peers are other servers.
-    is_for_routes: bool,
     helpers: Arc<HandshakeHelpers>,
     pending: BTreeMap<u64, Box<Pending>>,
     /// Connection id for the token index of each pending socket.
@@ -99,10 +97,9 @@ pub(super) struct Handshakes {
 }
 
 impl Handshakes {
-    pub(super) fn new(shard: usize, is_for_routes: bool, helpers: Arc<HandshakeHelpers>) -> Self {
+    pub(super) fn new(shard: usize, helpers: Arc<HandshakeHelpers>) -> Self {
         Handshakes {
             shard,
-            is_for_routes,
             helpers,
             ..Handshakes::default()
         }
@@ -149,11 +146,11 @@ impl Handshakes {
         dial: Option<Dial>,
     ) {
         let (cid, token, now) = (socket.cid, socket.token, io.now());
-        let tls = config.tls(connection.transport);
+        let tls = config.tls(connection.kind);
         // The log names a WebSocket client only after its handshake.
-        connection.is_logged = connection.transport == Transport::Tcp;
+        connection.is_logged = connection.kind != PortKind::WebSocket;
         if connection.is_logged {
-            self.name(&connection).log_start(dial.is_some());
+            name_of(&connection).log_start(dial.is_some());
         }
         let handshake = match dial.zip(tls.and_then(|tls| tls.routes.as_ref())) {
             Some((dial, routes)) => {
@@ -161,7 +158,10 @@ impl Handshakes {
             }
             None => Handshake::accepted(config, connection),
         };
-        let deadline = now + config.handshake_timeout(connection.transport);
+        let deadline = now
+            + config
+                .port(connection.kind)
+                .map_or(Duration::ZERO, |port| port.handshake_timeout);
         let mut pending = Box::new(Pending {
             socket,
             handshake,
@@ -172,14 +172,14 @@ impl Handshakes {
             last_transfer: now,
             is_late: false,
         });
-        match tls.map(|tls| tls.handshake_first) {
+        match tls.map(|tls| tls.options.handshake_first) {
             Some(HandshakeFirst::No) => pending.on_wire(|it, wire| it.greet(wire)),
             Some(HandshakeFirst::After(wait)) if now + wait < deadline => {
                 pending.timer = (now + wait, Timer::Greeting(deadline));
             }
             _ => {}
         }
-        self.client_count += usize::from(connection.transport == Transport::Tcp);
+        self.client_count += usize::from(connection.kind == PortKind::Client);
         self.surplus_count += usize::from(connection.is_refused);
         self.timers.insert((pending.timer.0, cid));
         self.ids.insert(token.index(), cid);
@@ -242,28 +242,24 @@ impl Handshakes {
 
     /// Logs the final result of a handshake, and counts the memory that it has freed.
     pub(super) fn record_ending(&mut self, it: &NewConnection, ending: &Ending, now: Instant) {
-        let name = self.name(it);
+        let name = name_of(it);
         let failure = match ending {
             Ending::Open(layers) => return layers.tls().into_iter().for_each(|s| name.log_tls(s)),
             Ending::Failed(failure) => failure,
             Ending::Refused => return,
         };
         self.freed += failure.freed_bytes;
-        let part = match (it.transport, failure.part) {
-            (Transport::Tcp, _) => {
+        let part = match (it.kind, failure.part) {
+            (PortKind::Monitor | PortKind::Client | PortKind::Route, _) => {
                 name.log_tls_error(&failure.reason);
                 return name.log_closed();
             }
-            (Transport::WebSocket, Part::Tls) => "websocket TLS",
-            (Transport::WebSocket, Part::Upgrade) => "websocket",
+            (PortKind::WebSocket, Part::Tls) => "websocket TLS",
+            (PortKind::WebSocket, Part::Upgrade) => "websocket",
         };
         let text = format!("{part} handshake error: {}", failure.reason);
         self.failures
             .add(peer_of(it), &text, failure.is_silent, now);
-    }
-
-    fn name(&self, it: &NewConnection) -> PeerName {
-        PeerName::new(peer_of(it), it.cid, self.is_for_routes, it.transport)
     }
 
     fn queue(&mut self, cid: u64) {
@@ -383,7 +379,7 @@ impl Handshakes {
             return;
         };
         let connection = pending.handshake.connection();
-        self.client_count -= usize::from(connection.transport == Transport::Tcp);
+        self.client_count -= usize::from(connection.kind == PortKind::Client);
         self.surplus_count -= usize::from(connection.is_refused);
         self.ids.remove(&pending.socket.token.index());
         self.timers.remove(&(pending.timer.0, cid));
@@ -399,6 +395,10 @@ impl Handshakes {
             start: pending.start,
         });
     }
+}
+
+fn name_of(it: &NewConnection) -> PeerName {
+    PeerName::new(peer_of(it), it.cid, it.kind)
 }
 
 fn peer_of(connection: &NewConnection) -> SocketAddr {

@@ -29,8 +29,9 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use gnatsd_core::client::{CloseReason, Transport};
+use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{self, Batch, Engine, NewConnection};
+use gnatsd_core::port::PortKind;
 use gnatsd_core::route::Dial;
 use gnatsd_core::time::Time;
 use gnatsd_shards::{Io, Next, Ready, Service, Token};
@@ -98,7 +99,7 @@ impl ShardService {
             lanes: ShardLanes::new(engine.shard(), lanes),
             sockets: Sockets::new(counts, shard, sizes),
             services: Services {
-                config: LiveConfig::new(config, engine.is_cluster_shard()),
+                config: LiveConfig::new(config),
                 logins,
                 memory,
                 moves,
@@ -107,7 +108,7 @@ impl ShardService {
                 batch: WriteBatch::default(),
                 late_time: Duration::MAX,
             },
-            handshakes: Handshakes::new(shard, engine.is_cluster_shard(), helpers),
+            handshakes: Handshakes::new(shard, helpers),
             engine,
             clock,
             ready: Vec::new(),
@@ -140,19 +141,19 @@ impl ShardService {
             stream,
             cid,
             peer,
-            transport,
+            kind,
             is_refused,
         } = accepted;
         let config = Arc::clone(self.services.config.current());
-        let is_websocket = transport == Transport::WebSocket;
+        let is_websocket = kind == PortKind::WebSocket;
         // A reload may have removed the port since the connection was accepted.
-        let port = config.port(transport);
+        let port = config.port(kind);
         let Some(port) =
             port.filter(|_| !(is_websocket && is_refused) || self.handshakes.admits_surplus())
         else {
             return self.abandon(io, is_refused, dial, "no port");
         };
-        let socket = match Socket::attach(io, stream, cid, !is_refused) {
+        let socket = match Socket::attach(io, stream, (cid, kind), !is_refused) {
             Ok(socket) => socket,
             Err(error) => {
                 log::error!("{peer} - cid:{cid} - cannot watch connection: {error}");
@@ -160,7 +161,7 @@ impl ShardService {
             }
         };
         let connection = NewConnection {
-            transport,
+            kind,
             is_refused,
             // Clients only need a nonce if a user logs in with a signature.
             nonce: port.authenticator.wants_nonce().then(new_nonce),
@@ -227,7 +228,7 @@ impl ShardService {
                 return self.engine_ready.push(readable(token));
             }
             // What connects to the WebSocket port is a client only after its handshake.
-            Ending::Failed(failure) if connection.transport == Transport::Tcp => {
+            Ending::Failed(failure) if connection.kind != PortKind::WebSocket => {
                 let [start, now] = [finished.start, io.now()].map(|at| self.clock.time_at(at));
                 let reason = CloseReason::TlsHandshakeFailure;
                 self.engine
@@ -264,7 +265,7 @@ impl ShardService {
                 // The drivers only use the calls that all stream sockets have.
                 let stream = TcpStream::from(OwnedFd::from(stream));
                 // After a failure the socket is closed, and the internal client tries again.
-                if let Ok(socket) = Socket::attach(edge.io, stream, 0, false) {
+                if let Ok(socket) = Socket::attach(edge.io, stream, (0, PortKind::Client), false) {
                     let key = edge.sockets.insert(socket, Stream::default());
                     engine.open_internal(&mut edge, key, now);
                 }
@@ -350,11 +351,9 @@ impl ShardService {
         // The monitor asks for a report every second.
         self.engine.refresh_subject_sample(at);
         let mut engine = self.engine.stats();
-        if !self.engine.is_cluster_shard() {
-            // Count connections in their handshake, too, because they have been accepted.
-            engine.connections += self.handshakes.client_count() as u64;
-            engine.connections_total += self.handshakes.client_count() as u64;
-        }
+        // Count connections in their handshake, too, because they have been accepted.
+        engine.connections += self.handshakes.client_count() as u64;
+        engine.connections_total += self.handshakes.client_count() as u64;
         ShardReport {
             shard: self.engine.shard(),
             owns_routes: self.engine.is_cluster_shard(),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use gnatsd_core::engine::MovedConnection;
 use gnatsd_core::interest::ConnKey;
+use gnatsd_core::port::PortKind;
 use gnatsd_shards::Io;
 
 use super::control::Control;
@@ -20,6 +21,7 @@ struct Parcel {
     stream: TcpStream,
     layers: Stream,
     cid: u64,
+    kind: PortKind,
     connection: MovedConnection,
 }
 
@@ -96,6 +98,7 @@ impl MovePort {
             stream,
             layers: socket.layers,
             cid: socket.cid,
+            kind: socket.kind,
             connection: detach(),
         };
         // This fails only if that shard has given up waiting for the others at a stop.
@@ -110,7 +113,7 @@ impl MovePort {
     ) -> Option<(Option<ConnKey>, MovedConnection)> {
         let parcel = self.arrivals.try_recv().ok()?;
         let cid = parcel.cid;
-        let key = match Socket::attach(io, parcel.stream, cid, true) {
+        let key = match Socket::attach(io, parcel.stream, (cid, parcel.kind), true) {
             Ok(socket) => Some(sockets.insert(socket, parcel.layers)),
             Err(error) => {
                 log::error!("cid:{cid} - cannot watch connection after its move: {error}");

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use gnatsd_core::client::Transport;
+use gnatsd_core::port::PortKind;
 
 use crate::tls::Session;
 
@@ -12,19 +12,16 @@ use crate::tls::Session;
 pub(super) struct PeerName {
     peer: SocketAddr,
     cid: u64,
-    /// Whether the peer is another server.
-    is_route: bool,
-    transport: Transport,
+    kind: PortKind,
 }
 
 impl PeerName {
-    pub(super) fn new(peer: SocketAddr, cid: u64, is_route: bool, transport: Transport) -> Self {
-        PeerName {
-            peer,
-            cid,
-            is_route,
-            transport,
-        }
+    pub(super) fn new(peer: SocketAddr, cid: u64, kind: PortKind) -> Self {
+        PeerName { peer, cid, kind }
+    }
+
+    fn is_route(self) -> bool {
+        self.kind == PortKind::Route
     }
 
     fn debug(self, text: impl fmt::Display) {
@@ -33,12 +30,12 @@ impl PeerName {
 
     /// Logs the new connection and the start of its TLS handshake.
     pub(super) fn log_start(self, is_dialled: bool) {
-        if self.is_route {
+        if self.is_route() {
             log::info!("{self} - Route connection created");
         } else {
             self.debug("Client connection created");
         }
-        self.debug(match (self.is_route, is_dialled) {
+        self.debug(match (self.is_route(), is_dialled) {
             (false, _) => "Starting TLS client connection handshake",
             (true, false) => "Starting TLS route server handshake",
             (true, true) => "Starting TLS route client handshake",
@@ -54,23 +51,19 @@ impl PeerName {
 
     /// Logs that the TLS handshake has failed.
     pub(super) fn log_tls_error(self, text: &str) {
-        let kind = if self.is_route { "route " } else { "" };
+        let kind = if self.is_route() { "route " } else { "" };
         log::error!("{self} - TLS {kind}handshake error: {text}");
     }
 
     pub(super) fn log_closed(self) {
-        let kind = if self.is_route { "Router" } else { "Client" };
+        let kind = self.kind.peer_name();
         self.debug(format_args!("{kind} connection closed"));
     }
 }
 
 impl fmt::Display for PeerName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = match self.transport {
-            _ if self.is_route => "rid",
-            Transport::Tcp => "cid",
-            Transport::WebSocket => "wid",
-        };
+        let kind = self.kind.id_name();
         let (ip, port) = (self.peer.ip(), self.peer.port());
         write!(f, "{ip}:{port} - {kind}:{}", self.cid)
     }

@@ -5,11 +5,12 @@
 
 use std::time::{Duration, Instant};
 
-use gnatsd_core::client::Transport;
 use gnatsd_core::interest::ConnKey;
+use gnatsd_core::port::PortKind;
 
-use super::config::{ConnectionTls, ShardConfig};
+use super::config::ShardConfig;
 use super::sockets::{Socket, Sockets};
+use crate::config::PortTls;
 
 /// Time budget per event loop turn for revalidating certificates.
 const CHECKS_TIME: Duration = Duration::from_micros(250);
@@ -45,15 +46,15 @@ impl CertificateRecheck {
 
     /// Starts revalidating client certificates if the configuration change could affect them.
     pub(super) fn config_changed(&mut self, old: &ShardConfig, new: &ShardConfig) {
-        let needs_check = |transport| {
-            let (Some(tls), old) = (new.tls(transport), old.tls(transport)) else {
+        let needs_check = |kind| {
+            let (Some(tls), old) = (new.tls(kind), old.tls(kind)) else {
                 return false;
             };
-            let is_replaced = |old: &ConnectionTls| !tls.server.is_same(&old.server);
+            let is_replaced = |old: &PortTls| !tls.server.is_same(&old.server);
             old.is_none_or(|old| !tls.server.has_same_trust(&old.server))
-                || tls.rechecks && old.is_some_and(is_replaced)
+                || tls.options.recheck && old.is_some_and(is_replaced)
         };
-        if needs_check(Transport::Tcp) || needs_check(Transport::WebSocket) {
+        if PortKind::ALL.into_iter().any(needs_check) {
             self.start();
         }
     }
@@ -61,9 +62,8 @@ impl CertificateRecheck {
     /// Starts revalidating client certificates if a client from another shard must be closed. That
     /// shard may have learned of a change only after the client had left.
     pub(super) fn check_arrival(&mut self, socket: &Socket, config: &ShardConfig) {
-        if let (Some(session), Some(tls)) =
-            (socket.layers.tls(), config.tls(socket.layers.transport()))
-            && tls.rechecks
+        if let (Some(session), Some(tls)) = (socket.layers.tls(), config.tls(socket.kind))
+            && tls.options.recheck
             && tls.server.check_new(session).is_err()
         {
             self.start();
@@ -86,19 +86,19 @@ impl CertificateRecheck {
             let socket = sockets.find(key).filter(|socket| socket.is_counted);
             next += 1;
             let Some(socket) = socket else { continue };
-            let Some(tls) = config.tls(socket.layers.transport()) else {
+            let Some(tls) = config.tls(socket.kind) else {
                 continue;
             };
             let result = match socket.layers.tls() {
                 Some(session) => tls.server.check_again(session),
-                None if tls.rechecks && !tls.is_optional => {
+                None if tls.options.recheck && !tls.is_optional => {
                     Err("the connection does not use TLS".to_owned())
                 }
                 None => continue,
             };
             if let Err(reason) = result {
-                if tls.rechecks {
-                    if let Some(name) = socket.name(tls.routes.is_some()) {
+                if tls.options.recheck {
+                    if let Some(name) = socket.name() {
                         log::error!("{name} - Certificate is no longer trusted: {reason}");
                     }
                     untrusted.push(key);

@@ -11,8 +11,8 @@ use std::mem;
 use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, bounded};
-use gnatsd_core::client::Transport;
 use gnatsd_core::engine::EngineConfig;
+use gnatsd_core::port::PortKind;
 use gnatsd_shards::Handle;
 
 use super::config::ShardConfig;
@@ -42,17 +42,14 @@ pub(super) struct LiveConfig {
     previous_users: Option<Arc<ShardConfig>>,
     /// New options that some shards may not have received yet, oldest first.
     next: VecDeque<(Arc<ShardConfig>, Rollout)>,
-    /// Whether this shard owns the routes to other servers.
-    owns_routes: bool,
     /// Configuration rollouts that have not yet been applied to all of this shard's connections.
     unfinished: Vec<Rollout>,
 }
 
 impl LiveConfig {
-    pub(super) fn new(config: &Arc<ShardConfig>, owns_routes: bool) -> Self {
+    pub(super) fn new(config: &Arc<ShardConfig>) -> Self {
         LiveConfig {
-            current: config.for_shard(owns_routes),
-            owns_routes,
+            current: Arc::clone(config),
             previous_users: None,
             next: VecDeque::new(),
             unfinished: Vec::new(),
@@ -67,14 +64,13 @@ impl LiveConfig {
 
     /// Returns the previous authenticator, if clients that logged in with it may not have been
     /// rechecked yet.
-    pub(super) fn previous_users(&self, transport: Transport) -> Option<&Authenticator> {
-        Some(&self.previous_users.as_ref()?.port(transport)?.authenticator)
+    pub(super) fn previous_users(&self, kind: PortKind) -> Option<&Authenticator> {
+        Some(&self.previous_users.as_ref()?.port(kind)?.authenticator)
     }
 
     /// Stores new options until all shards have received them.
     pub(super) fn receive(&mut self, config: &Arc<ShardConfig>, rollout: Rollout) {
-        let config = config.for_shard(self.owns_routes);
-        self.next.push_back((config, rollout.clone()));
+        self.next.push_back((Arc::clone(config), rollout.clone()));
         rollout.received();
     }
 
@@ -97,7 +93,7 @@ impl LiveConfig {
         // A reload replaces the authenticators of all ports together.
         let users = |config: &ShardConfig| {
             config
-                .port(Transport::Tcp)
+                .port(PortKind::Client)
                 .map(|port| Arc::as_ptr(&port.authenticator))
         };
         if users(&old) != users(&self.current) {

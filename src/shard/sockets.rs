@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use gnatsd_core::engine::{Received, Sent};
 use gnatsd_core::interest::ConnKey;
+use gnatsd_core::port::PortKind;
 use gnatsd_shards::{Io, Token};
 
 use super::peer_name::PeerName;
@@ -38,6 +39,7 @@ pub(super) struct Socket {
     pub(super) token: Token,
     /// Id of the connection.
     pub(super) cid: u64,
+    pub(super) kind: PortKind,
     /// Whether the connection is included in [`OpenCounts`]. Refused connections are not.
     pub(super) is_counted: bool,
     pub(super) layers: Stream,
@@ -51,7 +53,7 @@ impl Socket {
     pub(super) fn attach(
         io: &mut impl Io,
         stream: TcpStream,
-        cid: u64,
+        (cid, kind): (u64, PortKind),
         is_counted: bool,
     ) -> io::Result<Self> {
         let stream = Rc::new(stream);
@@ -59,15 +61,19 @@ impl Socket {
             token: io.attach(Rc::clone(&stream))?,
             stream,
             cid,
+            kind,
             is_counted,
             layers: Stream::default(),
         })
     }
 
     /// Returns the name for log lines. Returns `None` if the connection is broken.
-    pub(super) fn name(&self, is_route: bool) -> Option<PeerName> {
-        let (peer, transport) = (self.stream.peer_addr().ok()?, self.layers.transport());
-        Some(PeerName::new(peer, self.cid, is_route, transport))
+    pub(super) fn name(&self) -> Option<PeerName> {
+        Some(PeerName::new(
+            self.stream.peer_addr().ok()?,
+            self.cid,
+            self.kind,
+        ))
     }
 }
 
@@ -190,11 +196,11 @@ impl Sockets {
             }
             Received::Failed | Received::Invalid => {
                 if let Some(violation) = arrival.violation
-                    && let Some(name) = it.name(false)
+                    && let Some(name) = it.name()
                 {
                     log::error!("{name} - read error: {violation}");
                 } else if let Some(text) = it.layers.tls().and_then(Session::refusal)
-                    && let Some(name) = it.name(true)
+                    && let Some(name) = it.name()
                 {
                     name.log_tls_error(text);
                 }

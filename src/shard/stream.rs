@@ -9,7 +9,7 @@ use std::mem;
 use std::net::TcpStream;
 
 use gnatsd_core::auth::Credentials;
-use gnatsd_core::client::{CloseReason, Transport};
+use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{Received, Sent};
 use gnatsd_shards::SocketWrite;
 use rustix::io::Errno;
@@ -104,11 +104,9 @@ impl Stream {
         self.tls.as_deref()
     }
 
-    pub(super) fn transport(&self) -> Transport {
-        match self.websocket {
-            Some(_) => Transport::WebSocket,
-            None => Transport::Tcp,
-        }
+    #[cfg(test)]
+    pub(super) fn has_websocket(&self) -> bool {
+        self.websocket.is_some()
     }
 
     pub(super) fn take_cookies(&mut self) -> Option<Credentials> {

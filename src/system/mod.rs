@@ -82,7 +82,7 @@ impl System {
             // Sending fails only if the shard has ended, and then the process ends, too.
             let _ = shard.send(Control::System(SystemControl::Report(to_queue.clone())));
         }
-        let subjects = endpoints::subjects(&config.info.server_id, config.route_port.is_some());
+        let subjects = endpoints::subjects(&config.info.server_id, config.route_port().is_some());
         let link = Link::open(first.clone(), &subjects)?;
         let ((to_worker, commands), (to_main, reloads)) = (unbounded(), unbounded());
         let shared = Arc::new(Shared::new(Arc::clone(pages), link, to_worker));

@@ -90,7 +90,7 @@ impl Shared {
     pub(super) fn may_have_audience(&self) -> bool {
         let config = self.pages.config();
         let is_used = |own: &Arc<Account>| own.seats().here() > 0 || !own.spec().exports.is_empty();
-        config.route_port.is_some() || config.accounts.system().is_some_and(is_used)
+        config.route_port().is_some() || config.accounts.system().is_some_and(is_used)
     }
 }
 

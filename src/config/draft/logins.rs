@@ -1,8 +1,8 @@
 //! Logins while they are read from an `authorization` block and the flags.
 
 use gnatsd_core::auth::Secret;
-use gnatsd_core::client::Transport;
 use gnatsd_core::conf::Position;
+use gnatsd_core::port::PortKind;
 
 use super::permissions::Permissions;
 use crate::auth::{Authorization, UserEntry, is_hash, is_valid_hash};
@@ -128,7 +128,7 @@ impl Logins {
                 findings.warn(&user.position, &excluded(" or WEBSOCKET"));
                 continue;
             }
-            if user.transport == Some(Transport::WebSocket) {
+            if user.transport == Some(PortKind::WebSocket) {
                 let warning = excluded(" and there is no websocket port");
                 self.websocket_users
                     .push((user.name.clone(), user.position.clone(), warning));
@@ -178,7 +178,7 @@ pub(in crate::config) struct UserDraft {
     /// Whether the user may log in over a connection type that this server supports.
     pub(in crate::config) is_allowed: bool,
     /// Only transport that the user may use. `None` allows both.
-    pub(in crate::config) transport: Option<Transport>,
+    pub(in crate::config) transport: Option<PortKind>,
 }
 
 /// Returns a warning if a bcrypt hash is malformed, or so expensive that it would also delay other

@@ -5,8 +5,8 @@
 use std::collections::HashSet;
 
 use gnatsd_core::auth::Secret;
-use gnatsd_core::client::Transport;
 use gnatsd_core::conf::{Entry, Located, Position, Value};
+use gnatsd_core::port::PortKind;
 
 use super::permissions;
 use crate::auth::{Authorization, nkey};
@@ -373,8 +373,8 @@ pub(in crate::config) const USER: &[Opt<UserDraft>] = &[
             if let Some(types) = findings.take(&value.position, connection_types(&value.value)) {
                 let has = |kind: &str| types.is_empty() || types.iter().any(|name| name == kind);
                 (user.is_allowed, user.transport) = match (has("STANDARD"), has("WEBSOCKET")) {
-                    (true, false) => (true, Some(Transport::Tcp)),
-                    (false, true) => (true, Some(Transport::WebSocket)),
+                    (true, false) => (true, Some(PortKind::Client)),
+                    (false, true) => (true, Some(PortKind::WebSocket)),
                     (both, _) => (both, None),
                 };
             }
@@ -402,7 +402,7 @@ pub(in crate::config) const USER: &[Opt<UserDraft>] = &[
                 "ws { port: 1, no_tls: true }; authorization { users: [{user: a, password: b, clients: [websocket, MQTT]}] }",
                 |o| {
                     let mut users = o.authorization.users.iter().flatten();
-                    users.any(|user| user.transport == Some(Transport::WebSocket))
+                    users.any(|user| user.transport == Some(PortKind::WebSocket))
                 },
             ),
             fails(

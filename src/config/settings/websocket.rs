@@ -41,11 +41,6 @@ impl WebSocketOptions {
         self.handshake_timeout.unwrap_or(HANDSHAKE_TIMEOUT_DEFAULT)
     }
 
-    /// Returns the scheme of the port's URLs.
-    pub fn scheme(&self) -> &'static str {
-        if self.tls.is_some() { "wss" } else { "ws" }
-    }
-
     /// Returns whether certificates identify the users of this port.
     pub fn maps_certificates(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.verify_and_map)

@@ -7,7 +7,7 @@
 //!
 //! ```text
 //!   placement > engine > route > client, interest > proto > auth > accounts > permissions >
-//!   allocation, close_reason, conf, meter, quote, rng, shard_set, subject, time > bytes
+//!   allocation, close_reason, conf, meter, port, quote, rng, shard_set, subject, time > bytes
 //! ```
 #![forbid(unsafe_code)]
 
@@ -23,6 +23,7 @@ pub mod interest;
 pub mod meter;
 pub mod permissions;
 pub mod placement;
+pub mod port;
 pub mod proto;
 pub mod quote;
 mod rng;

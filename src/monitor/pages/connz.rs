@@ -5,7 +5,6 @@ use std::collections::HashSet;
 use std::ops::ControlFlow;
 
 use gnatsd_core::accounts::{AccountId, intersection};
-use gnatsd_core::client::Transport;
 use gnatsd_core::engine::snapshot::{ConnQuery, ConnSnapshot};
 use gnatsd_core::time::Time;
 use serde::Serialize;
@@ -435,10 +434,7 @@ fn oldest_closed(request: &Request<'_>) -> Result<Option<(Time, u64)>, ShardUnav
 
 /// Returns how a client is connected, in the words of nats-server 2.x.
 pub fn type_name(conn: &ConnSnapshot) -> &'static str {
-    match conn.transport {
-        Transport::Tcp => "nats",
-        Transport::WebSocket => "websocket",
-    }
+    conn.kind.client_type()
 }
 
 /// Returns the TLS version and the cipher suite of a connection, or `None` without TLS.

@@ -65,7 +65,7 @@ pub(super) fn page(request: &Request<'_>, active_servers: usize) -> Result<Conte
     let (pages, config) = (request.pages, &request.config);
     let all = pages.shards.stats()?;
     let clients: Vec<_> = all.iter().filter(|r| !r.owns_routes).copied().collect();
-    let routes = match config.route_port {
+    let routes = match config.route_port() {
         Some(_) => pages.shards.routes()?.open,
         None => Vec::new(),
     };

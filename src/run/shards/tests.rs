@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crossbeam_channel::RecvTimeoutError;
 use gnatsd_core::auth::Secret;
+use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_shards::DriverChoice;
 
 use super::*;
@@ -33,7 +34,8 @@ fn config(options: Options, previous: Option<&ShardConfig>) -> Arc<ShardConfig> 
     if let Some(previous) = previous {
         prepared.accounts = Arc::clone(&previous.engine.accounts);
     }
-    Arc::new(ShardConfig::new(&prepared, "S", 4222))
+    let bound = Ports::from_fn(|_| "127.0.0.1:4222".parse().ok());
+    Arc::new(ShardConfig::new(&prepared, "S", &bound))
 }
 
 /// Test client connected to a specific shard.
@@ -52,7 +54,7 @@ impl Client {
             stream,
             cid: shard as u64 + 1,
             peer,
-            transport: Default::default(),
+            kind: PortKind::Client,
             is_refused: false,
         };
         let handle = &runtime.handles()[shard];

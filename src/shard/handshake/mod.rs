@@ -24,17 +24,18 @@ use std::mem;
 use std::net::Shutdown;
 use std::sync::Arc;
 
-use gnatsd_core::client::Transport;
 use gnatsd_core::engine::NewConnection;
 use gnatsd_core::engine::snapshot::Encryption;
+use gnatsd_core::port::PortKind;
 
 use self::exchange::{Exchange, Request};
 use self::hello::{Hello, HelloState};
 pub(super) use self::slow_step::SlowStep;
 pub(super) use self::wire::Wire;
-use super::config::{ConnectionTls, ShardConfig, WebSocketPort};
+use super::config::ShardConfig;
 use super::stream::Stream;
 use crate::auth::new_nonce;
+use crate::config::{PortSettings, PortTls};
 use crate::tls::{Scratch, Session, Step};
 use crate::websocket::{Refusal, Upgrade, WebSocket};
 
@@ -156,7 +157,7 @@ impl Phase {
 impl Handshake {
     /// Creates the handshake of a connection that the server has accepted.
     pub(super) fn accepted(config: &Arc<ShardConfig>, connection: NewConnection) -> Self {
-        let phase = match config.tls(connection.transport) {
+        let phase = match config.tls(connection.kind) {
             Some(_) => Phase::Hello(Hello::default()),
             None => Phase::Upgrade(Exchange::new(None)),
         };
@@ -199,7 +200,7 @@ impl Handshake {
         match mem::take(&mut self.phase) {
             Phase::Hello(hello) => self.step_hello(hello, wire, scratch),
             Phase::Tls(session, hello) => match self.step_tls(session, hello, wire, scratch) {
-                Ok(session) if self.connection.transport == Transport::WebSocket => {
+                Ok(session) if self.connection.kind == PortKind::WebSocket => {
                     self.step_upgrade(Exchange::new(Some(session)), wire, current, scratch)
                 }
                 Ok(session) => Progress::Ended(Ending::Open(Stream::new(Some(session)))),
@@ -291,11 +292,11 @@ impl Handshake {
     /// Returns the connection for the engine, and the final result. An open connection fails here
     /// if the `current` options have removed its port or no longer trust its certificate.
     pub(super) fn finish(self, ending: Ending, current: &ShardConfig) -> (NewConnection, Ending) {
-        let (mut connection, transport) = (self.connection, self.connection.transport);
+        let (mut connection, kind) = (self.connection, self.connection.kind);
         let Ending::Open(layers) = &ending else {
             return (connection, ending);
         };
-        let checked = match (current.port(transport).map(|port| &port.tls), layers.tls()) {
+        let checked = match (current.port(kind).map(|port| &port.tls), layers.tls()) {
             (None, _) => Err(PORT_CHANGED.to_owned()),
             (Some(Some(tls)), Some(it)) if connection.dial.is_none() => tls.server.check_new(it),
             _ => Ok(()),
@@ -304,13 +305,13 @@ impl Handshake {
         let suite = layers.tls().and_then(Session::suite_number);
         connection.encryption = suite.map(|suite| Encryption { suite, is_first });
         connection.misses_info = connection.is_greeted
-            && self.config.engine.info_for(transport) != current.engine.info_for(transport);
+            && self.config.engine.info_for(kind) != current.engine.info_for(kind);
         let ending = checked.map_or_else(Ending::tls_failure, |()| ending);
         (connection, ending)
     }
 
-    fn tls(&self) -> Option<&ConnectionTls> {
-        self.config.tls(self.connection.transport)
+    fn tls(&self) -> Option<&PortTls> {
+        self.config.tls(self.connection.kind)
     }
 
     fn enter(&mut self, phase: Phase, progress: Progress) -> Progress {
@@ -322,7 +323,7 @@ impl Handshake {
     fn take_info(&mut self) -> Vec<u8> {
         let it = &mut self.connection;
         it.is_greeted = true;
-        let info = self.config.engine.info_for(it.transport);
+        let info = self.config.engine.info_for(it.kind);
         info.line(it.cid, it.ip, it.nonce.as_ref())
     }
 
@@ -338,7 +339,7 @@ impl Handshake {
             HelloState::Clear if self.tls().is_some_and(|tls| tls.is_optional) => {
                 return Progress::Ended(Ending::Open(Stream::default()));
             }
-            HelloState::Clear if self.connection.transport == Transport::WebSocket => {
+            HelloState::Clear if self.connection.kind == PortKind::WebSocket => {
                 return self.refuse(Exchange::new(None), Refusal::without_tls(), wire, scratch);
             }
             HelloState::Clear => {
@@ -361,7 +362,7 @@ impl Handshake {
         scratch: &mut Scratch,
     ) -> Result<Box<Session>, Progress> {
         let mut wire = hello.in_front_of(wire);
-        let is_slow = |tls: &ConnectionTls| tls.routes.is_none() && tls.server.is_slow();
+        let is_slow = |tls: &PortTls| tls.routes.is_none() && tls.server.is_slow();
         let mut blocked = None;
         if self.tls().is_some_and(is_slow) {
             match read_ahead(&mut session, &mut wire) {
@@ -396,18 +397,19 @@ impl Handshake {
         current: &Arc<ShardConfig>,
         scratch: &mut Scratch,
     ) -> Progress {
-        let fits = |port: &&WebSocketPort| exchange.has_tls() || port.port.tls.is_none();
-        let Some(port) = current.websocket.as_ref().filter(fits) else {
+        let fits = |port: &&PortSettings| exchange.has_tls() || port.tls.is_none();
+        let port = current.port(self.connection.kind).filter(fits);
+        let Some((port, rules)) = port.and_then(|it| Some((it, it.upgrade.as_ref()?))) else {
             return Progress::Ended(Phase::Upgrade(exchange).fail(PORT_CHANGED));
         };
-        match exchange.read(wire, &port.rules, scratch) {
+        match exchange.read(wire, rules, scratch) {
             Request::Incomplete => self.enter(Phase::Upgrade(exchange), Progress::WantsRead),
             Request::Large => self.enter(Phase::Upgrade(exchange), Progress::WantsPlace),
             Request::Refused(refusal) => self.refuse(exchange, refusal, wire, scratch),
             Request::Failed(text) => Progress::Ended(Phase::Upgrade(exchange).fail(text)),
             Request::Accepted(upgrade) => {
                 self.config = Arc::clone(current);
-                self.connection.nonce = port.port.authenticator.wants_nonce().then(new_nonce);
+                self.connection.nonce = port.authenticator.wants_nonce().then(new_nonce);
                 Progress::Ended(Ending::Open(self.upgrade(exchange, upgrade)))
             }
         }

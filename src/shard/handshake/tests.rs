@@ -6,8 +6,9 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, Shutdown};
 use std::sync::Arc;
 
-use gnatsd_core::client::Transport::{self, Tcp, WebSocket};
 use gnatsd_core::engine::NewConnection;
+use gnatsd_core::port::PortKind::{self, Client, WebSocket};
+use gnatsd_core::port::Ports;
 use rustls::version::TLS13;
 
 use super::{Ending, Handshake, Part, Phase, Progress, SlowStep, Wire};
@@ -103,19 +104,23 @@ fn options(certs: &Certs, text: &str) -> Arc<ShardConfig> {
     let args = ["gnatsd", "-c", &certs.path("server.conf")].map(OsString::from);
     match config::load(args.into_iter(), |_| None) {
         Outcome::Run { prepared, .. } => {
-            Arc::new(ShardConfig::new(&prepared, "S", 4222).with_websocket(&prepared, Some(8080)))
+            let bound = Ports::from_fn(|kind| {
+                let port = prepared.options.address(kind)?.port.try_into().ok()?;
+                Some((Ipv4Addr::LOCALHOST, port).into())
+            });
+            Arc::new(ShardConfig::new(&prepared, "S", &bound))
         }
         other => panic!("{other:?}"),
     }
 }
 
 impl Case {
-    fn new(transport: Transport, text: &str) -> Case {
+    fn new(kind: PortKind, text: &str) -> Case {
         let certs = Certs::new();
         certs.issue("client", rcgen::CertificateParams::default());
         let current = options(&certs, text);
         let connection = NewConnection {
-            transport,
+            kind,
             ..NewConnection::new(7, Ipv4Addr::LOCALHOST.into(), 50_000)
         };
         Case {
@@ -128,8 +133,8 @@ impl Case {
     }
 
     /// Returns a handshake that has answered the hello of its client.
-    fn in_tls(transport: Transport, text: &str) -> Case {
-        let mut case = Case::new(transport, text);
+    fn in_tls(kind: PortKind, text: &str) -> Case {
+        let mut case = Case::new(kind, text);
         case.let_client_speak();
         assert!(matches!(case.run(), Progress::WantsRead));
         assert!(matches!(case.handshake.phase, Phase::Tls(..)));
@@ -138,7 +143,7 @@ impl Case {
 
     /// Returns a handshake whose first step has been offloaded, and that step.
     fn on_helper() -> (Case, SlowStep) {
-        let mut case = Case::new(Tcp, SLOW_TLS);
+        let mut case = Case::new(Client, SLOW_TLS);
         case.let_client_speak();
         assert!(matches!(case.step(), Progress::WantsPlace));
         case.handshake.admit();
@@ -149,8 +154,8 @@ impl Case {
     }
 
     /// Returns a handshake without TLS that has read `input`, and waits for more.
-    fn after(transport: Transport, text: &str, input: &[u8]) -> Case {
-        let mut case = Case::new(transport, text);
+    fn after(kind: PortKind, text: &str, input: &[u8]) -> Case {
+        let mut case = Case::new(kind, text);
         case.pipe.input.extend(input);
         let progress = case.step();
         let waits = matches!(progress, Progress::WantsRead | Progress::Refused(_));
@@ -218,11 +223,18 @@ fn failure(ending: &Ending) -> (Part, &str, bool) {
     }
 }
 
-/// Returns the transport of an open connection, and whether it has TLS.
+/// Returns the kind of port that the layers of an open connection are for, and whether it has TLS.
 #[track_caller]
-fn layers(ending: &Ending) -> (Transport, bool) {
+fn layers(ending: &Ending) -> (PortKind, bool) {
     match ending {
-        Ending::Open(layers) => (layers.transport(), layers.tls().is_some()),
+        Ending::Open(layers) => (
+            if layers.has_websocket() {
+                WebSocket
+            } else {
+                Client
+            },
+            layers.tls().is_some(),
+        ),
         other => panic!("{other:?}"),
     }
 }
@@ -230,9 +242,9 @@ fn layers(ending: &Ending) -> (Transport, bool) {
 #[test]
 fn each_phase_ends_at_a_timeout() {
     for (mut case, part, is_silent) in [
-        (Case::after(Tcp, TLS, b""), Part::Tls, true),
-        (Case::after(Tcp, TLS, &[22, 3]), Part::Tls, false),
-        (Case::in_tls(Tcp, TLS), Part::Tls, false),
+        (Case::after(Client, TLS, b""), Part::Tls, true),
+        (Case::after(Client, TLS, &[22, 3]), Part::Tls, false),
+        (Case::in_tls(Client, TLS), Part::Tls, false),
         (Case::on_helper().0, Part::Tls, false),
         (Case::after(WebSocket, WS, b""), Part::Upgrade, true),
         (Case::after(WebSocket, WS, b"GET"), Part::Upgrade, false),
@@ -248,10 +260,13 @@ fn each_phase_ends_at_a_timeout() {
 fn each_phase_ends_with_its_input() {
     let unexpected = "unexpected EOF";
     for (case, expected) in [
-        (Case::after(Tcp, TLS, b""), (Part::Tls, "EOF", true)),
-        (Case::after(Tcp, TLS, &[22]), (Part::Tls, unexpected, false)),
-        (Case::in_tls(Tcp, TLS), (Part::Tls, "EOF", false)),
-        (Case::in_tls(Tcp, SLOW_TLS), (Part::Tls, "EOF", false)),
+        (Case::after(Client, TLS, b""), (Part::Tls, "EOF", true)),
+        (
+            Case::after(Client, TLS, &[22]),
+            (Part::Tls, unexpected, false),
+        ),
+        (Case::in_tls(Client, TLS), (Part::Tls, "EOF", false)),
+        (Case::in_tls(Client, SLOW_TLS), (Part::Tls, "EOF", false)),
         (
             Case::after(WebSocket, WS, b""),
             (Part::Upgrade, unexpected, true),
@@ -278,14 +293,18 @@ fn tls_keeps_the_options_of_its_start() {
     let (mut away, step) = Case::on_helper();
     away.reload("");
     away.resume(step);
-    for mut case in [Case::after(Tcp, TLS, b""), Case::in_tls(Tcp, TLS), away] {
+    for mut case in [
+        Case::after(Client, TLS, b""),
+        Case::in_tls(Client, TLS),
+        away,
+    ] {
         case.reload("");
         while case.client.tls.is_handshaking() {
             assert!(matches!(case.run(), Progress::WantsRead));
             case.let_client_speak();
         }
         let (connection, ending) = case.finish();
-        assert_eq!(layers(&ending), (Tcp, true));
+        assert_eq!(layers(&ending), (Client, true));
         assert!(connection.encryption.unwrap().is_first);
     }
 }
@@ -293,7 +312,7 @@ fn tls_keeps_the_options_of_its_start() {
 #[test]
 fn certificate_must_be_trusted_at_the_end() {
     for is_replaced in [false, true] {
-        let mut case = Case::in_tls(Tcp, SLOW_TLS);
+        let mut case = Case::in_tls(Client, SLOW_TLS);
         if is_replaced {
             case.certs = Certs::of("another authority");
         }
@@ -301,7 +320,7 @@ fn certificate_must_be_trusted_at_the_end() {
         case.let_client_speak();
         match case.finish().1 {
             ending if is_replaced => assert!(failure(&ending).1.contains("failed to verify")),
-            ending => assert_eq!(layers(&ending), (Tcp, true)),
+            ending => assert_eq!(layers(&ending), (Client, true)),
         }
     }
 }
@@ -387,20 +406,20 @@ fn refused_client_is_read_until_it_closes() {
 #[test]
 fn full_socket_delays_the_answer() {
     for text in [TLS, SLOW_TLS] {
-        let mut case = Case::new(Tcp, text);
+        let mut case = Case::new(Client, text);
         case.let_client_speak();
         case.pipe.is_full = true;
         assert!(matches!(case.run(), Progress::WantsWrite));
         case.pipe.is_full = false;
         assert!(matches!(case.run(), Progress::WantsRead));
         case.let_client_speak();
-        assert_eq!(layers(&case.finish().1), (Tcp, true));
+        assert_eq!(layers(&case.finish().1), (Client, true));
     }
 }
 
 #[test]
 fn failure_on_a_helper_sends_its_alert() {
-    let mut case = Case::new(Tcp, SLOW_TLS);
+    let mut case = Case::new(Client, SLOW_TLS);
     case.pipe.input.extend([22, 3, 1, 0, 4, 1, 0, 0, 0]);
     let Progress::Ended(ending) = case.run() else {
         panic!("the hello is empty");
@@ -412,25 +431,25 @@ fn failure_on_a_helper_sends_its_alert() {
 #[test]
 fn optional_tls_leaves_other_clients_to_the_engine() {
     let text = format!("{TLS}\nallow_non_tls: true");
-    let mut case = Case::new(Tcp, &text);
+    let mut case = Case::new(Client, &text);
     case.pipe.input.extend(b"CONNECT");
-    assert!(matches!(case.step(), Progress::Ended(it) if layers(&it) == (Tcp, false)));
+    assert!(matches!(case.step(), Progress::Ended(it) if layers(&it) == (Client, false)));
     assert_eq!(case.pipe.input.len(), 7);
-    let silent = Case::after(Tcp, &text, b"").handshake.time_out();
-    assert_eq!(layers(&silent), (Tcp, false));
-    let begun = Case::after(Tcp, &text, &[22]).handshake.time_out();
+    let silent = Case::after(Client, &text, b"").handshake.time_out();
+    assert_eq!(layers(&silent), (Client, false));
+    let begun = Case::after(Client, &text, &[22]).handshake.time_out();
     assert_eq!(failure(&begun).1, "i/o timeout");
 }
 
 #[test]
 fn only_a_silent_client_is_greeted_later() {
-    let mut unread = Case::new(Tcp, TLS);
+    let mut unread = Case::new(Client, TLS);
     unread.let_client_speak();
-    for mut case in [unread, Case::after(Tcp, TLS, &[22])] {
+    for mut case in [unread, Case::after(Client, TLS, &[22])] {
         case.handshake.greet_if_silent(&mut case.pipe);
         assert_eq!(case.pipe.take_text(), "");
     }
-    let mut case = Case::new(Tcp, TLS);
+    let mut case = Case::new(Client, TLS);
     case.handshake.greet_if_silent(&mut case.pipe);
     assert!(case.pipe.take_text().starts_with("INFO {"));
     case.reload(&format!("{TLS}\nmax_payload: 77"));

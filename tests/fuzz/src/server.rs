@@ -63,7 +63,10 @@ impl Server {
         let conn = Conn(shard, sockets.open());
         self.connections.push(conn);
         let cid = self.connections.len() as u64;
-        let opening = NewConnection::new(cid, IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
+        let mut opening = NewConnection::new(cid, IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
+        if engine.is_cluster_shard() {
+            opening.kind = gnatsd_core::port::PortKind::Route;
+        }
         engine.open(sockets, conn.1, opening, Time::ZERO);
         conn
     }

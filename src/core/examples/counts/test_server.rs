@@ -145,7 +145,10 @@ impl TestServer {
         let Shard { engine, edge } = &mut self.shards[shard];
         let key = edge.open();
         edge.peer(key).is_output_dropped = true;
-        let opening = NewConnection::new(u64::from(key.0) + 1, Ipv4Addr::LOCALHOST.into(), 1);
+        let mut opening = NewConnection::new(u64::from(key.0) + 1, Ipv4Addr::LOCALHOST.into(), 1);
+        if engine.is_cluster_shard() {
+            opening.kind = gnatsd_core::port::PortKind::Route;
+        }
         engine.open(edge, key, opening, Time(self.now));
         let client = Client { shard, key };
         self.clients.push(client);

@@ -13,16 +13,6 @@ use crate::auth::Credentials;
 use crate::proto::ProtocolError;
 use crate::proto::connect::Connect;
 
-/// How a client reaches the server. Each transport has a port of its own.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Transport {
-    /// The protocol directly on TCP or TLS. Routes use it, too.
-    #[default]
-    Tcp,
-    /// The protocol in WebSocket frames.
-    WebSocket,
-}
-
 /// Options set by a client in CONNECT.
 ///
 /// A client that never sends CONNECT gets the same defaults as in gnatsd 1.2.0.

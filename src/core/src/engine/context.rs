@@ -55,7 +55,9 @@ impl Context {
 
     /// Decides when the next delivery is added to the sample of who sends to whom, if ever.
     pub(crate) fn plan_next_pick(&mut self) {
-        let gap = self.config.moves_connections.then(|| self.flows.next_gap());
+        // Routes never move, so nobody asks their shard for a sample.
+        let samples = self.config.moves_connections && !self.is_cluster_shard;
+        let gap = samples.then(|| self.flows.next_gap());
         self.quota.pick_after(gap);
     }
 

@@ -18,13 +18,20 @@ use crate::time::Time;
 
 impl Engine {
     /// Starts serving an accepted connection. INFO is sent before any input is read.
+    ///
+    /// # Panics
+    /// Panics if the connection is a route and this shard does not own the routes.
     pub fn open(&mut self, edge: &mut impl Edge, key: ConnKey, accepted: NewConnection, now: Time) {
         let Parts {
             cx, connections, ..
         } = &mut self.parts;
         cx.now = now;
         connections.insert(cx, Connection::new(cx, key, &accepted));
-        if let Some(routes) = &mut self.routes {
+        if connections[key].peer.is_route() {
+            let routes = self
+                .routes
+                .as_mut()
+                .expect("a route on the shard for routes");
             routes.open(&mut self.parts, key, &accepted);
             return edge.arm_read(key);
         }
@@ -103,7 +110,7 @@ impl Engine {
         self.parts.cx.stats.connections_total += 1;
         self.closed.push(ConnSnapshot {
             stop: Some((now, reason)),
-            transport: accepted.transport,
+            kind: accepted.kind,
             ..ConnSnapshot::new(accepted.cid, accepted.ip, accepted.port, start)
         });
     }

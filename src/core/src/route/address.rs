@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use crate::auth::Secret;
-use crate::client::Transport;
+use crate::port::PortKind;
 
 /// Addresses at which clients can reach one or more servers, each as `host:port`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,11 +16,12 @@ pub struct ClientUrls {
 }
 
 impl ClientUrls {
-    /// Returns the addresses for the clients of one transport.
-    pub fn of(&self, transport: Transport) -> &[String] {
-        match transport {
-            Transport::Tcp => &self.tcp,
-            Transport::WebSocket => &self.websocket,
+    /// Returns the addresses of the ports of one kind.
+    pub fn of(&self, kind: PortKind) -> &[String] {
+        match kind {
+            PortKind::Client => &self.tcp,
+            PortKind::WebSocket => &self.websocket,
+            PortKind::Monitor | PortKind::Route => &[],
         }
     }
 }

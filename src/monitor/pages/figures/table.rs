@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use gnatsd_core::client::CloseReason;
+use gnatsd_core::port::PortKind;
 use gnatsd_core::time::Time;
 use serde_json::{Value, json};
 
@@ -135,7 +136,7 @@ pub(super) const FIGURES: &[Figure] = &[
     ),
     field(
         "tls_cert_not_after",
-        Server(|v| certificate_end(v.request.config.client_tls.as_ref())),
+        Server(|v| certificate_end(v.request.config.tls(PortKind::Client))),
     ),
     field(
         "slow_consumer_stats",
@@ -324,7 +325,7 @@ fn cluster(page: &Varz<'_>) -> Value {
     let tls = cluster.tls.as_ref();
     let fields = [
         ("addr", cluster.host.as_str().into()),
-        ("cluster_port", page.request.config.route_port.into()),
+        ("cluster_port", page.request.config.route_port().into()),
         ("auth_timeout", cluster.timeout.as_secs_f64().into()),
         (
             "name",
@@ -344,7 +345,7 @@ fn cluster(page: &Varz<'_>) -> Value {
         ("write_deadline", cluster.write_deadline.map(nanos).into()),
         (
             "tls_cert_not_after",
-            certificate_end(page.request.config.route_tls.as_ref()),
+            certificate_end(page.request.config.tls(PortKind::Route)),
         ),
     ];
     let fields = fields.into_iter().filter(|(_, value)| !value.is_null());
@@ -353,8 +354,8 @@ fn cluster(page: &Varz<'_>) -> Value {
 
 /// Returns the `websocket` object, which is empty without a port for WebSocket clients.
 fn websocket(page: &Varz<'_>) -> Value {
-    let (Some(options), Some(port)) = (&page.options.websocket, &page.request.config.websocket)
-    else {
+    let port = page.request.config.ports.get(PortKind::WebSocket);
+    let (Some(options), Some(port)) = (&page.options.websocket, port) else {
         return json!({});
     };
     let advertise = options.advertise.as_ref().map(|to| match to.port {
@@ -368,7 +369,7 @@ fn websocket(page: &Varz<'_>) -> Value {
     let pinned: Vec<String> = pinned.map(hex).collect();
     let fields = [
         ("host", options.host.as_str().into()),
-        ("port", port.port.into()),
+        ("port", port.number.into()),
         ("advertise", advertise.into()),
         (
             "no_auth_user",
@@ -395,7 +396,7 @@ fn websocket(page: &Varz<'_>) -> Value {
 }
 
 fn websocket_urls(page: &Varz<'_>) -> Value {
-    let port = page.request.config.websocket.as_ref();
+    let port = page.request.config.ports.get(PortKind::WebSocket);
     port.map_or(Value::Null, |port| if_not_empty(&port.connect_urls))
 }
 

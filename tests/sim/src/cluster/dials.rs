@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use gnatsd_core::engine::NewConnection;
+use gnatsd_core::port::PortKind;
 use gnatsd_core::route::{Dial, DialId, Task};
 use gnatsd_core::time::Time;
 
@@ -128,6 +129,7 @@ impl Cluster<'_> {
             let port = if dial.is_some() { ROUTE_PORT } else { 40_000 };
             let opening = NewConnection {
                 dial,
+                kind: PortKind::Route,
                 ..NewConnection::new(0, self.processes[peer].address.into(), port)
             };
             let [arrived_max, unread_max] = [0; 2].map(|_| *self.rng.pick(self.socket_sizes));

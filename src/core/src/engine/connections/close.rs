@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use super::waits::Waits;
 use super::{Connection, ConnectionState, Connections};
+use crate::client::CloseReason;
 use crate::client::outbox::MESSAGE_BUFFER_BYTES_MAX;
-use crate::client::{CloseReason, Transport};
 use crate::engine::context::Context;
 use crate::engine::refs::ConnRef;
 use crate::engine::schedule::prices::{END_WORK, READ_WORK};
 use crate::engine::schedule::{Class, Job, Step, policy};
 use crate::engine::{Edge, Level, Received};
 use crate::interest::{ConnKey, Interest};
+use crate::port::PortKind;
 use crate::proto::{ParseError, ProtocolError, connect};
 
 /// How long input is discarded after the write side was closed.
@@ -71,7 +72,7 @@ impl Connections {
     fn mark_ended(&mut self, cx: &mut Context, key: ConnKey, reason: CloseReason, how: Farewell) {
         let until = match how {
             Farewell::LingerFor(time) => cx.now + time,
-            _ => cx.now + cx.config.limits.write_deadline,
+            _ => cx.now + self[key].write_deadline(cx),
         };
         let lingers = matches!(how, Farewell::Linger | Farewell::LingerFor(_));
         let connection = self.table.at(key);
@@ -94,8 +95,7 @@ impl Connections {
             true => self.internal.end(connection),
             false => cx.stats.connections -= 1,
         }
-        cx.stats.websocket_connections -=
-            u64::from(connection.peer.transport == Transport::WebSocket);
+        cx.stats.websocket_connections -= u64::from(connection.peer.kind == PortKind::WebSocket);
         if !matches!(how, Farewell::AtOnce) {
             self.schedule_timer(key, until);
         }

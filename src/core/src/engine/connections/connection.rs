@@ -11,7 +11,7 @@ use super::output::DirtyMark;
 use super::waits::Waits;
 use crate::accounts::Account;
 use crate::auth::{AuthRules, Nonce, User};
-use crate::client::{Client, CloseReason, Outbox, PingTimer, Transport};
+use crate::client::{Client, CloseReason, Outbox, PingTimer};
 use crate::engine::NewConnection;
 use crate::engine::context::Context;
 use crate::engine::interface::log::Prefix;
@@ -20,6 +20,7 @@ use crate::engine::schedule::ReadyMark;
 use crate::engine::snapshot::{Encryption, Traffic};
 use crate::interest::{AccountId, ConnKey, ConnSubs, MatchHint};
 use crate::permissions::PublishChecker;
+use crate::port::PortKind;
 use crate::quote::Quoted;
 use crate::time::Time;
 
@@ -91,35 +92,16 @@ pub(crate) struct Peer {
     pub(crate) ip: IpAddr,
     pub(crate) port: u16,
     pub(crate) cid: u64,
-    pub(crate) kind: PeerKind,
-    pub(crate) transport: Transport,
+    pub(crate) kind: PortKind,
+    /// Whether this is the [internal client](super::internal), which has the kind of a client.
+    pub(super) is_internal: bool,
     pub(crate) encryption: Option<Encryption>,
 }
 
 impl Peer {
     /// Returns whether the peer is another server.
     pub(crate) fn is_route(&self) -> bool {
-        self.kind == PeerKind::Route
-    }
-}
-
-/// What the other end of a connection is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PeerKind {
-    Client,
-    /// Another server of the cluster.
-    Route,
-    /// The [internal client](super::internal).
-    Internal,
-}
-
-impl fmt::Display for PeerKind {
-    /// Writes the name that gnatsd 1.2.0 uses in its log.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            PeerKind::Client | PeerKind::Internal => "Client",
-            PeerKind::Route => "Router",
-        })
+        self.kind == PortKind::Route
     }
 }
 
@@ -131,11 +113,7 @@ impl Prefix for Peer {
 
 impl fmt::Display for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = match (self.kind, self.transport) {
-            (PeerKind::Route, _) => "rid",
-            (_, Transport::Tcp) => "cid",
-            (_, Transport::WebSocket) => "wid",
-        };
+        let kind = self.kind.id_name();
         write!(f, "{}:{} - {kind}:{}", self.ip, self.port, self.cid)
     }
 }
@@ -232,23 +210,19 @@ pub(crate) struct Connection {
 // A connection fits into a block of 512 bytes, together with the header of the system's allocator.
 const _: () = assert!(size_of::<Connection>() <= 504);
 
-/// Returns the time between two PINGs for the connections of a shard that use `transport`.
-pub(super) fn ping_interval(cx: &Context, transport: Transport) -> Duration {
-    let interval = cx.config.ping_interval_for(transport);
-    match cx.is_cluster_shard {
-        true => interval.min(ROUTE_PING_INTERVAL_MAX),
-        false => interval,
+/// Returns the time between two PINGs for the connections of a port.
+pub(super) fn ping_interval(cx: &Context, kind: PortKind) -> Duration {
+    let interval = cx.config.timeouts_for(kind).ping_interval;
+    match kind {
+        PortKind::Route => interval.min(ROUTE_PING_INTERVAL_MAX),
+        PortKind::Monitor | PortKind::Client | PortKind::WebSocket => interval,
     }
 }
 
 impl Connection {
     pub(crate) fn new(cx: &Context, key: ConnKey, accepted: &NewConnection) -> Self {
         let NewConnection { ip, port, cid, .. } = *accepted;
-        let (now, is_traced) = (cx.now, cx.config.trace);
-        let kind = match cx.is_cluster_shard {
-            true => PeerKind::Route,
-            false => PeerKind::Client,
-        };
+        let (now, is_traced, kind) = (cx.now, cx.config.trace, accepted.kind);
         Connection {
             outbox: Outbox::default(),
             waiting_publishers: BTreeSet::new(),
@@ -263,7 +237,7 @@ impl Connection {
             is_blocked: false,
             is_stuck: false,
             is_traced,
-            is_watched: is_traced && kind == PeerKind::Client,
+            is_watched: is_traced && kind.has_clients(),
             was_read: false,
             has_backlog: false,
             is_subject_checked: false,
@@ -298,14 +272,14 @@ impl Connection {
                 port,
                 cid,
                 kind,
-                transport: accepted.transport,
+                is_internal: false,
                 encryption: accepted.encryption,
             },
             user: None,
             home: None,
             nonce: accepted.nonce.map(Box::new),
             start: now,
-            ping: PingTimer::new(now, ping_interval(cx, accepted.transport)),
+            ping: PingTimer::new(now, ping_interval(cx, kind)),
             timer_at: Time::NEVER,
         }
     }
@@ -349,7 +323,12 @@ impl Connection {
 
     /// Returns the rules for the login of this connection.
     pub(super) fn auth<'a>(&self, cx: &'a Context) -> &'a AuthRules {
-        cx.config.auth_for(self.peer.transport)
+        cx.config.auth_for(self.peer.kind)
+    }
+
+    /// Returns the time in which the socket must accept pending data.
+    pub(crate) fn write_deadline(&self, cx: &Context) -> Duration {
+        cx.config.timeouts_for(self.peer.kind).write_deadline
     }
 
     /// Returns the user name for logs and monitoring. Without a login, this is the name that the

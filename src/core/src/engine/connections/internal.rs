@@ -6,7 +6,7 @@
 
 use std::net::Ipv4Addr;
 
-use super::{Connection, Connections, PeerKind};
+use super::{Connection, Connections};
 use crate::engine::NewConnection;
 use crate::engine::context::Context;
 use crate::engine::refs::ConnRef;
@@ -57,13 +57,13 @@ impl Connection {
     /// Returns whether this is the internal client.
     #[inline]
     pub(crate) fn is_internal(&self) -> bool {
-        self.peer.kind == PeerKind::Internal
+        self.peer.is_internal
     }
 
     /// Returns whether this is the connection of an application, which monitoring lists.
     #[inline]
     pub(crate) fn is_client(&self) -> bool {
-        self.peer.kind == PeerKind::Client
+        self.peer.kind.has_clients() && !self.peer.is_internal
     }
 }
 
@@ -74,7 +74,7 @@ impl Connections {
         let cid = u64::MAX - self.internal.count;
         let accepted = NewConnection::new(cid, Ipv4Addr::LOCALHOST.into(), 0);
         let mut connection = Connection::new(cx, key, &accepted);
-        (connection.peer.kind, connection.account) = (PeerKind::Internal, account);
+        (connection.peer.is_internal, connection.account) = (true, account);
         (connection.is_traced, connection.is_watched) = (false, false);
         connection.is_translated = false;
         let client = &mut connection.client;

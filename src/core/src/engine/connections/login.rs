@@ -53,7 +53,7 @@ impl Connections {
             return true;
         }
         let anonymous = self[key].auth(cx).anonymous.clone();
-        let login = match anonymous.filter(|_| !cx.is_cluster_shard) {
+        let login = match anonymous.filter(|_| !self[key].peer.is_route()) {
             Some(user) => Login::Granted(user),
             None => Login::Refused(Refusal::default()),
         };
@@ -232,7 +232,7 @@ impl Connections {
             self.refuse(cx, key, error.wire_text(), reason);
             return false;
         }
-        if !cx.is_cluster_shard {
+        if !self[key].peer.is_route() {
             self.confirm(cx, key);
         }
         true
@@ -249,7 +249,7 @@ impl Connections {
     ) -> bool {
         let permissions = user.as_ref().and_then(|user| user.permissions.clone());
         let account = user.as_ref().and_then(|user| user.account.as_deref());
-        let has_other_imports = match cx.is_cluster_shard {
+        let has_other_imports = match self[key].peer.is_route() {
             true => Some(false),
             false => self.enter_account(cx, key, account),
         };
@@ -258,7 +258,7 @@ impl Connections {
         };
         let connection = &mut self[key];
         (connection.gate, connection.user) = (LoginGate::Open, user);
-        if self.set_permissions(cx, key, permissions) | has_other_imports {
+        if self.set_permissions(key, permissions) | has_other_imports {
             self.review(cx, interest, key);
         }
         true

@@ -26,12 +26,12 @@ use std::ops::{Index, IndexMut};
 
 use super::context::Context;
 use super::refs::ConnRef;
-use crate::client::Transport;
 use crate::interest::{ConnKey, Interest};
 use crate::meter::count_call;
 use crate::permissions::PermitMemory;
+use crate::port::PortKind;
 pub(crate) use close::{Ended, Farewell};
-pub(crate) use connection::{CatchUp, Connection, ConnectionState, Peer, PeerKind};
+pub(crate) use connection::{CatchUp, Connection, ConnectionState, Peer};
 use deadlines::Deadlines;
 pub(crate) use input::{HeldInput, InputBuffers, PARTIAL_INPUT_COPIED_BYTES_MAX};
 pub(crate) use internal::INTERNAL_LIMITS;
@@ -142,8 +142,7 @@ impl Connections {
     /// Adds a new connection and starts its PING timer.
     pub(crate) fn insert(&mut self, cx: &mut Context, connection: Connection) {
         self.ping_timers.push(connection.ping.due(), connection.id);
-        cx.stats.websocket_connections +=
-            u64::from(connection.peer.transport == Transport::WebSocket);
+        cx.stats.websocket_connections += u64::from(connection.peer.kind == PortKind::WebSocket);
         cx.stats.connections += 1;
         cx.stats.connections_total += 1;
         self.store(connection);

@@ -8,13 +8,14 @@ use super::connection::FinalRead;
 use super::{CatchUp, Connection, Connections, Peer};
 use crate::accounts::Account;
 use crate::auth::{Nonce, User};
-use crate::client::{Client, Outbox, PingTimer, Transport};
+use crate::client::{Client, Outbox, PingTimer};
 use crate::engine::NewConnection;
 use crate::engine::context::Context;
 use crate::engine::schedule::Class;
 use crate::engine::snapshot::Traffic;
 use crate::interest::{AccountId, ConnKey, Interest, MovedSub};
 use crate::permissions::Permissions;
+use crate::port::PortKind;
 use crate::time::Time;
 
 /// Most subscriptions with which a connection can move.
@@ -101,7 +102,7 @@ impl Connections {
     ) -> MovedConnection {
         let mut c = *self.remove(key);
         cx.stats.connections -= 1;
-        cx.stats.websocket_connections -= u64::from(c.peer.transport == Transport::WebSocket);
+        cx.stats.websocket_connections -= u64::from(c.peer.kind == PortKind::WebSocket);
         self.output.pool().hand_over(&c.outbox);
         let subs = interest.take_subscriptions(&mut c.subs);
         cx.charge_interest(interest);
@@ -186,7 +187,7 @@ impl Connections {
             self.output.mark_dirty(&mut connection);
         }
         self.insert(cx, connection);
-        self.set_permissions(cx, key, moved.permissions);
+        self.set_permissions(key, moved.permissions);
         cx.log.set_forwarded_for(peer.cid, moved.forwarded_for);
         cx.stats.connections_total -= 1;
         cx.stats.moved_in += 1;

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::mem;
 
-use super::{Connection, Connections, Peer, PeerKind};
+use super::{Connection, Connections, Peer};
 use crate::client::ChunkPool;
 use crate::engine::Level;
 use crate::engine::context::Context;
@@ -221,7 +221,7 @@ impl Connections {
     pub(crate) fn send_info_with(&mut self, cx: &mut Context, key: ConnKey, is_lame_duck: bool) {
         let (connection, accounts) = (&self[key], &cx.config.accounts);
         let Connection { peer, nonce, .. } = connection;
-        let mut info = Cow::Borrowed(cx.config.info_for(peer.transport));
+        let mut info = Cow::Borrowed(cx.config.info_for(peer.kind));
         if let Some(account) = connection.home().filter(|_| accounts.is_configured()) {
             let info = info.to_mut();
             info.max_payload = connection.payload_bytes_max(&cx.config.limits);
@@ -278,9 +278,9 @@ fn trace_sent(log: &mut Log, peer: &Peer, lines: &[u8]) {
         if line.is_empty() || line.starts_with(b"INFO ") || line.starts_with(b"CONNECT ") {
             continue;
         }
-        let text = match peer.kind {
-            PeerKind::Route => Printable(line).to_string(),
-            PeerKind::Client | PeerKind::Internal => {
+        let text = match peer.is_route() {
+            true => Printable(line).to_string(),
+            false => {
                 let line = line.strip_prefix(b"+").unwrap_or(line);
                 Printable(line).to_string().replace('\'', "")
             }

@@ -17,12 +17,13 @@ use std::{fmt, mem};
 
 use super::connection::ping_interval;
 use super::{Connection, Connections, Farewell, Wait};
-use crate::client::{CloseReason, Transport};
+use crate::client::CloseReason;
 use crate::engine::context::Context;
 use crate::engine::schedule::prices::UPDATE_WORK;
 use crate::engine::schedule::{Job, Step};
 use crate::engine::{Edge, EngineConfig, Level};
 use crate::interest::{ConnKey, Interest};
+use crate::port::{PortKind, Ports};
 
 /// Most removed subscriptions that a shard logs one by one for a reload. More would flood the log.
 const LOGGED_REMOVALS_MAX: u64 = 1000;
@@ -32,8 +33,8 @@ const LOGGED_REMOVALS_MAX: u64 = 1000;
 pub(super) struct Reload {
     /// Number of changes of the options.
     revision: u32,
-    /// Revision in which INFO last changed, for each [`Transport`].
-    info_revisions: [u32; 2],
+    /// Revision in which INFO last changed, for each port.
+    info_revisions: Ports<u32>,
     /// Key of the next connection to update. `None` if there is no [`Job::Update`].
     next: Option<u32>,
     /// Number of jobs that update connections or review subscriptions.
@@ -77,13 +78,13 @@ impl Connections {
     /// `new`.
     ///
     /// # Cost
-    /// Compares the INFO of each transport.
+    /// Compares the INFO of each port.
     pub(crate) fn begin_reload(&mut self, cx: &mut Context, new: &EngineConfig) {
         let reload = &mut self.reload;
         reload.revision += 1;
-        for transport in [Transport::Tcp, Transport::WebSocket] {
-            if new.info_for(transport) != cx.config.info_for(transport) {
-                reload.info_revisions[transport as usize] = reload.revision;
+        for kind in PortKind::ALL {
+            if new.info_for(kind) != cx.config.info_for(kind) {
+                *reload.info_revisions.slot(kind) = Some(reload.revision);
             }
         }
         if reload.next.replace(0).is_none() {
@@ -144,12 +145,12 @@ impl Connections {
         let Some(old_revision) = self.begin_update(cx, key) else {
             return;
         };
-        let transport = self[key].peer.transport;
-        if !cx.config.serves(transport) {
+        let kind = self[key].peer.kind;
+        if !cx.config.serves(kind) {
             // The port of the client was removed, and the rules for its login with it.
             return self.end(cx, key, CloseReason::ServerShutdown, Farewell::Linger);
         }
-        if old_revision < self.reload.info_revisions[transport as usize] {
+        if Some(&old_revision) < self.reload.info_revisions.get(kind) {
             // A client that does not accept another INFO yet gets it after its first PONG.
             let connection = &mut self[key];
             connection.misses_info = !connection.client.accepts_async_info();
@@ -172,12 +173,12 @@ impl Connections {
         if connection.is_internal() {
             return None;
         }
-        let interval = ping_interval(cx, connection.peer.transport);
+        let interval = ping_interval(cx, connection.peer.kind);
         if connection.ping.shorten(cx.now, interval) {
             self.ping_timers.push(connection.ping.due(), connection.id);
         }
         if connection.is_blocked {
-            let half = connection.last_progress + cx.config.limits.write_deadline / 2;
+            let half = connection.last_progress + connection.write_deadline(cx) / 2;
             self.schedule_timer(key, half);
         }
         Some(old_revision)

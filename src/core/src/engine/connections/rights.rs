@@ -201,7 +201,6 @@ impl Connections {
     /// Replaces the permissions of a connection. Returns whether they have changed.
     pub(super) fn set_permissions(
         &mut self,
-        cx: &Context,
         key: ConnKey,
         permissions: Option<Arc<Permissions>>,
     ) -> bool {
@@ -216,7 +215,8 @@ impl Connections {
         let has_permits = permissions
             .as_ref()
             .is_some_and(|p| p.responses().is_some());
-        connection.is_watched = (connection.is_traced || has_permits) && !cx.is_cluster_shard;
+        connection.is_watched =
+            (connection.is_traced || has_permits) && !connection.peer.is_route();
         let checker = |p| {
             Box::new(PublishChecker::with_memory(
                 p,
@@ -282,7 +282,7 @@ impl Connections {
                 break;
             };
             let sub = interest.sub(id);
-            let verdict = match cx.is_cluster_shard {
+            let verdict = match self[key].peer.is_route() {
                 true => may_export(cx, sub.subject(), sub.queue()),
                 false => subscription_filter(cx, &self[key], sub.subject(), sub.queue()),
             };
@@ -305,7 +305,7 @@ impl Connections {
 
     /// Removes a subscription that is no longer allowed. A client gets an error.
     fn revoke(&mut self, cx: &mut Context, interest: &mut Interest, key: ConnKey, id: SubId) {
-        if !cx.is_cluster_shard {
+        if !self[key].peer.is_route() {
             let sub = interest.sub(id);
             cx.quota
                 .charge((sub.subject().len() + sub.sid().len()) * QUOTED_BYTE_WORK);

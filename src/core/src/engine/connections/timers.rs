@@ -163,8 +163,8 @@ impl Connections {
         activity: Option<Time>,
     ) {
         let connection = self.table.at(key);
-        let interval = ping_interval(cx, connection.peer.transport);
-        let ping_max = cx.config.limits.ping_max;
+        let interval = ping_interval(cx, connection.peer.kind);
+        let ping_max = cx.config.timeouts_for(connection.peer.kind).ping_max;
         if connection.ping.will_be_stale(ping_max)
             && let Err(again) = connection.read_finally(cx)
         {
@@ -178,7 +178,7 @@ impl Connections {
         cx.log.add(
             Level::Debug,
             &peer,
-            format_args!("{} Ping Timer", peer.kind),
+            format_args!("{} Ping Timer", peer.kind.peer_name()),
         );
         if !matches!(action, PingAction::Close) {
             self.ping_timers.push(connection.ping.due(), connection.id);
@@ -192,7 +192,7 @@ impl Connections {
             PingAction::Ping => self.send(cx, key, encode::PING),
             PingAction::Close => {
                 cx.stats.stale_connections += 1;
-                let text = format_args!("Stale {} Connection - Closing", peer.kind);
+                let text = format_args!("Stale {} Connection - Closing", peer.kind.peer_name());
                 cx.log.add(Level::Debug, &peer, text);
                 let text = ProtocolError::StaleConnection.wire_text();
                 self.end_with_error(cx, key, text, CloseReason::StaleConnection);

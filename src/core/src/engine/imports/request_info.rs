@@ -6,7 +6,6 @@ use std::net::IpAddr;
 
 use serde::Serialize;
 
-use crate::client::Transport;
 use crate::engine::Edge;
 use crate::engine::parts::Parts;
 use crate::interest::ConnKey;
@@ -83,10 +82,7 @@ impl<'a> RequestInfo<'a> {
                 lang: texts.map_or("", |texts| &texts.lang),
                 ver: texts.map_or("", |texts| &texts.version),
                 kind: "Client",
-                client_type: match connection.peer.transport {
-                    Transport::Tcp => "nats",
-                    Transport::WebSocket => "websocket",
-                },
+                client_type: connection.peer.kind.client_type(),
             }),
         }
     }

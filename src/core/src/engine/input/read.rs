@@ -372,7 +372,7 @@ impl Engine {
         {
             return Handled::Done(0);
         }
-        if parts.cx.is_cluster_shard {
+        if parts.connections[key].peer.is_route() {
             return self.handle_route_operation(edge, key, input);
         }
         match proto::parse(input, limits) {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::limits::Limits;
 use crate::accounts::Accounts;
 use crate::auth::{AuthRules, Secret};
-use crate::client::Transport;
 use crate::permissions::Permissions;
+use crate::port::{PortKind, Ports};
 use crate::proto::info::ServerInfo;
 use crate::proto::route::RouteInfo;
 use crate::route::MeshConfig;
@@ -18,16 +18,16 @@ use crate::route::MeshConfig;
 /// All shards share one immutable instance, which is replaced when the options change.
 #[derive(Clone, Debug, Default)]
 pub struct EngineConfig {
-    /// Limits that apply to every connection.
+    /// Limits of the connections. A port can have its own [`Timeouts`].
     pub limits: Limits,
-    /// Information about the server that clients receive in INFO.
+    /// Information about the server that the clients of the client port receive in INFO.
     pub info: ServerInfo,
-    /// Authentication rules for clients.
+    /// Rules for the logins on the client port.
     pub auth: AuthRules,
     /// Accounts of the server.
     pub accounts: Arc<Accounts>,
-    /// Options that differ for WebSocket clients. `None` if the server has no port for them.
-    pub websocket: Option<WebSocketConfig>,
+    /// Rules of the other ports, which replace those of the client port for their connections.
+    pub other_ports: Ports<PortRules>,
     /// Options for the routes to other servers. `None` if the server is not in a cluster.
     pub cluster: Option<ClusterConfig>,
     /// Whether [`Level::Debug`](super::log::Level::Debug) logging is enabled.
@@ -43,42 +43,69 @@ pub struct EngineConfig {
 }
 
 impl EngineConfig {
-    /// Returns the INFO for the clients of a transport.
-    pub fn info_for(&self, transport: Transport) -> &ServerInfo {
-        self.port(transport).map_or(&self.info, |port| &port.info)
+    /// Returns the INFO for the clients of a port.
+    pub fn info_for(&self, kind: PortKind) -> &ServerInfo {
+        self.other_ports
+            .get(kind)
+            .map_or(&self.info, |port| &port.info)
     }
 
-    /// Returns the rules for the logins of the clients of a transport.
-    pub(crate) fn auth_for(&self, transport: Transport) -> &AuthRules {
-        self.port(transport).map_or(&self.auth, |port| &port.auth)
+    /// Returns the rules for the logins on a port.
+    pub(crate) fn auth_for(&self, kind: PortKind) -> &AuthRules {
+        self.other_ports
+            .get(kind)
+            .map_or(&self.auth, |port| &port.auth)
     }
 
-    /// Returns the time between two PINGs for the clients of a transport.
-    pub(crate) fn ping_interval_for(&self, transport: Transport) -> Duration {
-        let own = self.port(transport).and_then(|port| port.ping_interval);
-        own.unwrap_or(self.limits.ping_interval)
+    /// Returns the timeouts for the connections of a port.
+    pub(crate) fn timeouts_for(&self, kind: PortKind) -> Timeouts {
+        self.other_ports
+            .get(kind)
+            .map_or(Timeouts::of(&self.limits), |port| port.timeouts)
     }
 
-    /// Returns whether the server has a port for a transport.
-    pub(crate) fn serves(&self, transport: Transport) -> bool {
-        transport == Transport::Tcp || self.websocket.is_some()
-    }
-
-    fn port(&self, transport: Transport) -> Option<&WebSocketConfig> {
-        let port = self.websocket.as_ref();
-        port.filter(|_| transport == Transport::WebSocket)
+    /// Returns whether the server has a port of this kind for its shards.
+    pub(crate) fn serves(&self, kind: PortKind) -> bool {
+        match kind {
+            PortKind::Monitor => false,
+            PortKind::Client => true,
+            PortKind::WebSocket => self.other_ports.get(kind).is_some(),
+            PortKind::Route => self.cluster.is_some(),
+        }
     }
 }
 
-/// Options of the WebSocket port that replace those of the server for its clients.
-#[derive(Clone, Debug, Default)]
-pub struct WebSocketConfig {
-    /// INFO with the address of this port. Its `connect_urls` are WebSocket ports, too.
+/// Options of the engine that each port has for its own connections.
+#[derive(Clone, Debug)]
+pub struct PortRules {
+    /// INFO for the clients of this port, with its address and with `connect_urls` of its kind.
     pub info: ServerInfo,
     /// Rules for the logins on this port.
     pub auth: AuthRules,
-    /// Time between two PINGs. `None` selects [`Limits::ping_interval`].
-    pub ping_interval: Option<Duration>,
+    /// Timeouts for the connections of this port.
+    pub timeouts: Timeouts,
+}
+
+/// The [`Limits`] that can differ between ports.
+#[derive(Clone, Copy, Debug)]
+pub struct Timeouts {
+    /// Replaces [`Limits::ping_interval`].
+    pub ping_interval: Duration,
+    /// Replaces [`Limits::ping_max`].
+    pub ping_max: u32,
+    /// Replaces [`Limits::write_deadline`].
+    pub write_deadline: Duration,
+}
+
+impl Timeouts {
+    /// Returns the timeouts of the client port.
+    pub fn of(limits: &Limits) -> Self {
+        Timeouts {
+            ping_interval: limits.ping_interval,
+            ping_max: limits.ping_max,
+            write_deadline: limits.write_deadline,
+        }
+    }
 }
 
 /// Configuration for cluster routes.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::config::EngineConfig;
 use super::snapshot::Encryption;
 use crate::auth::Nonce;
-use crate::client::Transport;
+use crate::port::PortKind;
 use crate::route::DialId;
 
 /// Maximum number of shards in a server. A set of shards must fit into 64 bits.
@@ -42,8 +42,8 @@ pub struct NewConnection {
     pub ip: IpAddr,
     /// Port of the client.
     pub port: u16,
-    /// How the client reaches the server.
-    pub transport: Transport,
+    /// Kind of the port that the connection was made to.
+    pub kind: PortKind,
     /// Address for which a proxy claims to connect. Anybody can claim this, so it is only logged.
     pub forwarded_for: Option<IpAddr>,
     /// Result of the TLS handshake. `None` without TLS.
@@ -63,13 +63,13 @@ pub struct NewConnection {
 }
 
 impl NewConnection {
-    /// Creates a TCP connection with no nonce and all flags cleared.
+    /// Creates a connection of the client port, with no nonce and all flags cleared.
     pub fn new(cid: u64, ip: IpAddr, port: u16) -> Self {
         NewConnection {
             cid,
             ip,
             port,
-            transport: Transport::Tcp,
+            kind: PortKind::Client,
             forwarded_for: None,
             encryption: None,
             is_refused: false,

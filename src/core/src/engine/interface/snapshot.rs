@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::accounts::DEFAULT_ACCOUNT;
-use crate::client::{CloseReason, Transport};
+use crate::client::CloseReason;
 use crate::interest::{AccountId, ConnKey};
 pub use crate::interest::{InterestStats, SubCounts};
+use crate::port::PortKind;
 pub use crate::proto::route::SubjectLists;
 use crate::time::Time;
 
@@ -241,8 +242,8 @@ pub struct ConnSnapshot {
     pub ip: IpAddr,
     /// Port of the client.
     pub port: u16,
-    /// How the client reaches the server.
-    pub transport: Transport,
+    /// Kind of the port that the client has connected to.
+    pub kind: PortKind,
     /// Result of the TLS handshake. `None` without TLS.
     pub encryption: Option<Encryption>,
     /// Time at which the connection was accepted.
@@ -317,7 +318,7 @@ impl ConnSnapshot {
             cid,
             ip,
             port,
-            transport: Transport::Tcp,
+            kind: PortKind::Client,
             encryption: None,
             start,
             last_activity: start,

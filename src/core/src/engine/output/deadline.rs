@@ -26,8 +26,8 @@ fn is_full(connection: &Connection) -> bool {
 
 /// Handles the timer of a connection whose socket may be full.
 pub(crate) fn check_write_deadline(parts: &mut Parts, edge: &mut impl Edge, key: ConnKey) {
-    let (now, write_deadline) = (parts.cx.now, parts.cx.config.limits.write_deadline);
     let connection = &mut parts.connections[key];
+    let (now, write_deadline) = (parts.cx.now, connection.write_deadline(&parts.cx));
     if !is_full(connection) || connection.is_internal() {
         return;
     }

@@ -276,7 +276,7 @@ fn record_write(
     if connection.is_stuck {
         connection.is_blocked = true;
         edge.arm_write(key);
-        let half = cx.now + cx.config.limits.write_deadline / 2;
+        let half = cx.now + connection.write_deadline(cx) / 2;
         parts.connections.schedule_timer(key, half);
     }
 }

@@ -52,7 +52,7 @@ fn snapshot(
         .cloned()
         .unwrap_or_default();
     ConnSnapshot {
-        transport: peer.transport,
+        kind: peer.kind,
         encryption: peer.encryption,
         last_activity: connection.last_activity,
         rtt: connection.ping.rtt(),

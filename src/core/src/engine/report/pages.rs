@@ -188,7 +188,7 @@ impl Engine {
                 place: (cx.shard, connection.id().key()),
                 owner: self.ledger.book(connection, owner, now),
                 account: connection.login_account_id(),
-                is_route: cx.is_cluster_shard,
+                is_route: connection.peer.is_route(),
                 is_slow: is_slow(connection, now),
                 start: connection.start,
                 traffic: connection.traffic,
@@ -268,7 +268,7 @@ impl Engine {
                 continue;
             };
             found.push(snapshot(connection, interest, 0));
-            if !cx.is_cluster_shard && needs_rtt_ping(connection, now) {
+            if !connection.peer.is_route() && needs_rtt_ping(connection, now) {
                 connections[key].ping.handle_probe(now);
                 connections.send(cx, key, encode::PING);
             }

@@ -132,7 +132,8 @@ impl Routes {
         let timeout = accepted
             .dial
             .map_or(REGISTRATION_TIMEOUT, |_| ANSWER_TIMEOUT);
-        let (now, timeout) = (parts.cx.now, timeout.max(parts.cx.config.auth.timeout));
+        let login = parts.cx.config.auth_for(accepted.kind);
+        let (now, timeout) = (parts.cx.now, timeout.max(login.timeout));
         let session = Session {
             dial: accepted.dial,
             dialled_address: accepted.dial.and_then(|id| self.mesh.dialled_address(id)),

@@ -84,6 +84,7 @@ impl Cluster {
                     let ip = IpAddr::V4(Ipv4Addr::LOCALHOST);
                     let accepted = NewConnection {
                         dial,
+                        kind: crate::port::PortKind::Route,
                         ..NewConnection::new(shard.cids, ip, 1000)
                     };
                     let now = shard.now;

@@ -12,6 +12,7 @@ use crate::engine::parts::Parts;
 use crate::engine::schedule::Job;
 use crate::engine::{Engine, EngineConfig, Limits, LogLine, NewConnection, Next, Setup};
 use crate::interest::ConnKey;
+use crate::port::PortKind;
 use crate::proto::info::ServerInfo;
 use crate::time::Time;
 
@@ -104,6 +105,10 @@ impl TestShard {
         let ip = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let opening = NewConnection {
             is_refused,
+            kind: match self.engine.is_cluster_shard() {
+                true => PortKind::Route,
+                false => PortKind::Client,
+            },
             ..NewConnection::new(self.cids, ip, 1000)
         };
         self.engine.open(&mut self.sockets, key, opening, self.now);

@@ -5,34 +5,35 @@ use std::time::Duration;
 
 use super::test_shard::{TestShard, config, info};
 use crate::auth::{AuthRules, Credentials, Secret};
-use crate::client::{Client, CloseReason, Transport};
-use crate::engine::{EngineConfig, NewConnection, WebSocketConfig};
+use crate::client::{Client, CloseReason};
+use crate::engine::{NewConnection, PortRules, Timeouts};
 use crate::interest::ConnKey;
+use crate::port::PortKind;
 use crate::proto::connect::parse_connect;
 use crate::proto::info::ServerInfo;
 
 const HANDSHAKE: &str = "CONNECT {\"verbose\":false,\"protocol\":1}\r\nPING\r\n";
 
-fn shard(change: impl FnOnce(&mut WebSocketConfig)) -> TestShard {
-    let mut port = WebSocketConfig {
+fn shard(change: impl FnOnce(&mut PortRules)) -> TestShard {
+    let mut port = PortRules {
         info: ServerInfo {
             port: 8080,
             ..info()
         },
-        ..WebSocketConfig::default()
+        auth: AuthRules::default(),
+        timeouts: Timeouts::of(&config().limits),
     };
     change(&mut port);
-    TestShard::configured(EngineConfig {
-        websocket: Some(port),
-        ..config()
-    })
+    let mut config = config();
+    *config.other_ports.slot(PortKind::WebSocket) = Some(port);
+    TestShard::configured(config)
 }
 
 /// Opens a WebSocket connection with the id 99, behind a proxy.
 fn open(w: &mut TestShard) -> ConnKey {
     let key = w.sockets.open();
     let opening = NewConnection {
-        transport: Transport::WebSocket,
+        kind: PortKind::WebSocket,
         forwarded_for: Some(IpAddr::from([192, 0, 2, 7])),
         ..NewConnection::new(99, Ipv4Addr::LOCALHOST.into(), 1000)
     };
@@ -67,7 +68,7 @@ fn the_login_rules_of_the_port_apply_only_to_its_clients() {
 
 #[test]
 fn the_port_has_its_own_ping_interval() {
-    let mut w = shard(|port| port.ping_interval = Some(Duration::from_secs(3)));
+    let mut w = shard(|port| port.timeouts.ping_interval = Duration::from_secs(3));
     let (tcp, web) = (w.connect(), open(&mut w));
     w.advance(Duration::from_secs(4));
     assert_eq!(
@@ -85,7 +86,8 @@ fn only_the_clients_whose_info_has_changed_get_it() {
         assert_eq!(w.received(key), "PONG\r\n");
     }
     w.reconfigure(|config| {
-        config.websocket.as_mut().unwrap().info.connect_urls = vec!["w:1".into()]
+        let port = config.other_ports.slot(PortKind::WebSocket);
+        port.as_mut().unwrap().info.connect_urls = vec!["w:1".into()]
     });
     assert!(w.received(web).contains("\"connect_urls\":[\"w:1\"]"));
     assert_eq!(w.received(tcp), "");
@@ -98,7 +100,7 @@ fn only_the_clients_whose_info_has_changed_get_it() {
 fn removing_the_port_closes_its_clients() {
     let mut w = shard(|_| {});
     let (tcp, web) = (w.connect(), open(&mut w));
-    w.reconfigure(|config| config.websocket = None);
+    w.reconfigure(|config| *config.other_ports.slot(PortKind::WebSocket) = None);
     assert_eq!(
         (w.ended(tcp), w.ended(web)),
         (None, Some(CloseReason::ServerShutdown))
