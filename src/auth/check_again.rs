@@ -70,7 +70,7 @@ impl Authenticator {
     /// authenticator.
     fn hash_of(&self, user: &Arc<User>) -> Option<&Hash> {
         match &self.entry_of(user)?.verifier {
-            Verifier::Hash(hash) => Some(hash),
+            Verifier::Hash(secret) => Some(secret.hash()),
             Verifier::Text(_) | Verifier::Unmatchable => None,
         }
     }

@@ -11,6 +11,7 @@
 //! The threads share no locks with the shards. A thread with low priority could be interrupted
 //! while it holds one, and would then block a shard.
 
+mod client;
 mod dispatcher;
 mod pace;
 mod peer_state;
@@ -29,6 +30,7 @@ use std::time::Instant;
 use gnatsd_core::auth::Login;
 use rustix::thread::CpuSet;
 
+use self::client::Client;
 use self::dispatcher::{Dispatcher, Event};
 use self::waiting::Job;
 use super::HashJob;
@@ -70,13 +72,14 @@ impl HashPool {
     /// The login is refused regardless of the password if:
     ///
     /// - the job has not started by `deadline`,
-    /// - the client has disconnected,
+    /// - the client has disconnected or given up,
     /// - too many jobs are queued, in total or for this address,
     /// - the pool is dropped, or
     /// - the job panics.
     ///
-    /// `peer_state` is polled before the job starts and when the queue needs room, and is dropped
-    /// once the job starts. `done` should return quickly, because it delays other logins.
+    /// `peer_state` is polled when the job arrives, before it starts and when the queue needs room.
+    /// It is dropped once the job starts. `done` should return quickly, because it delays other
+    /// logins.
     ///
     /// # Errors
     /// Returns an error, without calling `done`, if no thread can be spawned.
@@ -90,10 +93,11 @@ impl HashPool {
     ) -> io::Result<()> {
         self.submit_job(Job {
             cpu_time: job.cpu_time(),
+            login_id: Some(job.login_id()),
             work: Arc::new(job),
             deadline,
             ip,
-            peer_state: Box::new(peer_state),
+            client: Client::new(Instant::now(), peer_state),
             done: Box::new(done),
         })
     }

@@ -3,6 +3,7 @@
 mod certificates;
 mod changes;
 mod nkeys;
+mod remembered;
 mod subjects;
 mod work;
 

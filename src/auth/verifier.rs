@@ -6,7 +6,7 @@
 //! memory.
 
 use std::fmt;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac;
@@ -43,6 +43,7 @@ impl Digester {
 
 /// Keyed digest of a password or token. It can only be compared with other digests of the same
 /// [`Digester`].
+#[derive(Clone, Copy)]
 pub(super) struct Digest(hmac::Tag);
 
 impl Digest {
@@ -51,15 +52,16 @@ impl Digest {
         verify_slices_are_equal(self.0.as_ref(), other.0.as_ref()).is_ok()
     }
 
+    /// Returns the first 64 bits of the digest, which are unpredictable without the digest key.
+    pub(super) fn number(&self) -> u64 {
+        let bytes = self.0.as_ref().first_chunk();
+        bytes.map_or(0, |bytes| u64::from_ne_bytes(*bytes))
+    }
+
     /// Uses the digest to pick one of `choices`, or returns `None` if the slice is empty. The
     /// choice is deterministic, but unpredictable without the digest key.
     pub(super) fn pick<'a, T>(&self, choices: &'a [T]) -> Option<&'a T> {
-        let number = self
-            .0
-            .as_ref()
-            .first_chunk()
-            .map_or(0, |bytes| u32::from_ne_bytes(*bytes));
-        let at = usize::try_from(number).ok()?.checked_rem(choices.len())?;
+        let at = (self.number() as usize).checked_rem(choices.len())?;
         choices.get(at)
     }
 }
@@ -70,13 +72,47 @@ impl fmt::Debug for Digest {
     }
 }
 
+/// bcrypt hash of a password or token, with the digest of the text that has matched it.
+///
+/// Further logins with this text need no bcrypt. A reload creates new instances, and so forgets the
+/// digest.
+#[derive(Debug)]
+pub(super) struct HashedSecret {
+    hash: Hash,
+    /// Digest of the first text that has matched the hash. Reading it takes no lock.
+    accepted: OnceLock<Digest>,
+}
+
+impl HashedSecret {
+    pub(super) fn new(hash: Hash) -> Arc<Self> {
+        Arc::new(HashedSecret {
+            hash,
+            accepted: OnceLock::new(),
+        })
+    }
+
+    pub(super) fn hash(&self) -> &Hash {
+        &self.hash
+    }
+
+    /// Returns the digest of a text that is known to match the hash.
+    pub(super) fn accepted(&self) -> Option<&Digest> {
+        self.accepted.get()
+    }
+
+    /// Remembers the digest of a text that bcrypt has found to match the hash.
+    pub(super) fn accept(&self, digest: Digest) {
+        let _ = self.accepted.set(digest);
+    }
+}
+
 /// Stored form of a configured password or token, used to verify client credentials.
 #[derive(Debug)]
 pub(super) enum Verifier {
     /// The password or token must have this digest.
     Text(Digest),
     /// The password or token must match this bcrypt hash.
-    Hash(Arc<Hash>),
+    Hash(Arc<HashedSecret>),
     /// No password or token is accepted, because the configured value looks like a hash but is
     /// invalid. Source: gnatsd 1.2.0.
     Unmatchable,
@@ -89,7 +125,8 @@ impl Verifier {
         if !is_hash(text) {
             return Verifier::Text(digester.digest(text));
         }
-        Hash::parse(text).map_or(Verifier::Unmatchable, |hash| Verifier::Hash(Arc::new(hash)))
+        let secret = Hash::parse(text).map(HashedSecret::new);
+        secret.map_or(Verifier::Unmatchable, Verifier::Hash)
     }
 }
 

@@ -31,6 +31,8 @@ pub(super) struct Dispatcher {
     events: Receiver<Event>,
     waiting: WaitingJobs,
     workers: Vec<Worker>,
+    /// [`Job::login_id`] of a job that this thread computes without a worker.
+    own_login_id: Option<u64>,
     /// When a worker last finished a task, or a job last arrived while the pool was idle.
     last_progress: Instant,
     is_closed: bool,
@@ -47,6 +49,8 @@ struct Current {
     task: Arc<Task>,
     /// Approximate CPU time of the password hash.
     cpu_time: Duration,
+    /// [`Job::login_id`] of the job, by which its followers are found.
+    login_id: Option<u64>,
     /// Callback for the login result. `None` if another thread has already reported the result.
     done: Option<Done>,
 }
@@ -71,6 +75,7 @@ impl Dispatcher {
             events,
             waiting: WaitingJobs::default(),
             workers: senders.map(worker).collect(),
+            own_login_id: None,
             last_progress: Instant::now(),
             is_closed: false,
         }
@@ -83,6 +88,7 @@ impl Dispatcher {
             let event = match self.starved_at() {
                 Some(starved_at) if starved_at <= now => {
                     self.help(now);
+                    self.assign(Instant::now());
                     continue;
                 }
                 Some(starved_at) => self.events.recv_timeout(starved_at - now).ok(),
@@ -99,18 +105,14 @@ impl Dispatcher {
                 if !self.has_unanswered() {
                     self.last_progress = now;
                 }
-                let mut rejected = Vec::new();
-                let refused = self.waiting.push(job, &mut rejected).err();
-                rejected
-                    .into_iter()
-                    .chain(refused)
-                    .for_each(Job::refuse_late);
+                self.add(job, now);
             }
             Event::Finished(number, login) => {
                 self.last_progress = now;
                 let worker = self.workers.get_mut(number);
                 if let Some(mut current) = worker.and_then(|worker| worker.current.take()) {
-                    current.finish(login);
+                    let login_id = current.finish(login);
+                    self.release(login_id);
                 }
             }
             Event::Closed => {
@@ -121,6 +123,38 @@ impl Dispatcher {
             }
         }
         self.assign(now);
+    }
+
+    /// Adds a job to the queue, or lets it follow an equal job that is running.
+    fn add(&mut self, mut job: Job, now: Instant) {
+        let running = self.workers.iter().filter_map(|w| w.current.as_ref());
+        let mut ids = running
+            .map(|current| current.login_id)
+            .chain([self.own_login_id]);
+        if ids.any(|id| job.has_id(id)) {
+            match self.waiting.follow(job, now) {
+                Ok(()) => return,
+                Err(returned) => job = returned,
+            }
+        }
+        let mut rejected = Vec::new();
+        let refused = self.waiting.push(job, now, &mut rejected).err();
+        rejected
+            .into_iter()
+            .chain(refused)
+            .for_each(Job::refuse_late);
+    }
+
+    /// Answers the followers of a finished job, or queues them if its password was wrong.
+    fn release(&mut self, login_id: Option<u64>) {
+        let mut rejected = Vec::new();
+        for (done, login) in self
+            .waiting
+            .release(login_id, Instant::now(), &mut rejected)
+        {
+            call_done(done, login);
+        }
+        rejected.into_iter().for_each(Job::refuse_late);
     }
 
     /// Assigns waiting jobs to free workers, and refuses jobs whose deadline has passed.
@@ -163,18 +197,24 @@ impl Dispatcher {
             // The worker may have been faster.
             let mut running = self.workers.iter_mut().filter_map(|w| w.current.as_mut());
             if let Some(current) = running.find(|current| Arc::ptr_eq(&current.task, &task)) {
-                current.finish(login);
+                let login_id = current.finish(login);
+                self.release(login_id);
             }
             return;
         }
-        match self.waiting.next(now) {
+        // A free worker is not starved. The queue holds its jobs back, and is asked again later.
+        let has_free_worker = self.workers.iter().any(|w| w.current.is_none());
+        match (!has_free_worker).then(|| self.waiting.next(now)).flatten() {
             Some((job, false)) => {
                 let mut current = Current::new(job);
+                self.own_login_id = current.login_id;
                 let login = self.compute(&current.task);
-                current.finish(login);
+                self.own_login_id = None;
+                let login_id = current.finish(login);
+                self.release(login_id);
             }
             Some((job, true)) => job.refuse_late(),
-            None => {}
+            None => self.last_progress = now,
         }
     }
 
@@ -203,23 +243,26 @@ impl Worker {
 }
 
 impl Current {
-    /// Turns a queued job into a running task. Drops the job's `peer_state` callback, which may
-    /// hold a file descriptor.
+    /// Turns a queued job into a running task. Drops the job's `client`, which may hold a file
+    /// descriptor.
     fn new(job: Job) -> Self {
         Current {
             task: Task::new(job.work),
             cpu_time: job.cpu_time,
+            login_id: job.login_id,
             done: Some(job.done),
         }
     }
 
     /// Stops the task on all threads and reports the login result, unless already reported. If
-    /// `login` is `None`, the login is refused.
-    fn finish(&mut self, login: Option<Login>) {
+    /// `login` is `None`, the login is refused. Returns the ID of the followers that must now be
+    /// released.
+    fn finish(&mut self, login: Option<Login>) -> Option<u64> {
         self.task.cancel();
         if let Some(done) = self.done.take() {
             call_done(done, login.unwrap_or_else(late_login));
         }
+        self.login_id.take()
     }
 
     fn refuse_late(mut self) {

@@ -1,7 +1,7 @@
 //! Tests of the threads for password hashes.
 
 use std::net::Ipv4Addr;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
@@ -53,7 +53,8 @@ impl HashPool {
             work: Arc::new(Call(Mutex::new(Some(Box::new(work))))),
             deadline,
             ip: ip.into(),
-            peer_state: Box::new(|| PeerState::Connected),
+            login_id: None,
+            client: Client::new(Instant::now(), || PeerState::Connected),
             done: Box::new(done),
         })
         .unwrap();
@@ -188,7 +189,8 @@ fn newest_job_is_first_and_disconnected_clients_have_no_turn() {
             work: Arc::new(Call(Mutex::new(Some(Box::new(work))))),
             deadline: Instant::now() + LONG,
             ip: Ipv4Addr::LOCALHOST.into(),
-            peer_state: Box::new(move || peer_state),
+            login_id: None,
+            client: Client::new(Instant::now(), move || peer_state),
             done: Box::new(move |login| answers.send((number, login)).unwrap()),
         })
         .unwrap();
@@ -322,7 +324,8 @@ fn starved_workers_get_help() {
                 deadline: Instant::now() + LONG,
                 ip: Ipv4Addr::LOCALHOST.into(),
                 // This often holds a file descriptor, which is released before the work.
-                peer_state: Box::new(move || {
+                login_id: None,
+                client: Client::new(Instant::now(), move || {
                     let _ = &held;
                     PeerState::Connected
                 }),
@@ -335,4 +338,88 @@ fn starved_workers_get_help() {
         assert_eq!(all(&answers), expected, "{workers} workers");
         assert_eq!(Arc::strong_count(&held), 1);
     }
+}
+
+/// Mock password check that counts its computations. It ends when the test opens it.
+#[derive(Default)]
+struct Counted {
+    is_right: bool,
+    is_open: AtomicBool,
+    started: AtomicU32,
+    is_accepted: AtomicBool,
+}
+
+impl Work for Counted {
+    fn run(&self, pause: &mut dyn FnMut() -> Result<(), Cancelled>) -> Result<Login, Cancelled> {
+        self.started.fetch_add(1, Ordering::Relaxed);
+        while !self.is_open.load(Ordering::Relaxed) {
+            pause()?;
+            thread::yield_now();
+        }
+        self.is_accepted.store(self.is_right, Ordering::Relaxed);
+        Ok(self.remembered().unwrap_or(refused(false)))
+    }
+
+    fn remembered(&self) -> Option<Login> {
+        self.is_accepted
+            .load(Ordering::Relaxed)
+            .then(|| granted("x"))
+    }
+}
+
+#[test]
+fn equal_logins_share_a_hash_only_if_the_password_is_right() {
+    for (workers, is_right) in [(0, true), (1, true), (3, true), (0, false), (3, false)] {
+        let pool = pool(workers);
+        let work = Arc::new(Counted {
+            is_right,
+            ..Counted::default()
+        });
+        // The followers of a right password exceed the limit of their address.
+        let (logins, hashes, result) = match is_right {
+            true => (500, 1, granted("x")),
+            false => (20, 20, refused(false)),
+        };
+        let (send, answers) = channel();
+        for number in 0..logins {
+            let answers = send.clone();
+            pool.submit_job(Job {
+                cpu_time: LONG,
+                login_id: Some(7),
+                work: work.clone(),
+                deadline: Instant::now() + LONG,
+                ip: Ipv4Addr::LOCALHOST.into(),
+                client: Client::new(Instant::now(), || PeerState::Connected),
+                done: Box::new(move |login| answers.send((number, login)).unwrap()),
+            })
+            .unwrap();
+        }
+        // This job is refused at once, which shows that the others have arrived.
+        submit(&pool, logins, Instant::now(), &send);
+        assert_eq!(answers.recv_timeout(LONG), Ok((logins, refused(true))));
+        work.is_open.store(true, Ordering::Relaxed);
+        drop(send);
+        let expected: Vec<_> = (0..logins).map(|n| (n, result.clone())).collect();
+        assert_eq!(all(&answers), expected, "{workers} workers");
+        assert_eq!(work.started.load(Ordering::Relaxed), hashes);
+    }
+}
+
+#[test]
+fn patient_client_is_served_after_the_usual_timeout() {
+    let pool = pool(1);
+    let since = Instant::now() - Duration::from_millis(1900);
+    let (send, answer) = channel();
+    pool.submit_job(Job {
+        cpu_time: LONG,
+        login_id: None,
+        work: Arc::new(Call(Mutex::new(Some(Box::new(|| granted("x")))))),
+        deadline: since + LONG,
+        ip: Ipv4Addr::LOCALHOST.into(),
+        client: Client::new(since, || PeerState::Connected),
+        done: Box::new(move |login| send.send(login).unwrap()),
+    })
+    .unwrap();
+    assert_eq!(answer.recv_timeout(LONG), Ok(granted("x")));
+    assert!(since.elapsed() >= Duration::from_secs(2));
 }

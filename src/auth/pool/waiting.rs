@@ -7,6 +7,10 @@
 //! start every job just before its deadline, and all work would be for clients that have already
 //! left.
 //!
+//! A *follower* is a job that waits for the hash of another job with the same user name and
+//! password. If that password is accepted, so are its followers. Otherwise each of them returns to
+//! the queue, so that every wrong password costs a whole hash.
+//!
 //! This module does not depend on threads.
 
 use std::cmp::Reverse;
@@ -19,6 +23,7 @@ use std::time::{Duration, Instant};
 use gnatsd_core::auth::{Login, Refusal};
 
 use super::PeerState;
+use super::client::Client;
 use super::worker::Work;
 
 /// Maximum number of queued password checks. At the usual bcrypt cost of 11, a thread completes
@@ -32,6 +37,9 @@ pub(super) const JOBS_PER_ADDRESS_MAX: usize = 64;
 /// Maximum number of queued password checks for half-closed connections.
 pub(super) const JOBS_HALF_CLOSED_MAX: usize = 64;
 
+/// Maximum number of followers. Each holds a file descriptor. Further jobs are queued as usual.
+pub(super) const FOLLOWERS_MAX: usize = 4096;
+
 /// How long an idle client address is remembered, measured in jobs started since it was last
 /// served. Must be at least the number of addresses that can be queued.
 const SERVED_REMEMBERED: u64 = JOBS_WAITING_MAX as u64;
@@ -44,10 +52,13 @@ pub(super) struct Job {
     pub(super) work: Arc<dyn Work>,
     /// Approximate CPU time of the password hash.
     pub(super) cpu_time: Duration,
+    /// Number that is equal for jobs with the same user name and password. `None` if the job must
+    /// compute its own hash.
+    pub(super) login_id: Option<u64>,
     pub(super) deadline: Instant,
     /// Network address of the client.
     pub(super) ip: IpAddr,
-    pub(super) peer_state: Box<dyn Fn() -> PeerState + Send>,
+    pub(super) client: Box<Client>,
     pub(super) done: Done,
 }
 
@@ -62,6 +73,8 @@ pub(super) struct WaitingJobs {
     /// Jobs from half-closed connections, keyed by sequence number. They run only when no other job
     /// is queued.
     half_closed: BTreeMap<u64, Job>,
+    /// Followers, keyed by sequence number. They do not count for the limits of the queue.
+    followers: BTreeMap<u64, Job>,
     /// Sequence number of the most recently queued job.
     arrivals: u64,
     addresses: HashMap<IpAddr, AddressQueue>,
@@ -82,7 +95,7 @@ struct AddressQueue {
 impl WaitingJobs {
     /// Returns whether no job is waiting.
     pub(super) fn is_empty(&self) -> bool {
-        self.jobs.is_empty() && self.half_closed.is_empty()
+        self.jobs.is_empty() && self.half_closed.is_empty() && self.followers.is_empty()
     }
 
     /// Adds a job to the queue. Jobs evicted to make room are moved to `rejected`, and the caller
@@ -92,12 +105,75 @@ impl WaitingJobs {
     /// one system call per job from that address. If the whole queue is full, the address with the
     /// most jobs loses its oldest one.
     ///
+    /// A job without room becomes a follower if an equal one is queued.
+    ///
     /// # Errors
     /// Returns the job if the total or per-address limit still leaves no room for it.
-    pub(super) fn push(&mut self, job: Job, rejected: &mut Vec<Job>) -> Result<(), Job> {
+    pub(super) fn push(
+        &mut self,
+        mut job: Job,
+        now: Instant,
+        rejected: &mut Vec<Job>,
+    ) -> Result<(), Job> {
+        // This records whether the client has ended its input without waiting.
+        job.client.poll(now);
+        self.arrivals += 1;
+        let Err(job) = self.insert(self.arrivals, job, now, rejected) else {
+            return Ok(());
+        };
+        match self.jobs.values().any(|other| other.has_id(job.login_id)) {
+            true => self.follow(job, now),
+            false => Err(job),
+        }
+    }
+
+    /// Adds a job as a follower.
+    ///
+    /// # Errors
+    /// Returns the job if there are [`FOLLOWERS_MAX`] followers.
+    pub(super) fn follow(&mut self, mut job: Job, now: Instant) -> Result<(), Job> {
+        if self.followers.len() >= FOLLOWERS_MAX {
+            return Err(job);
+        }
+        job.client.poll(now);
+        self.arrivals += 1;
+        self.followers.insert(self.arrivals, job);
+        Ok(())
+    }
+
+    /// Removes and returns the followers of a finished hash whose password was accepted, with their
+    /// results. Its other followers return to their places in the queue, or go to `rejected`.
+    pub(super) fn release(
+        &mut self,
+        login_id: Option<u64>,
+        now: Instant,
+        rejected: &mut Vec<Job>,
+    ) -> Vec<(Done, Login)> {
+        let followers = self.followers.extract_if(.., |_, job| job.has_id(login_id));
+        let mut accepted = Vec::new();
+        for (number, mut job) in followers.collect::<Vec<_>>() {
+            if let Some(login) = job.work.remembered() {
+                accepted.push((job.done, login));
+                continue;
+            }
+            job.login_id = None;
+            let refused = self.insert(number, job, now, rejected).err();
+            rejected.extend(refused);
+        }
+        accepted
+    }
+
+    /// Puts a job into the queue of its address, at the place of its sequence number.
+    fn insert(
+        &mut self,
+        number: u64,
+        job: Job,
+        now: Instant,
+        rejected: &mut Vec<Job>,
+    ) -> Result<(), Job> {
         let address = client_network(job.ip);
         if self.jobs_of(address) >= JOBS_PER_ADDRESS_MAX {
-            self.clear(address, rejected);
+            self.clear(address, now, rejected);
         }
         let own = self.jobs_of(address);
         if own >= JOBS_PER_ADDRESS_MAX {
@@ -114,20 +190,21 @@ impl WaitingJobs {
             self.addresses
                 .retain(|_, queue| !queue.jobs.is_empty() || queue.last_served > long_past);
         }
-        self.arrivals += 1;
-        let queue = self.addresses.entry(address).or_default();
-        queue.jobs.push_back(self.arrivals);
-        self.jobs.insert(self.arrivals, job);
+        let queue = &mut self.addresses.entry(address).or_default().jobs;
+        queue.insert(queue.partition_point(|&other| other < number), number);
+        self.jobs.insert(number, job);
         Ok(())
     }
 
     /// Removes and returns the oldest job whose deadline has passed. Deadlines are assumed to be in
     /// the order of arrival.
     pub(super) fn take_expired(&mut self, now: Instant) -> Option<Job> {
-        if let Some(first) = self.half_closed.first_entry()
-            && first.get().deadline <= now
-        {
-            return Some(first.remove());
+        for jobs in [&mut self.half_closed, &mut self.followers] {
+            if let Some(first) = jobs.first_entry()
+                && first.get().deadline <= now
+            {
+                return Some(first.remove());
+            }
         }
         let first = self.jobs.first_entry()?;
         if first.get().deadline > now {
@@ -141,15 +218,19 @@ impl WaitingJobs {
     }
 
     /// Dequeues the next job. The returned flag is `true` if the job should be refused instead of
-    /// run, because it has expired or its client has disconnected.
+    /// run, because it has expired or its client has gone. Otherwise the queued jobs that are equal
+    /// to it become its followers.
+    ///
+    /// Returns `None` for a short time while all remaining clients
+    /// [may be about to give up](Client::may_give_up_within).
     pub(super) fn next(&mut self, now: Instant) -> Option<(Job, bool)> {
-        while let Some((number, job)) = self.take_next() {
+        while let Some((number, mut job)) = self.take_next(now) {
             if job.deadline <= now {
                 return Some((job, true));
             }
-            match job.peer_state() {
+            match job.client.poll(now) {
                 PeerState::Connected => {
-                    self.record_served(&job);
+                    self.record_start(&job);
                     return Some((job, false));
                 }
                 PeerState::Disconnected => return Some((job, true)),
@@ -160,10 +241,10 @@ impl WaitingJobs {
                 }
             }
         }
-        let (_, job) = self.half_closed.pop_last()?;
-        let is_late = job.deadline <= now || job.peer_state() == PeerState::Disconnected;
+        let (_, mut job) = self.half_closed.pop_last()?;
+        let is_late = job.deadline <= now || job.client.poll(now) == PeerState::Disconnected;
         if !is_late {
-            self.record_served(&job);
+            self.record_start(&job);
         }
         Some((job, is_late))
     }
@@ -173,7 +254,10 @@ impl WaitingJobs {
         self.addresses.clear();
         let half_closed = std::mem::take(&mut self.half_closed);
         let jobs = std::mem::take(&mut self.jobs);
-        half_closed.into_values().chain(jobs.into_values())
+        let followers = std::mem::take(&mut self.followers);
+        [half_closed, jobs, followers]
+            .into_iter()
+            .flat_map(BTreeMap::into_values)
     }
 
     fn jobs_of(&self, address: IpAddr) -> usize {
@@ -183,23 +267,35 @@ impl WaitingJobs {
     /// Removes and returns the newest job of the client address that was served least recently.
     ///
     /// Addresses that were never served come first, starting with the one that has the newest job.
-    fn take_next(&mut self) -> Option<(u64, Job)> {
+    fn take_next(&mut self, now: Instant) -> Option<(u64, Job)> {
         let by_last_served =
             |queue: &&mut AddressQueue| (queue.last_served, Reverse(queue.jobs.back().copied()));
+        let can_start = |job: &Job| !job.client.may_give_up_within(job.cpu_time, now);
+        let newest = |queue: &AddressQueue| self.jobs.get(queue.jobs.back()?);
         let queue = self
             .addresses
             .values_mut()
-            .filter(|queue| !queue.jobs.is_empty())
+            .filter(|queue| newest(queue).is_some_and(can_start))
             .min_by_key(by_last_served)?;
         self.jobs.remove_entry(&queue.jobs.pop_back()?)
     }
 
-    fn record_served(&mut self, job: &Job) {
+    /// Records that the address of `job` is served, and turns the equal jobs into followers.
+    fn record_start(&mut self, job: &Job) {
         self.served += 1;
         self.addresses
             .entry(client_network(job.ip))
             .or_default()
             .last_served = self.served;
+        for jobs in [&mut self.jobs, &mut self.half_closed] {
+            let equal = jobs.extract_if(.., |_, other| other.has_id(job.login_id));
+            for (number, other) in equal.take(FOLLOWERS_MAX - self.followers.len()) {
+                if let Some(queue) = self.addresses.get_mut(&client_network(other.ip)) {
+                    queue.jobs.retain(|&n| n != number);
+                }
+                self.followers.insert(number, other);
+            }
+        }
     }
 
     /// Moves a job to the low-priority queue for half-closed connections. If that queue overflows,
@@ -214,15 +310,15 @@ impl WaitingJobs {
 
     /// Prunes the jobs queued for `address`, rejecting disconnected clients and deferring
     /// half-closed ones.
-    fn clear(&mut self, address: IpAddr, rejected: &mut Vec<Job>) {
+    fn clear(&mut self, address: IpAddr, now: Instant, rejected: &mut Vec<Job>) {
         let Some(queue) = self.addresses.get_mut(&address) else {
             return;
         };
         for number in std::mem::take(&mut queue.jobs) {
-            let Some(job) = self.jobs.get(&number) else {
+            let Some(job) = self.jobs.get_mut(&number) else {
                 continue;
             };
-            match job.peer_state() {
+            match job.client.poll(now) {
                 PeerState::Connected => {
                     if let Some(queue) = self.addresses.get_mut(&address) {
                         queue.jobs.push_back(number);
@@ -255,8 +351,9 @@ impl Job {
         call_done(self.done, late_login());
     }
 
-    fn peer_state(&self) -> PeerState {
-        catch_unwind(AssertUnwindSafe(&self.peer_state)).unwrap_or(PeerState::Connected)
+    /// Returns whether the job may follow a job with this ID.
+    pub(super) fn has_id(&self, login_id: Option<u64>) -> bool {
+        login_id.is_some() && login_id == self.login_id
     }
 }
 

@@ -21,6 +21,11 @@ pub(in crate::auth) trait Work: Send + Sync {
     /// Runs the password check and returns the login result. `pause` is called frequently, and can
     /// abort the check by returning an error.
     fn run(&self, pause: &mut dyn FnMut() -> Result<(), Cancelled>) -> Result<Login, Cancelled>;
+
+    /// Returns the login result if another check has accepted the same password of the same user.
+    fn remembered(&self) -> Option<Login> {
+        None
+    }
 }
 
 /// Error returned when a password check is aborted because its result is no longer needed.

@@ -4,7 +4,11 @@
 
 use std::time::{Duration, Instant};
 
-use super::{AUTH_VIOLATION_ERROR, EVENT_TIMEOUT, connect_line, expect_login_refused, tls_builder};
+use super::{
+    AUTH_VIOLATION_ERROR, EVENT_TIMEOUT, connect_line, expect_login_refused, login_json,
+    tls_builder,
+};
+use crate::reload::reload;
 use crate::support::wire::TlsClient;
 use crate::support::{
     Authority, RawClient, Server, both_drivers, on_shards, repeat_if_delayed, wait_until,
@@ -247,5 +251,62 @@ fn other_clients_are_served_during_a_hash() {
             println!("{pings} pings beside a hash of {:.1?}", begin.elapsed());
             assert!(pings >= 2, "{pings} pings in {:.1?}", begin.elapsed());
         });
+    });
+}
+
+#[test]
+fn only_the_current_password_is_accepted_after_a_right_one() {
+    on_shards(&[1, 2], |driver, cores| {
+        let conf = |user: &str, hash: &str| {
+            format!("authorization {{ timeout: 30, user: {user}, password: \"{hash}\" }}")
+        };
+        let server = Server::with(driver)
+            .cores(cores)
+            .conf(&conf("u", HASH))
+            .start();
+        let expect = |password: &str, answer: &str| {
+            let mut client = server.bare_client();
+            client.set_timeout(RESPONSE_TIMEOUT);
+            client.send(format!("CONNECT {}\r\nPING\r\n", login_json("u", password)));
+            client.expect(answer);
+        };
+        for _ in 0..2 {
+            expect("s3cret", "PONG\r\n");
+            expect("s3cres", AUTH_VIOLATION_ERROR);
+            expect("", AUTH_VIOLATION_ERROR);
+        }
+        reload(&server, &conf("u", SLOW_HASH));
+        expect("s3cret", AUTH_VIOLATION_ERROR);
+        expect("S3Cr3T0k3n!", "PONG\r\n");
+        reload(&server, &conf("other", SLOW_HASH));
+        expect("S3Cr3T0k3n!", AUTH_VIOLATION_ERROR);
+    });
+}
+
+/// The clients are more than one address may have in the queue for hashes.
+#[test]
+fn crowd_of_one_user_logs_in_at_the_first_attempt() {
+    on_shards(&[1, 2], |driver, cores| {
+        let conf = format!("authorization {{ timeout: 30, user: u, password: \"{SLOW_HASH}\" }}");
+        let server = Server::with(driver).cores(cores).conf(&conf).start();
+        let mut clients: Vec<RawClient> = (0..200).map(|_| server.bare_client()).collect();
+        let is_wrong = |number: usize| number == 0 || number == 30;
+        for (number, client) in clients.iter_mut().enumerate() {
+            let password = if is_wrong(number) {
+                "wrong"
+            } else {
+                "S3Cr3T0k3n!"
+            };
+            client.send(format!("CONNECT {}\r\nPING\r\n", login_json("u", password)));
+        }
+        for (number, client) in clients.iter_mut().enumerate() {
+            client.set_timeout(RESPONSE_TIMEOUT);
+            if is_wrong(number) {
+                // A full queue refuses a password without checking it.
+                assert!(client.read_to_end().starts_with(b"-ERR 'Auth"));
+            } else {
+                client.expect("PONG\r\n");
+            }
+        }
     });
 }

@@ -38,12 +38,25 @@ const LOGINS_PER_SECOND: u32 = 50;
 /// Maximum number of attempts for test case A7.
 const ATTEMPTS: usize = 5;
 
+/// Returns a configuration with the users `u0` to `u{last}`, who have a slow hash, and `probe`.
+fn slow_users(last: usize) -> String {
+    let user = |number| format!("{{user: u{number}, password: \"{SLOW_HASH}\"}}\n");
+    let list: String = (0..=last).map(user).collect();
+    format!("authorization {{ timeout: 2, users = [{list}{{user: probe, password: p}}] }}")
+}
+
+/// Returns the login of one of the [`slow_users`], with a PING.
+fn slow_login(number: usize) -> String {
+    connect_line(&format!(r#""user":"u{number}","pass":"S3Cr3T0k3n!""#)) + "PING\r\n"
+}
+
 /// Attempts [`LOGINS_PER_SECOND`] logins per second for a while and checks the responses. Returns
 /// the number that succeeded.
 fn run_a7(driver: Driver, cores: usize) -> usize {
-    let conf = format!(
-        "authorization {{ timeout: 2, users = [{{user: probe, password: p}}, {{user: slow, password: \"{SLOW_HASH}\"}}] }}"
-    );
+    let time = long_time(Duration::from_secs(2), 0.5);
+    // Each login has its own user, because the server remembers an accepted password.
+    let users = (time.as_secs() as usize + 1) * LOGINS_PER_SECOND as usize;
+    let conf = slow_users(users);
     let server = Server::with(driver)
         .cores(cores)
         .conf(&conf)
@@ -52,8 +65,6 @@ fn run_a7(driver: Driver, cores: usize) -> usize {
     let mut probe = server.login(r#"{"verbose":false,"user":"probe","pass":"p"}"#);
     let threads = process::thread_count(server.pid());
     let base = server.rss_bytes();
-    let time = long_time(Duration::from_secs(2), 0.5);
-    let login = connect_line(r#""user":"slow","pass":"S3Cr3T0k3n!""#) + "PING\r\n";
     let stop = AtomicBool::new(false);
     let (members, times) = thread::scope(|scope| {
         let _stop = StopOnDrop(&stop);
@@ -63,6 +74,7 @@ fn run_a7(driver: Driver, cores: usize) -> usize {
         while begin.elapsed() < time {
             let due = begin.elapsed().as_secs_f64() * f64::from(LOGINS_PER_SECOND);
             if members.len() < due as usize {
+                let login = slow_login(members.len());
                 members.push(WatchedConnection::open(server.address(), login.as_bytes()));
             }
             read_all_available(&mut members);
@@ -103,7 +115,7 @@ fn run_a7(driver: Driver, cores: usize) -> usize {
         );
     }
     drop(members);
-    assert_login_succeeds(&server, &login);
+    assert_login_succeeds(&server, &slow_login(users));
     assert_eq!(server.rescues(), 0);
     in_time
 }

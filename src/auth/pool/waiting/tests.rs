@@ -1,6 +1,7 @@
 //! Tests of the order and the limits of waiting jobs.
 
 use std::net::Ipv4Addr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -53,7 +54,8 @@ impl World {
             work: Arc::new(NoWork),
             deadline: self.now() + LONG,
             ip: from,
-            peer_state: Box::new(move || peer_state),
+            login_id: None,
+            client: Client::new(self.now(), move || peer_state),
             done: Box::new(move |login| {
                 let Login::Refused(refusal) = login else {
                     unreachable!()
@@ -70,7 +72,12 @@ impl World {
         peer_state: PeerState,
     ) -> Result<(), QueueFull> {
         let job = self.job(name, address(from), peer_state);
-        let pushed = self.waiting.push(job, &mut self.rejected);
+        self.push_job(job)
+    }
+
+    fn push_job(&mut self, job: Job) -> Result<(), QueueFull> {
+        let now = self.now();
+        let pushed = self.waiting.push(job, now, &mut self.rejected);
         pushed.map_err(|_| QueueFull)
     }
 
@@ -284,7 +291,7 @@ fn expired_jobs_of_all_addresses_are_found() {
         };
         let mut job = world.job(name, address(after), peer_state);
         job.deadline = begin + Duration::from_secs(after as u64);
-        assert!(world.waiting.push(job, &mut Vec::new()).is_ok());
+        assert!(world.push_job(job).is_ok());
     }
     assert_eq!(world.next(), Some(("d", false)));
     assert_eq!(world.next(), Some(("c", false)));
@@ -336,21 +343,119 @@ fn ipv6_network_counts_as_one_address() {
     for number in 0..JOBS_PER_ADDRESS_MAX {
         let from = format!("2001:db8::{number:x}").parse().unwrap();
         let job = world.job("a", from, PeerState::Connected);
-        assert!(world.waiting.push(job, &mut Vec::new()).is_ok());
+        assert!(world.push_job(job).is_ok());
     }
     let job = world.job(
         "a",
         "2001:db8::ffff:1".parse().unwrap(),
         PeerState::Connected,
     );
-    assert!(world.waiting.push(job, &mut Vec::new()).is_err());
+    assert!(world.push_job(job).is_err());
 }
 
 #[test]
 fn panic_in_peer_state_counts_as_connected() {
     let mut world = World::default();
     let mut job = world.job("a", address(1), PeerState::Disconnected);
-    job.peer_state = Box::new(|| panic!("simulated panic"));
-    assert!(world.waiting.push(job, &mut Vec::new()).is_ok());
+    job.client = Client::new(world.now(), || panic!("simulated panic"));
+    assert!(world.push_job(job).is_ok());
     assert_eq!(world.rest(), ["a"]);
+}
+
+/// Queues a job of a client that closes its write half when the returned flag is set.
+fn push_leaving(world: &mut World, name: &'static str) -> Arc<AtomicBool> {
+    let has_closed = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&has_closed);
+    let mut job = world.job(name, address(1), PeerState::Connected);
+    job.cpu_time = Duration::from_millis(200);
+    job.client = Client::new(world.now(), move || match flag.load(Ordering::Relaxed) {
+        true => PeerState::HalfClosed,
+        false => PeerState::Connected,
+    });
+    world.push_job(job).unwrap();
+    has_closed
+}
+
+#[test]
+fn client_that_closes_after_a_long_wait_gets_no_hash() {
+    for (waited_ms, is_refused) in [(10, false), (1500, true), (5000, true)] {
+        let mut world = World::default();
+        world.push("publisher", 1, PeerState::HalfClosed).unwrap();
+        push_leaving(&mut world, "leaving").store(true, Ordering::Relaxed);
+        world.now = Some(world.now() + Duration::from_millis(waited_ms));
+        assert_eq!(
+            world.next(),
+            Some(("leaving", is_refused)),
+            "{waited_ms} ms"
+        );
+        assert_eq!(world.rest(), ["publisher"], "it has never waited");
+    }
+}
+
+#[test]
+fn no_hash_starts_shortly_before_the_usual_timeout() {
+    for leaves in [true, false] {
+        let mut world = World::default();
+        let has_closed = push_leaving(&mut world, "old");
+        push_leaving(&mut world, "in time");
+        let begin = world.now();
+        world.now = Some(begin + Duration::from_millis(1600));
+        assert_eq!(world.next(), Some(("in time", false)));
+        world.now = Some(begin + Duration::from_millis(1850));
+        world.push_connected("other address", 2);
+        assert_eq!(world.rest(), ["other address"]);
+        has_closed.store(leaves, Ordering::Relaxed);
+        world.now = Some(begin + Duration::from_millis(2100));
+        assert_eq!(world.next(), Some(("old", leaves)));
+    }
+}
+
+#[test]
+fn hash_that_is_longer_than_the_usual_timeout_starts_at_once() {
+    let mut world = World::default();
+    let mut job = world.job("a", address(1), PeerState::Connected);
+    job.cpu_time = LONG;
+    world.push_job(job).unwrap();
+    assert_eq!(world.rest(), ["a"]);
+}
+
+fn push_with_id(world: &mut World, name: &'static str, login_id: u64) -> Result<(), QueueFull> {
+    let mut job = world.job(name, address(1), PeerState::Connected);
+    job.login_id = Some(login_id);
+    world.push_job(job)
+}
+
+#[test]
+fn followers_of_a_wrong_password_return_to_their_places() {
+    let mut world = World::default();
+    for (name, login_id) in [("a1", 1), ("b", 2), ("a2", 1), ("a3", 1)] {
+        push_with_id(&mut world, name, login_id).unwrap();
+    }
+    assert_eq!(world.next(), Some(("a3", false)));
+    assert_eq!(world.waiting.followers.len(), 2);
+    push_with_id(&mut world, "c", 3).unwrap();
+    let now = world.now();
+    let accepted = world.waiting.release(Some(1), now, &mut world.rejected);
+    assert!(accepted.is_empty());
+    assert_eq!(world.rest(), ["c", "a2", "b", "a1"]);
+}
+
+#[test]
+fn followers_are_limited_and_expire() {
+    let mut world = World::default();
+    let all = JOBS_PER_ADDRESS_MAX + FOLLOWERS_MAX;
+    for _ in 0..JOBS_PER_ADDRESS_MAX {
+        push_with_id(&mut world, "a", 1).unwrap();
+    }
+    assert_eq!(push_with_id(&mut world, "b", 2), Err(QueueFull));
+    for _ in 0..FOLLOWERS_MAX {
+        push_with_id(&mut world, "a", 1).unwrap();
+    }
+    assert_eq!(push_with_id(&mut world, "a", 1), Err(QueueFull));
+    assert_eq!(world.next(), Some(("a", false)));
+    assert_eq!(world.waiting.followers.len(), FOLLOWERS_MAX);
+    let end = world.now() + LONG;
+    let expired = std::iter::from_fn(|| world.waiting.take_expired(end));
+    assert_eq!(expired.count(), all - 1);
+    assert!(world.waiting.is_empty());
 }
