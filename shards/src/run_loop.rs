@@ -195,10 +195,11 @@ fn park<S: Service, D: Driver>(
         return poll(service, io, now);
     }
     let mut asleep_since = now;
-    if io.spinning.should_spin(until - now) {
+    if service.may_spin() && io.spinning.should_spin(until - now) {
         let waited = spin_for_work(&mut io.driver, has_work, now)?;
         let spent = waited.until - now;
-        io.spinning.record_spin(spent, waited.found_work);
+        io.spinning
+            .record_spin(spent, waited.found_work, waited.until);
         io.stats.parked += spent;
         if waited.found_work {
             return Ok(waited.until);
@@ -223,7 +224,7 @@ fn park<S: Service, D: Driver>(
     io.yielding.record_sleep(up);
     io.stats.parks += 1;
     io.stats.parked += up - asleep_since;
-    io.spinning.record_sleep();
+    io.spinning.record_sleep(up);
     Ok(up)
 }
 

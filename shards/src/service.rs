@@ -221,6 +221,12 @@ pub trait Service: 'static {
         false
     }
 
+    /// Returns whether the shard may wait for work without sleeping (spin) for up to 50 µs. By
+    /// default, it does while this makes the work arrive earlier.
+    fn may_spin(&self) -> bool {
+        true
+    }
+
     /// Called when an event loop iteration was the slowest so far, for example to record the cause.
     fn longest_turn(&mut self, took: Duration) {
         let _ = took;

@@ -196,6 +196,11 @@ impl Service for Flooder {
     fn has_inbound(&self) -> bool {
         self.lanes.has_inbound()
     }
+
+    /// With only the token, every visit must wake a shard.
+    fn may_spin(&self) -> bool {
+        self.plan.rounds > 0
+    }
 }
 
 /// Runs the test shards to completion and returns their event loop statistics.
@@ -248,8 +253,8 @@ fn a_token_goes_round_sleeping_shards(driver: DriverChoice) {
     };
     let stats = flood(with_lanes(3, driver, &KINDS), plan);
     eprintln!("{driver:?}: {stats:?}");
-    // The shards without the token sleep. With enough CPUs, each one can spin after 200 sleeps.
-    assert!(stats.iter().map(|figures| figures.parks).sum::<u64>() > 300);
+    // The shards without the token sleep.
+    assert!(stats.iter().map(|figures| figures.parks).sum::<u64>() > 2_000);
 }
 
 fn three_shards_flood_each_other(driver: DriverChoice) {

@@ -5,4 +5,5 @@ mod support;
 
 mod drivers;
 mod lanes;
+mod spinning;
 mod stats;
