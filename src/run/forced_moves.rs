@@ -1,4 +1,7 @@
 //! Moves connections at random, so that tests of a real server meet many moves.
+//!
+//! Debug builds do this instead of following the policy if `GNATSD_FORCED_MOVES` is set. The tests
+//! therefore need no second build of the server.
 
 use std::sync::Arc;
 use std::thread;
@@ -16,8 +19,13 @@ const INTERVAL: Duration = Duration::from_millis(10);
 /// Most moves from one shard in one halt.
 const MOVES_MAX: usize = 8;
 
-/// Starts a thread that moves connections until the shards have stopped.
-pub(super) fn start(shards: Vec<Handle<Control>>) {
+/// Starts a thread that moves connections until the shards have stopped, if the environment asks a
+/// debug build for it. Returns whether it has started.
+pub(super) fn start_if_wanted(shards: &[Handle<Control>]) -> bool {
+    if !cfg!(debug_assertions) || std::env::var_os("GNATSD_FORCED_MOVES").is_none() {
+        return false;
+    }
+    let shards = shards.to_vec();
     thread::spawn(move || {
         while let Some(moves) = plan(&shards) {
             for shard in &shards {
@@ -26,6 +34,7 @@ pub(super) fn start(shards: Vec<Handle<Control>>) {
             thread::sleep(INTERVAL);
         }
     });
+    true
 }
 
 fn plan(shards: &[Handle<Control>]) -> Option<Arc<[Move]>> {

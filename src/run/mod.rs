@@ -3,7 +3,6 @@
 mod acceptors;
 mod arguments;
 mod cluster;
-#[cfg(feature = "mutants")]
 mod forced_moves;
 mod interfaces;
 mod lame_duck;

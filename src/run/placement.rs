@@ -36,9 +36,7 @@ impl PlacementThread {
         traffic: Receiver<()>,
     ) -> Result<Option<Self>, String> {
         // Only one thread may send plans.
-        #[cfg(feature = "mutants")]
-        super::forced_moves::start(shards.to_vec());
-        if client_shards < 2 || cfg!(feature = "mutants") {
+        if client_shards < 2 || super::forced_moves::start_if_wanted(shards) {
             return Ok(None);
         }
         let (stop, stopped) = bounded(0);

@@ -61,7 +61,6 @@ pub enum Control {
     /// wait until it is done.
     Move(Arc<[Move]>),
     /// Requests all open connections, in order to force moves.
-    #[cfg(feature = "mutants")]
     Members(Sender<Vec<gnatsd_core::engine::Member>>),
     /// Passes on a request of the system account.
     System(SystemControl),

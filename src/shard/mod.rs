@@ -382,7 +382,6 @@ impl Service for ShardService {
             Control::Stop => engine.stop(now),
             Control::Move(moves) => engine.begin_moves(&moves, now),
             Control::Flows(to) => drop(to.try_send(self.take_flows(io))),
-            #[cfg(feature = "mutants")]
             Control::Members(to) => drop(to.try_send(engine.members())),
             // Dropping the connection closes it.
             Control::Open(_) | Control::Dialled(_, Ok(_)) if engine.is_stopping() => {}

@@ -27,7 +27,7 @@ mod wide;
 
 use std::time::Duration;
 
-use crate::support::{Driver, Server, TIMEOUT};
+use crate::support::{Driver, Server, TIMEOUT, has_forced_moves};
 
 /// Timeout for expected messages and other events.
 const LIMIT: Duration = TIMEOUT;
@@ -40,7 +40,8 @@ fn server(driver: Driver, cores: usize) -> Server {
 }
 
 fn server_with(driver: Driver, cores: usize, conf: &str) -> Server {
-    let conf = format!("{NO_MOVES}\n{conf}");
+    let moves = if has_forced_moves() { "" } else { NO_MOVES };
+    let conf = format!("{moves}\n{conf}");
     let builder = Server::with(driver).cores(cores).conf(&conf);
     builder.monitor().start()
 }

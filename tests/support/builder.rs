@@ -14,11 +14,12 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 use super::driver::Driver;
+use super::matrix::has_forced_moves;
 use super::server::Server;
 use super::wait::TIMEOUT;
 
 /// Environment variable that points to a server binary to test instead of the one Cargo built.
-const SERVER_VARIABLE: &str = "GNATSD_UNDER_TEST";
+pub(super) const SERVER_VARIABLE: &str = "GNATSD_UNDER_TEST";
 
 /// Environment variable that sets the default shard count for test servers.
 const CORES_VARIABLE: &str = "GNATSD_TEST_CORES";
@@ -341,6 +342,9 @@ impl Builder {
         }
         if let Some(text) = &self.conf {
             command.arg("-c").arg(write_conf(&self.directory, text));
+        }
+        if has_forced_moves() {
+            command.env("GNATSD_FORCED_MOVES", "1");
         }
         command.args(&self.args).envs(self.env.iter().cloned());
         command

@@ -2,19 +2,29 @@
 //!
 //! The first tier runs one combination of each test. The name of the test determines which, so the
 //! tests alternate and a failure repeats. The second tier and soak runs use all combinations, one
-//! after the other.
+//! after the other. The second tier also repeats the delivery tests with forced moves.
 
 use std::any::type_name_of_val;
+use std::cell::Cell;
 use std::env;
 
 use gnatsd_tiers::is_second_tier;
 
+use super::builder::SERVER_VARIABLE;
 use super::crc32c::crc32c;
 use super::driver::Driver;
 use super::soak::is_soak_run;
 
 /// Environment variable that selects combinations, for example `epoll` or `two,uring`.
 const ONLY_VARIABLE: &str = "GNATSD_TEST_ONLY";
+
+/// Word in [`ONLY_VARIABLE`] that selects the runs with forced moves, and no others.
+const FORCED_MOVES_WORD: &str = "forced-moves";
+
+thread_local! {
+    /// Whether the test on this thread is in its run with forced moves.
+    static HAS_FORCED_MOVES: Cell<bool> = const { Cell::new(false) };
+}
 
 /// Both drivers of the server.
 const DRIVERS: [Driver; 2] = [Driver::Uring, Driver::Epoll];
@@ -38,6 +48,31 @@ pub(crate) fn on_shards(counts: &[usize], body: impl Fn(Driver, usize)) {
     });
 }
 
+/// Works like [`on_shards`]. In the second tier, `body` then runs again with the last of the
+/// `counts`, while its servers move connections at random every 10 ms.
+pub(crate) fn on_shards_with_moves(counts: &[usize], body: impl Fn(Driver, usize)) {
+    let name = test_name(&body);
+    let body = |driver, cores: Option<usize>| body(driver, cores.expect("a shard count"));
+    run(name, counts, &body);
+    // Only a debug build can force moves.
+    let is_possible = cfg!(debug_assertions) && env::var_os(SERVER_VARIABLE).is_none();
+    if is_possible && (is_second_tier() || only().is_some()) {
+        HAS_FORCED_MOVES.set(true);
+        run(name, &counts[counts.len() - 1..], &body);
+        HAS_FORCED_MOVES.set(false);
+    }
+}
+
+/// Returns whether the servers of the current test move connections at random.
+pub(crate) fn has_forced_moves() -> bool {
+    HAS_FORCED_MOVES.get()
+}
+
+/// Returns the value of [`ONLY_VARIABLE`], unless it is empty.
+fn only() -> Option<String> {
+    env::var(ONLY_VARIABLE).ok().filter(|only| !only.is_empty())
+}
+
 /// Returns the path of the test function that contains the closure `body`.
 fn test_name<F>(body: &F) -> &'static str {
     type_name_of_val(body).trim_end_matches("::{{closure}}")
@@ -48,7 +83,10 @@ fn test_name<F>(body: &F) -> &'static str {
 fn run(name: &str, counts: &[usize], body: &dyn Fn(Driver, Option<usize>)) {
     let mut chosen = combinations(counts);
     chosen.retain(|(driver, _)| driver.is_available());
-    if let Some(only) = env::var(ONLY_VARIABLE).ok().filter(|only| !only.is_empty()) {
+    if let Some(only) = only() {
+        if only.split(',').any(|word| word == FORCED_MOVES_WORD) != has_forced_moves() {
+            return;
+        }
         keep_only(&mut chosen, &only);
         if chosen.is_empty() {
             println!("skipped: no combination matches {ONLY_VARIABLE}={only}");
@@ -58,7 +96,12 @@ fn run(name: &str, counts: &[usize], body: &dyn Fn(Driver, Option<usize>)) {
     }
     for (driver, cores) in chosen {
         let cores_text = cores.map_or(String::new(), |cores| format!(" x{cores}"));
-        println!("combination: {}{cores_text}", driver.name());
+        let moves = has_forced_moves().then(|| format!(" {FORCED_MOVES_WORD}"));
+        println!(
+            "combination: {}{cores_text}{}",
+            driver.name(),
+            moves.unwrap_or_default()
+        );
         body(driver, cores);
     }
 }
@@ -89,7 +132,7 @@ fn keep_only(combinations: &mut Vec<Combination>, only: &str) {
     for word in only.split(',') {
         if DRIVERS.iter().any(|driver| driver.name() == word) {
             combinations.retain(|(driver, _)| driver.name() == word);
-        } else {
+        } else if word != FORCED_MOVES_WORD {
             let count = shard_count(word);
             combinations.retain(|(_, cores)| cores.is_none_or(|cores| cores == count));
         }
@@ -134,6 +177,7 @@ mod tests {
         assert_eq!(only(&[1, 2], "four"), []);
         assert_eq!(only(&[], "four"), [(Uring, None), (Epoll, None)]);
         assert_eq!(only(&[], "uring"), [(Uring, None)]);
+        assert_eq!(only(&[2], "forced-moves,epoll"), [(Epoll, Some(2))]);
     }
 
     #[test]

@@ -33,6 +33,7 @@
 //!   of driver and shard count.
 //! - `GNATSD_TEST_ONLY=epoll` or `GNATSD_TEST_ONLY=two,uring` runs exactly the combinations with
 //!   this driver and shard count. A test without such a combination passes without running.
+//!   The word `forced-moves` selects the runs in which the servers move connections at random.
 //! - `GNATSD_UNDER_TEST=/path/to/server` tests another server. If it is not gnatsd, it gets no
 //!   `--driver` flag, and the tests have no combinations with io_uring.
 //! - `GNATSD_TEST_CORES=N` sets the number of shards for tests that do not set it.
@@ -79,7 +80,7 @@ pub(crate) use delays::{assert_has_lasted, repeat_if_delayed};
 pub(crate) use driver::Driver;
 pub(crate) use heavy::heavy;
 pub(crate) use http::Response;
-pub(crate) use matrix::{both_drivers, on_shards};
+pub(crate) use matrix::{both_drivers, has_forced_moves, on_shards, on_shards_with_moves};
 pub(crate) use message::Message;
 pub(crate) use nkey::Nkey;
 pub(crate) use ports::reserve_port;

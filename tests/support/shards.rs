@@ -8,6 +8,7 @@
 use serde_json::Value;
 
 use super::client::RawClient;
+use super::matrix::has_forced_moves;
 use super::server::Server;
 use super::wait::{TIMEOUT, wait_until};
 
@@ -88,6 +89,10 @@ impl Server {
         wanted: &[usize],
         mut make: impl FnMut() -> RawClient,
     ) -> Vec<RawClient> {
+        if has_forced_moves() {
+            // No client stays on its shard.
+            return wanted.iter().map(|_| make()).collect();
+        }
         let mut found: Vec<Option<RawClient>> = wanted.iter().map(|_| None).collect();
         let mut others = Vec::new();
         let mut counts = self.shard_connections();

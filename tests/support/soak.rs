@@ -86,5 +86,10 @@ impl Case<'_> {
         report.assert_six_zeros(id);
         assert_eq!(rescues, 0, "{id}: work that nobody woke a shard for");
         assert_eq!(dropped, 0, "{id}: queue messages without a member");
+        if super::has_forced_moves() {
+            let moves = server.varz()["moves"].as_u64();
+            assert!(moves > Some(0), "{id}: no connection has moved");
+            println!("{id}: {} forced moves", moves.unwrap_or_default());
+        }
     }
 }

@@ -10,7 +10,8 @@ use super::{EVENT_TIMEOUT, Group};
 use crate::support::cluster::cluster_conf;
 use crate::support::load::{Publisher, StopOnDrop, publication};
 use crate::support::{
-    Body, Checker, Message, RawClient, Server, heavy, is_soak_run, long, on_shards, wait_until,
+    Body, Checker, Message, RawClient, Server, heavy, is_soak_run, long, on_shards,
+    on_shards_with_moves, wait_until,
 };
 
 /// Number of members per queue group in test case L4.
@@ -39,7 +40,7 @@ fn reply_until(client: &mut RawClient, stop: &AtomicBool) {
 /// Each queue group member on a remote server accepts one message and must receive exactly one.
 #[test]
 fn l4_each_member_gets_one_message() {
-    on_shards(&[2, 4], |driver, cores| {
+    on_shards_with_moves(&[2, 4], |driver, cores| {
         let rounds = long(5, 50);
         let group = Group::start(driver, cores, 2);
         let mut publisher = group.servers[0].raw_client();
@@ -78,7 +79,7 @@ fn l4_each_member_gets_one_message() {
 /// one write.
 #[test]
 fn l7_requests_get_their_replies() {
-    on_shards(&[2], |driver, cores| {
+    on_shards_with_moves(&[2], |driver, cores| {
         let _alone = heavy();
         let requests: u64 = long(by_tier(200, 2_000), 100_000);
         let group = Group::start(driver, cores, 3);
@@ -193,7 +194,7 @@ fn r3_new_routes_learn_all_subscriptions() {
 /// The peer server must not permanently lose the subscription.
 #[test]
 fn r5_subscriptions_change_hands() {
-    on_shards(&[2, 4], |driver, cores| {
+    on_shards_with_moves(&[2, 4], |driver, cores| {
         let waves = long(10, 100);
         let group = Group::start(driver, cores, 2);
         let mut publisher = group.servers[0].raw_client();

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::{run_id, server};
 use crate::support::load::Publisher;
-use crate::support::{Case, Checker, RawClient, Report, heavy, long, on_shards};
+use crate::support::{Case, Checker, RawClient, Report, heavy, long, on_shards_with_moves};
 
 const CONNECTIONS: usize = 100;
 
@@ -46,7 +46,7 @@ fn read_lockstep(clients: &mut [RawClient], run: u64, shares: &[u64]) -> Report 
 
 #[test]
 fn l2_fanout_in_order() {
-    on_shards(&[2, 4], |driver, cores| {
+    on_shards_with_moves(&[2, 4], |driver, cores| {
         let _alone = heavy();
         let count: u64 = long(10, 500);
         let server = server(driver, cores);

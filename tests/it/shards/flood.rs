@@ -17,7 +17,9 @@ use std::time::{Duration, Instant};
 use super::{LIMIT, run_id, server_with};
 use crate::support::load::{Publisher, StopOnDrop};
 use crate::support::soak::long_time;
-use crate::support::{Case, Checker, RawClient, Report, heavy, is_soak_run, on_shards, wait_until};
+use crate::support::{
+    Case, Checker, RawClient, Report, heavy, is_soak_run, on_shards_with_moves, wait_until,
+};
 
 /// Number of consumer connections per flooding shard.
 const CONSUMERS: usize = 3;
@@ -180,7 +182,7 @@ fn read_checked(
 
 #[test]
 fn x1_shards_flood_each_other() {
-    on_shards(&[2, 4], |driver, cores| {
+    on_shards_with_moves(&[2, 4], |driver, cores| {
         let _alone = heavy();
         let time = long_time(
             Duration::from_millis(if cores == 2 { 5000 } else { 2500 }),

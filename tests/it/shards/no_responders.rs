@@ -9,7 +9,7 @@ use super::server_with;
 use crate::support::background::{while_flooding, while_reading};
 use crate::support::load::publication;
 use crate::support::shards::ordered_pairs;
-use crate::support::{Driver, RawClient, Server, heavy, long, on_shards};
+use crate::support::{Driver, RawClient, Server, heavy, long, on_shards_with_moves};
 
 /// Number of subjects of a responder. Half of its subscriptions are in a queue group.
 const SUBJECTS: usize = 10;
@@ -117,7 +117,7 @@ fn run_l11(driver: Driver, cores: usize) {
 
 #[test]
 fn l11_status_503_is_exact_under_load() {
-    on_shards(&[4], |driver, cores| {
+    on_shards_with_moves(&[4], |driver, cores| {
         run_l11(driver, cores);
     });
 }

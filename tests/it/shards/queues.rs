@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::{LIMIT, run_id, server};
 use crate::support::load::Publisher;
-use crate::support::{Body, Case, Checker, Message, RawClient, long, on_shards};
+use crate::support::{Body, Case, Checker, Message, RawClient, long, on_shards_with_moves};
 
 /// Number of members per queue group in test case L4. Each accepts one message, so this is also the
 /// message count.
@@ -66,7 +66,7 @@ fn assert_one_for_each_member(messages: &[Message]) {
 /// message must find an available member, on whichever shard.
 #[test]
 fn l4_each_member_gets_one_message() {
-    on_shards(&[2, 4], |driver, cores| {
+    on_shards_with_moves(&[2, 4], |driver, cores| {
         let rounds: u64 = long(5, 50);
         let server = server(driver, cores);
         let run = run_id(&server);
@@ -137,7 +137,7 @@ fn l4_each_member_gets_one_message() {
 /// publisher's shard.
 #[test]
 fn l6_shares_are_even() {
-    on_shards(&[2, 4], |driver, cores| {
+    on_shards_with_moves(&[2, 4], |driver, cores| {
         let count: u64 = long(6_000, 50_000);
         let server = server(driver, cores);
         let run = run_id(&server);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::{LIMIT, run_id, server};
 use crate::support::load::{Publisher, StopOnDrop};
-use crate::support::{Case, Checker, heavy, long, on_shards, wait_until};
+use crate::support::{Case, Checker, heavy, long, on_shards_with_moves, wait_until};
 
 /// Number of publisher connections.
 const PUBLISHERS: usize = 8;
@@ -30,7 +30,7 @@ fn publish_until(stop: &AtomicBool, mut publisher: Publisher, published: &Atomic
 
 #[test]
 fn l5_exactly_max() {
-    on_shards(&[2, 4], |driver, cores| {
+    on_shards_with_moves(&[2, 4], |driver, cores| {
         let _alone = heavy();
         let rounds = long(40, 400);
         let server = server(driver, cores);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::{LIMIT, run_id, server};
 use crate::support::load::StopOnDrop;
 use crate::support::shards::ordered_pairs;
-use crate::support::{Body, Case, Checker, RawClient, Report, Server, long, on_shards};
+use crate::support::{Body, Case, Checker, RawClient, Report, Server, long, on_shards_with_moves};
 
 /// CONNECT options that enable "no responders" replies.
 const CONNECT_WITH_NO_RESPONDERS: &str =
@@ -160,7 +160,7 @@ fn combine(parts: Vec<(Duration, Report)>) -> (Duration, Report) {
 /// Tests all shard pairs concurrently.
 #[test]
 fn l1_sub_holds_after_pong() {
-    on_shards(&[2, 4], |driver, cores| {
+    on_shards_with_moves(&[2, 4], |driver, cores| {
         let rounds = long(4_000, 100_000);
         let server = server(driver, cores);
         let run = run_id(&server);
@@ -202,7 +202,7 @@ fn l1_sub_holds_after_pong() {
 /// either on another shard or in a queue group that spans all shards.
 #[test]
 fn l7_new_inbox_receives_the_reply() {
-    on_shards(&[2, 4], |driver, cores| {
+    on_shards_with_moves(&[2, 4], |driver, cores| {
         let rounds = long(5_000, 100_000);
         let server = server(driver, cores);
         let pairs = ordered_pairs(cores);

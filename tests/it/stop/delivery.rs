@@ -9,7 +9,8 @@ use rustix::process::Signal;
 use super::LIMIT;
 use crate::support::load::{StopOnDrop, dead_reader, publication, read_slowly};
 use crate::support::{
-    Authority, Driver, RawClient, Server, TlsClient, heavy, on_shards, wait_until,
+    Authority, Driver, RawClient, Server, TlsClient, heavy, on_shards, on_shards_with_moves,
+    wait_until,
 };
 
 /// Number of messages that the server confirms before it is told to stop.
@@ -112,7 +113,7 @@ fn busy_publisher_receives_its_messages() {
 
 #[test]
 fn confirmed_messages_arrive_over_tls() {
-    on_shards(&[2], |driver, cores| {
+    on_shards_with_moves(&[2], |driver, cores| {
         let _heavy = heavy();
         let authority = Authority::new();
         let builder = authority.server().files(Server::with(driver), "server");

@@ -9,7 +9,8 @@ use socket2::SockRef;
 use super::client::{DEFLATE, WebClient, compressed, frame, publish};
 use super::{TLS, address, builder, with_certificates};
 use crate::support::{
-    Authority, Driver, Server, TIMEOUT, TlsClient, both_drivers, on_shards, process, wait_until,
+    Authority, Driver, Server, TIMEOUT, TlsClient, both_drivers, on_shards, on_shards_with_moves,
+    process, wait_until,
 };
 
 /// Returns a payload that is different for each `number`. Only every second one can be compressed.
@@ -89,7 +90,7 @@ fn messages_of_all_sizes_pass_between_tcp_and_websocket() {
 
 #[test]
 fn a_fan_out_reaches_all_kinds_of_clients_in_order() {
-    on_shards(&[1, 2], |driver, cores| {
+    on_shards_with_moves(&[1, 2], |driver, cores| {
         let (server, clients) = start(driver, cores, false, PATIENT);
         let mut clients = Vec::from(clients);
         clients.extend(

@@ -193,7 +193,6 @@ impl Engine {
     ///
     /// # Cost
     /// Visits all connections.
-    #[cfg(any(test, feature = "mutants"))]
     pub fn members(&self) -> Vec<Member> {
         let (shard, all) = (self.shard(), self.parts.connections.iter_from(0));
         let open = all.filter(|c| c.is_open()).map(|c| c.id());
