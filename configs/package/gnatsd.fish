@@ -16,7 +16,7 @@ complete -c gnatsd -s r -l remote_syslog -d 'Address of a syslog server to log t
 complete -c gnatsd -l max_traced_msg_len -d 'Maximum length of a message in the trace, in bytes. 0 means no limit.' -r -f
 complete -c gnatsd -s P -l pid -d 'File that the server writes its process id to.' -r -F
 complete -c gnatsd -l ports_file_dir -d 'Directory in which the server writes a JSON file with its addresses, called `gnatsd_<pid>.ports`.' -r -f -a "(__fish_complete_directories)"
-complete -c gnatsd -l cores -d 'Number of shards, 1 to 64. A shard is a thread that serves a part of the connections. Without this key, there is one for each CPU that the process may use.' -r -f
+complete -c gnatsd -l cores -d 'Number of shards, 1 to 64. Without this key, there is one for each CPU that the process may use. A member of a cluster gives one of them to the routes, unless it has only one.' -r -f
 complete -c gnatsd -l pin -d 'Whether each shard is pinned to a CPU of its own: on, off or auto. `auto` pins the shards if they use all CPUs that the process may use (or 64 of them), no CPU quota applies, and no filter for system calls forbids it.' -r -f -a "on\t''
 off\t''
 auto\t''"
@@ -45,7 +45,8 @@ complete -c gnatsd -s D -l debug -d 'Whether to log when connections start and e
 complete -c gnatsd -s V -l trace -l VV -d 'Whether to log every protocol line, which is slow. The key trace_verbose adds nothing.'
 complete -c gnatsd -l DV -l DVV -d 'Sets debug and trace, whatever other flags say.'
 complete -c gnatsd -l no_advertise -d 'Whether clients are not told the addresses of other servers.'
-complete -c gnatsd -s t -d 'Checks the configuration file and exits.'
+complete -c gnatsd -s t -d 'Checks the configuration file and exits. The last line counts the settings that will be ignored.'
+complete -c gnatsd -l strict -d 'Makes each setting that would be ignored an error, with -t, at the start and in a reload.'
 complete -c gnatsd -s h -l help -d 'Prints all flags and exits.'
 complete -c gnatsd -s v -l version -d 'Prints the version and exits.'
 complete -c gnatsd -l help_tls -d 'Prints an example of a tls block and the names of cipher suites and curves, and exits.'

@@ -41,6 +41,8 @@ pub enum Reason {
         /// Why the value is invalid.
         reason: Box<Reason>,
     },
+    /// `--strict` refuses a setting that would have no effect. Holds the complete text.
+    Strict(String),
     /// This version does not support the option.
     Unsupported(String),
     /// An unknown key looks like a misspelled or misplaced option.
@@ -171,6 +173,7 @@ impl fmt::Display for Reason {
                 Reason::WrongType { .. } => write!(f, "{key} {reason}"),
                 _ => write!(f, "{key}: {reason}"),
             },
+            Reason::Strict(text) => f.write_str(text),
             Reason::Unsupported(key) => write!(f, "{key:?} is not supported yet"),
             Reason::Misspelled {
                 problem,

@@ -16,6 +16,8 @@ pub(super) struct Findings {
     pub(super) errors: Vec<ConfigError>,
     /// Warnings to log, one line each. They contain no secrets.
     pub(super) warnings: Vec<String>,
+    /// Those of the warnings that report a setting without any effect.
+    pub(super) ignored: Vec<String>,
     /// Lines to print to standard output before the log is started, as gnatsd does.
     pub(super) stdout_notes: Vec<String>,
     /// Explanations already reported by [`Findings::missing`], kept to avoid duplicate warnings.
@@ -51,7 +53,7 @@ impl Findings {
             if is_open {
                 self.errors.push(error);
             } else {
-                self.warnings.push(warning);
+                self.add_ignored(warning);
             }
         }
     }
@@ -61,13 +63,23 @@ impl Findings {
         self.warnings.push(format!("{position}: {text}"));
     }
 
+    /// Warns that the setting at the given source position has no effect.
+    pub(super) fn ignore(&mut self, position: &Position, text: &str) {
+        self.add_ignored(format!("{position}: {text}"));
+    }
+
+    /// Records a warning about a setting that has no effect.
+    pub(super) fn add_ignored(&mut self, warning: String) {
+        self.warnings.push(warning.clone());
+        self.ignored.push(warning);
+    }
+
     /// Warns that `option` is unsupported and explains the consequence. Each distinct consequence
     /// is reported only once.
     pub(super) fn missing(&mut self, option: &str, consequence: &'static str) {
         if !self.consequences.contains(&consequence) {
             self.consequences.push(consequence);
-            self.warnings
-                .push(format!("{option} is not supported: {consequence}"));
+            self.add_ignored(format!("{option} is not supported: {consequence}"));
         }
     }
 
@@ -80,9 +92,9 @@ impl Findings {
 
     /// Turns the errors from number `first` on into warnings.
     pub(super) fn ignore_errors(&mut self, first: usize) {
-        let errors = self.errors.drain(first..);
-        self.warnings
-            .extend(errors.map(|error| format!("{error}; the value is ignored")));
+        for error in self.errors.split_off(first) {
+            self.add_ignored(format!("{error}; the value is ignored"));
+        }
     }
 
     /// Converts `result` to an `Option`, recording any error at `position`.

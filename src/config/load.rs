@@ -10,11 +10,11 @@ use gnatsd_core::accounts::Accounts;
 use super::changes::changes;
 use super::cli::{CommandLine, ValueKind, parse_bool};
 use super::draft::Draft;
-use super::error::ConfigError;
+use super::error::{ConfigError, Reason};
 use super::findings::Findings;
 use super::flag::{Flag, GivenFlag, Section};
 use super::flags::{self, usage};
-use super::options::{accounts, logins};
+use super::options::{accounts, limits, logins};
 use super::prepare::Prepared;
 use super::settings::{Options, VERSION};
 use super::{file, help_tls};
@@ -106,7 +106,7 @@ fn outcome(
         FinishError::Flag(error) => usage_error(program, &error),
         FinishError::File(errors) => file_error(&errors),
     })?;
-    let stdout_notes = resolved.stdout_notes.clone();
+    let (stdout_notes, ignored) = (resolved.stdout_notes.clone(), resolved.ignored);
     let prepared = prepare(resolved);
     let prepared = prepared.map_err(|errors| file_error(&errors))?;
     if let Some(old) = request.reload_from.as_deref().filter(|_| request.check) {
@@ -119,7 +119,7 @@ fn outcome(
         ));
     }
     Ok(match path {
-        Some(path) if request.check => valid(program, path, &prepared.warnings, &stdout_notes),
+        Some(path) if request.check => valid(program, path, &prepared, ignored, &stdout_notes),
         _ => Outcome::Run {
             source: Arc::new(ConfigSource {
                 path: path.map(Path::to_owned),
@@ -147,6 +147,8 @@ fn parse(args: impl Iterator<Item = OsString>) -> Result<CommandLine<&'static Fl
 pub(super) struct Resolved {
     pub(super) options: Options,
     pub(super) warnings: Vec<String>,
+    /// Number of the warnings that report a setting without any effect.
+    pub(super) ignored: usize,
     pub(super) stdout_notes: Vec<String>,
     /// Digest of the file. Empty without a file.
     pub(super) digest: String,
@@ -238,7 +240,7 @@ pub(super) fn finish(
         {
             if !given.value.is_zero_value() {
                 let text = format!("{} has no effect without a cluster", given.typed);
-                findings.warnings.push(text);
+                findings.add_ignored(text);
             }
         }
     }
@@ -266,12 +268,35 @@ pub(super) fn finish(
     let has_login = draft.logins_position.is_some() || !of_logins.is_empty();
     accounts::admit_anonymous(&mut options, has_login, &mut findings);
     accounts::jetstream::warn_without_cluster(&options, &mut findings);
+    findings
+        .warnings
+        .extend(limits::lame_duck_warning(&options));
+    if draft.request.is_strict && !findings.ignored.is_empty() {
+        return Err(strict_errors(findings.ignored));
+    }
     Ok(Resolved {
         options,
+        ignored: findings.ignored.len(),
         warnings: findings.warnings,
         stdout_notes: findings.stdout_notes,
         digest: draft.digest,
     })
+}
+
+/// Returns the errors of `--strict`: the warnings about ignored settings, and their number.
+fn strict_errors(mut lines: Vec<String>) -> FinishError {
+    let count = settings(lines.len());
+    lines.push(format!("--strict refuses {count} that would be ignored"));
+    let error = |text| ConfigError {
+        position: None,
+        reason: Reason::Strict(text),
+    };
+    FinishError::File(lines.into_iter().map(error).collect())
+}
+
+/// Returns a number of settings in words, such as `1 setting`.
+fn settings(count: usize) -> String {
+    format!("{count} setting{}", if count == 1 { "" } else { "s" })
 }
 
 /// Loads what the options name, see [`Prepared::new`].
@@ -304,11 +329,21 @@ fn tested_reload(
     }
 }
 
-fn valid(program: &str, path: &Path, warnings: &[String], notes: &[String]) -> Outcome {
+fn valid(
+    program: &str,
+    path: &Path,
+    prepared: &Prepared,
+    ignored: usize,
+    notes: &[String],
+) -> Outcome {
     let said = |warning: &String| format!("{program}: {warning}\n");
-    let mut stderr: String = warnings.iter().map(said).collect();
+    let mut stderr: String = prepared.warnings.iter().map(said).collect();
+    let but = match ignored {
+        0 => String::new(),
+        _ => format!(", but {} will be ignored", settings(ignored)),
+    };
     stderr += &format!(
-        "{program}: configuration file {} is valid\n",
+        "{program}: configuration file {} is valid{but}\n",
         path.display()
     );
     Outcome::Print {

@@ -76,7 +76,7 @@ impl ClusterDraft {
             return Ok(Some(cluster));
         }
         if let Some(position) = self.position.filter(|_| url.is_none()) {
-            findings.warn(&position, ALONE);
+            findings.ignore(&position, ALONE);
         }
         Ok(None)
     }

@@ -93,7 +93,7 @@ impl Logins {
             findings.refuse(at, Reason::Login(LoginError::UserAndUsers));
         }
         if let Some((at, _)) = self.default.as_ref().filter(|_| users.is_none()) {
-            findings.warn(at, "permissions without a list of users have no effect");
+            findings.ignore(at, "permissions without a list of users have no effect");
         }
     }
 

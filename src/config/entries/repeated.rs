@@ -125,7 +125,7 @@ pub(super) fn warn_about_duplicates<T>(
         if let Some(lost) = lost.filter(|lost| !is_harmless(lost, entry)) {
             let (key, again) = (&lost.key, &entry.key_position);
             let text = format!("{key:?} counts for nothing, it is given again at {again}");
-            findings.warn(&lost.key_position, &text);
+            findings.ignore(&lost.key_position, &text);
         }
     }
 }

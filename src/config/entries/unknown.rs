@@ -184,7 +184,7 @@ impl Unknown {
             Some(reason) => findings.refuse(&entry.key_position, reason),
             None => {
                 let hint = near.map(|name| misspelled(name, None).to_string());
-                findings.warn(&entry.key_position, hint.as_ref().unwrap_or(&problem));
+                findings.ignore(&entry.key_position, hint.as_ref().unwrap_or(&problem));
             }
         }
     }

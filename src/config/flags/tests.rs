@@ -78,6 +78,7 @@ fn usage_is_that_of_gnatsd_with_further_flags() {
             "--pin",
             "--driver",
             "-t",
+            "--strict",
             "--test_reload",
             "--log_size_limit",
             "--logtime_utc",

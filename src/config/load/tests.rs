@@ -361,13 +361,39 @@ fn a_missing_file_is_named_as_in_1_2_0() {
 }
 
 #[test]
+fn strict_refuses_the_settings_that_a_check_counts() {
+    let ignored = "mqtt { port: 1 }\nmapings: 1\nport: 1\nport: 2\nserver_tags: 7\n";
+    // A password in clear text causes a warning, too, but it has its effect.
+    let login = "authorization { user: a, password: b }\n";
+    let (_folder, path) = conf(&format!("{ignored}{login}"));
+    let (_, said) = printed(run(&["-t", "-c", &path]));
+    assert_eq!(said.lines().count(), 6, "{said}");
+    assert!(said.ends_with("valid, but 4 settings will be ignored\n"));
+    for check in ["-t", "-t=false"] {
+        let said = failure(&[check, "--strict", "-c", &path]);
+        assert!(said.contains(":1:1: \"mqtt\" is not supported"), "{said}");
+        assert_eq!(said.lines().count(), 5, "{said}");
+        assert!(said.ends_with("--strict refuses 4 settings that would be ignored\n"));
+    }
+    std::fs::write(&path, login).unwrap();
+    let (_, said) = printed(run(&["-t", "--strict", "-c", &path]));
+    assert!(said.ends_with("is valid\n"), "{said}");
+    let Outcome::Run { source, .. } = run(&["--strict", "-c", &path]) else {
+        panic!("the server does not start");
+    };
+    std::fs::write(&path, format!("{login}gateway {{ port: 1 }}")).unwrap();
+    let errors = source.read(&|_| None).unwrap_err();
+    assert!(errors[0].contains("\"gateway\" is not"), "{errors:?}");
+}
+
+#[test]
 fn the_file_can_be_checked_alone() {
     let (_folder, path) = conf("bogus: 1\nwrite_deadline: 2\n");
     let expected = (
         "WARNING: write_deadline should be converted to a duration\n".to_owned(),
         format!(
             "gnatsd: {path}:1:1: unknown field \"bogus\"\n\
-             gnatsd: configuration file {path} is valid\n"
+             gnatsd: configuration file {path} is valid, but 1 setting will be ignored\n"
         ),
     );
     assert_eq!(printed(run(&["-t", "-c", &path])), expected);

@@ -613,10 +613,10 @@ fn set_permissions(
     if rules.responses.is_some() {
         let text = "\"allow_responses\" is not supported here: routes carry only the subjects in \
                     import and export";
-        findings.warn(position, text);
+        findings.ignore(position, text);
     }
     if cluster.permissions.replace(rules).is_some() {
         let text = "these permissions replace the earlier ones of the cluster";
-        findings.warn(position, text);
+        findings.ignore(position, text);
     }
 }

@@ -35,9 +35,24 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             "-t",
             "Test configuration and exit",
         )),
-        about: "Checks the configuration file and exits.",
+        about: "Checks the configuration file and exits. The last line counts the settings that will be ignored.",
         effect: Effect::Set(|draft, value| {
             draft.request.check = bool(value)?;
+            Ok(())
+        }),
+        ..Opt::NEW
+    },
+    Opt {
+        flag: Some(Flag::new(
+            &["strict"],
+            ValueKind::Bool,
+            Section::Server,
+            "    --strict",
+            "Refuse settings that would be ignored",
+        )),
+        about: "Makes each setting that would be ignored an error, with -t, at the start and in a reload.",
+        effect: Effect::Set(|draft, value| {
+            draft.request.is_strict = bool(value)?;
             Ok(())
         }),
         ..Opt::NEW

@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
-use gnatsd_core::conf::Value;
+use gnatsd_core::conf::{GoDuration, Value};
 use gnatsd_core::engine::Limits;
 
 use crate::config::block::{Change, Effect, Opt};
 use crate::config::draft::Draft;
 use crate::config::error::Reason;
-#[cfg(test)]
-use crate::config::settings::Options;
-use crate::config::settings::{CONNECTIONS_MAX_DEFAULT, WRITE_DEADLINE_DEFAULT};
+use crate::config::settings::{CONNECTIONS_MAX_DEFAULT, Options, WRITE_DEADLINE_DEFAULT};
 #[cfg(test)]
 use crate::config::test_support::{does_nothing, fails, reads, warns};
 use crate::config::values::{self, bool, bytes, int, positive_or, seconds_or_duration, text};
@@ -18,6 +16,18 @@ use crate::config::values::{self, bool, bytes, int, positive_or, seconds_or_dura
 /// Upper bound for `max_payload`. Source: nats-server 2.x, which stores it as a signed 32-bit
 /// integer.
 const PAYLOAD_BYTES_MAX: i64 = 2_147_483_647;
+
+/// Returns a warning if the lame duck mode would take longer than `lame_duck_duration`.
+pub(in crate::config) fn lame_duck_warning(options: &Options) -> Option<String> {
+    let (total, grace) = (options.lame_duck_duration, options.lame_duck_grace_period);
+    (total < grace).then(|| {
+        let (total, grace) = (GoDuration(total), GoDuration(grace));
+        format!(
+            "lame_duck_duration ({total}) is below lame_duck_grace_period ({grace}): all clients \
+             will be closed at once after {grace}"
+        )
+    })
+}
 
 /// Options that limit connections and messages.
 pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
@@ -206,7 +216,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     Opt {
         keys: &["max_connections", "max_conn"],
         about: "Maximum number of client connections. A negative number means no limit.",
-        default: "64kb",
+        default: "65536",
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
             draft.options.max_connections = match int(value)? {
@@ -377,8 +387,8 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     Opt {
         keys: &["lame_duck_duration"],
         is_duration: true,
-        about: "Longest time in which a server in lame duck mode closes all clients, with the grace \
-                period. It waits at most 1 s between two clients.",
+        about: "Longest time in which a server in lame duck mode closes all clients. It includes the grace \
+                period, which is never cut short. The server waits at most 1 s between two clients.",
         default: "120s",
         change: Change::Live,
         is_unset: values::is_empty_or_false,
@@ -392,6 +402,12 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             reads("lame_duck_duration: 30s", |o| {
                 o.lame_duck_duration.as_secs() == 30
             }),
+            warns(
+                "lame_duck_duration: 5s",
+                "lame_duck_duration (5s) is below lame_duck_grace_period (10s): all clients will be \
+                 closed at once after 10s",
+            ),
+            warns("lame_duck_grace_period: \"3m\"", "(2m0s) is below"),
             reads("lame_duck_duration: 0", |o| {
                 o.lame_duck_duration.as_secs() == 120
             }),

@@ -500,7 +500,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
             Ok(insecure) => tls.insecure = insecure,
             Err(reason) => {
                 let text = format!("{}, so it is ignored", reason.of_key(&entry.key));
-                findings.warn(&entry.value.position, &text);
+                findings.ignore(&entry.value.position, &text);
             }
         }),
         #[cfg(test)]

@@ -428,7 +428,7 @@ fn read_block(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
         }
     }
     if websocket.port == 0 {
-        return findings.warn(at, NO_PORT);
+        return findings.ignore(at, NO_PORT);
     }
     if websocket.tls.is_none() && !websocket.no_tls {
         findings.refuse(at, Reason::WebSocket(WebSocketError::TlsMissing));

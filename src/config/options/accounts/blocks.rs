@@ -60,7 +60,7 @@ pub(super) fn named_entries<'a>(map: &'a Map, findings: &mut Findings) -> Vec<&'
             let (key, again) = (&entry.key, &last.key_position);
             let text = format!("{key:?} counts for nothing, it is given again at {again}");
             if !entries::is_same_value(&entry.value.value, &last.value.value) {
-                findings.warn(&entry.key_position, &text);
+                findings.ignore(&entry.key_position, &text);
             }
             false
         }

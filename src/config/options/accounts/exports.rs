@@ -223,7 +223,7 @@ pub(super) fn read(account: &mut AccountDraft, entry: &Entry, findings: &mut Fin
     for (ExportDraft { kind, spec }, position) in read_list(EXPORT, &entry.value, wanted, findings)
     {
         let Some(kind) = kind else {
-            findings.warn(position, NO_SUBJECT);
+            findings.ignore(position, NO_SUBJECT);
             continue;
         };
         let directives = [

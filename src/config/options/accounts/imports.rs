@@ -164,7 +164,7 @@ pub(super) fn read(account: &mut AccountDraft, entry: &Entry, findings: &mut Fin
     let wanted = "a list of blocks such as {stream: {account: A, subject: x}}";
     for (import, position) in read_list(IMPORT, &entry.value, wanted, findings) {
         let Some(kind) = import.kind else {
-            findings.warn(position, NO_SUBJECT);
+            findings.ignore(position, NO_SUBJECT);
             continue;
         };
         let mut spec = ImportSpec {
@@ -177,7 +177,7 @@ pub(super) fn read(account: &mut AccountDraft, entry: &Entry, findings: &mut Fin
         match (kind, &spec.local) {
             _ if import.prefix.is_empty() => {}
             (Kind::Service, _) => {
-                findings.warn(position, "prefix has no effect on a service; use to");
+                findings.ignore(position, "prefix has no effect on a service; use to");
             }
             (Kind::Stream, LocalSubject::Same) => spec.local = LocalSubject::Prefix(import.prefix),
             (Kind::Stream, _) => {

@@ -38,21 +38,21 @@ impl Port {
                 if std::mem::take(&mut tls.insecure) {
                     let text = "\"insecure\" is not supported here: it applies to routes, in the tls block \
                                 of the cluster";
-                    findings.warn(at("insecure"), text);
+                    findings.ignore(at("insecure"), text);
                 }
             }
             Port::Routes => {
                 if let Some(at) = positions.get("verify").filter(|_| !tls.verify) {
                     let text =
                         "\"verify\" cannot be turned off here: routes always need a certificate";
-                    findings.warn(at, text);
+                    findings.ignore(at, text);
                 }
                 if let Some(at) = positions.get("handshake_first")
                     && tls.handshake_first != HandshakeFirst::Yes
                 {
                     let text = "\"handshake_first\" cannot be changed here: routes always start with the \
                                 handshake";
-                    findings.warn(at, text);
+                    findings.ignore(at, text);
                 }
             }
         }
