@@ -5,6 +5,15 @@
 //! once and wakes the receivers. This module does not depend on a driver or on the content of a
 //! batch.
 //!
+//! # Rules for a service
+//! - Return [`Lanes::has_inbound`] from [`Service::has_inbound`](crate::Service::has_inbound).
+//! - If there is no room, call [`Lanes::ask_room`], do other work, and continue to take entries.
+//!   Otherwise two shards could wait for each other forever.
+//! - If [`LaneConfig::wakes_at`] is more than 1, also use a second lane that wakes the receiver at
+//!   every entry. Otherwise the last entries may stay in the queue.
+//!
+//! Sender and receiver exchange buffers, so memory stays with the shard that allocated it.
+//!
 //! # Epochs
 //! The **epoch** of a shard is the number of times it has published. It is stored in its own cache
 //! line. Each entry carries the epoch in which it becomes visible. A receiver ignores entries that

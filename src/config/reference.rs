@@ -11,7 +11,7 @@ use std::path::Path;
 
 use super::block::{Change, Effect, Opt};
 use super::changes::changes;
-use super::flag::{Flag, with_dashes};
+use super::flag::Flag;
 use super::flags;
 use super::options::{
     accounts, cluster, commands, limits, listen, logging, logins, monitor, permissions, runtime,
@@ -23,6 +23,7 @@ use super::test_support::{Expected, Test, errors, read_options, resolve, resolve
 mod command_files;
 mod go_names;
 mod mistakes;
+mod option_pages;
 
 /// Type-erased option definition, used to generate the reference documentation.
 #[derive(Clone, Copy)]
@@ -50,13 +51,11 @@ enum Support {
     Refused,
 }
 
-/// Section of the option reference, covering one topic or block.
+/// Options of one topic or block.
 struct Table {
     title: &'static str,
     /// Dotted path of the block that contains these options, such as `authorization.users`.
     path: &'static str,
-    /// Introductory paragraph for the table, including a trailing blank line. May be empty.
-    note: &'static str,
     rows: Vec<Row>,
 }
 
@@ -79,7 +78,6 @@ fn table<T>(title: &'static str, path: &'static str, options: &'static [Opt<T>])
     Table {
         title,
         path,
-        note: "",
         rows: options.iter().map(row).collect(),
     }
 }
@@ -89,41 +87,26 @@ fn tables() -> Vec<Table> {
     let mut tables = vec![
         table("Listening", "", listen::OPTIONS),
         table("Monitoring", "", monitor::OPTIONS),
-        table(
-            "Monitoring: `http_authorization`",
-            "http_authorization",
-            monitor::LOGIN,
-        ),
+        table("Monitoring", "http_authorization", monitor::LOGIN),
         table("Logins", "", logins::OPTIONS),
-        table("Logins: `authorization`", "authorization", logins::BLOCK),
-        table(
-            "Logins: entries of `users`",
-            "authorization.users",
-            logins::USER,
-        ),
+        table("Logins", "authorization", logins::BLOCK),
+        table("Logins", "authorization.users", logins::USER),
         table("Permissions", "permissions", permissions::BLOCK),
+        table("Permissions", "permissions.publish", permissions::SIDE),
         table(
-            "Permissions: `publish` and `subscribe`",
-            "permissions.publish",
-            permissions::SIDE,
-        ),
-        table(
-            "Permissions: `allow_responses`",
+            "Permissions",
             "permissions.allow_responses",
             permissions::RESPONSES,
         ),
         table("TLS", "", tls::OPTIONS),
-        table("TLS: `tls`", "tls", tls::BLOCK),
+        table("TLS", "tls", tls::BLOCK),
         table("Log", "", logging::OPTIONS),
         table("Limits", "", limits::OPTIONS),
         table("Process", "", runtime::OPTIONS),
         table("Clusters", "", cluster::OPTIONS),
-        Table {
-            note: "",
-            ..table("Clusters: `cluster`", "cluster", cluster::BLOCK)
-        },
+        table("Clusters", "cluster", cluster::BLOCK),
         table("WebSocket", "", websocket::OPTIONS),
-        table("WebSocket: `websocket`", "websocket", websocket::BLOCK),
+        table("WebSocket", "websocket", websocket::BLOCK),
         table("Other services", "", services::OPTIONS),
         table("Commands", "", commands::OPTIONS),
     ];
@@ -142,29 +125,25 @@ fn account_tables() -> [Table; 9] {
     [
         table("Accounts", "", accounts::OPTIONS),
         table("An account", "accounts.NAME", ACCOUNT),
-        table("`limits`", "accounts.NAME.limits", LIMITS),
+        table("An account", "accounts.NAME.limits", LIMITS),
         table(
-            "Entries of `exports`",
+            "Exports and imports",
             "accounts.NAME.exports",
             exports::EXPORT,
         ),
-        table("`latency` of an export", latency, exports::LATENCY),
+        table("Exports and imports", latency, exports::LATENCY),
         table(
-            "Entries of `imports`",
+            "Exports and imports",
             "accounts.NAME.imports",
             imports::IMPORT,
         ),
+        table("Exports and imports", source, imports::SOURCE),
         table(
-            "`stream` and `service` of an import",
-            source,
-            imports::SOURCE,
-        ),
-        table(
-            "Destinations of a mapping",
+            "Mappings and JetStream",
             "mappings.SOURCE",
             mappings::DESTINATION,
         ),
-        table("`jetstream` of the server", "jetstream", jetstream::BLOCK),
+        table("Mappings and JetStream", "jetstream", jetstream::BLOCK),
     ]
 }
 
@@ -172,13 +151,8 @@ fn account_tables() -> [Table; 9] {
 const FULL_CONF_HEAD: &str = "\
 # All supported options, with their default values unless noted otherwise.
 # Options after a \"#\" without a space are alternative names, or are off by
-# default. Remove the \"#\" to use them.
-#
-# Syntax: `key: value`, `key = value` or `key value`, one per line or separated
-# by `;`. Numbers can have the suffixes k, m, g (powers of 1000) and kb, mb, gb
-# (powers of 1024, also written KiB, MiB, GiB). Keys and environment variables can
-# be used as variables: `$key`. `include 'other.conf'` reads another file, relative
-# to this one.
+# default. Remove the \"#\" to use them. The page \"Configuration\" of the manual
+# explains the syntax.
 ";
 
 /// Options that are commented out in the example configuration, because they conflict with other
@@ -268,112 +242,6 @@ fn wrapped(text: &str, width: usize) -> Vec<String> {
     lines
 }
 
-/// Text at the top of `configs/manual/reference/options.md`.
-const OPTIONS_PAGE_HEAD: &str = "\
-# Options
-
-This page lists every flag and key that works, and [full.conf](../../full.conf) shows the keys as a file. The other options of
-gnatsd 1.2.0 and nats-server 2.15 cause a warning or are refused, see [options-missing.md](options-missing.md).
-The keys for accounts, imports, exports and mappings are in [options-accounts.md](options-accounts.md).
-
-A flag takes precedence over the key in the same row. Flags can be written with one dash or two. Those with an argument
-take it as `--port 4222` or `--port=4222`. Keys may use upper case, too. Numbers and booleans may stand in quotes.
-An unknown key causes a warning. It is refused in `tls` and `permissions`, in `authorization` and `cluster` if it resembles
-one of their keys, and anywhere if it resembles a key for logins or TLS. So is a top-level key that
-resembles `listen`, `host`, `port` or `net`.
-
-The column \"reload\" says whether a new value applies after `gnatsd -sl reload`: at once, only to new connections, or
-not at all. In the last case, the reload fails, and the log names the option.
-";
-
-/// Text at the top of `configs/manual/reference/options-accounts.md`.
-const ACCOUNTS_PAGE_HEAD: &str = "\
-# Options for accounts
-
-This page lists the keys for accounts, which [accounts.md](accounts.md) explains. [options.md](options.md) has all other keys,
-and describes the columns. An unknown key inside of an account or a mapping is refused.
-";
-
-/// Returns the contents of `options.md`, `options-accounts.md` and `options-missing.md`.
-fn options_pages() -> [String; 3] {
-    let mut pages = [OPTIONS_PAGE_HEAD, ACCOUNTS_PAGE_HEAD].map(str::to_owned);
-    let of_accounts = account_tables().map(|table| table.title);
-    let mut warnings: Vec<(&str, Vec<String>)> = Vec::new();
-    let mut refused = Vec::new();
-    for table in tables() {
-        let mut rows = String::new();
-        for row in &table.rows {
-            let names = [keys(row, table.path), flags(row)].concat();
-            match row.support {
-                Support::Works => rows += &table_row(row),
-                Support::Warns(consequence) => {
-                    match warnings.iter_mut().find(|(text, _)| *text == consequence) {
-                        Some((_, options)) => options.extend(names),
-                        None => warnings.push((consequence, names)),
-                    }
-                }
-                Support::Refused => refused.extend(names),
-            }
-        }
-        if !rows.is_empty() {
-            let head =
-                "| key | flag | default | reload | meaning |\n| --- | --- | --- | --- | --- |";
-            let text = &mut pages[usize::from(of_accounts.contains(&table.title))];
-            let _ = write!(text, "\n## {}\n\n{}{head}\n{rows}", table.title, table.note);
-        }
-    }
-    let [working, accounts] = pages;
-    let mut text = "# Missing options\n\n\
-        The Go servers have these options, and this server does not. [options.md](options.md) lists those that work.\n"
-        .to_owned();
-    text += "\n## Options that cause a warning\n\n\
-             The server starts with these options, and logs what does not work.\n\n\
-             | option | consequence |\n| --- | --- |\n";
-    for (consequence, names) in warnings {
-        let _ = writeln!(text, "| {} | {consequence} |", names.join(", "));
-    }
-    text += "\n## Options that are refused\n\n\
-             The server does not start with these options, because it would let clients do more than they should.\n\n";
-    for line in wrapped(&refused.join(", "), 110) {
-        let _ = writeln!(text, "{line}");
-    }
-    [working, accounts, text]
-}
-
-fn table_row(row: &Row) -> String {
-    let (keys, flags) = (keys(row, "").join(", "), flags(row).join(", "));
-    let default = if row.default.is_empty() {
-        String::new()
-    } else {
-        format!("`{}`", row.default)
-    };
-    let reload = match row.change {
-        _ if row.keys.is_empty() => "",
-        Change::Live => "yes",
-        Change::NewConnections => "new connections",
-        Change::Restart => "no",
-    };
-    let about = row.about;
-    format!("| {keys} | {flags} | {default} | {reload} | {about} |\n")
-}
-
-/// Formats an option's keys as Markdown code spans, each prefixed with the block path.
-fn keys(row: &Row, path: &str) -> Vec<String> {
-    let dot = if path.is_empty() { "" } else { "." };
-    row.keys
-        .iter()
-        .map(|key| format!("`{path}{dot}{key}`"))
-        .collect()
-}
-
-/// Formats an option's flags as Markdown code spans, with one dash for short flags and two for long
-/// ones.
-fn flags(row: &Row) -> Vec<String> {
-    let names = row.flag.map_or(&[][..], |flag| flag.names);
-    let shown = |name: &&str| format!("`{}`", with_dashes(name));
-    names.iter().map(shown).collect()
-}
-
 /// Asserts that a generated file is up to date, or rewrites it if `UPDATE_PAGES` is set.
 fn check_page(path: &str, expected: &str) {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
@@ -415,11 +283,7 @@ fn reloadable_options() -> String {
 fn pages_are_up_to_date() {
     check_page("tests/it/reload/options.txt", &reloadable_options());
     check_page("configs/full.conf", &full_conf());
-    let [working, accounts, missing] = options_pages();
-    check_page("configs/manual/reference/options-accounts.md", &accounts);
-    check_page("configs/manual/reference/options.md", &working);
-    check_page("configs/manual/reference/options-missing.md", &missing);
-    for (path, text) in command_files::files() {
+    for (path, text) in [option_pages::files(), command_files::files()].concat() {
         check_page(path, &text);
     }
 }

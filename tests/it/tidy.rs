@@ -2,6 +2,7 @@
 
 mod engine;
 mod loops;
+mod pages;
 mod structure;
 
 use std::collections::HashSet;

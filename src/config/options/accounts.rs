@@ -31,7 +31,7 @@ mod tests;
 pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     Opt {
         keys: &["accounts"],
-        about: "Accounts by name. Each has users and subjects of its own, see accounts.md.",
+        about: "Accounts by name. Each has users and subjects of its own.",
         example: r#"{
   SYS: {users: [{user: "admin", password: "x"}]}
   SHOP: {

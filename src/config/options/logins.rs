@@ -29,8 +29,7 @@ mod warnings;
 pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     Opt {
         keys: &["authorization"],
-        about: "Clients log in with a single user, a token, or a list of users. The other files in this \
-                directory have an example for each.",
+        about: "Clients log in with a single user, a token, or a list of users.",
         inside: Some(|key| block::option_name(&[BLOCK], key)),
         change: Change::Live,
         effect: Effect::Read(|draft, entry, findings| read_block(draft, &entry.value, findings)),

@@ -78,8 +78,8 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             "    --cores <number>",
             "Number of shards, 1 to 64 (default: all CPUs)",
         )),
-        about: "Number of shards, 1 to 64. A shard is a thread that serves a part of the connections. \
-                Without this key, there is one for each CPU that the process may use.",
+        about: "Number of shards, 1 to 64. Without this key, there is one for each CPU that the process may use. \
+                A member of a cluster gives one of them to the routes, unless it has only one.",
         example: "4",
         effect: Effect::Set(|draft, value| {
             let number = int(value)?;

@@ -20,6 +20,49 @@ const ABOUT: &str = "gnatsd is a messaging server that works with all NATS clien
                      CPU, and serves clients on port 4222.\n\nFlags take precedence over the configuration file. \
                      Each can be written with one dash or two.";
 
+/// Sections of the man page behind the options, in roff.
+const SECTIONS: &str = r#".SH SIGNALS
+.TP
+.BR SIGTERM ", " SIGINT
+Deliver all confirmed messages, close the clients, and exit with code 0.
+.TP
+.B SIGUSR2
+Enter lame duck mode: accept no more clients, close the present ones one by one, and exit.
+.TP
+.B SIGHUP
+Apply the changed configuration file. If that fails, the old configuration stays, and the log says why.
+.TP
+.B SIGUSR1
+Reopen the log file.
+.SH FILES
+.TP
+.I /etc/gnatsd.conf
+Configuration of the systemd service. The command itself reads only the file that
+.B \-c
+names.
+.TP
+.I /var/log/gnatsd
+The only folder to which the service can write.
+.TP
+.I /usr/share/doc/gnatsd/configs/manual/README.md
+The guide and the reference. The folder above it has example files.
+.TP
+.I /usr/share/doc/gnatsd/full.conf
+All options with their defaults.
+.SH EXAMPLE
+Check a file, start a server with it and with a monitoring port, and apply later changes:
+.PP
+.RS
+.nf
+gnatsd \-c server.conf \-t \-\-strict
+gnatsd \-c server.conf \-m 8222 \-P gnatsd.pid &
+gnatsd \-sl reload=gnatsd.pid
+.fi
+.RE
+.SH "SEE ALSO"
+.BR gnatsd\-mkpasswd (1)
+"#;
+
 /// Generates the man page and shell completions, as pairs of repository path and contents.
 pub(super) fn files() -> Vec<(&'static str, String)> {
     let mut page = Vec::new();
@@ -32,7 +75,7 @@ pub(super) fn files() -> Vec<(&'static str, String)> {
         text(script)
     };
     vec![
-        ("configs/package/gnatsd.1", text(page)),
+        ("configs/package/gnatsd.1", text(page) + SECTIONS),
         ("configs/package/gnatsd.bash", completion(Shell::Bash)),
         ("configs/package/gnatsd.fish", completion(Shell::Fish)),
         ("configs/package/_gnatsd", completion(Shell::Zsh)),

@@ -114,6 +114,9 @@ fn packages_contain_a_server_that_starts() {
     for file in [
         "usr/lib/systemd/system/gnatsd.service",
         "usr/share/man/man1/gnatsd.1.gz",
+        "usr/share/doc/gnatsd/configs/manual/guide/production.md",
+        "usr/share/doc/gnatsd/configs/production/gnatsd.conf",
+        "usr/share/doc/gnatsd/scripts/certs",
         "usr/share/bash-completion/completions/gnatsd",
         "usr/share/fish/vendor_completions.d/gnatsd.fish",
         "usr/share/zsh/vendor-completions/_gnatsd",
