@@ -86,6 +86,7 @@ fn exchange(pieces: &[&[u8]], room: usize, proto: u8) -> Effect {
     for piece in pieces.iter().filter(|piece| !piece.is_empty()) {
         server.send(route, piece);
     }
+    server.check_invariants();
     let mut effect = Effect {
         client: server.take_output(client),
         route: Vec::new(),

@@ -79,12 +79,22 @@ impl Server {
 
     /// Closes the other side of all connections. Panics if the server does not release them.
     pub fn finish(&mut self) {
+        self.check_invariants();
         for conn in self.connections.clone() {
             self.socket(conn).is_finished = true;
         }
         self.run_until_idle();
+        self.check_invariants();
         for conn in self.connections.clone() {
             assert!(self.socket(conn).is_released, "a connection stays open");
+        }
+    }
+
+    /// Panics if the state of an engine is inconsistent. This takes much longer than a piece of
+    /// input, so targets call it only after the last one.
+    pub fn check_invariants(&self) {
+        for (engine, _) in &self.shards {
+            engine.check_invariants();
         }
     }
 
@@ -130,9 +140,6 @@ impl Server {
             is_idle &= !self.connections.iter().any(is_waiting);
             is_idle &= !self.shards.iter().any(|(_, sockets)| sockets.has_ready());
             if is_idle && self.transfers() == before {
-                for (engine, _) in &self.shards {
-                    engine.check_invariants();
-                }
                 return;
             }
         }
