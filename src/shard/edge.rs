@@ -248,9 +248,7 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
     }
 
     fn end_output(&mut self, key: ConnKey, reason: CloseReason) {
-        if let Some((it, workspace)) = self.sockets.find_mut(key) {
-            it.layers.end_output(&it.stream, reason, workspace);
-        }
+        self.sockets.end_output(key, reason);
     }
 
     fn has_unsent(&self, key: ConnKey) -> bool {
@@ -279,6 +277,17 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
             write_log(&line);
         }
         wait_for_log();
+    }
+
+    #[inline]
+    fn layer_bytes_total(&self) -> usize {
+        self.sockets.input_bytes()
+    }
+
+    fn layer_bytes(&self, key: ConnKey) -> usize {
+        self.sockets
+            .find(key)
+            .map_or(0, |it| it.layers.input_bytes())
     }
 
     fn report_client_memory(&mut self, bytes: usize) -> usize {

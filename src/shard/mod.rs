@@ -351,6 +351,7 @@ impl ShardService {
         // The monitor asks for a report every second.
         self.engine.refresh_subject_sample(at);
         let mut engine = self.engine.stats();
+        engine.client_memory += self.sockets.input_bytes() as u64;
         // Count connections in their handshake, too, because they have been accepted.
         engine.connections += self.handshakes.client_count() as u64;
         engine.connections_total += self.handshakes.client_count() as u64;

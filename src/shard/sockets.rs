@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{Received, Sent};
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::port::PortKind;
@@ -30,6 +31,8 @@ pub(super) struct Sockets {
     /// Whether the last read may have left data in its socket, although it has returned less than
     /// the engine asked for.
     pub(super) has_more_input: bool,
+    /// Sum of [`Stream::input_bytes`] over all sockets.
+    input_bytes: usize,
 }
 
 /// Socket of a client or of a route.
@@ -86,6 +89,7 @@ impl Sockets {
             workspace: Workspace::new(sizes),
             readable: Vec::new(),
             has_more_input: false,
+            input_bytes: 0,
         }
     }
 
@@ -95,6 +99,7 @@ impl Sockets {
         if self.slots.len() <= token.index() {
             self.slots.resize_with(token.index() + 1, || None);
         }
+        self.input_bytes += layers.input_bytes();
         self.slots[token.index()] = Some(Socket { layers, ..socket });
         key_of(token)
     }
@@ -131,6 +136,7 @@ impl Sockets {
 
     pub(super) fn remove(&mut self, key: ConnKey) -> Option<Socket> {
         let socket = self.slots.get_mut(key.0 as usize).and_then(Option::take);
+        self.input_bytes -= socket.as_ref().map_or(0, |it| it.layers.input_bytes());
         while let Some(None) = self.slots.last() {
             self.slots.pop();
         }
@@ -144,6 +150,21 @@ impl Sockets {
     pub(super) fn ended(&self, socket: &Socket) {
         if socket.is_counted {
             self.counts.ended(self.shard);
+        }
+    }
+
+    /// Returns the memory in bytes that the layers of all connections hold for input.
+    #[inline]
+    pub(super) fn input_bytes(&self) -> usize {
+        self.input_bytes
+    }
+
+    /// Implements [`Edge::end_output`](gnatsd_core::engine::Edge::end_output).
+    pub(super) fn end_output(&mut self, key: ConnKey, reason: CloseReason) {
+        if let Some((it, workspace)) = self.find_mut(key) {
+            let before = it.layers.input_bytes();
+            it.layers.end_output(&it.stream, reason, workspace);
+            self.input_bytes -= before - it.layers.input_bytes();
         }
     }
 
@@ -184,7 +205,9 @@ impl Sockets {
         let Some((it, workspace)) = self.find_mut(key) else {
             return Received::Failed;
         };
+        let before = it.layers.input_bytes();
         let arrival = it.layers.receive(&it.stream, into, workspace);
+        let after = it.layers.input_bytes();
         // A layer may have answered something.
         if it.layers.has_unsent() {
             io.arm_write(it.token);
@@ -207,6 +230,7 @@ impl Sockets {
             }
             _ => {}
         }
+        self.input_bytes = self.input_bytes + after - before;
         self.has_more_input = arrival.has_more;
         arrival.received
     }

@@ -166,6 +166,12 @@ impl Stream {
             || self.frames().is_some_and(WebSocket::has_input)
     }
 
+    /// Returns the memory in bytes that WebSocket holds for input.
+    #[inline]
+    pub(super) fn input_bytes(&self) -> usize {
+        self.frames().map_or(0, WebSocket::input_bytes)
+    }
+
     /// Sends data. Some of what it accepts may be left in the stream, see
     /// [`has_unsent`](Self::has_unsent).
     pub(super) fn send(

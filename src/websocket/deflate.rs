@@ -12,6 +12,9 @@ const FLUSH_END: [u8; 4] = [0, 0, 0xff, 0xff];
 /// [`FLUSH_END`] and an empty final block. A complete message ends exactly with them.
 const MESSAGE_END: [u8; 9] = [0, 0, 0xff, 0xff, 1, 0, 0, 0xff, 0xff];
 
+/// Approximate memory of an [`Inflater`] in bytes: its window of 32 KiB, and its code tables.
+pub(super) const INFLATER_BYTES: usize = 48 * 1024;
+
 /// Inflates one message in steps.
 #[derive(Debug)]
 pub(super) struct Inflater {

@@ -7,7 +7,7 @@ use gnatsd_core::client::CloseReason;
 
 use super::close::{self, Violation};
 use super::decoder::{Decoder, End, Shared};
-use super::deflate::Deflater;
+use super::deflate::{Deflater, INFLATER_BYTES};
 use super::encoder::{Encoder, Framing};
 use super::frame::BINARY;
 
@@ -213,6 +213,13 @@ impl WebSocket {
     pub fn has_input(&self) -> bool {
         let has_input = !self.held.is_empty() || self.has_output || self.decoder.end().is_some();
         has_input && !self.encoder.is_closed()
+    }
+
+    /// Returns the memory in bytes that the connection holds for input: the inflater of an
+    /// incomplete message, and frames that have not been decoded yet.
+    #[inline]
+    pub fn input_bytes(&self) -> usize {
+        self.held.capacity() + usize::from(self.decoder.is_inflating()) * INFLATER_BYTES
     }
 
     /// Sends payload, and returns the number of accepted bytes. It is less than the length of

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use super::client::{DEFLATE, WebClient, compressed, dial, frame, publish, read_head, request};
 use super::{TLS, address, builder, with_certificates};
 use crate::support::{
-    Authority, Server, TIMEOUT, TlsClient, assert_has_lasted, both_drivers, process, wait_until,
+    Authority, Server, TIMEOUT, TlsClient, assert_has_lasted, both_drivers, on_shards, process,
+    wait_until,
 };
 
 /// Sends `bytes` without TLS, and returns all that arrives until the server closes the socket in
@@ -217,6 +218,39 @@ fn a_stream_that_inflates_a_thousandfold_holds_neither_the_shard_nor_memory() {
         });
         assert!(process::rss_peak_bytes(server.pid()) < before + (24 << 20));
         sender.ping();
+    });
+}
+
+#[test]
+fn inflaters_count_as_client_memory_and_strangers_are_closed_first() {
+    on_shards(&[1, 4], |driver, cores| {
+        let rest = "max_client_memory: 2MB\nmax_pending: 1MB\n\
+                    authorization { token: t, timeout: 600 }";
+        let server = builder(driver, "compression: true", rest)
+            .cores(cores)
+            .start();
+        let memory = || server.varz()["client_memory"].as_u64().unwrap();
+        // This client holds more than each of the strangers.
+        let mut known = WebClient::open(&server, DEFLATE);
+        assert_eq!(known.connect(r#""auth_token":"t""#), "PONG");
+        let message = compressed(&publish("a", b"some text"));
+        let (start, end) = message.split_at(message.len() - 4);
+        known.write(start);
+        wait_until(TIMEOUT, "a counted inflater", || memory() > 48 * 1024);
+        let begin = |_| {
+            let mut stranger = WebClient::open(&server, DEFLATE);
+            stranger.write(&frame(0x42, b""));
+            stranger
+        };
+        let strangers: Vec<_> = (0..120).map(begin).collect();
+        // Shards report their memory in steps of 1 MiB.
+        wait_until(TIMEOUT, "closed strangers", || {
+            server.varz()["connections"].as_u64().unwrap() <= 1 + 2 * 1024 * 2 / 48
+        });
+        known.write(end);
+        known.ping();
+        drop(strangers);
+        wait_until(TIMEOUT, "no counted memory", || memory() == 0);
     });
 }
 

@@ -83,17 +83,32 @@ impl Connections {
 
     /// Closes the connections that use the most memory, until `excess` bytes are freed or the share
     /// of the turn is used up.
-    fn close_largest(&mut self, cx: &mut Context, interest: &mut Interest, excess: usize) {
-        let sizes = self.iter_from(0).map(|c| (c.memory_bytes(), c.id.key()));
-        let mut sizes: Vec<(usize, ConnKey)> = sizes.filter(|&(bytes, _)| bytes > 0).collect();
+    ///
+    /// Connections whose layers hold memory before their login come first. A few bytes make a layer
+    /// allocate much, and that must not cost a known client its connection.
+    fn close_largest(
+        &mut self,
+        cx: &mut Context,
+        interest: &mut Interest,
+        edge: &impl Edge,
+        excess: usize,
+    ) {
+        let sizes = self.iter_from(0).map(|c| {
+            let (key, layers) = (c.id.key(), edge.layer_bytes(c.id.key()));
+            (layers > 0 && !c.has_login(), c.memory_bytes() + layers, key)
+        });
+        let mut sizes: Vec<(bool, usize, ConnKey)> = sizes.filter(|it| it.1 > 0).collect();
         cx.quota.charge(self.table.slots.len() * RECEIVER_WORK);
         sizes.sort_unstable_by(|a, b| b.cmp(a));
         cx.quota.begin(Share::Memory);
-        let target = self.memory_bytes(interest).saturating_sub(excess);
-        for (bytes, key) in sizes {
-            if self.memory_bytes(interest) <= target || cx.quota.left() == 0 {
+        // The memory of layers is freed only later in the turn, with the sockets.
+        let (before, mut freed_layers) = (self.memory_bytes(interest), 0);
+        for (_, bytes, key) in sizes {
+            let left = self.memory_bytes(interest);
+            if left + excess <= before + freed_layers || cx.quota.left() == 0 {
                 return;
             }
+            freed_layers += edge.layer_bytes(key);
             if self[key].is_open() && !self[key].is_internal() {
                 cx.stats.closed_for_memory += 1;
                 let max = cx.config.limits.client_memory_max;
@@ -151,7 +166,7 @@ impl Memory {
         edge: &mut impl Edge,
     ) {
         let (used, max) = (
-            connections.memory_bytes(interest),
+            connections.memory_bytes(interest) + edge.layer_bytes_total(),
             cx.config.limits.client_memory_max,
         );
         let is_above_share = used.saturating_mul(self.shards) > max;
@@ -164,7 +179,7 @@ impl Memory {
             }
             if is_above_share && total > max {
                 let excess = (total - max).min(used - max / self.shards);
-                connections.close_largest(cx, interest, excess);
+                connections.close_largest(cx, interest, edge, excess);
             }
         }
     }

@@ -182,6 +182,17 @@ pub trait Edge: Lanes {
     fn log(&mut self, lines: &mut Vec<LogLine>) {
         let _ = lines;
     }
+    /// Returns the memory in bytes that layers below the protocol hold for the input of a
+    /// connection, such as an inflater. It counts for `max_client_memory`.
+    fn layer_bytes(&self, key: ConnKey) -> usize {
+        let _ = key;
+        0
+    }
+    /// Returns the sum of [`layer_bytes`](Self::layer_bytes) over all connections.
+    #[inline]
+    fn layer_bytes_total(&self) -> usize {
+        0
+    }
     /// Reports this shard's client memory usage and returns the total across all shards, both in
     /// bytes.
     fn report_client_memory(&mut self, bytes: usize) -> usize {
