@@ -38,7 +38,8 @@ pub struct Accepted {
     pub peer: SocketAddr,
     /// Kind of the port that the connection was made to.
     pub kind: PortKind,
-    /// Whether the connection must be refused because the server is at its connection limit.
+    /// Whether the connection must be refused because the server is at its connection limit. For
+    /// WebSocket, [`OpenCounts::end_upgrade`] decides that again.
     pub is_refused: bool,
 }
 
@@ -138,7 +139,7 @@ impl Acceptor {
             log::error!("{peer} - cannot prepare connection: {}", error_text(&e));
             return;
         }
-        let (shard, is_admitted) = self.counts.admit();
+        let (shard, is_admitted) = self.counts.admit(self.kind);
         let cid = self.ids.next();
         let accepted = Accepted {
             stream,

@@ -55,8 +55,8 @@ const GRACE: Duration = Duration::from_secs(1);
 /// Minimum amount of memory, in bytes, that failed handshakes must free before it is returned to
 /// the system.
 const FREED_BYTES_MIN: usize = 8 * 1024 * 1024;
-/// Maximum number of WebSocket handshakes on a shard that only serve to tell a client that the
-/// server has too many connections. Further such clients are closed at once.
+/// Maximum number of WebSocket handshakes on a shard that have begun beyond the limit of
+/// connections. A further one ends the oldest of them.
 const SURPLUS_MAX: usize = 256;
 /// Error message for a stalled handshake that is aborted to make room for waiting ones.
 const TOO_SLOW: &str = "too slow, and others are waiting";
@@ -89,8 +89,8 @@ pub(super) struct Handshakes {
     steps_away: usize,
     /// Number of pending connections that are not on the WebSocket port.
     client_count: usize,
-    /// Number of pending connections that exceed the limit of connections.
-    surplus_count: usize,
+    /// Pending connections that have begun beyond the limit of connections.
+    surplus: BTreeSet<u64>,
     failures: FailureLog,
     /// Memory freed by failed handshakes since it was last returned to the system, in bytes.
     freed: usize,
@@ -111,14 +111,9 @@ impl Handshakes {
         self.client_count
     }
 
-    /// Returns whether a further client beyond the limit of connections may have a handshake.
-    pub(super) fn admits_surplus(&self) -> bool {
-        self.surplus_count < SURPLUS_MAX
-    }
-
     #[inline]
     pub(super) fn is_idle(&self) -> bool {
-        self.pending.is_empty()
+        self.pending.is_empty() && self.finished.is_empty()
     }
 
     /// Returns whether a handshake can continue without waiting for its socket.
@@ -180,10 +175,17 @@ impl Handshakes {
             _ => {}
         }
         self.client_count += usize::from(connection.kind == PortKind::Client);
-        self.surplus_count += usize::from(connection.is_refused);
+        self.surplus.extend(connection.is_refused.then_some(cid));
         self.timers.insert((pending.timer.0, cid));
         self.ids.insert(token.index(), cid);
         self.pending.insert(cid, pending);
+        if let Some(&oldest) = self
+            .surplus
+            .first()
+            .filter(|_| self.surplus.len() > SURPLUS_MAX)
+        {
+            self.end(oldest, |handshake| handshake.abort(TOO_SLOW));
+        }
         match connection.dial {
             Some(_) => self.queue(cid),
             None => io.arm_read(token),
@@ -380,11 +382,11 @@ impl Handshakes {
         };
         let connection = pending.handshake.connection();
         self.client_count -= usize::from(connection.kind == PortKind::Client);
-        self.surplus_count -= usize::from(connection.is_refused);
+        self.surplus.remove(&cid);
         self.ids.remove(&pending.socket.token.index());
         self.timers.remove(&(pending.timer.0, cid));
         self.places.release(pending.place);
-        if self.is_idle() {
+        if self.pending.is_empty() {
             // This frees the memory of the queues.
             (self.ready, self.places) = Default::default();
         }

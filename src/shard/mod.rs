@@ -147,17 +147,14 @@ impl ShardService {
         let config = Arc::clone(self.services.config.current());
         let is_websocket = kind == PortKind::WebSocket;
         // A reload may have removed the port since the connection was accepted.
-        let port = config.port(kind);
-        let Some(port) =
-            port.filter(|_| !(is_websocket && is_refused) || self.handshakes.admits_surplus())
-        else {
-            return self.abandon(io, is_refused, dial, "no port");
+        let Some(port) = config.port(kind) else {
+            return self.abandon(io, (kind, is_refused), dial, "no port");
         };
         let socket = match Socket::attach(io, stream, (cid, kind), !is_refused) {
             Ok(socket) => socket,
             Err(error) => {
                 log::error!("{peer} - cid:{cid} - cannot watch connection: {error}");
-                return self.abandon(io, is_refused, dial, &error.to_string());
+                return self.abandon(io, (kind, is_refused), dial, &error.to_string());
             }
         };
         let connection = NewConnection {
@@ -179,13 +176,22 @@ impl ShardService {
     }
 
     /// Reports the failure of a new connection that is closed before it is served.
-    fn abandon(&mut self, io: &impl Io, is_refused: bool, dial: Option<Dial>, error: &str) {
+    fn abandon(
+        &mut self,
+        io: &impl Io,
+        (kind, is_refused): (PortKind, bool),
+        dial: Option<Dial>,
+        error: &str,
+    ) {
         if let Some(dial) = dial {
             let now = self.clock.time_at(io.now());
             self.engine.handle_failed_dial(dial.id, error, now);
         }
-        if !is_refused {
-            self.sockets.counts.ended(self.sockets.shard);
+        let Sockets { counts, shard, .. } = &self.sockets;
+        if kind == PortKind::WebSocket {
+            counts.end_upgrade(*shard, !is_refused, false);
+        } else if !is_refused {
+            counts.ended(*shard);
         }
     }
 
@@ -213,11 +219,19 @@ impl ShardService {
     /// Hands a connection to the engine after its handshake, or closes it.
     fn finish_handshake(&mut self, io: &mut impl Io, finished: Finished) {
         self.poll_config(io);
-        let (token, socket) = (finished.socket.token, finished.socket);
+        let (token, mut socket) = (finished.socket.token, finished.socket);
         let config = self.services.config.current();
-        let (connection, ending) = finished.handshake.finish(finished.ending, config);
+        let (mut connection, ending) = finished.handshake.finish(finished.ending, config);
         self.handshakes
             .record_ending(&connection, &ending, io.now());
+        if connection.kind == PortKind::WebSocket {
+            let (sockets, is_open) = (&self.sockets, matches!(ending, Ending::Open(_)));
+            socket.is_counted =
+                sockets
+                    .counts
+                    .end_upgrade(sockets.shard, socket.is_counted, is_open);
+            connection.is_refused = !socket.is_counted;
+        }
         match ending {
             Ending::Open(layers) => {
                 let key = self.sockets.insert(socket, layers);

@@ -271,3 +271,30 @@ fn both_ports_share_the_limit_of_connections() {
         });
     });
 }
+
+#[test]
+fn unfinished_handshakes_keep_no_client_out() {
+    both_drivers(|driver| {
+        process::raise_nofile();
+        let server = builder(driver, "handshake_timeout: 600", "max_connections: 2");
+        let server = server.cores(1).start();
+        let open = |_| dial(address(&server), None).unwrap();
+        let mut silent: Vec<_> = (0..2 + 256 + 1).map(open).collect();
+        // The oldest one beyond the limit has made room for the last one.
+        assert_eq!(silent[2].read(&mut [0]).unwrap(), 0);
+        let (mut tcp, mut web) = (server.raw_client(), WebClient::open(&server, ""));
+        tcp.ping();
+        assert_eq!(web.connect(""), "PONG");
+        assert_eq!(server.varz()["connections"], 2);
+        // An earlier start has reserved nothing.
+        let mut late = silent.swap_remove(0);
+        late.write_all(request("").as_bytes()).unwrap();
+        read_head(&mut late).unwrap();
+        assert_eq!(WebClient::upgraded(late).end().1, Some(1008));
+        drop((silent, tcp, web));
+        wait_until(TIMEOUT, "both places", || {
+            let mut clients = [(); 2].map(|()| WebClient::open(&server, ""));
+            clients.iter_mut().all(|it| it.connect("") == "PONG")
+        });
+    });
+}
