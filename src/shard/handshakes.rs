@@ -1,8 +1,8 @@
 //! Handshakes of new connections: their scheduling, their timeouts and how many run at once.
 //!
 //! TLS costs as much CPU time as a few thousand messages. Each turn therefore runs only a few
-//! handshake steps, in the order in which clients have sent data, and the number of handshakes in
-//! progress is limited. Steps with slow keys run on other threads. If many clients connect at once,
+//! handshake steps, and the number of handshakes in progress is limited. Started handshakes come
+//! before new ones. Steps with slow keys run on other threads. If many clients connect at once,
 //! their handshakes take longer, and other connections are hardly affected. A client that sends
 //! nothing costs no more than its socket. An incomplete `ClientHello` or HTTP request costs no more
 //! than the memory for its bytes.
@@ -10,22 +10,24 @@
 //! Each handshake has one deadline, which the client cannot extend. Data that the client sent in
 //! time is still processed if this process was stopped or very busy when the deadline passed.
 
+mod backlog;
 mod failure_log;
 mod helpers;
 mod pending;
 mod places;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::mem;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{iter, mem};
 
 use gnatsd_core::engine::NewConnection;
 use gnatsd_core::port::PortKind;
 use gnatsd_core::route::Dial;
 use gnatsd_shards::{Io, Token};
 
+use self::backlog::{Backlog, OVERLOAD_WAIT};
 use self::failure_log::FailureLog;
 pub use self::helpers::HandshakeHelpers;
 use self::pending::{Pending, Timer};
@@ -34,6 +36,7 @@ use super::config::ShardConfig;
 use super::handshake::{Ending, Handshake, Part, Progress, SlowStep};
 use super::peer_name::PeerName;
 use super::sockets::Socket;
+use crate::auth::PeerState;
 use crate::tls::{HandshakeFirst, Scratch};
 
 /// Maximum number of TLS handshake steps per event loop turn. Together they take about 0.5 ms with
@@ -42,6 +45,8 @@ const STEPS_PER_TURN: usize = 4;
 /// Time budget per turn for starting TLS handshake steps. A step count alone is not enough, because
 /// one signature with a large RSA key takes longer than [`STEPS_PER_TURN`] ECDSA steps.
 const STEPS_TIME: Duration = Duration::from_micros(500);
+/// Number of steps of which one prefers a new handshake, so that started ones cannot take them all.
+const STEPS_PER_NEW_ONE: u32 = 16;
 /// Maximum number of handshake steps a shard may have pending on helper threads. At the limit,
 /// other handshakes wait with their input unread.
 const STEPS_AWAY_MAX: usize = 16;
@@ -80,8 +85,12 @@ pub(super) struct Handshakes {
     ids: BTreeMap<usize, u64>,
     /// Time of the [`Timer`] of each pending handshake.
     timers: BTreeSet<(Instant, u64)>,
-    /// Handshakes that can continue, oldest first. Some of them may have ended.
+    /// Started handshakes that can continue, oldest first. Some of them may have ended.
     ready: VecDeque<u64>,
+    /// Other handshakes that can continue.
+    new: Backlog,
+    /// Number of steps so far, modulo [`STEPS_PER_NEW_ONE`].
+    steps: u32,
     places: Places,
     /// Handshakes that have ended in this turn.
     finished: Vec<Finished>,
@@ -118,7 +127,8 @@ impl Handshakes {
 
     /// Returns whether a handshake can continue without waiting for its socket.
     pub(super) fn has_ready(&self) -> bool {
-        (!self.ready.is_empty() || self.places.has_next()) && self.steps_away < STEPS_AWAY_MAX
+        let has_any = !self.ready.is_empty() || !self.new.is_empty() || self.places.has_next();
+        has_any && self.steps_away < STEPS_AWAY_MAX
     }
 
     /// Returns whether failed handshakes have freed at least [`FREED_BYTES_MIN`] since this last
@@ -163,6 +173,7 @@ impl Handshakes {
             start: now,
             timer: (deadline, Timer::Deadline),
             place: None,
+            has_started: connection.dial.is_some(),
             is_queued: false,
             last_transfer: now,
             is_late: false,
@@ -224,7 +235,7 @@ impl Handshakes {
         }
         let begin = Instant::now();
         for _ in 0..STEPS_PER_TURN {
-            let Some(cid) = self.next() else { break };
+            let Some(cid) = self.next(now) else { break };
             self.step(io, cid, config, scratch);
             if begin.elapsed() >= STEPS_TIME {
                 break;
@@ -268,19 +279,29 @@ impl Handshakes {
         if let Some(pending) = self.pending.get_mut(&cid)
             && !mem::replace(&mut pending.is_queued, true)
         {
-            self.ready.push_back(cid);
+            match pending.has_started {
+                true => self.ready.push_back(cid),
+                false => self.new.push(cid, Instant::now()),
+            }
         }
     }
 
     /// Removes and returns the handshake that runs next.
-    fn next(&mut self) -> Option<u64> {
-        while self.steps_away < STEPS_AWAY_MAX {
-            let cid = self.places.next().or_else(|| self.ready.pop_front())?;
-            if self.pending.contains_key(&cid) {
-                return Some(cid);
-            }
+    fn next(&mut self, now: Instant) -> Option<u64> {
+        if self.steps_away >= STEPS_AWAY_MAX {
+            return None;
         }
-        None
+        let is_pending = |cid| self.pending.contains_key(&cid);
+        let mut started = || iter::from_fn(|| self.ready.pop_front()).find(|&cid| is_pending(cid));
+        let mut new = || {
+            let waiting = self.places.next(now, is_pending);
+            waiting.or_else(|| self.new.pop(now, is_pending))
+        };
+        self.steps = (self.steps + 1) % STEPS_PER_NEW_ONE;
+        match self.steps {
+            0 => new().or_else(started),
+            _ => started().or_else(new),
+        }
     }
 
     fn step(
@@ -306,10 +327,7 @@ impl Handshakes {
             Progress::WantsRead => io.arm_read(token),
             Progress::WantsWrite => io.arm_write(token),
             Progress::WantsPlace => {
-                pending.place = self.places.take(cid, now);
-                pending.is_queued = true;
-                if pending.place.is_some() {
-                    pending.handshake.admit();
+                if self.admit(cid, now) {
                     self.step(io, cid, config, scratch);
                 }
             }
@@ -332,6 +350,37 @@ impl Handshakes {
             }
             Progress::Ended(ending) => self.end(cid, |_| ending),
         }
+    }
+
+    /// Lets a handshake start its costly work, and returns `true`. Otherwise the handshake waits
+    /// for a place, or it ends because the work would be wasted.
+    fn admit(&mut self, cid: u64, now: Instant) -> bool {
+        let Some(pending) = self.pending.get_mut(&cid) else {
+            return false;
+        };
+        if pending.handshake.is_before_tls() {
+            // A client that has closed its side cannot send the end of the handshake.
+            if PeerState::of(&*pending.socket.stream) != PeerState::Connected {
+                self.end(cid, |handshake| handshake.abort("EOF"));
+                return false;
+            }
+            // Behind other steps on the helper threads, the handshake would not end in time.
+            let time_left = pending.deadline().saturating_duration_since(now);
+            if self.steps_away > 0
+                && time_left < OVERLOAD_WAIT
+                && pending.start + OVERLOAD_WAIT < now
+            {
+                self.end(cid, Handshake::time_out);
+                return false;
+            }
+        }
+        pending.place = self.places.take(cid, now);
+        pending.is_queued = true;
+        if pending.place.is_some() {
+            pending.has_started = true;
+            pending.handshake.admit();
+        }
+        pending.place.is_some()
     }
 
     fn set_timer(&mut self, cid: u64, at: Instant, timer: Timer) {
@@ -388,7 +437,7 @@ impl Handshakes {
         self.places.release(pending.place);
         if self.pending.is_empty() {
             // This frees the memory of the queues.
-            (self.ready, self.places) = Default::default();
+            (self.ready, self.new, self.places) = Default::default();
         }
         self.finished.push(Finished {
             ending: ending(&mut pending.handshake),

@@ -126,6 +126,14 @@ fn first_number(text: &str) -> u64 {
         .unwrap_or_else(|_| panic!("not a number: {word:?}"))
 }
 
+/// Returns whether a signal has stopped all threads of a process.
+pub(crate) fn is_stopped(pid: u32) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("a process");
+    let status = |thread: std::fs::DirEntry| std::fs::read_to_string(thread.path().join("status"));
+    let mut states = threads.flatten().flat_map(status);
+    states.all(|status| status.contains("State:\tT"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

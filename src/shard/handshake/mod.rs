@@ -223,6 +223,11 @@ impl Handshake {
         };
     }
 
+    /// Returns whether the next costly work is the start of TLS.
+    pub(super) fn is_before_tls(&self) -> bool {
+        matches!(self.phase, Phase::Hello(_))
+    }
+
     /// Returns whether the work that [`admit`](Self::admit) has allowed is still in progress.
     pub(super) fn uses_place(&self) -> bool {
         match &self.phase {

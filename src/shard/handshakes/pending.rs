@@ -17,6 +17,8 @@ pub(super) struct Pending {
     /// Next timer of the handshake, and when it is due.
     pub(super) timer: (Instant, Timer),
     pub(super) place: Option<Place>,
+    /// Whether the shard has started costly work for the handshake.
+    pub(super) has_started: bool,
     /// Whether the handshake waits for its next step or for a place.
     pub(super) is_queued: bool,
     /// When the handshake last sent or received data.
@@ -38,6 +40,13 @@ pub(super) enum Timer {
 }
 
 impl Pending {
+    /// Returns when the handshake times out.
+    pub(super) fn deadline(&self) -> Instant {
+        match self.timer {
+            (_, Timer::Greeting(at)) | (at, Timer::Deadline | Timer::End) => at,
+        }
+    }
+
     /// Lets the handshake use its socket, and records whether it has transferred data.
     pub(super) fn on_wire<R>(
         &mut self,

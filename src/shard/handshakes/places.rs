@@ -1,7 +1,9 @@
 //! Limits how many TLS handshakes and large HTTP requests a shard handles at once.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
+
+use super::backlog::Backlog;
 
 /// Number of places on each shard.
 const PLACES_MAX: usize = 1024;
@@ -20,8 +22,8 @@ const PLACE_TIMEOUT: Duration = Duration::from_millis(200);
 pub(super) struct Places {
     /// Places in use, oldest first.
     used: BTreeSet<Place>,
-    /// Connection id of each handshake that waits for a place. Some of them may have ended.
-    waiting: VecDeque<u64>,
+    /// Handshakes that wait for a place.
+    waiting: Backlog,
 }
 
 /// Place in use: the time at which it was taken, and the connection id.
@@ -31,7 +33,7 @@ impl Places {
     /// Returns a place. If none is free, this queues the connection and returns `None`.
     pub(super) fn take(&mut self, cid: u64, now: Instant) -> Option<Place> {
         if self.used.len() >= PLACES_MAX {
-            self.waiting.push_back(cid);
+            self.waiting.push(cid, now);
             return None;
         }
         self.used.insert((now, cid));
@@ -49,9 +51,9 @@ impl Places {
         self.used.len() < PLACES_MAX && !self.waiting.is_empty()
     }
 
-    /// Removes and returns the connection that has waited longest, if a place is free for it.
-    pub(super) fn next(&mut self) -> Option<u64> {
-        self.waiting.pop_front_if(|_| self.used.len() < PLACES_MAX)
+    /// Like [`Backlog::pop`], if a place is free for a waiting connection.
+    pub(super) fn next(&mut self, now: Instant, is_pending: impl Fn(u64) -> bool) -> Option<u64> {
+        self.has_next().then(|| self.waiting.pop(now, is_pending))?
     }
 
     /// Returns when the oldest place must be given up, and its connection id. Returns `None` if
@@ -75,12 +77,18 @@ mod tests {
         assert_eq!(places.next_expiry(), None);
         assert_eq!(places.take(2000, at(2000)), None);
         assert_eq!(places.take(2001, at(2001)), None);
-        assert_eq!((places.has_next(), places.next()), (false, None));
+        assert_eq!(
+            (places.has_next(), places.next(start, |_| true)),
+            (false, None)
+        );
         assert_eq!(places.next_expiry(), Some((start + PLACE_TIMEOUT, 0)));
         places.release(taken[0]);
         assert_eq!(places.next_expiry(), Some((at(1) + PLACE_TIMEOUT, 1)));
         places.release(taken[7]);
         assert_eq!((places.has_next(), places.next_expiry()), (true, None));
-        assert_eq!((places.next(), places.next()), (Some(2000), Some(2001)));
+        assert_eq!(
+            (places.next(start, |_| true), places.next(start, |_| true)),
+            (Some(2000), Some(2001))
+        );
     }
 }

@@ -527,3 +527,35 @@ fn t1_clients_disconnect_during_the_handshake() {
         assert_eq!(server.subsz("")["num_subscriptions"], 0);
     });
 }
+
+/// Each answer to a hello contains one signature, so the answers count the work of the server.
+#[test]
+fn t1_no_signature_for_a_client_that_has_gone() {
+    on_shards(&[1], |driver, cores| {
+        let authority = Authority::new();
+        let hello = client_hello(&TlsClient::new(&authority).config());
+        for key in [authority.server(), authority.slow_server()] {
+            let builder = tls_builder(driver, &authority, "", "").cores(cores);
+            let server = key.files(builder, "server").start();
+            let mut clients: Vec<_> = (0..WAITING_CLIENTS).map(|_| server.bare_client()).collect();
+            let has_gone = |number: usize| !number.is_multiple_of(10);
+            server.signal(Signal::STOP);
+            wait_until(EVENT_TIMEOUT, "a stopped server", || {
+                process::is_stopped(server.pid())
+            });
+            for (number, client) in clients.iter_mut().enumerate() {
+                client.send(&hello);
+                if has_gone(number) {
+                    client.half_close();
+                }
+            }
+            server.signal(Signal::CONT);
+            for (number, client) in clients.iter_mut().enumerate() {
+                match has_gone(number) {
+                    true => client.expect_closed(),
+                    false => client.expect([22]),
+                }
+            }
+        }
+    });
+}
