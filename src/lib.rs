@@ -6,7 +6,8 @@
 //! - [`run`] starts the server, handles signals and stops the server.
 //! - [`listen`] accepts client connections, and [`shard`] serves them.
 //! - [`auth`] checks the credentials of clients, and [`tls`] encrypts their connections.
-//!   [`websocket`] has the handshake and the frames of WebSocket clients.
+//!   [`websocket`] has the handshake and the frames of WebSocket clients, and [`proxy`] parses the
+//!   header of a load balancer.
 //! - [`system`] answers the requests of the system account, and sends its events.
 //! - [`monitor`] serves the monitoring port, and [`logging`] writes the log. [`http`] parses
 //!   requests and encodes responses.
@@ -19,7 +20,7 @@
 //!
 //! ```text
 //!   main > run > system > monitor > shard > config, listen, logging > auth, websocket > tls >
-//!   files, http, scheduling, system_memory > text, published
+//!   files, http, proxy, scheduling, system_memory > text, published
 //! ```
 //!
 //! The protocol, the interest table and message delivery are in the package `gnatsd-core`, which
@@ -35,6 +36,7 @@ pub mod http;
 pub mod listen;
 pub mod logging;
 pub mod monitor;
+pub mod proxy;
 pub mod published;
 pub mod run;
 pub mod scheduling;

@@ -47,9 +47,6 @@ impl Changes {
             host,
             port,
             client_advertise,
-            http_host,
-            http_port,
-            https_port,
             monitoring,
             debug,
             trace,
@@ -83,9 +80,13 @@ impl Changes {
             authorization,
             accounts,
             cluster,
-            // These are compared by `compare_transports`.
+            // These are compared by `compare_monitoring_port` and `compare_transports`.
+            http_host: _,
+            http_port: _,
+            https_port: _,
             tls: _,
             allow_non_tls: _,
+            proxy_protocol: _,
             websocket: _,
         } = new;
         self.value("host", &old.host, host);
@@ -100,11 +101,7 @@ impl Changes {
         self.compare_logins(&old.authorization, authorization);
         self.compare_accounts(&old.accounts, accounts);
         self.compare_limits(old, new);
-        if (*http_port, *https_port) != (0, 0) {
-            self.value("http_host", &old.http_host, http_host);
-        }
-        self.value("http_port", &old.http_port, http_port);
-        self.value("https_port", &old.https_port, https_port);
+        self.compare_monitoring_port(old, new);
         self.compare_monitoring(&old.monitoring, monitoring);
         self.compare_clusters(old.cluster.as_ref(), cluster.as_ref());
         self.compare_files(old, new);
@@ -119,9 +116,18 @@ impl Changes {
         self.path("ports_file_dir", old_dir, dir);
     }
 
+    fn compare_monitoring_port(&mut self, old: &Options, new: &Options) {
+        if (new.http_port, new.https_port) != (0, 0) {
+            self.value("http_host", &old.http_host, &new.http_host);
+        }
+        self.value("http_port", &old.http_port, &new.http_port);
+        self.value("https_port", &old.https_port, &new.https_port);
+    }
+
     fn compare_transports(&mut self, old: &Options, new: &Options) {
         self.compare_tls(old.tls.as_ref(), new.tls.as_ref());
         self.value("allow_non_tls", &old.allow_non_tls, &new.allow_non_tls);
+        self.value("proxy_protocol", &old.proxy_protocol, &new.proxy_protocol);
         self.secret("websocket", &old.websocket, &new.websocket);
     }
 

@@ -10,6 +10,9 @@ use crate::auth::{Authenticator, Authorization, RouteNames};
 use crate::tls::{RouteTls, TlsServer};
 use crate::websocket::UpgradeRules;
 
+/// Time for the PROXY header on a port that has no other handshake. Source: nats-server 2.15.
+const PROXY_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// How a port treats its connections. [`Options::address`] tells where it listens.
 #[derive(Clone, Debug)]
 pub struct PortSettings {
@@ -19,6 +22,8 @@ pub struct PortSettings {
     pub tls: Option<PortTls>,
     /// Time for the whole handshake of a connection. It is zero if the port has no handshake.
     pub handshake_timeout: Duration,
+    /// Whether a connection may begin with the header of the PROXY protocol.
+    pub accepts_proxy_header: bool,
     /// Rules for the HTTP request that starts WebSocket. `None` on the other ports.
     pub upgrade: Option<UpgradeRules>,
 }
@@ -91,10 +96,13 @@ impl PortSettings {
             warnings.extend(texts.map(|text| tls.options.located(text)));
         }
         let timeout = timeout.or(tls.as_ref().map(|tls| tls.options.timeout));
+        let accepts_proxy_header = accepts_proxy_header(kind, options);
+        let timeout = timeout.or(accepts_proxy_header.then_some(PROXY_HEADER_TIMEOUT));
         Some(PortSettings {
             authenticator,
             tls,
             handshake_timeout: timeout.unwrap_or_default(),
+            accepts_proxy_header,
             upgrade,
         })
     }
@@ -131,6 +139,15 @@ impl PortTls {
             routes,
             is_optional: options.allow_non_tls && can_choose,
         })
+    }
+}
+
+fn accepts_proxy_header(kind: PortKind, options: &Options) -> bool {
+    let of_websocket = options.websocket.as_ref().and_then(|it| it.proxy_protocol);
+    match kind {
+        PortKind::Client => options.proxy_protocol,
+        PortKind::WebSocket => of_websocket.unwrap_or(options.proxy_protocol),
+        PortKind::Monitor | PortKind::Route => false,
     }
 }
 

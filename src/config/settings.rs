@@ -160,6 +160,8 @@ with_defaults! {
         pub tls: Option<TlsOptions>,
         /// Whether to accept plaintext clients even when TLS is enabled.
         pub allow_non_tls: bool,
+        /// Whether clients may begin with the header of the PROXY protocol.
+        pub proxy_protocol: bool,
         /// Port for WebSocket clients, or `None` if there is none.
         pub websocket: Option<WebSocketOptions>,
         /// Cluster settings, or `None` for a standalone server.

@@ -183,6 +183,11 @@ impl Listener {
             }
             PortKind::Route => info!("Listening for route connections on {address}"),
         }
+        if ports.get(kind).is_some_and(|it| it.accepts_proxy_header) {
+            let is_websocket = kind == PortKind::WebSocket;
+            let peers = if is_websocket { "websocket" } else { "client" };
+            info!("PROXY protocol enabled for {peers} connections");
+        }
     }
 }
 

@@ -83,10 +83,9 @@ impl<I: Io> SocketEdge<'_, I> {
         let session = socket.layers.tls().filter(|_| port.maps_certificates());
         let names = session.and_then(Session::peer_names);
         let request = LoginRequest {
-            stream: &socket.stream,
+            socket,
             shard: self.sockets.shard,
             key,
-            cid: socket.cid,
         };
         let check = check(&port.authenticator, names.as_ref());
         let timeout = port.authenticator.rules().timeout;

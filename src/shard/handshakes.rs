@@ -101,6 +101,8 @@ pub(super) struct Handshakes {
     /// Pending connections that have begun beyond the limit of connections.
     surplus: BTreeSet<u64>,
     failures: FailureLog,
+    /// Log for wrong PROXY headers.
+    header_failures: FailureLog,
     /// Memory freed by failed handshakes since it was last returned to the system, in bytes.
     freed: usize,
 }
@@ -151,9 +153,10 @@ impl Handshakes {
         dial: Option<Dial>,
     ) {
         let (cid, token, now) = (socket.cid, socket.token, io.now());
-        let tls = config.tls(connection.kind);
-        // The log names a WebSocket client only after its handshake.
-        connection.is_logged = connection.kind != PortKind::WebSocket;
+        let (port, tls) = (config.port(connection.kind), config.tls(connection.kind));
+        let is_websocket = connection.kind == PortKind::WebSocket;
+        // The log names a client only when it is known to be one, and when its address is known.
+        connection.is_logged = !is_websocket && port.is_some_and(|it| !it.accepts_proxy_header);
         if connection.is_logged {
             name_of(&connection).log_start(dial.is_some());
         }
@@ -163,10 +166,7 @@ impl Handshakes {
             }
             None => Handshake::accepted(config, connection),
         };
-        let deadline = now
-            + config
-                .port(connection.kind)
-                .map_or(Duration::ZERO, |port| port.handshake_timeout);
+        let deadline = now + port.map_or(Duration::ZERO, |it| it.handshake_timeout);
         let mut pending = Box::new(Pending {
             socket,
             handshake,
@@ -179,7 +179,8 @@ impl Handshakes {
             is_late: false,
         });
         match tls.map(|tls| tls.options.handshake_first) {
-            Some(HandshakeFirst::No) => pending.on_wire(|it, wire| it.greet(wire)),
+            _ if is_websocket => {}
+            None | Some(HandshakeFirst::No) => pending.on_wire(|it, wire| it.greet(wire)),
             Some(HandshakeFirst::After(wait)) if now + wait < deadline => {
                 pending.timer = (now + wait, Timer::Greeting(deadline));
             }
@@ -263,6 +264,12 @@ impl Handshakes {
         };
         self.freed += failure.freed_bytes;
         let part = match (it.kind, failure.part) {
+            (_, Part::Proxy) => {
+                let text = format!("Error reading PROXY protocol header: {}", failure.reason);
+                return self
+                    .header_failures
+                    .add("PROXY headers", peer_of(it), &text, false, now);
+            }
             (PortKind::Monitor | PortKind::Client | PortKind::Route, _) => {
                 name.log_tls_error(&failure.reason);
                 return name.log_closed();
@@ -271,8 +278,13 @@ impl Handshakes {
             (PortKind::WebSocket, Part::Upgrade) => "websocket",
         };
         let text = format!("{part} handshake error: {}", failure.reason);
-        self.failures
-            .add(peer_of(it), &text, failure.is_silent, now);
+        self.failures.add(
+            "websocket handshakes",
+            peer_of(it),
+            &text,
+            failure.is_silent,
+            now,
+        );
     }
 
     fn queue(&mut self, cid: u64) {
@@ -343,7 +355,8 @@ impl Handshakes {
             Progress::Refused(reason) => {
                 let text = format!("websocket handshake error: {reason}");
                 let peer = peer_of(pending.handshake.connection());
-                self.failures.add(peer, &text, false, now);
+                self.failures
+                    .add("websocket handshakes", peer, &text, false, now);
                 let end = pending.timer.0.min(now + GRACE);
                 self.set_timer(cid, end, Timer::End);
                 io.arm_read(token);
@@ -401,6 +414,8 @@ impl Handshakes {
             (_, Timer::Greeting(deadline)) => {
                 pending.on_wire(|it, wire| it.greet_if_silent(wire));
                 self.set_timer(cid, deadline, Timer::Deadline);
+                // A PROXY header may have been read, and may have ended the handshake.
+                self.queue(cid);
             }
             (at, Timer::Deadline) if now.duration_since(at) >= LATE_MIN => {
                 // If a step has ended after the deadline, the client had no time yet to answer it.

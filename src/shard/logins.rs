@@ -1,6 +1,5 @@
 //! Login checks for client connections, shared by all shards.
 
-use std::net::TcpStream;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -9,6 +8,7 @@ use gnatsd_core::interest::ConnKey;
 use gnatsd_shards::Handle;
 
 use super::control::{Control, LoginDecision};
+use super::sockets::Socket;
 use crate::auth::{Check, HashPool, PeerState};
 
 /// How long a login may wait for a password hashing thread. The login timeout is used instead if it
@@ -29,10 +29,9 @@ pub struct LoginService {
 /// Identifies the connection that is being authenticated.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LoginRequest<'a> {
-    pub(super) stream: &'a TcpStream,
+    pub(super) socket: &'a Socket,
     pub(super) shard: usize,
     pub(super) key: ConnKey,
-    pub(super) cid: u64,
 }
 
 impl LoginService {
@@ -57,7 +56,7 @@ impl LoginService {
             Check::Refused(refusal) => return Login::Refused(refusal),
             Check::Hash(job) => job,
         };
-        let service = Arc::downgrade(self);
+        let (service, cid) = (Arc::downgrade(self), request.socket.cid);
         let done = move |login| {
             // The server has stopped.
             let Some(service) = service.upgrade() else {
@@ -67,7 +66,7 @@ impl LoginService {
             if let Some(shard) = shard {
                 let _ = shard.send(Control::LoginDecided(LoginDecision {
                     key: request.key,
-                    cid: request.cid,
+                    cid,
                     login,
                 }));
             }
@@ -77,13 +76,13 @@ impl LoginService {
             ..Refusal::default()
         });
         // A connection that is already broken has no address.
-        let Ok(peer) = request.stream.peer_addr() else {
+        let Some(peer) = request.socket.peer() else {
             return late;
         };
         // While the job waits, the shard does not read the connection and may close it. The job
         // checks its own descriptor to see whether the client is still connected. Without a
         // descriptor it assumes that.
-        let socket = request.stream.try_clone().ok();
+        let socket = request.socket.stream.try_clone().ok();
         let peer_state = move || socket.as_ref().map_or(PeerState::Connected, PeerState::of);
         let deadline = Instant::now() + timeout.max(HASH_TIMEOUT_MIN);
         match self.pool.submit(job, deadline, peer.ip(), peer_state, done) {

@@ -44,7 +44,7 @@ use clock::Clock;
 pub use config::ShardConfig;
 use control::{Control, FlowReport, LoginDecision, RouteReport, ShardReport};
 use edge::{Services, SocketEdge, write_log};
-use handshake::Ending;
+use handshake::{Ending, Part};
 pub use handshakes::HandshakeHelpers;
 use handshakes::{Finished, Handshakes};
 use lanes::ShardLanes;
@@ -167,7 +167,7 @@ impl ShardService {
         };
         // A refused TCP client gets its error message without TLS, because a handshake would only
         // cost time.
-        if is_websocket || port.tls.is_some() && !is_refused {
+        if is_websocket || (port.tls.is_some() || port.accepts_proxy_header) && !is_refused {
             return self.handshakes.begin(io, &config, socket, connection, dial);
         }
         let key = self.sockets.insert(socket, Stream::default());
@@ -244,7 +244,10 @@ impl ShardService {
             // What connects to the WebSocket port is a client only after its handshake.
             Ending::Failed(failure) if connection.kind != PortKind::WebSocket => {
                 let [start, now] = [finished.start, io.now()].map(|at| self.clock.time_at(at));
-                let reason = CloseReason::TlsHandshakeFailure;
+                let reason = match failure.part {
+                    Part::Proxy => CloseReason::ProtocolViolation,
+                    Part::Tls | Part::Upgrade => CloseReason::TlsHandshakeFailure,
+                };
                 self.engine
                     .record_failed_connection(&connection, reason, start, now);
                 if let Some(dial) = connection.dial {

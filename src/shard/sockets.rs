@@ -1,7 +1,7 @@
 //! Table of the sockets that the engine of a shard serves, with and without layers such as TLS.
 
 use std::io::{self, IoSlice};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -70,13 +70,15 @@ impl Socket {
         })
     }
 
+    /// Returns the address of the client. Returns `None` if the connection is broken.
+    pub(super) fn peer(&self) -> Option<SocketAddr> {
+        let of_socket = self.stream.peer_addr().ok()?;
+        Some(*self.layers.source.as_deref().unwrap_or(&of_socket))
+    }
+
     /// Returns the name for log lines. Returns `None` if the connection is broken.
     pub(super) fn name(&self) -> Option<PeerName> {
-        Some(PeerName::new(
-            self.stream.peer_addr().ok()?,
-            self.cid,
-            self.kind,
-        ))
+        Some(PeerName::new(self.peer()?, self.cid, self.kind))
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::mem;
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 
 use gnatsd_core::auth::Credentials;
 use gnatsd_core::client::CloseReason;
@@ -23,6 +23,8 @@ use crate::websocket::{self, Input, Sizes, Violation, WebSocket};
 pub(super) struct Stream {
     tls: Option<Box<Session>>,
     websocket: Option<Box<WebSocketLayer>>,
+    /// Address of the client, if a PROXY header has replaced that of the socket.
+    pub(super) source: Option<Box<SocketAddr>>,
 }
 
 const _: () = {
@@ -80,7 +82,7 @@ impl Stream {
     pub(super) fn new(tls: Option<Box<Session>>) -> Self {
         Stream {
             tls,
-            websocket: None,
+            ..Stream::default()
         }
     }
 

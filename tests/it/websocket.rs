@@ -7,6 +7,7 @@ mod delivery;
 mod logins;
 mod monitoring;
 mod moves;
+mod proxy;
 mod reload;
 
 use std::net::SocketAddr;

@@ -106,6 +106,26 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
     Opt {
+        keys: &["proxy_protocol"],
+        about: "Whether a load balancer may name the address of a TCP or WebSocket client in a PROXY header. \
+                Whoever reaches the port can then claim any address.",
+        default: "false",
+        change: Change::NewConnections,
+        effect: Effect::Set(|draft, value| {
+            draft.options.proxy_protocol = values::bool(value)?;
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[
+            reads("proxy_protocol: true", |o| o.proxy_protocol),
+            fails(
+                "proxy_protocol: 2",
+                "1:17: proxy_protocol must be true or false, not the number 2",
+            ),
+        ],
+        ..Opt::NEW
+    },
+    Opt {
         keys: &["client_advertise"],
         flag: Some(Flag::new(
             &["client_advertise"],

@@ -204,16 +204,6 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
     Opt {
-        keys: &["proxy_protocol"],
-        effect: Effect::Missing("proxies must not send a PROXY header"),
-        #[cfg(test)]
-        tests: &[warns(
-            "proxy_protocol: true",
-            "\"proxy_protocol\" is not supported: ",
-        )],
-        ..Opt::NEW
-    },
-    Opt {
         keys: &["ocsp"],
         effect: Effect::Missing(OCSP),
         #[cfg(test)]

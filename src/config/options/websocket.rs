@@ -231,6 +231,26 @@ pub(in crate::config) const BLOCK: &[Opt<WebSocketOptions>] = &[
         ..Opt::NEW
     },
     Opt {
+        keys: &["proxy_protocol"],
+        about: "Replaces the `proxy_protocol` of the server for this port.",
+        example: "false",
+        change: Change::NewConnections,
+        effect: Effect::Set(|websocket, value| {
+            websocket.proxy_protocol = Some(bool(value)?);
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[reads(
+            "ws { port: 1, no_tls: true, proxy_protocol: false }",
+            |o| {
+                o.websocket
+                    .as_ref()
+                    .is_some_and(|w| w.proxy_protocol == Some(false))
+            },
+        )],
+        ..Opt::NEW
+    },
+    Opt {
         keys: &["compression", "compress"],
         about: "Whether clients may ask for compression (permessage-deflate).",
         default: "false",

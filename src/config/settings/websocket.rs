@@ -25,6 +25,8 @@ pub struct WebSocketOptions {
     pub no_tls: bool,
     /// Configured time for TLS and the HTTP request together.
     pub handshake_timeout: Option<Duration>,
+    /// Whether clients may begin with a PROXY header. `None` selects the option of the server.
+    pub proxy_protocol: Option<bool>,
     /// Origins, compression, cookies and header fields.
     pub upgrade: UpgradeRules,
     /// User, password, token and `no_auth_user` of the block. Its other fields are not used.

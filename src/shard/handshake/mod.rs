@@ -1,12 +1,10 @@
-//! Handshake of one new connection, as a state machine. It consists of TLS, of the HTTP exchange
-//! that starts WebSocket, or of both.
+//! Handshake of one new connection, as a state machine. It consists of the header of a load
+//! balancer, of TLS, and of the HTTP exchange that starts WebSocket. Each of them may be absent.
 //!
 //! ```text
-//!   Hello -> Tls <-> OnHelper
-//!     |       |
-//!     |       +--> Upgrade -> Refused
-//!     v       v       v
-//!        Ending::Open
+//!   Proxy -> Hello -> Tls -> Upgrade -> Ending::Open
+//!                     ^ v       v
+//!                  OnHelper  Refused
 //! ```
 //!
 //! This module does not depend on sockets, threads or time, and it logs nothing.
@@ -14,6 +12,7 @@
 
 mod exchange;
 mod hello;
+mod proxy_header;
 mod slow_step;
 #[cfg(test)]
 mod tests;
@@ -21,7 +20,7 @@ mod wire;
 
 use std::io::{ErrorKind, Read, Write};
 use std::mem;
-use std::net::Shutdown;
+use std::net::{Shutdown, SocketAddr};
 use std::sync::Arc;
 
 use gnatsd_core::engine::NewConnection;
@@ -30,6 +29,7 @@ use gnatsd_core::port::PortKind;
 
 use self::exchange::{Exchange, Request};
 use self::hello::{Hello, HelloState};
+use self::proxy_header::{HeaderState, ProxyHeader};
 pub(super) use self::slow_step::SlowStep;
 pub(super) use self::wire::Wire;
 use super::config::ShardConfig;
@@ -55,11 +55,15 @@ pub(super) struct Handshake {
     config: Arc<ShardConfig>,
     /// What is known about the connection so far.
     connection: NewConnection,
+    /// Address that a PROXY header has named. `connection` has it, too.
+    source: Option<SocketAddr>,
     phase: Phase,
 }
 
 #[derive(Debug, Default)]
 enum Phase {
+    /// The connection may begin with a PROXY header, and that is incomplete.
+    Proxy(ProxyHeader),
     /// The first TLS record is incomplete, or the handshake waits for a place.
     Hello(Hello),
     /// The TLS handshake runs. Its first step reads the bytes that [`Hello`] has buffered.
@@ -118,6 +122,7 @@ pub(super) struct Failure {
 /// Part of a handshake, as the log names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Part {
+    Proxy,
     Tls,
     Upgrade,
 }
@@ -135,9 +140,19 @@ impl Ending {
 }
 
 impl Phase {
+    /// Returns the phase that follows the PROXY header on a port.
+    fn after_proxy(port: Option<&PortSettings>) -> Phase {
+        match port {
+            Some(port) if port.tls.is_some() => Phase::Hello(Hello::default()),
+            Some(port) if port.upgrade.is_some() => Phase::Upgrade(Exchange::new(None)),
+            _ => Phase::Ended(Ending::Open(Stream::default())),
+        }
+    }
+
     /// Ends a handshake in this phase as a failure.
     fn fail(self, reason: impl Into<String>) -> Ending {
         let (part, is_silent, freed_bytes) = match self {
+            Phase::Proxy(header) => (Part::Proxy, !header.has_begun(), 0),
             Phase::Hello(hello) => (Part::Tls, !hello.has_begun(), hello.buffered_bytes()),
             Phase::Tls(session, _) => (Part::Tls, false, SESSION_BYTES + session.buffered_bytes()),
             Phase::OnHelper => return Ending::tls_failure(reason.into()),
@@ -157,13 +172,14 @@ impl Phase {
 impl Handshake {
     /// Creates the handshake of a connection that the server has accepted.
     pub(super) fn accepted(config: &Arc<ShardConfig>, connection: NewConnection) -> Self {
-        let phase = match config.tls(connection.kind) {
-            Some(_) => Phase::Hello(Hello::default()),
-            None => Phase::Upgrade(Exchange::new(None)),
+        let phase = match config.port(connection.kind) {
+            Some(port) if port.accepts_proxy_header => Phase::Proxy(ProxyHeader::default()),
+            port => Phase::after_proxy(port),
         };
         Handshake {
             config: Arc::clone(config),
             connection,
+            source: None,
             phase,
         }
     }
@@ -197,7 +213,9 @@ impl Handshake {
         current: &Arc<ShardConfig>,
         scratch: &mut Scratch,
     ) -> Progress {
+        self.read_proxy_header(wire);
         match mem::take(&mut self.phase) {
+            Phase::Proxy(header) => self.enter(Phase::Proxy(header), Progress::WantsRead),
             Phase::Hello(hello) => self.step_hello(hello, wire, scratch),
             Phase::Tls(session, hello) => match self.step_tls(session, hello, wire, scratch) {
                 Ok(session) if self.connection.kind == PortKind::WebSocket => {
@@ -233,7 +251,7 @@ impl Handshake {
         match &self.phase {
             Phase::Tls(..) | Phase::OnHelper => true,
             Phase::Upgrade(exchange) => exchange.is_large(),
-            Phase::Hello(_) | Phase::Refused | Phase::Ended(_) => false,
+            Phase::Proxy(_) | Phase::Hello(_) | Phase::Refused | Phase::Ended(_) => false,
         }
     }
 
@@ -243,7 +261,8 @@ impl Handshake {
         match &self.phase {
             Phase::Tls(session, _) => session.buffered_bytes() > 0 && !has_input,
             Phase::Upgrade(exchange) => exchange.is_large(),
-            Phase::Hello(_) | Phase::OnHelper | Phase::Refused | Phase::Ended(_) => false,
+            Phase::Proxy(_) | Phase::Hello(_) | Phase::OnHelper => false,
+            Phase::Refused | Phase::Ended(_) => false,
         }
     }
 
@@ -270,15 +289,24 @@ impl Handshake {
 
     /// Sends INFO in plaintext unless the client has started TLS. Unread input counts as a start.
     pub(super) fn greet_if_silent(&mut self, wire: &mut impl Wire) {
-        if matches!(&self.phase, Phase::Hello(hello) if !hello.has_begun())
-            && wire.peek(&mut [0]).is_err_and(|e| wire::is_blocked(&e))
-        {
+        self.read_proxy_header(wire);
+        let is_silent = match &self.phase {
+            Phase::Proxy(_) => true,
+            Phase::Hello(hello) if hello.has_begun() => false,
+            Phase::Hello(_) => wire.peek(&mut [0]).is_err_and(|e| wire::is_blocked(&e)),
+            _ => false,
+        };
+        if is_silent {
             self.greet(wire);
         }
     }
 
     /// Ends the handshake because its time is up.
     pub(super) fn time_out(&mut self) -> Ending {
+        if matches!(&self.phase, Phase::Proxy(header) if !header.has_begun()) {
+            // The header is optional, so silence is no fault of this phase.
+            self.phase = Phase::after_proxy(self.config.port(self.connection.kind));
+        }
         let is_optional = self.tls().is_some_and(|tls| tls.is_optional);
         match mem::take(&mut self.phase) {
             // If TLS is optional, a client that has received INFO may stay silent for a while.
@@ -296,11 +324,16 @@ impl Handshake {
 
     /// Returns the connection for the engine, and the final result. An open connection fails here
     /// if the `current` options have removed its port or no longer trust its certificate.
-    pub(super) fn finish(self, ending: Ending, current: &ShardConfig) -> (NewConnection, Ending) {
+    pub(super) fn finish(
+        self,
+        mut ending: Ending,
+        current: &ShardConfig,
+    ) -> (NewConnection, Ending) {
         let (mut connection, kind) = (self.connection, self.connection.kind);
-        let Ending::Open(layers) = &ending else {
+        let Ending::Open(layers) = &mut ending else {
             return (connection, ending);
         };
+        layers.source = self.source.map(Box::new);
         let checked = match (current.port(kind).map(|port| &port.tls), layers.tls()) {
             (None, _) => Err(PORT_CHANGED.to_owned()),
             (Some(Some(tls)), Some(it)) if connection.dial.is_none() => tls.server.check_new(it),
@@ -309,7 +342,7 @@ impl Handshake {
         let is_first = !connection.is_greeted;
         let suite = layers.tls().and_then(Session::suite_number);
         connection.encryption = suite.map(|suite| Encryption { suite, is_first });
-        connection.misses_info = connection.is_greeted
+        connection.misses_info |= connection.is_greeted
             && self.config.engine.info_for(kind) != current.engine.info_for(kind);
         let ending = checked.map_or_else(Ending::tls_failure, |()| ending);
         (connection, ending)
@@ -327,9 +360,36 @@ impl Handshake {
     /// Returns the INFO line for the client, and records that the client gets it.
     fn take_info(&mut self) -> Vec<u8> {
         let it = &mut self.connection;
-        it.is_greeted = true;
+        // Before the PROXY header, the address is that of the balancer, which clients must not see.
+        let ip = (!matches!(self.phase, Phase::Proxy(_))).then_some(it.ip);
+        (it.is_greeted, it.misses_info) = (true, ip.is_none());
         let info = self.config.engine.info_for(it.kind);
-        info.line(it.cid, it.ip, it.nonce.as_ref())
+        info.line(it.cid, ip, it.nonce.as_ref())
+    }
+
+    /// Continues [`Phase::Proxy`], and leaves it if the input allows. Does nothing in other phases.
+    fn read_proxy_header(&mut self, wire: &mut impl Wire) {
+        let Phase::Proxy(header) = &mut self.phase else {
+            return;
+        };
+        let (port, it) = (self.config.port(self.connection.kind), &mut self.connection);
+        // Only the NATS protocol can begin like a signature.
+        let is_nats = port.is_some_and(|port| !port.requires_tls() && port.upgrade.is_none());
+        let fail = |phase: &mut Phase, reason| Phase::Ended(mem::take(phase).fail(reason));
+        self.phase = match header.poll(wire) {
+            HeaderState::Incomplete => return,
+            HeaderState::Absent([]) | HeaderState::Read(None) => Phase::after_proxy(port),
+            HeaderState::Absent(taken) if is_nats => {
+                it.early_input = taken;
+                Phase::Ended(Ending::Open(Stream::default()))
+            }
+            HeaderState::Absent(_) => fail(&mut self.phase, "invalid signature"),
+            HeaderState::Read(Some(source)) => {
+                (it.ip, it.port, self.source) = (source.ip(), source.port(), Some(source));
+                Phase::after_proxy(port)
+            }
+            HeaderState::Failed(reason) => fail(&mut self.phase, reason),
+        };
     }
 
     fn step_hello(

@@ -22,6 +22,8 @@ const TLS: &str = "tls { $FILES }";
 const SLOW_TLS: &str = "tls { $FILES, $VERIFY }";
 const WS: &str = "websocket { port: 8080, no_tls: true }";
 const WSS: &str = "websocket { port: 8080, tls { $FILES } }";
+const PROXY: &str = "proxy_protocol: true";
+const HEADER: &[u8] = b"PROXY TCP4 192.0.2.1 10.0.0.1 11 4222\r\n";
 const REQUEST: &str = "GET / HTTP/1.1\r\nHost: h\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
     Origin: http://page\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\
     Sec-WebSocket-Version: 13\r\n\r\n";
@@ -458,4 +460,76 @@ fn only_a_silent_client_is_greeted_later() {
     case.let_client_speak();
     let (connection, _) = case.finish();
     assert!(connection.misses_info && !connection.encryption.unwrap().is_first);
+}
+
+#[test]
+fn proxy_header_may_arrive_in_any_pieces() {
+    let start = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\xd4\xc0\0\x02\x01\x0a\0\0\x01\0\x0b\x10\x7e";
+    let binary = [&start[..], &[0; 200]].concat();
+    for (header, size) in [
+        (HEADER, 1),
+        (HEADER, 7),
+        (&binary, 1),
+        (&binary, 20),
+        (&binary, 999),
+    ] {
+        let mut case = Case::new(Client, PROXY);
+        case.handshake.greet(&mut case.pipe);
+        assert!(!case.pipe.take_text().contains("client_ip"));
+        for piece in header.chunks(size) {
+            assert!(matches!(case.step(), Progress::WantsRead));
+            assert!(case.pipe.input.is_empty());
+            // The options of the start decide.
+            case.reload("");
+            case.pipe.input.extend(piece);
+        }
+        case.pipe.input.extend(b"PING");
+        let Progress::Ended(ending) = case.step() else {
+            panic!("the header is complete");
+        };
+        assert_eq!(case.pipe.input, b"PING");
+        let (it, ending) = case.handshake.finish(ending, &case.current);
+        assert!(it.misses_info && (it.ip, it.port) == ([192, 0, 2, 1].into(), 11));
+        assert!(matches!(ending, Ending::Open(layers) if layers.source.is_some()));
+    }
+}
+
+#[test]
+fn only_a_begun_proxy_header_must_be_finished() {
+    let extended = b"\r\n\r\n\0\r\nQUIT\n\x20\0\xff\xff";
+    for start in [&HEADER[..1], &HEADER[..20], extended] {
+        let ending = Case::after(Client, PROXY, start).handshake.time_out();
+        assert_eq!(failure(&ending), (Part::Proxy, "i/o timeout", false));
+        let ending = Case::after(Client, PROXY, start).end_input();
+        assert_eq!(failure(&ending), (Part::Proxy, "unexpected EOF", false));
+    }
+    let silent = Case::after(Client, PROXY, b"").handshake.time_out();
+    assert_eq!(layers(&silent), (Client, false));
+    let text = format!("{PROXY}\n{TLS}");
+    for input in [b"", HEADER] {
+        let ending = Case::after(Client, &text, input).handshake.time_out();
+        assert_eq!(failure(&ending), (Part::Tls, "i/o timeout", true));
+        let ending = Case::after(Client, &text, input).end_input();
+        assert_eq!(failure(&ending), (Part::Tls, "EOF", true));
+    }
+}
+
+#[test]
+fn start_of_a_signature_is_no_way_around_tls() {
+    let after = |kind, text: &str| {
+        let mut case = Case::after(kind, &format!("{PROXY}\n{text}"), b"P");
+        case.pipe.input.extend(b"ING\r\n");
+        case.finish()
+    };
+    assert_eq!(after(Client, "").0.early_input, b"P");
+    assert_eq!(failure(&after(Client, TLS).1).0, Part::Proxy);
+    assert_eq!(failure(&after(WebSocket, WS).1).0, Part::Proxy);
+}
+
+#[test]
+fn unread_proxy_header_is_no_start_of_tls() {
+    let mut case = Case::new(Client, &format!("{PROXY}\n{TLS}"));
+    case.pipe.input.extend(HEADER);
+    case.handshake.greet_if_silent(&mut case.pipe);
+    assert!(case.pipe.take_text().contains("192.0.2.1"));
 }

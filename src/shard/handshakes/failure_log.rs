@@ -20,7 +20,14 @@ pub(super) struct FailureLog {
 
 impl FailureLog {
     /// Logs a failure. It is a debug line if the client `is_silent`, or beyond the limit.
-    pub(super) fn add(&mut self, peer: SocketAddr, text: &str, is_silent: bool, now: Instant) {
+    pub(super) fn add(
+        &mut self,
+        what: &str,
+        peer: SocketAddr,
+        text: &str,
+        is_silent: bool,
+        now: Instant,
+    ) {
         let level = match (!is_silent).then(|| self.count(now)) {
             Some(..=LOGGED_FAILURES_MAX) => log::Level::Error,
             _ => log::Level::Debug,
@@ -28,7 +35,7 @@ impl FailureLog {
         log::log!(level, "{}:{} - {text}", peer.ip(), peer.port());
         if !is_silent && self.count == LOGGED_FAILURES_MAX {
             log::warn!(
-                "Many websocket handshakes fail, so further errors of this minute are only in the debug log"
+                "Many {what} fail, so further errors of this minute are only in the debug log"
             );
         }
     }

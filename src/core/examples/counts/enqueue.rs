@@ -69,7 +69,7 @@ fn decimals(repeats: u32) -> Measured {
 fn info(repeats: u32) -> Measured {
     let info = test_server::info();
     let took = measure(repeats, |n| {
-        black_box(info.line(n.into(), Ipv4Addr::LOCALHOST.into(), None));
+        black_box(info.line(n.into(), Some(Ipv4Addr::LOCALHOST.into()), None));
     });
     done(repeats, took)
 }

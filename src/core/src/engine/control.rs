@@ -51,6 +51,9 @@ impl Engine {
             connections.refuse_surplus(cx, key);
             self.finish_ends(edge);
         } else {
+            if !accepted.early_input.is_empty() {
+                connections.keep_input(cx, key, accepted.early_input);
+            }
             connections.start_login_deadline(cx, key);
             edge.arm_read(key);
         }

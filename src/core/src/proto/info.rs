@@ -83,11 +83,15 @@ fn is_false(flag: &bool) -> bool {
 
 impl ServerInfo {
     /// Builds the INFO line for one connection. As in the Go server, a space precedes the CRLF.
-    pub fn line(&self, cid: u64, client_ip: IpAddr, nonce: Option<&Nonce>) -> Vec<u8> {
+    /// `ip` is `None` while the address of the client is not known.
+    pub fn line(&self, cid: u64, ip: impl Into<Option<IpAddr>>, nonce: Option<&Nonce>) -> Vec<u8> {
         // Strings, numbers and flags can always be serialized.
         let mut json = serde_json::to_string(self).unwrap_or_else(|_| "{}".to_owned());
         json.pop();
-        let _ = write!(json, ",\"client_id\":{cid},\"client_ip\":\"{client_ip}\"");
+        let _ = write!(json, ",\"client_id\":{cid}");
+        if let Some(ip) = ip.into() {
+            let _ = write!(json, ",\"client_ip\":\"{ip}\"");
+        }
         if let Some(nonce) = nonce {
             let _ = write!(json, ",\"nonce\":\"{}\"", String::from_utf8_lossy(nonce));
         }
@@ -123,7 +127,7 @@ mod tests {
             domain: String::new(),
             connect_urls: Vec::new(),
         };
-        let line = String::from_utf8(info.line(7, Ipv4Addr::LOCALHOST.into(), None)).unwrap();
+        let line = String::from_utf8(info.line(7, IpAddr::V4(Ipv4Addr::LOCALHOST), None)).unwrap();
         assert_eq!(
             line,
             "INFO {\"server_id\":\"S\",\"server_name\":\"n\\\"m\",\"version\":\"2.0.0\",\"proto\":1,\
@@ -133,10 +137,10 @@ mod tests {
         info.ldm = true;
         info.cluster = "c".into();
         info.connect_urls.push("a:1".into());
-        let line = String::from_utf8(info.line(7, Ipv4Addr::LOCALHOST.into(), None)).unwrap();
+        let line = String::from_utf8(info.line(7, IpAddr::V4(Ipv4Addr::LOCALHOST), None)).unwrap();
         assert!(line.contains("\"ldm\":true,\"cluster\":\"c\",\"connect_urls\":[\"a:1\"]"));
         (info.auth_required, info.tls_required) = (true, true);
-        let line = info.line(7, Ipv4Addr::LOCALHOST.into(), Some(b"abcdefghijklmno"));
+        let line = info.line(7, IpAddr::V4(Ipv4Addr::LOCALHOST), Some(b"abcdefghijklmno"));
         let line = String::from_utf8(line).unwrap();
         assert!(line.contains(
             "\"headers\":true,\"auth_required\":true,\"tls_required\":true,\"max_payload\""

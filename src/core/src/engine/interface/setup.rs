@@ -56,6 +56,8 @@ pub struct NewConnection {
     pub is_greeted: bool,
     /// Whether INFO has changed since it was sent.
     pub misses_info: bool,
+    /// First bytes of the client, which the search for a PROXY header has taken from the socket.
+    pub early_input: &'static [u8],
     /// Whether the new connection has already been logged.
     pub is_logged: bool,
     /// Outbound connection attempt that produced this connection. `None` for inbound connections.
@@ -76,6 +78,7 @@ impl NewConnection {
             nonce: None,
             is_greeted: false,
             misses_info: false,
+            early_input: &[],
             is_logged: false,
             dial: None,
         }
