@@ -1,9 +1,10 @@
 //! Configures the routes to other servers, and tells clients about the cluster.
 
+use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use crossbeam_channel::{Receiver, never, unbounded};
+use crossbeam_channel::{Receiver, bounded, never};
 use gnatsd_core::engine::{ClusterConfig, EngineConfig};
 use gnatsd_core::permissions::{AccessLists, Permissions, Rules};
 use gnatsd_core::port::{PortKind, Ports};
@@ -28,7 +29,9 @@ const ROUTE_PROTO: i64 = 2;
 #[derive(Debug)]
 pub(super) struct OtherServers {
     /// Receives the changes that clients must learn.
-    pub(super) changes: Receiver<ClusterChange>,
+    changes: Receiver<ClusterChange>,
+    /// Disconnects when the shards have sent the last INFO. `None` after that.
+    rollout: Option<Receiver<Infallible>>,
     /// Name of the cluster, which may be adopted from a peer. Empty if there is none.
     cluster_name: String,
     /// Latest client URLs of the cluster peers, or `None` if no peer has joined yet.
@@ -43,11 +46,11 @@ impl OtherServers {
         cluster_name: &str,
     ) -> Self {
         let changes = shard.map_or_else(never, |shard| {
-            let (sender, changes) = unbounded();
+            let (sender, changes) = bounded(1);
             let services = RouteServices {
                 shard: shard.clone(),
                 ids: Arc::clone(ids),
-                changes: sender,
+                changes: (sender, changes.clone()),
             };
             let _ = shard.send(Control::StartRoutes(services));
             changes
@@ -56,16 +59,32 @@ impl OtherServers {
             changes,
             cluster_name: cluster_name.to_owned(),
             client_urls: None,
+            rollout: None,
         }
+    }
+
+    /// Returns the channel for the next change, and that for the end of the last one. Only one of
+    /// them is in use, so that new options do not pile up on a busy shard.
+    pub(super) fn channels(&self) -> (Receiver<ClusterChange>, Receiver<Infallible>) {
+        match &self.rollout {
+            Some(rollout) => (never(), rollout.clone()),
+            None => (self.changes.clone(), never()),
+        }
+    }
+
+    /// Records that the shards have sent the last INFO.
+    pub(super) fn finish_rollout(&mut self) {
+        self.rollout = None;
     }
 }
 
 impl Server {
     /// Stores a change of the cluster, and tells the connected clients about it.
     pub(super) fn announce(&mut self, change: ClusterChange) {
-        match change {
-            ClusterChange::ClientUrls(urls) => self.other_servers.client_urls = Some(urls),
-            ClusterChange::Name(name) => self.other_servers.cluster_name = name,
+        let others = &mut self.other_servers;
+        others.client_urls = change.client_urls.or(others.client_urls.take());
+        if let Some(name) = change.name {
+            others.cluster_name = name;
         }
         self.update_info((*self.config).clone());
     }
@@ -87,7 +106,7 @@ impl Server {
         if PortKind::ALL.into_iter().any(differs) {
             self.config = Arc::new(config);
             self.monitor.set_info(&self.config.engine);
-            drop(roll_out(self.runtime.handles(), &self.config));
+            self.other_servers.rollout = Some(roll_out(self.runtime.handles(), &self.config));
         }
     }
 

@@ -212,6 +212,7 @@ impl Server {
             .notify("READY=1\nSTATUS=Serving clients");
         self.service_manager.start_watchdog(self.runtime.handles());
         loop {
+            let (changes, announced) = self.other_servers.channels();
             select! {
                 recv(self.signals) -> signal => {
                     let Ok(signal) = signal else {
@@ -249,7 +250,8 @@ impl Server {
                     self.abandon_reload();
                     self.notify_reload_end();
                 }
-                recv(self.other_servers.changes) -> change => {
+                recv(announced) -> _ => self.other_servers.finish_rollout(),
+                recv(changes) -> change => {
                     if let Ok(change) = change {
                         self.announce(change);
                     }

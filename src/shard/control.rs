@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crossbeam_channel::Sender;
+use crossbeam_channel::{Receiver, Sender};
 use gnatsd_core::auth::Login;
 use gnatsd_core::engine::snapshot::{
     ConnQuery, ConnSnapshot, Page, RouteSnapshot, ShardStats, SubSnapshot,
@@ -169,13 +169,13 @@ impl Rollout {
     }
 }
 
-/// Change of the cluster that clients must learn.
-#[derive(Debug)]
-pub enum ClusterChange {
+/// Changes of the cluster that clients must learn. A field is `None` if it has not changed.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct ClusterChange {
     /// New client URLs of all other servers.
-    ClientUrls(ClientUrls),
+    pub client_urls: Option<ClientUrls>,
     /// New name of the cluster.
-    Name(String),
+    pub name: Option<String>,
 }
 
 /// Services that the cluster shard uses to reach peer servers and to report changes.
@@ -185,6 +185,7 @@ pub struct RouteServices {
     pub shard: Handle<Control>,
     /// Connection id generator.
     pub ids: Arc<ConnectionIds>,
-    /// Channel to the thread that changes the INFO for clients.
-    pub changes: Sender<ClusterChange>,
+    /// Both ends of the channel to the thread that changes the INFO for clients. It holds one
+    /// entry, to which the shard adds later changes.
+    pub changes: (Sender<ClusterChange>, Receiver<ClusterChange>),
 }

@@ -17,7 +17,7 @@ use gnatsd_shards::{Io, SocketWrite};
 use rustix::io::Errno;
 
 use super::batch::WriteBatch;
-use super::control::{ClusterChange, RouteServices};
+use super::control::RouteServices;
 use super::lanes::ShardLanes;
 use super::logins::{LoginRequest, LoginService};
 use super::memory::ClientMemory;
@@ -311,13 +311,13 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
 
     fn announce_client_urls(&mut self, urls: &ClientUrls) {
         if let Some(routes) = &self.services.routes {
-            routes.announce(ClusterChange::ClientUrls(urls.clone()));
+            routes.announce(|change| change.client_urls = Some(urls.clone()));
         }
     }
 
     fn announce_cluster_name(&mut self, name: &str) {
         if let Some(routes) = &self.services.routes {
-            routes.announce(ClusterChange::Name(name.to_owned()));
+            routes.announce(|change| change.name = Some(name.to_owned()));
         }
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::thread;
 
+use crossbeam_channel::{Receiver, Sender};
 use gnatsd_core::route::{Dial, Lookup};
 
 use super::control::{ClusterChange, Control, RouteServices};
@@ -45,8 +46,32 @@ impl RouteServices {
         }
     }
 
-    pub(super) fn announce(&self, change: ClusterChange) {
-        // Sending fails only while the process ends.
-        let _ = self.changes.send(change);
+    /// Reports a change of the cluster, together with those that have not been received yet.
+    pub(super) fn announce(&self, add: impl FnOnce(&mut ClusterChange)) {
+        merge(&self.changes, add);
+    }
+}
+
+/// Changes the entry of a channel that has room for one, and no other sender.
+fn merge<T: Default>((sender, unread): &(Sender<T>, Receiver<T>), add: impl FnOnce(&mut T)) {
+    let mut entry = unread.try_recv().unwrap_or_default();
+    add(&mut entry);
+    let _ = sender.try_send(entry);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unread_changes_become_one() {
+        let channel = crossbeam_channel::bounded::<ClusterChange>(1);
+        merge(&channel, |it| it.client_urls = Some(Default::default()));
+        for name in ["a", "b"] {
+            merge(&channel, |it| it.name = Some(name.to_owned()));
+        }
+        let all: Vec<_> = channel.1.try_iter().collect();
+        let (client_urls, name) = (Some(Default::default()), Some("b".to_owned()));
+        assert_eq!(all, [ClusterChange { client_urls, name }]);
     }
 }
