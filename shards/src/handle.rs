@@ -9,6 +9,9 @@ use crossbeam_channel::Sender;
 use crate::ShardId;
 use crate::wake::Wake;
 
+/// Number of queued control messages from which [`Handle::offer`] drops further ones.
+const OFFERED_MAX: usize = 65_536;
+
 /// Sends control messages to one shard, from any thread.
 #[derive(Debug)]
 pub struct Handle<C> {
@@ -49,6 +52,12 @@ impl<C> Handle<C> {
         Ok(())
     }
 
+    /// Like [`send`](Self::send), for a message that may be lost, such as a repeated query. Returns
+    /// `false` and drops it if the shard has stopped, or if 65 536 messages wait for it.
+    pub fn offer(&self, message: C) -> bool {
+        self.control.len() < OFFERED_MAX && self.send(message).is_ok()
+    }
+
     /// Wakes the shard if it is asleep.
     ///
     /// Call this after making new work visible to [`has_inbound`](crate::Service::has_inbound).
@@ -81,6 +90,16 @@ impl Error for ShardEnded {}
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn offers_to_a_stalled_shard_have_a_limit() {
+        let (control, receiver) = crossbeam_channel::unbounded();
+        let handle = Handle::new(ShardId(0), control, Arc::new(Wake::new().unwrap()));
+        assert!((0..OFFERED_MAX).all(|number| handle.offer(number)));
+        assert!(!handle.offer(0));
+        assert_eq!(receiver.try_recv(), Ok(0));
+        assert!(handle.offer(0) && handle.send(0).is_ok());
+    }
 
     #[test]
     fn a_message_to_an_ended_shard_is_an_error() {

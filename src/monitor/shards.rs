@@ -215,8 +215,8 @@ fn send<T>(
     request: impl FnOnce(Sender<T>) -> Control,
 ) -> Result<Receiver<T>, ShardUnavailable> {
     let (to, response) = bounded(1);
-    shard.send(request(to)).map_err(|_| ShardUnavailable)?;
-    Ok(response)
+    let is_sent = shard.offer(request(to));
+    is_sent.then_some(response).ok_or(ShardUnavailable)
 }
 
 /// Sends a request to each shard at once, and returns their responses in order. `request` gets the

@@ -118,7 +118,7 @@ fn are_working(shards: &[Handle<Control>], deadline: Instant) -> bool {
     let (to, answers) = bounded(shards.len());
     for shard in shards {
         // Sending fails only if the shard has ended, and then there is no answer.
-        let _ = shard.send(Control::Stats(to.clone()));
+        shard.offer(Control::Stats(to.clone()));
     }
     shards
         .iter()

@@ -111,7 +111,7 @@ impl Placer {
         let request = |shard: &Handle<Control>| {
             let (to, answer) = bounded(1);
             // A shard that has ended drops the sender, which ends the wait below.
-            let _ = shard.send(Control::Flows(to));
+            shard.offer(Control::Flows(to));
             answer
         };
         let answers: Vec<_> = self.shards[..self.readings.len()]

@@ -250,7 +250,7 @@ impl Answers {
         };
         let (to, results) = bounded(1);
         for shard in &self.shards {
-            let _ = shard.send(Control::System(request(cid, to.clone())));
+            shard.offer(Control::System(request(cid, to.clone())));
         }
         drop(to);
         match results.recv_timeout(SHARD_TIMEOUT) {
