@@ -63,6 +63,8 @@ const FREED_BYTES_MIN: usize = 8 * 1024 * 1024;
 /// Maximum number of WebSocket handshakes on a shard that have begun beyond the limit of
 /// connections. A further one ends the oldest of them.
 const SURPLUS_MAX: usize = 256;
+/// Replaces [`SURPLUS_MAX`] for accepted routes, which the limit of connections does not cover.
+const ROUTES_MAX: usize = 1024;
 /// Error message for a stalled handshake that is aborted to make room for waiting ones.
 const TOO_SLOW: &str = "too slow, and others are waiting";
 
@@ -98,7 +100,7 @@ pub(super) struct Handshakes {
     steps_away: usize,
     /// Number of pending connections that are not on the WebSocket port.
     client_count: usize,
-    /// Pending connections that have begun beyond the limit of connections.
+    /// Accepted connections that the limit of connections does not cover.
     surplus: BTreeSet<u64>,
     failures: FailureLog,
     /// Log for wrong PROXY headers.
@@ -187,16 +189,13 @@ impl Handshakes {
             _ => {}
         }
         self.client_count += usize::from(connection.kind == PortKind::Client);
-        self.surplus.extend(connection.is_refused.then_some(cid));
         self.timers.insert((pending.timer.0, cid));
         self.ids.insert(token.index(), cid);
         self.pending.insert(cid, pending);
-        if let Some(&oldest) = self
-            .surplus
-            .first()
-            .filter(|_| self.surplus.len() > SURPLUS_MAX)
-        {
-            self.end(oldest, |handshake| handshake.abort(TOO_SLOW));
+        match connection.kind {
+            PortKind::Route if connection.dial.is_none() => self.add_surplus(cid, ROUTES_MAX),
+            _ if connection.is_refused => self.add_surplus(cid, SURPLUS_MAX),
+            _ => {}
         }
         match connection.dial {
             Some(_) => self.queue(cid),
@@ -285,6 +284,14 @@ impl Handshakes {
             failure.is_silent,
             now,
         );
+    }
+
+    /// Adds a handshake to `surplus`, and ends the oldest one if there are more than `max`.
+    fn add_surplus(&mut self, cid: u64, max: usize) {
+        self.surplus.insert(cid);
+        if let Some(&oldest) = self.surplus.first().filter(|_| self.surplus.len() > max) {
+            self.end(oldest, |handshake| handshake.abort(TOO_SLOW));
+        }
     }
 
     fn queue(&mut self, cid: u64) {

@@ -4,7 +4,7 @@ use super::{EVENT_TIMEOUT, check_delivery};
 use crate::reload::reload;
 use crate::support::cluster::{cluster_conf, member, member_with_routes};
 use crate::support::{
-    Authority, Builder, Driver, Identity, RawClient, Server, TlsClient, both_drivers,
+    Authority, Builder, Driver, Identity, RawClient, Server, TlsClient, both_drivers, process,
 };
 
 /// Settings for a `cluster` block with TLS.
@@ -254,4 +254,17 @@ fn silent_connections_are_closed() {
         silent.expect_closed();
         server.wait_log("TLS route handshake error: i/o timeout", EVENT_TIMEOUT);
     });
+}
+
+#[test]
+fn silent_sockets_have_a_limit_and_keep_no_member_out() {
+    process::raise_nofile();
+    let (authority, settings) = (Authority::new(), TLS.replace("timeout: 5", "timeout: 60"));
+    let seed = start_as(&authority, &["127.0.0.1"], &[], &settings);
+    let open = |_| RawClient::connect_without_info(seed.route_address());
+    let mut silent: Vec<_> = (0..=1024).map(open).collect();
+    silent[0].expect_closed();
+    let other = start_as(&authority, &["127.0.0.1"], &[&seed], &settings);
+    seed.wait_routes(1);
+    check_delivery(&seed, &other);
 }
