@@ -91,7 +91,11 @@ fn imports_reach_the_clients_of_other_servers() {
         wait_interest(here, &["svc"]);
         importer.send("PUB ask inbox 1\r\n?\r\n");
         // The interest of the importer has arrived before its request.
-        let reply = exporter.message().reply.expect("a reply subject");
+        let request = exporter.message();
+        let sender = format!(r#""server":{},"cluster":"c""#, here.varz()["server_name"]);
+        let headers = String::from_utf8_lossy(&request.headers);
+        assert!(headers.contains(&sender), "{headers}");
+        let reply = request.reply.expect("a reply subject");
         exporter.send(format!("PUB {reply} 1\r\n!\r\n"));
         importer.expect("MSG inbox 2 1\r\n!\r\n");
         exporter.send("PUB ev.a 0\r\n\r\n");

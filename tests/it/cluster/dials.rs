@@ -1,7 +1,11 @@
 //! Connections to other servers that lead nowhere, or twice to the same server.
 
+use std::collections::BTreeMap;
+use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
+
+use gnatsd_core::port::PortKind;
 
 use super::{EVENT_TIMEOUT, Group, time_to_complete, wait_complete};
 use crate::support::cluster::{cluster_conf, member, member_with_routes};
@@ -134,5 +138,55 @@ fn servers_find_each_other_soon() {
                 "{times:?}"
             );
         }
+    });
+}
+
+#[test]
+fn reports_of_members_at_own_ports_are_not_dialled() {
+    on_shards(&[2], |driver, cores| {
+        // A name and a free port are known only when the socket is bound.
+        let websocket = "websocket { listen: \"localhost:-1\", no_tls: true }";
+        let conf = format!(
+            "{}\n{websocket}\nports_file_dir: \"@DIR@\"",
+            cluster_conf(&[], "")
+        );
+        let server = Server::with(driver)
+            .cores(cores)
+            .monitor()
+            .conf(&conf)
+            .args(&["-D"])
+            .start();
+        let file = server
+            .directory()
+            .join(format!("gnatsd_{}.ports", server.pid()));
+        let ports: BTreeMap<String, [String; 1]> =
+            serde_json::from_slice(&fs::read(file).unwrap()).unwrap();
+        assert_eq!(ports.len(), PortKind::ALL.len(), "{ports:?}");
+        let own = ports
+            .values()
+            .map(|[url]| url.split_once("://").unwrap().1.to_owned());
+        let (listener, other) = silent_port();
+        let mut teller = RawClient::connect_without_info(server.route_address());
+        teller.send("CONNECT {\"name\":\"T\"}\r\nINFO {\"server_id\":\"T\",\"proto\":2}\r\n");
+        server.wait_routes(1);
+        for (number, address) in own.chain([other.to_string()]).enumerate() {
+            teller.send(format!(
+                "INFO {{\"server_id\":\"S{number}\",\"proto\":2,\"ip\":\"nats-route://{address}/\"}}\r\n"
+            ));
+        }
+        // The server has read all reports when it dials the last address.
+        let _dialled = listener.accept().expect("a connection");
+        let is_dial = |line: &&str| line.contains("Trying to connect to route");
+        let mut dials = Vec::new();
+        wait_until(EVENT_TIMEOUT, "the line about the last address", || {
+            dials = server
+                .log()
+                .lines()
+                .filter(is_dial)
+                .map(str::to_owned)
+                .collect();
+            dials.iter().any(|line| line.contains(&other.to_string()))
+        });
+        assert_eq!(dials.len(), 1, "{dials:?}");
     });
 }
