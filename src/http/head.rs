@@ -221,6 +221,7 @@ mod tests {
         assert_eq!(
             head.target,
             Target {
+                host: None,
                 path: b"/varz".to_vec(),
                 query: b"x".to_vec()
             }

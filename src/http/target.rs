@@ -3,6 +3,8 @@
 /// Path and query string of an HTTP request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
+    /// Host and port, if the target is a whole URL. They replace the field `Host`.
+    pub host: Option<Vec<u8>>,
     /// Path with all percent escapes decoded.
     pub path: Vec<u8>,
     /// Raw query string, without the leading `?`.
@@ -10,21 +12,21 @@ pub struct Target {
 }
 
 impl Target {
-    /// Parses a target such as `/path?query` or `http://host/path?query`. Returns `None` if it has
+    /// Parses a target such as `/path?query` or `ws://host/path?query`. Returns `None` if it has
     /// another form.
     pub fn parse(raw: &[u8]) -> Option<Self> {
         if raw.iter().any(u8::is_ascii_control) {
             return None;
         }
-        let local = if raw.starts_with(b"/") {
-            raw
+        let (host, local) = if raw.starts_with(b"/") {
+            (None, raw)
         } else {
-            path_after_authority(raw)?
+            split_url(raw).map(|(host, local)| (Some(host.to_vec()), local))?
         };
         let mut parts = local.splitn(2, |&b| b == b'?');
         let path = unescape(parts.next().unwrap_or_default(), false)?;
         let query = parts.next().unwrap_or_default().to_vec();
-        Some(Target { path, query })
+        Some(Target { host, path, query })
     }
 
     /// Returns the location to redirect to if the path contains empty, `.` or `..` segments.
@@ -61,16 +63,19 @@ pub fn escape_path(path: &[u8]) -> String {
     text
 }
 
-/// Returns the part of an `http` or `https` URL after the host name and port.
-fn path_after_authority(raw: &[u8]) -> Option<&[u8]> {
-    let rest = raw
-        .strip_prefix(b"http://")
-        .or_else(|| raw.strip_prefix(b"https://"))?;
-    let at = rest
+/// Splits a URL of HTTP or WebSocket into its host with the port, and its path with the query.
+fn split_url(raw: &[u8]) -> Option<(&[u8], &[u8])> {
+    let rest = ["http://", "https://", "ws://", "wss://"]
         .iter()
-        .position(|b| matches!(b, b'/' | b'?'))
-        .unwrap_or(rest.len());
-    rest.get(at..)
+        .find_map(|scheme| {
+            let (start, rest) = raw.split_at_checked(scheme.len())?;
+            start
+                .eq_ignore_ascii_case(scheme.as_bytes())
+                .then_some(rest)
+        })?;
+    let end = rest.iter().position(|b| matches!(b, b'/' | b'?'));
+    let (authority, local) = rest.split_at(end.unwrap_or(rest.len()));
+    Some((authority.rsplit(|&b| b == b'@').next()?, local))
 }
 
 /// Decodes percent escapes such as `%41`. Also decodes `+` as a space if `plus_is_space` is set.
@@ -126,6 +131,10 @@ mod tests {
             ("//varz", Some(("//varz", ""))),
             ("http://h:1/varz?x", Some(("/varz", "x"))),
             ("http://h", Some(("", ""))),
+            ("ws://h/a?b=c://d", Some(("/a", "b=c://d"))),
+            ("WSS://u@h/", Some(("/", ""))),
+            ("ftp://h/", None),
+            ("ws:/h/", None),
             ("/%7", None),
             ("/%zz", None),
             ("/a\u{1}", None),
@@ -134,11 +143,9 @@ mod tests {
             ("", None),
         ];
         for (raw, want) in cases {
-            let want = want.map(|(path, query)| Target {
-                path: path.into(),
-                query: query.into(),
-            });
-            assert_eq!(Target::parse(raw.as_bytes()), want, "{raw:?}");
+            let want = want.map(|(path, query)| (Vec::from(path), Vec::from(query)));
+            let target = Target::parse(raw.as_bytes());
+            assert_eq!(target.map(|it| (it.path, it.query)), want, "{raw:?}");
         }
     }
 

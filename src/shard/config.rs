@@ -105,7 +105,8 @@ fn port_rules(
         PortKind::WebSocket => {
             let block = options.websocket.as_ref()?;
             timeouts.ping_interval = block.ping_interval.unwrap_or(timeouts.ping_interval);
-            info.tls_available = tls.is_some();
+            // As in nats-server, a `no_auth_user` does not hide the login on this port.
+            (info.auth_required, info.tls_available) = (auth.is_required, tls.is_some());
         }
         PortKind::Route => {
             let block = options.cluster.as_ref()?;

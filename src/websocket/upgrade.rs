@@ -162,7 +162,8 @@ impl UpgradeRules {
             return Ok(());
         };
         let origin = Origin::parse(&String::from_utf8_lossy(origin))?;
-        let own = || Origin::of_host(is_tls, text(request, "Host").unwrap_or_default());
+        let host = request.target.host.as_deref().or(request.field("Host"));
+        let own = || Origin::of_host(is_tls, &String::from_utf8_lossy(host.unwrap_or_default()));
         if self.same_origin && own()? != origin {
             return Err("not same origin");
         }

@@ -245,3 +245,25 @@ fn configured_fields_cannot_change_the_handshake() {
         assert!(check_field(name, value).is_err(), "{name}");
     }
 }
+
+#[test]
+fn a_target_can_be_a_whole_url() {
+    let rules = UpgradeRules {
+        same_origin: true,
+        ..UpgradeRules::default()
+    };
+    let reason = |target: &str, origin: &str| {
+        let head = REQUEST.replacen('/', target, 1) + &format!("Origin: {origin}\r\n\r\n");
+        rules
+            .answer(head.as_bytes(), false)
+            .err()
+            .map(|it| it.reason)
+    };
+    let (in_field, in_target) = ("http://nats.test:8080", "http://other.test");
+    assert_eq!(reason("ws://nats.test:8080/a?b", in_field), None);
+    assert_eq!(reason("wss://user@other.test/", in_target), None);
+    let refused = reason("ws://other.test/", in_field);
+    assert_eq!(refused.unwrap(), "origin not allowed: not same origin");
+    let refused = reason("ws://other.test/mqtt", in_target);
+    assert_eq!(refused.unwrap(), "mqtt websocket endpoint not enabled");
+}

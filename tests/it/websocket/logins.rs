@@ -194,3 +194,28 @@ fn an_unknown_or_misplaced_key_about_logins_refuses_the_start() {
         );
     }
 }
+
+/// Some libraries send their credentials only if INFO has `auth_required`.
+#[test]
+fn info_asks_for_credentials_although_visitors_are_admitted() {
+    both_drivers(|driver| {
+        let users =
+            "authorization { users: [{user: visitor, password: x}, {user: staff, password: y}] }";
+        let visitor = "no_auth_user: visitor";
+        for (keys, rest, tcp_admits) in [(visitor, "", false), ("", visitor, true)] {
+            let server = builder(driver, keys, &format!("{users}\n{rest}")).start();
+            assert_eq!(WebClient::open(&server, "").info["auth_required"], true);
+            assert_eq!(
+                server.bare_client().info()["auth_required"].is_null(),
+                tcp_admits
+            );
+            assert_eq!(accepts(&server, ""), [true, tcp_admits]);
+            assert_eq!(
+                accepts(&server, r#""user":"staff","pass":"x""#),
+                [false, false]
+            );
+        }
+        let open = builder(driver, "", "").start();
+        assert!(WebClient::open(&open, "").info["auth_required"].is_null());
+    });
+}

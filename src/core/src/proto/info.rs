@@ -31,8 +31,8 @@ pub struct ServerInfo {
     pub port: u16,
     /// Whether the server supports message headers.
     pub headers: bool,
-    /// Whether clients must send credentials. It is `false` if `no_auth_user` is configured, as in
-    /// nats-server 2.x.
+    /// Whether clients must send credentials. On the client port, it is `false` if `no_auth_user`
+    /// is configured, as in nats-server 2.x.
     #[serde(skip_serializing_if = "is_false")]
     pub auth_required: bool,
     /// Whether the client must start TLS after this message.
