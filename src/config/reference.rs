@@ -294,15 +294,22 @@ fn the_full_example_is_valid() {
     assert_eq!(read_options(&text), Options::default());
     assert_eq!(warnings(&text), [""; 0]);
     // Check the examples in comments, too. They follow a `#` without a space or with several.
-    // HTTPS is left out, because it excludes HTTP.
+    // HTTPS excludes HTTP, and `certs` excludes `cert_file`.
     let shown = |line: &str| match line.strip_prefix('#') {
         Some(rest) if !rest.starts_with(' ') || rest.starts_with("  ") => format!("{rest}\n"),
         _ => format!("{line}\n"),
     };
-    let lines = text.lines().filter(|line| !line.starts_with("#https"));
-    let uncommented: String = lines.map(shown).collect();
-    assert_eq!(errors(&uncommented), [""; 0]);
-    assert_eq!(warnings(&uncommented), [""; 0]);
+    for left_out in [
+        &["#https", "#  certs:"][..],
+        &["#https", "#  cert_file:", "#  key_file:"],
+    ] {
+        let lines = text
+            .lines()
+            .filter(|line| !left_out.iter().any(|it| line.starts_with(it)));
+        let uncommented: String = lines.map(shown).collect();
+        assert_eq!(errors(&uncommented), [""; 0]);
+        assert_eq!(warnings(&uncommented), [""; 0]);
+    }
     for row in tables().iter().flat_map(|table| &table.rows) {
         if row.support == Support::Works && !(row.default.is_empty() && row.example.is_empty()) {
             let mut words = text.split(|c: char| c != '_' && !c.is_alphanumeric());

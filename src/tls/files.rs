@@ -7,39 +7,28 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SigningKey};
 
+use super::options::KeyFiles;
 use super::pem::{self, Section};
 use super::trust::{self, TrustStore};
-use crate::tls::TlsOptions;
 
 /// Maximum size of a certificate or key file, in bytes. For comparison, a system CA bundle is under
 /// 1 MiB.
 const FILE_BYTES_MAX: usize = 16 << 20;
 
-/// Loads the certificate chain and its private key, and checks that they match. Errors use the same
-/// wording as nats-server.
+/// Loads a certificate chain and its private key, and checks that they match. Error messages match
+/// Go's `tls.LoadX509KeyPair`.
 pub(super) fn certified_key(
-    options: &TlsOptions,
+    pair: &KeyFiles,
     provider: &CryptoProvider,
     warnings: &mut Vec<String>,
 ) -> Result<CertifiedKey, String> {
-    let key = load_key(options, provider, warnings);
-    key.map_err(|error| format!("error parsing X509 certificate/key pair: {error}"))
-}
-
-/// Loads the certificate chain and its private key. Error messages match Go's
-/// `tls.LoadX509KeyPair`.
-fn load_key(
-    options: &TlsOptions,
-    provider: &CryptoProvider,
-    warnings: &mut Vec<String>,
-) -> Result<CertifiedKey, String> {
-    let chain_pem = read(&options.cert_file)?;
-    let key_pem = read(&options.key_file)?;
+    let chain_pem = read(&pair.cert_file)?;
+    let key_pem = read(&pair.key_file)?;
     let chain = chain_in(&chain_pem)?;
     if pem::is_cut_off(&chain_pem) {
         warnings.push(format!(
             "{} ends within a PEM block, which is ignored",
-            options.cert_file
+            pair.cert_file
         ));
     }
     let certificate = trust::summary(&chain[0]).ok_or("x509: malformed certificate")?;

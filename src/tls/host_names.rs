@@ -1,4 +1,4 @@
-//! Decides whether a certificate is valid for the host that a route connects to.
+//! Decides whether a certificate is valid for a host that a route or a client asks for.
 //!
 //! The rules are those of Go's crypto/x509. Those of rustls are made for the public web, and refuse
 //! names of private networks: a wildcard above a single label (`*.bus-headless`), and a last label
@@ -48,7 +48,7 @@ pub(super) fn has_valid_labels(text: &str) -> bool {
 
 /// Returns the DNS names and the IP addresses of a certificate. Returns `None` if it cannot be
 /// parsed, or if one of its alternative names is not encoded correctly.
-fn hosts_of(certificate: &[u8]) -> Option<(Vec<String>, Vec<IpAddr>)> {
+pub(super) fn hosts_of(certificate: &[u8]) -> Option<(Vec<String>, Vec<IpAddr>)> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
     let extension = certificate.subject_alternative_name().ok()?;
     let (mut names, mut addresses) = (Vec::new(), Vec::new());
@@ -79,7 +79,7 @@ pub(super) fn address_of(bytes: &[u8]) -> Option<IpAddr> {
 ///
 /// If both are valid, a leading `*` stands for one label, and `host` may have a final dot.
 /// Otherwise they must be equal.
-fn covers(name: &str, host: &str) -> bool {
+pub(super) fn covers(name: &str, host: &str) -> bool {
     let labels = host.strip_suffix('.').unwrap_or(host);
     let domain = name.strip_prefix("*.");
     if !has_valid_labels(labels) || !has_valid_labels(domain.unwrap_or(name)) {

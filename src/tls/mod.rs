@@ -12,6 +12,7 @@
 //!                                                  handshake*, receive*, send*
 //! ```
 
+mod certificates;
 mod client_hello;
 mod endpoint;
 mod expiry;
@@ -40,7 +41,7 @@ mod watch;
 
 pub use identity::PeerNames;
 pub use names::{CIPHER_NAMES, CURVE_NAMES, check_names, describe_suite};
-pub use options::{HANDSHAKE_FIRST_AUTO, HandshakeFirst, TlsOptions, TlsVersion};
+pub use options::{HANDSHAKE_FIRST_AUTO, HandshakeFirst, KeyFiles, TlsOptions, TlsVersion};
 pub use route::RouteTls;
 pub use scratch::{SEND_BYTES_MAX, Scratch};
 pub use server::TlsServer;

@@ -1,9 +1,9 @@
 //! Accepts clients that send an odd server name (SNI): a name that is not a valid host name, such
 //! as `[a.test]` or `localhost:4222`.
 //!
-//! The server has one certificate and ignores the name, as nats-server does. But rustls 0.23
-//! refuses a name that is no host name. (Version 0.24 has an option for it.) rustls ignores unknown
-//! extensions, so [`hide`] gives the extension with the name another type.
+//! Such a client gets the first certificate, as it does from nats-server if none has the name. But
+//! rustls 0.23 refuses a name that is no host name. (Version 0.24 has an option for it.) rustls
+//! ignores unknown extensions, so [`hide`] gives the extension with the name another type.
 //!
 //! Both sides compare a hash of all messages, which must cover the bytes that the client has sent.
 //! Sessions with a hidden name therefore use a hash function that restores the type, see

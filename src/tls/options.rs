@@ -16,6 +16,8 @@ pub struct TlsOptions {
     pub cert_file: String,
     /// Path of the PEM file with the server's private TLS key.
     pub key_file: String,
+    /// Several certificates with their keys, instead of `cert_file` and `key_file`.
+    pub certs: Vec<KeyFiles>,
     /// Path of the PEM file with the CAs used to verify client certificates. Defaults to the
     /// system's root certificates.
     pub ca_file: Option<String>,
@@ -54,7 +56,27 @@ pub struct TlsOptions {
     pub position: Option<Position>,
 }
 
+/// Paths of a certificate chain and of its private key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyFiles {
+    /// Path of the PEM file with the chain.
+    pub cert_file: String,
+    /// Path of the PEM file with the key.
+    pub key_file: String,
+}
+
 impl TlsOptions {
+    /// Returns the files of all certificates of the port. There is at least one.
+    pub(super) fn key_files(&self) -> Vec<KeyFiles> {
+        if !self.certs.is_empty() {
+            return self.certs.clone();
+        }
+        vec![KeyFiles {
+            cert_file: self.cert_file.clone(),
+            key_file: self.key_file.clone(),
+        }]
+    }
+
     /// Returns whether the names in a peer's certificate decide about its login.
     pub fn uses_peer_names(&self) -> bool {
         self.verify_and_map || self.checks_known_urls
@@ -75,6 +97,7 @@ impl Default for TlsOptions {
         TlsOptions {
             cert_file: String::new(),
             key_file: String::new(),
+            certs: Vec::new(),
             ca_file: None,
             verify: false,
             verify_and_map: false,
@@ -99,6 +122,7 @@ impl PartialEq for TlsOptions {
         let TlsOptions {
             cert_file,
             key_file,
+            certs,
             ca_file,
             verify,
             verify_and_map,
@@ -116,6 +140,7 @@ impl PartialEq for TlsOptions {
         } = self;
         *cert_file == other.cert_file
             && *key_file == other.key_file
+            && *certs == other.certs
             && *ca_file == other.ca_file
             && *verify == other.verify
             && *verify_and_map == other.verify_and_map

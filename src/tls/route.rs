@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use rustls::client::{Resumption, UnbufferedClientConnection};
 use rustls::pki_types::ServerName;
-use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ConfigBuilder, WantsVerifier};
 
+use super::certificates::Certificates;
 use super::endpoint::Endpoint;
 use super::files;
 use super::server::{self, CertificatePolicy, TlsServer};
@@ -32,7 +32,7 @@ pub struct RouteTls {
 pub(super) struct Client {
     /// Settings for all routes, without the verifier. Each route gets one for its host.
     builder: ConfigBuilder<ClientConfig, WantsVerifier>,
-    certificate: Arc<SingleCertAndKey>,
+    certificates: Arc<Certificates>,
     verifier: Arc<Verifier>,
     /// Whether the certificates of other servers are accepted without verification.
     is_insecure: bool,
@@ -79,14 +79,14 @@ impl Client {
     pub(super) fn new(options: &TlsOptions) -> Result<Client, String> {
         let (provider, versions) = server::provider(options)?;
         // The server has the same warnings.
-        let key = files::certified_key(options, &provider, &mut Vec::new())?;
+        let certificates = Certificates::load(options, &provider, &mut Vec::new())?;
         let trusted = files::trust_store(options.ca_file.as_deref(), &mut Vec::new())?;
         let algorithms = provider.signature_verification_algorithms;
         Ok(Client {
             builder: ClientConfig::builder_with_provider(provider)
                 .with_protocol_versions(versions)
                 .map_err(|error| error.to_string())?,
-            certificate: Arc::new(SingleCertAndKey::from(key)),
+            certificates: Arc::new(certificates),
             verifier: Arc::new(Verifier::new(Arc::new(trusted), algorithms)),
             is_insecure: options.insecure,
             policy: Arc::new(CertificatePolicy {
@@ -106,7 +106,7 @@ impl Client {
         let builder = self.builder.clone().dangerous();
         let mut config = builder
             .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_client_cert_resolver(self.certificate.clone());
+            .with_client_cert_resolver(self.certificates.clone());
         // A resumed session would not check the certificate again, even if it has expired.
         config.resumption = Resumption::disabled();
         Arc::new(config)

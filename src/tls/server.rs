@@ -6,13 +6,13 @@ use std::sync::Arc;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::UnixTime;
 use rustls::server::{NoServerSessionStorage, UnbufferedServerConnection};
-use rustls::sign::SingleCertAndKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{Error, ServerConfig, SupportedProtocolVersion};
 
+use super::certificates::Certificates;
 use super::endpoint::Endpoint;
 use super::session::Session;
-use super::trust::{self, Purpose};
+use super::trust::Purpose;
 use super::verifier::{self, Verifier};
 use super::{expiry, failure, files, names, odd_names};
 use crate::published::Published;
@@ -20,9 +20,6 @@ use crate::tls::{TlsOptions, TlsVersion};
 
 /// Number of session tickets that a client receives after a TLS handshake, as in Go.
 const TICKETS_PER_HANDSHAKE: usize = 1;
-
-/// Largest RSA key size, in bits, for which signing takes less than 1 ms.
-const FAST_RSA_BITS_MAX: usize = 2048;
 
 /// Warning that X.509 v1 certificates are not accepted as CAs if names identify the peers.
 const VERSION_1_WARNING: &str = "With verify_and_map or verify_cert_and_check_known_urls, certificates of \
@@ -51,8 +48,7 @@ pub(super) struct Loaded {
     verifier: Option<Arc<Verifier>>,
     /// Whether the certificates of outbound routes are not verified.
     is_insecure: bool,
-    /// Expiry time of the server certificate, as a Unix timestamp.
-    pub(super) not_after: i64,
+    pub(super) certificates: Arc<Certificates>,
     /// Whether a single handshake step can take more than 1 ms.
     is_slow: bool,
 }
@@ -69,7 +65,7 @@ pub(super) struct CertificatePolicy {
 }
 
 impl TlsServer {
-    /// Loads the certificate and private key, and checks that they match.
+    /// Loads the certificates and their private keys, and checks that they match.
     ///
     /// # Errors
     ///
@@ -79,7 +75,8 @@ impl TlsServer {
         let mut warnings = Vec::new();
         let loaded = Loaded::new(options, &mut warnings)?;
         let now = UnixTime::now().as_secs();
-        warnings.extend(expiry::warning(&options.cert_file, loaded.not_after, now));
+        let ends = loaded.certificates.ends();
+        warnings.extend(ends.filter_map(|(file, end)| expiry::warning(file, end, now)));
         Ok(TlsServer {
             loaded: Arc::new(Published::new(loaded)),
             warnings: warnings.into(),
@@ -91,14 +88,20 @@ impl TlsServer {
         &self.warnings
     }
 
-    /// Returns the server certificate's expiry time in RFC 3339 format.
+    /// Returns [`not_after`](Self::not_after) in RFC 3339 format.
     pub fn not_after_text(&self) -> String {
         expiry::time_text(self.not_after())
     }
 
-    /// Returns the server certificate's expiry time as a Unix timestamp.
+    /// Returns the time at which the first of the certificates expires, as a Unix timestamp.
     pub fn not_after(&self) -> i64 {
-        self.loaded.read().not_after
+        let loaded = self.loaded.read();
+        loaded
+            .certificates
+            .ends()
+            .map(|(_, end)| end)
+            .min()
+            .unwrap_or(i64::MAX)
     }
 
     /// Creates the TLS session for a new connection.
@@ -184,16 +187,10 @@ impl Loaded {
         // The first random number in a process takes about 0.1 s. A shard must not wait for it.
         let random = provider.secure_random.fill(&mut [0]);
         random.map_err(|_| "the system has no random numbers")?;
-        let key = files::certified_key(options, &provider, warnings)?;
-        let certificate = trust::summary(&key.cert[0]).ok_or("x509: malformed certificate")?;
-        let not_after = certificate.not_after;
+        let certificates = Arc::new(Certificates::load(options, &provider, warnings)?);
         let wants_certificate = options.verify || options.verify_and_map;
         // The client chooses the keys in its chain, so its verification can always be slow.
-        let is_slow = wants_certificate
-            || certificate.has_long_curve
-            || certificate
-                .rsa_bits
-                .is_some_and(|bits| bits > FAST_RSA_BITS_MAX);
+        let is_slow = wants_certificate || certificates.is_slow();
         // The file is also loaded if no client certificates are required, so that an invalid file
         // is reported now.
         let trusted = match &options.ca_file {
@@ -208,10 +205,9 @@ impl Loaded {
             Arc::new(Verifier::new(Arc::new(trusted), algorithms))
         });
         let for_odd_names = Arc::new(odd_names::provider(&provider));
-        let key = Arc::new(SingleCertAndKey::from(key));
         let config = |provider| {
-            let key = Arc::clone(&key);
-            server_config(provider, versions, verifier.as_ref(), key).map_err(|e| e.to_string())
+            let all = Arc::clone(&certificates);
+            server_config(provider, versions, verifier.as_ref(), all).map_err(|e| e.to_string())
         };
         Ok(Loaded {
             config: config(provider)?,
@@ -223,7 +219,7 @@ impl Loaded {
             }),
             verifier,
             is_insecure: options.insecure,
-            not_after,
+            certificates,
             is_slow,
         })
     }
@@ -234,14 +230,14 @@ fn server_config(
     provider: Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
     verifier: Option<&Arc<Verifier>>,
-    key: Arc<SingleCertAndKey>,
+    certificates: Arc<Certificates>,
 ) -> Result<Arc<ServerConfig>, Error> {
     let builder = ServerConfig::builder_with_provider(provider).with_protocol_versions(versions)?;
     let builder = match verifier {
         Some(verifier) => builder.with_client_cert_verifier(Arc::clone(verifier) as _),
         None => builder.with_no_client_auth(),
     };
-    let mut config = builder.with_cert_resolver(key);
+    let mut config = builder.with_cert_resolver(certificates);
     config.ignore_client_order = true;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     if verifier.is_some() {

@@ -48,8 +48,8 @@ struct Port {
     /// Digest of the certificate files at the previous check. The files are usually updated one at
     /// a time, so they are reloaded only once two consecutive checks agree.
     last: Option<Digest>,
-    /// Number of expiry warning thresholds already reported for the certificate.
-    warnings: usize,
+    /// Number of expiry warning thresholds already reported for each certificate.
+    warnings: Vec<usize>,
 }
 
 /// Combined SHA-256 digest of a listener's certificate, key and CA files.
@@ -143,7 +143,12 @@ impl Port {
     ) -> Self {
         let known = digest(&options);
         // The start of the server or the reload has already warned about the expiry.
-        let warnings = expiry::due(server.not_after(), UnixTime::now().as_secs());
+        let (loaded, now) = (server.loaded.read(), UnixTime::now().as_secs());
+        let warnings = loaded
+            .certificates
+            .ends()
+            .map(|(_, end)| expiry::due(end, now))
+            .collect();
         Port {
             options,
             server: Arc::downgrade(&server.loaded),
@@ -165,11 +170,11 @@ impl Port {
                 self.known = current;
                 match self.load(&server) {
                     Ok(has_same_trust) => {
-                        self.warnings = 0;
-                        events.push(Event::Loaded(format!(
-                            "Loaded changed certificate {}",
-                            self.options.cert_file
-                        )));
+                        self.warnings.fill(0);
+                        let files = self.options.key_files().into_iter();
+                        let files: Vec<_> = files.map(|pair| pair.cert_file).collect();
+                        let text = format!("Loaded changed certificate {}", files.join(", "));
+                        events.push(Event::Loaded(text));
                         if !has_same_trust || self.options.recheck {
                             events.push(Event::OtherTrust);
                         }
@@ -182,13 +187,13 @@ impl Port {
             }
             self.last = current;
         }
-        let not_after = server.read().not_after;
-        let warnings = expiry::due(not_after, now);
-        if warnings > self.warnings {
-            let text = expiry::warning(&self.options.cert_file, not_after, now);
-            events.extend(text.map(Event::Expires));
+        for ((file, end), reported) in server.read().certificates.ends().zip(&mut self.warnings) {
+            let due = expiry::due(end, now);
+            if due > *reported {
+                events.extend(expiry::warning(file, end, now).map(Event::Expires));
+            }
+            *reported = due;
         }
-        self.warnings = warnings;
         Some(events)
     }
 
@@ -208,9 +213,12 @@ impl Port {
 
 /// Hashes the certificate, key and CA files together. Returns `None` if any of them cannot be read.
 fn digest(options: &TlsOptions) -> Option<Digest> {
-    let files = [&options.cert_file, &options.key_file];
+    let pairs = options.key_files();
+    let files = pairs
+        .iter()
+        .flat_map(|pair| [&pair.cert_file, &pair.key_file]);
     let mut context = digest::Context::new(&SHA256);
-    for file in files.into_iter().chain(&options.ca_file) {
+    for file in files.chain(&options.ca_file) {
         let content = files::read(file).ok()?;
         context.update(&content.len().to_be_bytes());
         context.update(&content);

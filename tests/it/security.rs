@@ -18,6 +18,7 @@ mod tls;
 mod tls_attacks;
 mod tls_certificates;
 mod tls_faults;
+mod tls_names;
 mod tls_policy;
 mod tls_records;
 

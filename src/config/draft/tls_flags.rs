@@ -67,6 +67,7 @@ fn dropped_settings(file_tls: &TlsOptions, now: &TlsOptions) -> String {
     let TlsOptions {
         cert_file: _,
         key_file: _,
+        certs,
         ca_file,
         verify,
         verify_and_map,
@@ -84,6 +85,7 @@ fn dropped_settings(file_tls: &TlsOptions, now: &TlsOptions) -> String {
         position: _,
     } = file_tls;
     let lost = [
+        ("certs", certs.len() > 1),
         ("ca_file", ca_file.is_some() && now.ca_file.is_none()),
         ("verify", *verify && !verify_and_map && !now.verify),
         ("verify_and_map", *verify_and_map),

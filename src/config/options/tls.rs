@@ -16,6 +16,7 @@ use crate::config::test_support::{fails, reads, warns};
 use crate::config::values::{self, bool, text};
 use crate::tls::{HANDSHAKE_FIRST_AUTO, HandshakeFirst, TlsOptions, TlsVersion, check_names};
 
+mod certs;
 mod port;
 
 pub(in crate::config) use port::Port;
@@ -92,6 +93,17 @@ pub(in crate::config) fn read_block(
     let unknown = Unknown::Refuse(|key| Reason::Tls(TlsError::Field(key.to_owned())));
     let positions = entries::apply(&[BLOCK], unknown, map, &mut tls, findings);
     port.check(&mut tls, &positions, position, findings);
+    for (key, path) in [("cert_file", &tls.cert_file), ("key_file", &tls.key_file)] {
+        if !path.is_empty() && !tls.certs.is_empty() {
+            let text = format!(
+                "error parsing tls config, cannot combine '{key}' option with 'certs' option"
+            );
+            findings.refuse(
+                positions.get(key).unwrap_or(position),
+                Reason::Tls(TlsError::Other(text)),
+            );
+        }
+    }
     tls.verify |= tls.verify_and_map;
     Some(tls)
 }
@@ -149,6 +161,48 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
                 .as_ref()
                 .is_some_and(|t| t.cert_file == "a" && t.key_file == "b")
         })],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["certs", "certificates"],
+        about: "Several certificates, instead of `cert_file` and `key_file`. A client gets the first one that \
+                is valid for the name that it asks for (SNI), or else the first of all.",
+        example: "[{cert_file: \"certs/server-cert.pem\", key_file: \"certs/server-key.pem\"}]",
+        change: Change::NewConnections,
+        is_unset: values::is_zero_value,
+        effect: Effect::Read(certs::read),
+        #[cfg(test)]
+        tests: &[
+            reads(
+                "tls { certs: [{cert_file: a, key_file: b}, {cert_file: c, key_file: d}] }",
+                |o| {
+                    o.tls
+                        .as_ref()
+                        .is_some_and(|t| t.certs.len() == 2 && t.certs[1].key_file == "d")
+                },
+            ),
+            reads("tls { certs: a; cert_file: $certs }", |o| {
+                o.tls
+                    .as_ref()
+                    .is_some_and(|t| t.cert_file == "a" && t.certs.is_empty())
+            }),
+            fails(
+                "tls { certs: x }",
+                "1:14: certs must be a list of blocks with cert_file and key_file, not a string",
+            ),
+            fails(
+                "tls { certs: [{cert_file: a}] }",
+                "1:15: error parsing certificates config: both 'cert_file' and 'key_file' options are required",
+            ),
+            fails(
+                "tls { certs: [{cert_file: a, key_file: b, verify: true}] }",
+                "1:43: error parsing tls config, unknown field [\"verify\"]",
+            ),
+            fails(
+                "tls { cert_file: a, certs: [{cert_file: a, key_file: b}] }",
+                "1:18: error parsing tls config, cannot combine 'cert_file' option with 'certs' option",
+            ),
+        ],
         ..Opt::NEW
     },
     Opt {
@@ -400,15 +454,6 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
         tests: &[reads("tls { recheck: true }", |o| {
             o.tls.as_ref().is_some_and(|t| t.recheck)
         })],
-        ..Opt::NEW
-    },
-    Opt {
-        keys: &["certs", "certificates"],
-        #[cfg(test)]
-        tests: &[fails(
-            "tls { certs: 'x' }",
-            "1:7: \"certs\" is not supported yet",
-        )],
         ..Opt::NEW
     },
     Opt {

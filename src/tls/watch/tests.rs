@@ -3,6 +3,7 @@
 use rcgen::{CertificateParams, date_time_ymd};
 
 use super::*;
+use crate::tls::KeyFiles;
 use crate::tls::tests::Certs;
 
 const NOW: u64 = 1_800_000_000;
@@ -81,4 +82,33 @@ fn expiry_is_reported_once_for_each_time() {
         reported.extend(events.into_iter().map(|_| hours_left));
     }
     assert_eq!(reported, [30 * 24, 7 * 24, 24, 0]);
+}
+
+#[test]
+fn each_certificate_of_a_list_has_its_own_warnings() {
+    let certs = Certs::new();
+    for (name, year) in [("late", 3001), ("early", 3000)] {
+        let mut params = CertificateParams::new([name.to_owned()]).unwrap();
+        params.not_after = date_time_ymd(year, 12, 31);
+        certs.issue(name, params);
+    }
+    let pair = |name| KeyFiles {
+        cert_file: certs.path(&format!("{name}-cert.pem")),
+        key_file: certs.path(&format!("{name}-key.pem")),
+    };
+    let options = TlsOptions {
+        certs: vec![pair("late"), pair("early")],
+        ..TlsOptions::default()
+    };
+    let server = TlsServer::new(&options).unwrap();
+    assert_eq!(server.not_after_text(), "3000-12-31T00:00:00Z");
+    let mut port = Port::new(options, &server, None);
+    let (first_end, day) = (u64::try_from(server.not_after()).unwrap(), 24 * 60 * 60);
+    let reported = (0..800).flat_map(|days| port.check(first_end - 40 * day + days * day).unwrap());
+    let is_about_early =
+        |event| matches!(event, Event::Expires(text) if text.contains("early-cert.pem"));
+    assert_eq!(
+        reported.map(is_about_early).collect::<Vec<_>>(),
+        [[true; 4], [false; 4]].concat()
+    );
 }

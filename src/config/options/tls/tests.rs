@@ -22,6 +22,7 @@ fn every_field() {
     let expected = TlsOptions {
         cert_file: "c.pem".to_owned(),
         key_file: "k.pem".to_owned(),
+        certs: Vec::new(),
         ca_file: Some("a.pem".to_owned()),
         verify: true,
         verify_and_map: false,

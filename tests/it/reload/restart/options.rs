@@ -116,20 +116,32 @@ fn kind(path: &str, name: &str, default: &str) -> Option<Kind> {
         ("permissions.allow_responses", "max") => Word(&["1", "2", "-1", "0"]),
         ("permissions.allow_responses", "expires") => Word(&["\"1m\"", "\"-1s\""]),
 
-        ("tls", "cert_file") => Word(&["\"@DIR@/x-cert.pem\"", "\"@DIR@/y-cert.pem\""]),
-        ("tls", "key_file") => Word(&["\"@DIR@/x-key.pem\"", "\"@DIR@/y-key.pem\""]),
-        ("tls", "ca_file") => Word(&["\"@DIR@/x-ca.pem\"", "\"@DIR@/y-ca.pem\""]),
-        ("tls", "pinned_certs") => Word(&["[\"@PIN@\"]", "[]"]),
-        ("tls", "cipher_suites") => Word(&[
-            "[TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256]",
-            "[TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305, TLS_AES_256_GCM_SHA384]",
-        ]),
-        ("tls", "curve_preferences") => Word(&["[X25519]", "[CurveP384, CurveP256]"]),
-        ("tls", "min_version") => Word(&["\"1.2\"", "\"1.3\""]),
-
+        ("tls", _) => return tls_kind(name),
         ("", "accounts" | "mappings" | "jetstream") => return account_kind(name),
         ("cluster", _) => return cluster_kind(name),
         _ => return monitoring_kind(path, name),
+    })
+}
+
+/// Returns the kind of value that an option in a `tls` block takes.
+fn tls_kind(name: &str) -> Option<Kind> {
+    Some(match name {
+        "cert_file" => Word(&["\"@DIR@/x-cert.pem\"", "\"@DIR@/y-cert.pem\""]),
+        "key_file" => Word(&["\"@DIR@/x-key.pem\"", "\"@DIR@/y-key.pem\""]),
+        "certs" => Word(&[
+            "[{cert_file: \"@DIR@/x-cert.pem\", key_file: \"@DIR@/x-key.pem\"}]",
+            "[{cert_file: \"@DIR@/y-cert.pem\", key_file: \"@DIR@/y-key.pem\"},
+              {cert_file: \"@DIR@/x-cert.pem\", key_file: \"@DIR@/x-key.pem\"}]",
+        ]),
+        "ca_file" => Word(&["\"@DIR@/x-ca.pem\"", "\"@DIR@/y-ca.pem\""]),
+        "pinned_certs" => Word(&["[\"@PIN@\"]", "[]"]),
+        "cipher_suites" => Word(&[
+            "[TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256]",
+            "[TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305, TLS_AES_256_GCM_SHA384]",
+        ]),
+        "curve_preferences" => Word(&["[X25519]", "[CurveP384, CurveP256]"]),
+        "min_version" => Word(&["\"1.2\"", "\"1.3\""]),
+        _ => return None,
     })
 }
 
@@ -478,8 +490,11 @@ impl Random {
     }
 }
 
-/// Sets `key_file` to the private key that matches `cert_file`.
-fn pair_certificate(settings: &mut [Setting]) {
+/// Sets `key_file` to the private key that matches `cert_file`, or removes both for `certs`.
+fn pair_certificate(settings: &mut Vec<Setting>) {
+    if settings.iter().any(|setting| setting.name == "certs") {
+        settings.retain(|setting| !["cert_file", "key_file"].contains(&setting.name));
+    }
     let cert = settings.iter().find(|setting| setting.name == "cert_file");
     let is_second = cert.is_some_and(|setting| setting.to_string().contains("/y-"));
     for setting in settings
