@@ -5,7 +5,7 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /gnatsd
 COPY . .
-# The commit for the log: --build-arg GNATSD_COMMIT=$(git rev-parse --short HEAD)
+# The build reads its commit from .git. In a linked worktree, add --build-arg GNATSD_COMMIT=$(git rev-parse --short HEAD)
 ARG GNATSD_COMMIT
 RUN cargo build --release --locked --package gnatsd && strip target/release/gnatsd
 

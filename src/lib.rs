@@ -14,13 +14,13 @@
 //! - [`files`] reads and writes the files that an operator names. [`scheduling`] finds out whether
 //!   the process may change priorities, and [`system_memory`] how much memory it may use.
 //! - [`text`] formats system errors and addresses as Go does. [`published`] holds values that are
-//!   replaced while the server runs.
+//!   replaced while the server runs. [`build_info`] tells what the program was built from.
 //!
 //! A module imports only modules that stand to its right in the following list of layers:
 //!
 //! ```text
 //!   main > run > system > monitor > shard > config, listen, logging > auth, websocket > tls >
-//!   files, http, proxy, scheduling, system_memory > text, published
+//!   files, http, proxy, scheduling, system_memory > build_info, text, published
 //! ```
 //!
 //! The protocol, the interest table and message delivery are in the package `gnatsd-core`, which
@@ -30,6 +30,7 @@
 #![forbid(unsafe_code)]
 
 pub mod auth;
+pub mod build_info;
 pub mod config;
 pub mod files;
 pub mod http;

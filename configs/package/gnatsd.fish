@@ -49,4 +49,5 @@ complete -c gnatsd -s t -d 'Checks the configuration file and exits. The last li
 complete -c gnatsd -l strict -d 'Makes each setting that would be ignored an error, with -t, at the start and in a reload.'
 complete -c gnatsd -s h -l help -d 'Prints all flags and exits.'
 complete -c gnatsd -s v -l version -d 'Prints the version and exits.'
+complete -c gnatsd -l build -d 'Prints the version, the git commit with its time, the profile and the target of this build, and exits.'
 complete -c gnatsd -l help_tls -d 'Prints an example of a tls block and the names of cipher suites and curves, and exits.'

@@ -46,6 +46,7 @@ pub(super) struct Draft {
 #[derive(Debug, Default)]
 pub(super) struct Request {
     pub(super) version: bool,
+    pub(super) build: bool,
     pub(super) help: bool,
     pub(super) help_tls: bool,
     /// Signal command to send, such as `reload` or `quit=1234`. Empty if none was requested.

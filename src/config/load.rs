@@ -9,7 +9,7 @@ use gnatsd_core::accounts::Accounts;
 
 use super::changes::changes;
 use super::cli::{CommandLine, ValueKind, parse_bool};
-use super::draft::Draft;
+use super::draft::{Draft, Request};
 use super::error::{ConfigError, Reason};
 use super::findings::Findings;
 use super::flag::{Flag, GivenFlag, Section};
@@ -18,6 +18,7 @@ use super::options::{accounts, limits, logins};
 use super::prepare::Prepared;
 use super::settings::{Options, VERSION};
 use super::{file, help_tls};
+use crate::build_info;
 
 /// Action to take after processing the command line. Any non-empty output ends with a newline.
 #[derive(Clone, Debug)]
@@ -73,14 +74,12 @@ fn outcome(
     let request = by_flags.request;
     let version = || print(format!("{program}: v{VERSION}\n"));
     // These flags take effect in this order, whatever their order on the command line.
-    if request.version {
-        return Ok(version());
-    }
-    if request.help {
-        return Ok(print(usage()));
-    }
-    if request.help_tls {
-        return Ok(print(help_tls::text()));
+    match request {
+        Request { version: true, .. } => return Ok(version()),
+        Request { build: true, .. } => return Ok(print(build_info::description())),
+        Request { help: true, .. } => return Ok(print(usage())),
+        Request { help_tls: true, .. } => return Ok(print(help_tls::text())),
+        _ => {}
     }
     match &command_line.command {
         Some(command) if command.eq_ignore_ascii_case("version") => return Ok(version()),

@@ -34,6 +34,7 @@ use gnatsd_core::time::Time;
 use gnatsd_shards::{Handle, Runtime};
 
 use crate::auth::nkey::new_server_id;
+use crate::build_info;
 use crate::config::{self, ConfigSource, Options, Prepared};
 use crate::listen::OpenCounts;
 use crate::logging::{Destination, FATAL, Log, LogOptions};
@@ -328,7 +329,7 @@ fn write_process_id(options: &Options) -> Result<(), String> {
 fn log_start(prepared: &Prepared) {
     info!("Starting nats-server version {}", config::VERSION);
     debug!("Rust build version {}", env!("CARGO_PKG_RUST_VERSION"));
-    let commit = option_env!("GNATSD_COMMIT").unwrap_or("not set");
+    let commit = build_info::commit().unwrap_or("not set");
     info!("Git commit [{commit}]");
     for warning in &prepared.warnings {
         warn!("{warning}");

@@ -9,6 +9,7 @@ use gnatsd_core::engine::{EngineConfig, PortRules, Timeouts};
 use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::proto::info::ServerInfo;
 
+use crate::build_info;
 use crate::config::{self, Options, PortSettings, PortTls, Prepared};
 
 /// Shortest write deadline of a route, unless the `cluster` block sets one. As in nats-server.
@@ -134,6 +135,7 @@ fn server_info(options: &Options, server_id: &str) -> ServerInfo {
         server_name: server_name.to_owned(),
         version: config::VERSION.to_owned(),
         proto: 1,
+        git_commit: build_info::commit().map(str::to_owned),
         go: concat!("rust", env!("CARGO_PKG_RUST_VERSION")).to_owned(),
         headers: !options.no_header_support,
         max_payload: options.limits.payload_bytes_max,

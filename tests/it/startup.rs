@@ -1,5 +1,6 @@
 //! Tests of the command line, the start and the stop of the server.
 
+mod build;
 mod call_filter;
 mod command_line;
 mod files;

@@ -124,6 +124,22 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         flag: Some(Flag::new(
+            &["build"],
+            ValueKind::Bool,
+            Section::Common,
+            "    --build",
+            "Show the commit that this server is built from",
+        )),
+        about: "Prints the version, the git commit with its time, the profile and the target of this build, \
+                and exits.",
+        effect: Effect::Set(|draft, value| {
+            draft.request.build = bool(value)?;
+            Ok(())
+        }),
+        ..Opt::NEW
+    },
+    Opt {
+        flag: Some(Flag::new(
             &["help_tls"],
             ValueKind::Bool,
             Section::Common,

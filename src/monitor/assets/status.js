@@ -45,6 +45,7 @@ export function showStatus(snapshot) {
   const isNamed = server.name !== server.id;
   const facts = [
     `gnatsd ${server.version}`,
+    server.git_commit && `commit ${server.git_commit}`,
     server.cluster && `cluster ${server.cluster}`,
     isNamed ? `port ${server.port}` : `id ${server.id}`,
     ...server.tags,

@@ -22,6 +22,9 @@ pub struct ServerInfo {
     /// Protocol version. Version 1 means that the server may send further INFO messages at any
     /// time.
     pub proto: u8,
+    /// Git commit that the server was built from, if it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub git_commit: Option<String>,
     /// Version of the compiler that built the server. The field name comes from the Go server;
     /// clients only display the value.
     pub go: String,
@@ -113,6 +116,7 @@ mod tests {
             server_name: "n\"m".into(),
             version: "2.0.0".into(),
             proto: 1,
+            git_commit: None,
             go: "rust".into(),
             host: "0.0.0.0".into(),
             port: 4222,

@@ -29,6 +29,10 @@ pub(super) const FIGURES: &[Figure] = &[
     field("server_id", Server(|v| v.info.server_id.as_str().into())),
     field("version", Server(|v| v.info.version.as_str().into())),
     field("proto", Server(|v| v.info.proto.into())),
+    field(
+        "git_commit",
+        Server(|v| v.info.git_commit.as_deref().into()),
+    ),
     field("go", Server(|v| v.info.go.as_str().into())),
     field("host", Server(|v| v.info.host.as_str().into())),
     field("auth_required", Server(|v| if_true(v.info.auth_required))),

@@ -171,6 +171,16 @@ fn write_figure(out: &mut Exposition, varz: &Varz<'_>, figure: &Figure) {
 
 /// Writes the figures that `/varz` has in another form, or not at all.
 fn write_state(out: &mut Exposition, varz: &Varz<'_>, survey: &Survey) {
+    let commit = varz.info.git_commit.as_deref().unwrap_or_default();
+    out.metric(
+        "build_info",
+        Type::Gauge,
+        "Always 1. The labels name the build.",
+    )
+    .series(
+        &[("version", &varz.info.version), ("git_commit", commit)],
+        1,
+    );
     let help = "CPU time of the process.";
     out.metric("cpu_seconds", Type::Counter, help)
         .series(&[], process::cpu_time().as_secs_f64());

@@ -8,7 +8,8 @@ use gnatsd_core::engine::snapshot::{OwnerTotals, ShardStats, Traffic};
 use super::*;
 use crate::monitor::pages::figures::field;
 use crate::monitor::query::Query;
-use crate::monitor::tests::{FakeShards, get, pages, reported, serve};
+use crate::monitor::tests::{FakeShards, config, get, page, pages, reported, serve, serve_config};
+use crate::published::Published;
 use crate::shard::control::ShardReport;
 
 /// Returns the value of each series, without the prefix and the label of the server. Checks that
@@ -190,4 +191,19 @@ fn manual_names_every_series_and_their_number() {
         "{}",
         one.len()
     );
+}
+
+#[test]
+fn the_pages_name_the_commit_of_the_build() {
+    let mut config = config();
+    config.info.git_commit = Some("1a2b3c4".into());
+    let addr = serve_config(&Arc::default(), Arc::new(Published::new(config)));
+    assert_eq!(page(addr, "/varz")["git_commit"], "1a2b3c4");
+    assert_eq!(page(addr, "/statez")["server"]["git_commit"], "1a2b3c4");
+    let (_, _, body) = get(addr, "/metrics");
+    let line = body
+        .lines()
+        .find(|line| line.starts_with("gnatsd_build_info{"));
+    let labels = r#"version="2.0.0",git_commit="1a2b3c4"} 1"#;
+    assert!(line.is_some_and(|line| line.ends_with(labels)), "{line:?}");
 }

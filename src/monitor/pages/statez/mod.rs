@@ -189,6 +189,7 @@ fn server(varz: &Varz<'_>) -> Value {
         "id": info.server_id,
         "name": info.server_name,
         "version": info.version,
+        "git_commit": info.git_commit,
         "start": varz.request.millis(Time::ZERO),
         "host": info.host,
         "port": info.port,
