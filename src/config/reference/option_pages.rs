@@ -43,7 +43,7 @@ The server starts without them, and logs the consequence.
 const REFUSED_HEAD: &str = "
 ## Options that are refused
 
-The server does not start with these options. Without them, it would admit other clients or present another certificate than the file intends.
+The server does not start with these options. Without them, it would admit other clients or use other certificates than the file intends.
 
 ";
 
