@@ -206,10 +206,10 @@ impl Answers {
             // To a page, an empty name would mean all accounts.
             _ if name.is_some_and(str::is_empty) => Outcome::Silent,
             Action::Page(path, _) => self.pages.create_data(path, &query).into(),
-            Action::AccountStats => match self.pages.create_data("/accstatz", &query) {
-                Ok(page) if page.ends_with(b"[]}") => Outcome::Silent,
-                page => page.into(),
-            },
+            Action::AccountStats => {
+                let page = self.pages.account_statistics(&query).transpose();
+                page.map_or(Outcome::Silent, Outcome::from)
+            }
             Action::AccountInfo => self.pages.account_detail(&query).into(),
             Action::AccountConnections => match account.filter(|_| !config.info.ldm) {
                 Some(account) => {

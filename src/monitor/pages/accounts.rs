@@ -56,23 +56,36 @@ impl Messages {
     }
 }
 
-/// Creates `/accstatz`. An account without connections is listed only with the parameter `unused`.
-/// The parameter `acc` selects accounts, and can be repeated.
+impl<'a> Accstatz<'a> {
+    /// Lists the accounts. One without connections is listed only with the parameter `unused`. The
+    /// parameter `acc` selects accounts, and can be repeated.
+    fn new(request: &'a Request<'_>) -> Result<Self, PageError> {
+        let includes_unused = request.query.boolean("unused")?;
+        let wanted: HashSet<&[u8]> = request.query.texts("acc").collect();
+        let (usages, unused) = (usages(request)?, Usage::default());
+        let listed = request.config.accounts.iter().filter_map(|account| {
+            let (name, usage) = (account.name(), usages.get(&account.id()).unwrap_or(&unused));
+            let is_wanted = wanted.is_empty() || wanted.contains(name.as_bytes());
+            (is_wanted && (includes_unused || usage.connections > 0))
+                .then(|| AccountStats::new(name, usage))
+        });
+        Ok(Accstatz {
+            server_id: &request.config.info.server_id,
+            now: request.now(),
+            account_statz: listed.collect(),
+        })
+    }
+}
+
+/// Creates `/accstatz`.
 pub(super) fn accstatz(request: &Request<'_>) -> Result<Content, PageError> {
-    let includes_unused = request.query.boolean("unused")?;
-    let wanted: HashSet<&[u8]> = request.query.texts("acc").collect();
-    let (usages, unused) = (usages(request)?, Usage::default());
-    let listed = request.config.accounts.iter().filter_map(|account| {
-        let (name, usage) = (account.name(), usages.get(&account.id()).unwrap_or(&unused));
-        let is_wanted = wanted.is_empty() || wanted.contains(name.as_bytes());
-        (is_wanted && (includes_unused || usage.connections > 0))
-            .then(|| AccountStats::new(name, usage))
-    });
-    request.json(&Accstatz {
-        server_id: &request.config.info.server_id,
-        now: request.now(),
-        account_statz: listed.collect(),
-    })
+    request.json(&Accstatz::new(request)?)
+}
+
+/// Creates `/accstatz`, or returns `None` if it would list no account.
+pub(super) fn accstatz_unless_empty(request: &Request<'_>) -> Result<Option<Content>, PageError> {
+    let page = Some(Accstatz::new(request)?).filter(|page| !page.account_statz.is_empty());
+    page.map(|page| request.json(&page)).transpose()
 }
 
 /// Returns the figures of each account that has been used. Without configured accounts, those of

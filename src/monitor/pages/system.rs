@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use gnatsd_core::interest::AccountId;
 
-use super::{Content, PageError, Pages, Request, account_detail, accounts, statsz};
+use super::{PageError, Pages, Request, account_detail, accounts, statsz};
 use crate::monitor::query::Query;
 use crate::monitor::survey::Usage;
 use crate::shard::clock::Clock;
@@ -17,9 +17,17 @@ impl Pages {
     /// Returns an error if a parameter is invalid, or a shard does not respond.
     pub fn create_data(&self, path: &str, query: &Query) -> Result<Vec<u8>, String> {
         let page = self.table.iter().find(|page| page.path == path);
-        self.run(query, |request| {
-            (page.ok_or(PageError::NotFound)?.make)(request)
-        })
+        let make = |request: &Request<'_>| (page.ok_or(PageError::NotFound)?.make)(request);
+        Ok(self.run(query, make)?.body)
+    }
+
+    /// Creates `/accstatz`. Returns `None` if it would list no account.
+    ///
+    /// # Errors
+    /// Returns an error if a parameter is invalid, or a shard does not respond.
+    pub fn account_statistics(&self, query: &Query) -> Result<Option<Vec<u8>>, String> {
+        let page = self.run(query, accounts::accstatz_unless_empty)?;
+        Ok(page.map(|page| page.body))
     }
 
     /// Returns the details of the account in the parameter `acc`, as `/accountz` has them.
@@ -27,7 +35,7 @@ impl Pages {
     /// # Errors
     /// Returns an error if the account does not exist, or a shard does not respond.
     pub fn account_detail(&self, query: &Query) -> Result<Vec<u8>, String> {
-        self.run(query, account_detail::bare)
+        Ok(self.run(query, account_detail::bare)?.body)
     }
 
     /// Returns the statistics of the server, which knows `active_servers` including itself.
@@ -35,9 +43,8 @@ impl Pages {
     /// # Errors
     /// Returns an error if a shard does not respond.
     pub fn statistics(&self, active_servers: usize) -> Result<Vec<u8>, String> {
-        self.run(&Query::default(), |request| {
-            statsz::page(request, active_servers)
-        })
+        let make = |request: &Request<'_>| statsz::page(request, active_servers);
+        Ok(self.run(&Query::default(), make)?.body)
     }
 
     /// Returns the figures of the accounts that have been used. `None` if a shard does not respond.
@@ -56,18 +63,18 @@ impl Pages {
         &self.clock
     }
 
-    fn run(
+    fn run<T>(
         &self,
         query: &Query,
-        make: impl FnOnce(&Request<'_>) -> Result<Content, PageError>,
-    ) -> Result<Vec<u8>, String> {
+        make: impl FnOnce(&Request<'_>) -> Result<T, PageError>,
+    ) -> Result<T, String> {
         let process = self.process_use();
         self.history().refresh_cpu(process);
         let request = Request {
             is_from_system: true,
             ..self.request(query)
         };
-        make(&request).map(|page| page.body).map_err(describe)
+        make(&request).map_err(describe)
     }
 }
 
