@@ -43,7 +43,7 @@ pub enum HeadError {
     NoHost,
     /// The field `Host` is repeated.
     ManyHosts,
-    /// The version is neither HTTP/1.0 nor HTTP/1.1.
+    /// The major version of HTTP is not 1.
     Version,
     /// The head is longer than [`HEAD_BYTES_MAX`], or has too many fields.
     TooLarge,
@@ -97,10 +97,13 @@ impl Request {
         match head.parse(bytes) {
             Ok(httparse::Status::Complete(_)) => {}
             Err(httparse::Error::TooManyHeaders) => return Err(HeadError::TooLarge),
-            Err(httparse::Error::Version) if has_version(bytes) => return Err(HeadError::Version),
+            Err(httparse::Error::Version) => return Request::parse(&as_version_1_1(bytes)?),
             Ok(httparse::Status::Partial) | Err(_) => return Err(HeadError::Malformed),
         }
-        let target = Target::parse(head.path.unwrap_or_default().as_bytes());
+        let target = match (head.method, head.path.unwrap_or_default()) {
+            (Some("OPTIONS"), "*") => Some(Target::whole_server()),
+            (_, path) => Target::parse(path.as_bytes()),
+        };
         let fields = head.headers.iter();
         let fields = fields.map(|field| (field.name.into(), field.value.into()));
         let mut request = Request {
@@ -111,7 +114,9 @@ impl Request {
             fields: fields.collect(),
         };
         request.body = request.announced_body()?;
+        let has_blank = |host: &[u8]| host.iter().any(u8::is_ascii_whitespace);
         match request.fields("Host").count() {
+            1 if request.fields("Host").any(has_blank) => Err(HeadError::Malformed),
             0 if !request.is_http_1_0 => Err(HeadError::NoHost),
             0 | 1 => Ok(request),
             _ => Err(HeadError::ManyHosts),
@@ -136,6 +141,16 @@ impl Request {
         tokens.any(|own| own.trim_ascii().eq_ignore_ascii_case(token.as_bytes()))
     }
 
+    /// Returns about how much memory the request holds, in bytes.
+    pub fn heap_bytes(&self) -> usize {
+        // The list and the allocator add about this much to each field.
+        let fields = self
+            .fields
+            .iter()
+            .map(|(name, value)| name.len() + value.len() + 64);
+        self.method.len() + self.target.path.len() + self.target.query.len() + fields.sum::<usize>()
+    }
+
     /// Returns whether the client wants to reuse the connection.
     pub fn wants_keep_alive(&self) -> bool {
         !self.has_token("Connection", "close")
@@ -147,12 +162,15 @@ impl Request {
         let length = lengths.next().unwrap_or(Some(0));
         let length = length.filter(|_| lengths.all(|other| other == length));
         let length = length.ok_or(HeadError::Malformed)?;
-        Ok(
-            match self.field("Transfer-Encoding").or(self.field("Expect")) {
-                Some(_) => Body::Unsized,
-                None => Body::Sized(length),
-            },
-        )
+        let codings = self
+            .fields("Transfer-Encoding")
+            .flat_map(|v| v.split(|&b| b == b','));
+        match codings.last().map(<[u8]>::trim_ascii) {
+            // With any other last coding, the end of the body is unknown.
+            Some(last) if !last.eq_ignore_ascii_case(b"chunked") => Err(HeadError::Malformed),
+            None if self.field("Expect").is_none() => Ok(Body::Sized(length)),
+            _ => Ok(Body::Unsized),
+        }
     }
 }
 
@@ -166,15 +184,23 @@ impl fmt::Debug for Request {
     }
 }
 
-/// Returns whether the third word of the request line has the form of an HTTP version.
-fn has_version(bytes: &[u8]) -> bool {
+/// Returns a copy of a head in which a higher minor version, such as HTTP/1.2, is HTTP/1.1. Source:
+/// RFC 9110, section 2.5.
+///
+/// # Errors
+///
+/// Returns an error if the request line ends with another version, or with none.
+fn as_version_1_1(bytes: &[u8]) -> Result<Vec<u8>, HeadError> {
     let line = bytes.split(|&byte| byte == b'\n').next();
-    let mut words = line.unwrap_or_default().splitn(3, |&byte| byte == b' ');
-    let version = words.nth(2).unwrap_or_default().trim_ascii_end();
-    matches!(
-        version.strip_prefix(b"HTTP/"),
-        Some([b'0'..=b'9', b'.', b'0'..=b'9'])
-    )
+    let line = line.unwrap_or_default().trim_ascii_end();
+    let version = line.splitn(3, |&byte| byte == b' ').nth(2);
+    match version.and_then(|version| version.strip_prefix(b"HTTP/")) {
+        Some([b'1', b'.', b'2'..=b'9']) => {
+            Ok([&line[..line.len() - 1], b"1", &bytes[line.len()..]].concat())
+        }
+        Some([b'0'..=b'9', b'.', b'0'..=b'9']) => Err(HeadError::Version),
+        _ => Err(HeadError::Malformed),
+    }
 }
 
 fn parse_length(digits: &[u8]) -> Option<u64> {
@@ -240,6 +266,7 @@ mod tests {
                 false,
                 Body::Sized(0),
             ),
+            ("HTTP/1.2\r\nHost: a", true, Body::Sized(0)),
             ("HTTP/1.0\r\nHost: a", false, Body::Sized(0)),
             ("HTTP/1.0\r\nConnection: Keep-Alive", true, Body::Sized(0)),
             (
@@ -284,6 +311,14 @@ mod tests {
             ),
             ("GET / HTTP/2.0\r\nHost: a\r\n\r\n", HeadError::Version),
             ("GET / HTTP/1\r\nHost: a\r\n\r\n", HeadError::Malformed),
+            ("GET / HTTP/1.2\r\n\r\n", HeadError::NoHost),
+            ("GET / HTTP/1.2x\r\nHost: a\r\n\r\n", HeadError::Malformed),
+            ("GET * HTTP/1.1\r\nHost: a\r\n\r\n", HeadError::Malformed),
+            ("GET / HTTP/1.1\r\nHost: a b\r\n\r\n", HeadError::Malformed),
+            (
+                "GET / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked, x\r\n\r\n",
+                HeadError::Malformed,
+            ),
             ("GET /\r\n\r\n", HeadError::Malformed),
             ("GET /a b HTTP/1.1\r\nHost: a\r\n\r\n", HeadError::Malformed),
             ("G\"T / HTTP/1.1\r\nHost: a\r\n\r\n", HeadError::Malformed),

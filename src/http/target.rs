@@ -29,6 +29,15 @@ impl Target {
         Some(Target { host, path, query })
     }
 
+    /// Returns the target `*`, with which `OPTIONS` asks about the server and not about a page.
+    pub fn whole_server() -> Self {
+        Target {
+            host: None,
+            path: b"*".into(),
+            query: Vec::new(),
+        }
+    }
+
     /// Returns the location to redirect to if the path contains empty, `.` or `..` segments.
     pub fn redirect(&self) -> Option<String> {
         let clean = clean_path(&self.path);

@@ -9,9 +9,11 @@
 //! | `line` | log line without its format, and its maximum length |
 //! | `queue` | queue between the threads that log and the log thread |
 //! | `writer` | log thread |
+//! | `limited` | limit for the errors that strangers can cause |
 //! | `style` | formats of lines |
 //! | `sink` | standard error, files with rotation, and syslog |
 
+mod limited;
 mod line;
 mod queue;
 mod sink;
@@ -25,6 +27,7 @@ use std::time::Duration;
 
 use log::{Level, LevelFilter, Metadata, Record};
 
+pub use limited::LimitedLog;
 use line::{Severity, log_text};
 use queue::{Command, Queue};
 pub use sink::Destination;

@@ -8,9 +8,10 @@
 //! - `pages` creates the pages, also for the system account. `assets` has the files of the start
 //!   page.
 //! - `history.rs` keeps the rates of ten minutes, and `survey.rs` adds up users and routes.
-//! - `shards.rs` queries the shards. Long lists come in parts.
+//! - `shards.rs` queries the shards. Long lists come in parts. `health.rs` finds a silent shard.
 
 mod format;
+mod health;
 mod history;
 mod http;
 mod json;

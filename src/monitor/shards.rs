@@ -3,19 +3,20 @@
 //! No other thread reads the memory of a shard. The shard answers a query between two turns of its
 //! loop and returns long lists in pages.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use gnatsd_core::engine::snapshot::{
     AccountTotals, ConnLoad, ConnQuery, ConnSnapshot, OwnerTotals, Page, SubSnapshot, SubjectCount,
 };
-use gnatsd_core::route::DownRoute;
+use gnatsd_core::route::Membership;
 use gnatsd_shards::Handle;
 
 use crate::shard::control::{Control, RouteReport, ShardReport};
-use crate::shard::summary::Summary;
+use crate::shard::summary::{ClientCertificates, Summary};
 
 /// Maximum number of entries fetched from a shard per query. Kept small so that the shard is not
 /// blocked for long.
@@ -42,6 +43,9 @@ pub(super) trait ShardQueries: Send + Sync {
     /// Returns the counters of all shards, ordered by shard number.
     fn stats(&self) -> Result<Vec<ShardReport>, ShardUnavailable>;
 
+    /// Asks each shard for its counters, and returns the receivers of the answers without waiting.
+    fn probe(&self) -> Vec<Receiver<ShardReport>>;
+
     /// Calls `take` for each connection that matches `query`, ignoring the query's cursor and
     /// limit.
     fn connections(
@@ -63,8 +67,8 @@ pub(super) trait ShardQueries: Send + Sync {
     /// date.
     fn loads(&self) -> Result<Vec<ConnLoad>, ShardUnavailable>;
 
-    /// Returns the totals of users and other servers on each shard, and the routes that are down.
-    fn owners(&self) -> Result<(Vec<OwnerTotals>, Vec<DownRoute>), ShardUnavailable>;
+    /// Returns the totals of users and other servers on each shard, and the state of the cluster.
+    fn owners(&self) -> Result<(Vec<OwnerTotals>, Membership), ShardUnavailable>;
 
     /// Returns the totals of the accounts on each shard.
     fn accounts(&self) -> Result<Vec<AccountTotals>, ShardUnavailable>;
@@ -83,6 +87,13 @@ pub(super) trait ShardQueries: Send + Sync {
 
     /// Returns the sample of subjects of each shard.
     fn subjects(&self) -> Result<Vec<SubjectCount>, ShardUnavailable>;
+
+    /// Calls `take` for each open TLS connection with one of these ids.
+    fn certificates(
+        &self,
+        ids: HashSet<u64>,
+        take: &mut dyn FnMut(ClientCertificates),
+    ) -> Result<(), ShardUnavailable>;
 
     /// Fetches the full subscription list for each open connection whose snapshot was truncated.
     fn complete_subjects(
@@ -113,6 +124,16 @@ impl ShardQueries for Vec<Handle<Control>> {
         ask_all(self, |_, to| Control::Stats(to))
     }
 
+    fn probe(&self) -> Vec<Receiver<ShardReport>> {
+        let probe = |shard: &Handle<Control>| {
+            let (to, answer) = bounded(1);
+            // Unlike a query, a probe must not be dropped. A shard that has ended never answers.
+            let _ = shard.send(Control::Stats(to));
+            answer
+        };
+        self.iter().map(probe).collect()
+    }
+
     fn loads(&self) -> Result<Vec<ConnLoad>, ShardUnavailable> {
         let mut loads = Vec::new();
         let request = |from, to| Control::Summary(Summary::Loads(from, LOAD_ENTRIES, to));
@@ -123,10 +144,11 @@ impl ShardQueries for Vec<Handle<Control>> {
         Ok(loads)
     }
 
-    fn owners(&self) -> Result<(Vec<OwnerTotals>, Vec<DownRoute>), ShardUnavailable> {
+    fn owners(&self) -> Result<(Vec<OwnerTotals>, Membership), ShardUnavailable> {
         let responses = ask_all(self, |_, to| Control::Summary(Summary::Owners(to)))?;
-        let (owners, down): (Vec<_>, Vec<_>) = responses.into_iter().unzip();
-        Ok((joined(owners), joined(down)))
+        let (owners, mut memberships): (Vec<_>, Vec<_>) = responses.into_iter().unzip();
+        // If there are routes, the last shard owns them.
+        Ok((joined(owners), memberships.pop().unwrap_or_default()))
     }
 
     fn accounts(&self) -> Result<Vec<AccountTotals>, ShardUnavailable> {
@@ -165,6 +187,23 @@ impl ShardQueries for Vec<Handle<Control>> {
 
     fn subjects(&self) -> Result<Vec<SubjectCount>, ShardUnavailable> {
         ask_all(self, |_, to| Control::Summary(Summary::Subjects(to))).map(joined)
+    }
+
+    fn certificates(
+        &self,
+        ids: HashSet<u64>,
+        take: &mut dyn FnMut(ClientCertificates),
+    ) -> Result<(), ShardUnavailable> {
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let ids = Arc::new(ids);
+        let request =
+            |from, to| Control::Summary(Summary::Certificates(Arc::clone(&ids), from, to));
+        each_page(self, request, &mut |client| {
+            take(client);
+            ControlFlow::Continue(())
+        })
     }
 
     fn routes(&self) -> Result<RouteReport, ShardUnavailable> {

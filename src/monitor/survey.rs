@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gnatsd_core::engine::snapshot::{ConnLoad, Traffic};
 use gnatsd_core::interest::AccountId;
-use gnatsd_core::route::DownRoute;
+use gnatsd_core::route::Membership;
 
 use super::shards::{ShardQueries, ShardUnavailable};
 
@@ -50,7 +50,7 @@ pub(super) struct Survey {
     pub(super) users: Usages,
     /// Other servers that have had a route.
     pub(super) routes: Usages,
-    pub(super) down_routes: Vec<DownRoute>,
+    pub(super) membership: Membership,
 }
 
 impl Survey {
@@ -62,9 +62,9 @@ impl Survey {
     pub(super) fn take(shards: &dyn ShardQueries) -> Result<Self, ShardUnavailable> {
         // The totals only include what the loads have shown, so they come second.
         let loads = shards.loads()?;
-        let (owners, down_routes) = shards.owners()?;
+        let (owners, membership) = shards.owners()?;
         let mut survey = Survey {
-            down_routes,
+            membership,
             ..Survey::default()
         };
         // A shard has one copy of each name, so its address is a faster key than its text.

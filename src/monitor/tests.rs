@@ -2,6 +2,7 @@
 
 mod several_shards;
 
+use std::collections::HashSet;
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::ops::ControlFlow;
@@ -9,6 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crossbeam_channel::{Receiver, Sender, bounded};
 use gnatsd_core::engine::snapshot::{
     AccountTotals, ConnAccount, ConnLoad, ConnQuery, ConnSnapshot, OwnerTotals, ShardStats,
     SubSnapshot, SubjectCount, Traffic,
@@ -16,7 +18,7 @@ use gnatsd_core::engine::snapshot::{
 use gnatsd_core::interest::{AccountId, ConnKey};
 use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::proto::info::ServerInfo;
-use gnatsd_core::route::DownRoute;
+use gnatsd_core::route::Membership;
 use gnatsd_core::time::Time;
 use serde_json::Value;
 
@@ -27,6 +29,7 @@ use crate::config::Options;
 use crate::published::Published;
 use crate::shard::clock::Clock;
 use crate::shard::control::{RouteReport, ShardReport};
+use crate::shard::summary::ClientCertificates;
 
 /// Returns a snapshot of an open connection that has seen no traffic.
 pub(super) fn conn(cid: u64) -> ConnSnapshot {
@@ -94,6 +97,8 @@ pub(super) struct FakeShards {
     pub(super) surveys: AtomicUsize,
     /// Number of queries that asked for round-trip times to be measured.
     pub(super) rtt_queries: AtomicUsize,
+    /// Senders for the answers to all probes so far.
+    pub(super) probes: Mutex<Vec<Sender<ShardReport>>>,
     /// Fault currently injected into the mock shards, if any.
     pub(super) fault: Mutex<Option<Fault>>,
 }
@@ -110,13 +115,19 @@ impl ShardQueries for Arc<FakeShards> {
     fn stats(&self) -> Result<Vec<ShardReport>, ShardUnavailable> {
         let fault = || *self.fault.lock().unwrap();
         while matches!(fault(), Some(Fault::Blocks)) {
-            std::thread::yield_now();
+            std::thread::sleep(Duration::from_millis(1));
         }
         match fault() {
             None | Some(Fault::Blocks) => Ok(self.stats.clone()),
             Some(Fault::Unavailable) => Err(ShardUnavailable),
             Some(Fault::Panics) => panic!("simulated panic"),
         }
+    }
+
+    fn probe(&self) -> Vec<Receiver<ShardReport>> {
+        let (senders, receivers): (Vec<_>, _) = self.stats.iter().map(|_| bounded(1)).unzip();
+        self.probes.lock().unwrap().extend(senders);
+        receivers
     }
 
     fn routes(&self) -> Result<RouteReport, ShardUnavailable> {
@@ -129,10 +140,10 @@ impl ShardQueries for Arc<FakeShards> {
         Ok(open.map(|conn| load(conn.cid)).collect())
     }
 
-    fn owners(&self) -> Result<(Vec<OwnerTotals>, Vec<DownRoute>), ShardUnavailable> {
+    fn owners(&self) -> Result<(Vec<OwnerTotals>, Membership), ShardUnavailable> {
         Ok((
             self.owners.lock().unwrap().clone(),
-            self.routes.down.clone(),
+            self.routes.membership.clone(),
         ))
     }
 
@@ -159,6 +170,14 @@ impl ShardQueries for Arc<FakeShards> {
 
     fn subjects(&self) -> Result<Vec<SubjectCount>, ShardUnavailable> {
         Ok(self.subjects.clone())
+    }
+
+    fn certificates(
+        &self,
+        _: HashSet<u64>,
+        _: &mut dyn FnMut(ClientCertificates),
+    ) -> Result<(), ShardUnavailable> {
+        Ok(())
     }
 
     fn connections(
@@ -427,4 +446,51 @@ fn open_pages_share_one_sample() {
     }
     let allowed = 1 + start.elapsed().as_millis() / 900;
     assert!(fake.surveys.load(SeqCst) as u128 <= allowed);
+}
+
+#[test]
+fn other_origins_can_read_all_json_pages_but_that_of_the_start_page() {
+    let (addr, _) = serve(FakeShards::default());
+    for (path, is_shared) in [("/varz", true), ("/healthz", true), ("/statez", false)] {
+        let text = exchange(addr, &format!("GET {path} HTTP/1.0\r\n\r\n"));
+        assert_eq!(
+            text.contains("Access-Control-Allow-Origin: *"),
+            is_shared,
+            "{path}"
+        );
+        let (_, _, body) = get(addr, &format!("{path}?callback=f"));
+        assert_eq!(body.starts_with("f("), is_shared, "{path}");
+    }
+}
+
+#[test]
+fn health_fails_while_a_shard_is_silent() {
+    let (addr, fake) = serve(FakeShards {
+        stats: vec![ShardReport::default()],
+        fault: Some(Fault::Unavailable).into(),
+        ..FakeShards::default()
+    });
+    let start = std::time::Instant::now();
+    while get(addr, "/healthz").0 == 200 {
+        assert!(start.elapsed() < Duration::from_secs(60));
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    assert!(start.elapsed() > Duration::from_secs(4));
+    let want = r#"{"status":"unavailable","error":"shard 0 does not answer"}"#;
+    assert_eq!(
+        get(addr, "/healthz"),
+        (503, "application/json".into(), want.into())
+    );
+    *fake.fault.lock().unwrap() = None;
+    let probe = fake.probes.lock().unwrap().remove(0);
+    probe.send(ShardReport::default()).unwrap();
+    page(addr, "/healthz");
+}
+
+#[test]
+fn health_fails_when_the_server_stops() {
+    let pages = pages();
+    pages.announce_stop();
+    let (status, _, body) = get(listen(pages), "/healthz");
+    assert_eq!((status, body.contains("stopping")), (503, true));
 }

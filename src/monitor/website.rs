@@ -9,7 +9,7 @@ use super::http::{Effort, SHARD_UNAVAILABLE_BODY, Site};
 use super::pages::{Content, Kind, PageError, Pages};
 use super::query::Query;
 use crate::auth::Authenticator;
-use crate::http::{Request, Response, clean_path, escape_path};
+use crate::http::{Request, Response, Target, clean_path, escape_path};
 use crate::tls::TlsServer;
 
 /// Policy of the start page. It may only load its own files, and no text can become markup.
@@ -27,10 +27,15 @@ enum Destination<'a> {
     Moved(String),
     /// Nothing, because the path is outside of `http_base_path`.
     Outside,
+    /// The server as a whole, which has nothing to tell.
+    Server,
 }
 
 impl<'a> Destination<'a> {
     fn of(request: &'a Request, config: &ActiveConfig) -> Self {
+        if request.target == Target::whole_server() {
+            return Destination::Server;
+        }
         if let Some(location) = request.target.redirect() {
             return Destination::Moved(location);
         }
@@ -59,29 +64,34 @@ impl Site for Pages {
         }
     }
 
+    fn record_refused_login(&self) {
+        self.count_refused_login();
+    }
+
     fn effort(&self, request: &Request) -> Effort {
         match Destination::of(request, &self.config()) {
             Destination::Page(path) => self.effort_for(path, &Query::parse(&request.target.query)),
-            Destination::Moved(_) | Destination::Outside => Effort::None,
+            Destination::Moved(_) | Destination::Outside | Destination::Server => Effort::None,
         }
     }
 
     fn response(&self, request: &Request) -> Response {
         let config = self.config();
         let query = Query::parse(&request.target.query);
-        let result = match Destination::of(request, &config) {
-            Destination::Page(path) => self.create(path, &query),
+        let (result, is_shared) = match Destination::of(request, &config) {
+            Destination::Page(path) => (self.create(path, &query), self.is_for_other_origins(path)),
             Destination::Moved(location) => return Response::moved(&location),
-            Destination::Outside => Err(PageError::NotFound),
+            Destination::Server => return Response::empty(200),
+            Destination::Outside => (Err(PageError::NotFound), false),
         };
         // With a login, no page of another origin may read a response, because the browser would
         // add the credentials for it.
-        let is_shared = config.login.is_none();
+        let is_shared = is_shared && config.login.is_none();
         match (result, query.callback()) {
             (Err(PageError::NotFound), _) => Response::error(404, "404 page not found\n"),
             (_, Err(error)) | (Err(PageError::Invalid(error)), _) => Response::error(400, error.0),
             (Err(PageError::Unavailable), _) => Response::error(503, SHARD_UNAVAILABLE_BODY),
-            (Err(PageError::Unhealthy(body)), _) => json(503, body.into(), is_shared),
+            (Err(PageError::Unhealthy(body)), _) => json(503, body, is_shared),
             (Err(PageError::Encoding), _) => Response::error(500, "Error marshaling response\n"),
             (Ok(content), Ok(callback)) => success(content, callback, is_shared),
         }

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use crossbeam_channel::{Receiver, bounded, never};
 use gnatsd_core::engine::{ClusterConfig, EngineConfig};
@@ -21,6 +22,9 @@ use crate::listen::ConnectionIds;
 use crate::shard::control::{ClusterChange, Control, RouteServices};
 use crate::shard::{ShardConfig, roll_out};
 use crate::text::host_port;
+
+/// Longest wait for the shards to send the INFO about lame duck mode.
+const LAME_DUCK_INFO_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Route protocol version that this server announces to other servers. See [`RouteInfo::proto`].
 const ROUTE_PROTO: i64 = 2;
@@ -97,6 +101,10 @@ impl Server {
             cluster.info.ldm = true;
         }
         self.update_info(config);
+        // A server without clients stops at once. The members would then take it for lost.
+        if let (Some(_), Some(rollout)) = (&self.options.cluster, &self.other_servers.rollout) {
+            let _ = rollout.recv_timeout(LAME_DUCK_INFO_TIMEOUT);
+        }
     }
 
     /// Adds the state of the cluster to `config`, and switches to it if an INFO has changed.

@@ -174,10 +174,11 @@ impl Server {
         let monitor = Monitor::new(active, &clock, runtime.handles());
         let mut acceptors = Acceptors::new(&counts, runtime.handles(), &monitor.pages);
         let ports = &prepared.ports;
-        listeners.serve(|kind| kind == PortKind::Monitor, &mut acceptors, ports)?;
         let system = start_system(&monitor, runtime.handles())?;
         log_server_id(&info.server_id);
         listeners.listen_for_clients()?;
+        // Until here, a request for `/healthz` waits in the backlog.
+        listeners.serve(|kind| kind == PortKind::Monitor, &mut acceptors, ports)?;
         write_process_id(options)?;
         listeners.serve(PortKind::has_clients, &mut acceptors, ports)?;
         let ports_file = PortsFile::write(prepared, &bound);

@@ -46,6 +46,16 @@ impl Monitor {
             // Sending fails only if the server is stopping.
             let _ = shard.send(Control::KeepClosed(closed_max(all, at, self.shards.len())));
         }
+        self.forget_missing_members();
+    }
+
+    /// Ends the warnings about members of the cluster that an operator has removed.
+    fn forget_missing_members(&self) {
+        // If there are routes, the last shard owns them.
+        if let Some(shard) = self.shards.last() {
+            // Sending fails only if the server is stopping.
+            let _ = shard.send(Control::ForgetMissingMembers);
+        }
     }
 
     /// Takes over the INFO for clients after it has changed without a reload.
@@ -63,9 +73,14 @@ impl Monitor {
     /// Records that a reload has failed, so that the old configuration is still in use.
     pub(super) fn count_failed_reload(&self) {
         let old = self.config.read();
+        // Without a file, each reload fails, and there is no configuration to mend.
+        let has_file = !old.digest.is_empty();
+        if !has_file {
+            self.forget_missing_members();
+        }
         self.config.replace(ActiveConfig {
             failed_reloads: old.failed_reloads + 1,
-            has_failed_reload: true,
+            has_failed_reload: has_file,
             ..(*old).clone()
         });
     }

@@ -32,6 +32,7 @@ impl Server {
     /// Pending messages are still delivered, except to clients that read too slowly. See
     /// [`Engine::stop`](gnatsd_core::engine::Engine::stop).
     fn stop(mut self) {
+        self.monitor.pages.announce_stop();
         drop(self.ports_file);
         self.listeners.close(PortKind::has_clients);
         drop(self.placement);

@@ -14,7 +14,7 @@ use gnatsd_core::engine::snapshot::{
 };
 use gnatsd_core::engine::{Flow, Move};
 use gnatsd_core::interest::ConnKey;
-use gnatsd_core::route::{ClientUrls, Dial, DialId, DownRoute};
+use gnatsd_core::route::{ClientUrls, Dial, DialId, Membership};
 use gnatsd_core::time::Time;
 use gnatsd_shards::{Handle, LoopStats};
 
@@ -42,6 +42,8 @@ pub enum Control {
     Dialled(Dial, Result<Accepted, String>),
     /// Requests a snapshot of the routes to other servers.
     Routes(Sender<RouteReport>),
+    /// Stops expecting the members of the cluster that have no route now.
+    ForgetMissingMembers,
     /// Reports the result of a credential check that ran on another thread.
     LoginDecided(LoginDecision),
     /// Hands a TLS session back to the shard after a handshake step ran on a helper thread.
@@ -85,8 +87,8 @@ pub enum Control {
 pub struct RouteReport {
     /// One route for each member.
     pub open: Vec<RouteSnapshot>,
-    /// Configured routes that lead to no member.
-    pub down: Vec<DownRoute>,
+    /// State of the other servers and of the configured routes.
+    pub membership: Membership,
 }
 
 /// Statistics of a shard.
@@ -104,6 +106,8 @@ pub struct ShardReport {
     pub run: LoopStats,
     /// Number of used entries in the lanes to other shards. A large batch uses several entries.
     pub lane_depth: u64,
+    /// Number of WebSocket requests from an origin that is not allowed.
+    pub refused_origins: u64,
     /// Activity that dominated the longest event loop turn. Empty before the first turn.
     pub longest_turn_cause: &'static str,
 }

@@ -105,6 +105,8 @@ pub(super) struct Handshakes {
     failures: FailureLog,
     /// Log for wrong PROXY headers.
     header_failures: FailureLog,
+    /// Number of WebSocket requests from an origin that is not allowed.
+    refused_origins: u64,
     /// Memory freed by failed handshakes since it was last returned to the system, in bytes.
     freed: usize,
 }
@@ -122,6 +124,11 @@ impl Handshakes {
     /// to the WebSocket port counts as a client only after its handshake.
     pub(super) fn client_count(&self) -> usize {
         self.client_count
+    }
+
+    /// Returns the number of WebSocket requests that were refused because of their origin.
+    pub(super) fn refused_origins(&self) -> u64 {
+        self.refused_origins
     }
 
     #[inline]
@@ -359,8 +366,9 @@ impl Handshakes {
                 }
             }
             Progress::OnHelper => {}
-            Progress::Refused(reason) => {
-                let text = format!("websocket handshake error: {reason}");
+            Progress::Refused(refusal) => {
+                self.refused_origins += u64::from(refusal.is_for_origin);
+                let text = format!("websocket handshake error: {}", refusal.reason);
                 let peer = peer_of(pending.handshake.connection());
                 self.failures
                     .add("websocket handshakes", peer, &text, false, now);

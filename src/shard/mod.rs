@@ -287,6 +287,7 @@ impl ShardService {
                     engine.open_internal(&mut edge, key, now);
                 }
             }
+            SystemControl::MemberLeaves(id) => engine.mark_member_leaving(&id),
             SystemControl::Kick(cid, to) => {
                 if engine.kick(&mut edge, cid, now) {
                     let _ = to.try_send(Ok(()));
@@ -379,6 +380,7 @@ impl ShardService {
             engine,
             run: io.stats(),
             lane_depth: self.lanes.depth() as u64,
+            refused_origins: self.handshakes.refused_origins(),
             longest_turn_cause: self.turn_cause.of_longest_turn(),
         }
     }
@@ -418,9 +420,10 @@ impl Service for ShardService {
                 engine.handle_lookup(id, result.as_deref().map_err(String::as_str), now);
             }
             Control::Routes(to) => {
-                let (open, down) = (engine.routes(), engine.down_routes());
-                drop(to.try_send(RouteReport { open, down }));
+                let (open, membership) = (engine.routes(), engine.membership(now));
+                drop(to.try_send(RouteReport { open, membership }));
             }
+            Control::ForgetMissingMembers => engine.forget_missing_members(),
             Control::LoginDecided(LoginDecision { key, cid, login }) => {
                 engine.handle_login_result(&mut edge, key, cid, login, now);
             }
@@ -430,7 +433,7 @@ impl Service for ShardService {
             Control::Connections(query, to) => {
                 drop(to.try_send(engine.connections_page(&query, now)));
             }
-            Control::Summary(query) => query.answer(engine, now),
+            Control::Summary(query) => query.answer(engine, edge.sockets, now),
             Control::System(request) => self.serve_system(io, request),
             Control::KeepClosed(count) => engine.set_closed_max(count),
             Control::ClientIds(to) => drop(to.try_send(engine.client_ids())),

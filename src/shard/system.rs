@@ -21,6 +21,8 @@ pub enum SystemControl {
     Kick(u64, Sender<Result<(), &'static str>>),
     /// Asks the client with this id to move to another server. Only its shard responds.
     SendLameDuck(u64, Sender<Result<(), &'static str>>),
+    /// Reports that the server with this id is in lame duck mode.
+    MemberLeaves(String),
 }
 
 /// Creates the queue of events from all shards to the system account.

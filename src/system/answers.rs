@@ -29,6 +29,8 @@ const DATA_BYTES_MIN: usize = 16 * 1024;
 const SHARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of requests that wait for the end of a reload.
 const WAITING_RELOADS_MAX: usize = 64;
+/// Error for a request about the runtime of Go.
+const NOT_SUPPORTED: &str = "not supported: this server has no Go runtime";
 
 /// What a service import says about the client that has sent a request. The import removes headers
 /// with this name that the client has set.
@@ -219,6 +221,13 @@ impl Answers {
                 None => Outcome::Silent,
             },
             Action::AccountStreams => Outcome::Failed("jetstream not enabled".into()),
+            Action::EmptyList => Outcome::Field("data", b"{}".into()),
+            Action::Profile => {
+                // The `nats` command shows the error of a profile only from this place.
+                let status = json!({"profile": null, "error": NOT_SUPPORTED});
+                Outcome::Field("data", to_json(&status))
+            }
+            Action::RuntimeVariables => Outcome::Failed(NOT_SUPPORTED.into()),
             Action::Statistics => match self.pages.statistics(active_servers) {
                 Ok(statistics) => Outcome::Field("statsz", statistics),
                 Err(text) => Outcome::Failed(text),
@@ -228,7 +237,7 @@ impl Answers {
                 let names = json!({"name": server.name, "host": server.host, "id": id});
                 Outcome::Bare(to_json(&names))
             }
-            Action::Health => Outcome::Field("data", to_json(&health(config))),
+            Action::Health => Outcome::Field("data", to_json(&health(&self.pages))),
             Action::UserInfo => user_info(config, &request.requester).into(),
             Action::Kick => self.ask_about_client(&query, SystemControl::Kick),
             Action::LameDuckClient => self.ask_about_client(&query, SystemControl::SendLameDuck),
@@ -293,10 +302,10 @@ impl Answers {
     }
 }
 
-fn health(config: &ActiveConfig) -> Value {
-    match config.info.ldm {
-        true => json!({"status": "unavailable", "status_code": 503, "error": "lame duck mode"}),
-        false => json!({"status": "ok", "status_code": 200}),
+fn health(pages: &Pages) -> Value {
+    match pages.check_health() {
+        Ok(()) => json!({"status": "ok", "status_code": 200}),
+        Err(error) => json!({"status": "unavailable", "status_code": 503, "error": error}),
     }
 }
 

@@ -18,6 +18,12 @@ pub(super) enum Action {
     AccountConnections,
     /// The `JetStream` state of an account, which is an error.
     AccountStreams,
+    /// A list of Raft groups or of Go's internal queues, which is empty.
+    EmptyList,
+    /// A profile of Go's runtime, which is an error.
+    Profile,
+    /// The variables of Go's runtime, which is an error.
+    RuntimeVariables,
     Statistics,
     Identity,
     Health,
@@ -83,7 +89,7 @@ impl Action {
 }
 
 /// Requests below `$SYS.REQ.SERVER.PING` and `$SYS.REQ.SERVER.<id>`.
-const FOR_ANY_SERVER: [(&str, Action); 11] = [
+const FOR_ANY_SERVER: [(&str, Action); 15] = [
     ("STATSZ", Action::Statistics),
     ("IDZ", Action::Identity),
     ("HEALTHZ", Action::Health),
@@ -95,6 +101,11 @@ const FOR_ANY_SERVER: [(&str, Action); 11] = [
     ("GATEWAYZ", Action::Page("/gatewayz", &[])),
     ("LEAFZ", LEAFZ),
     ("JSZ", JSZ),
+    // Tools wait for their timeout if one server of a cluster does not answer.
+    ("RAFTZ", Action::EmptyList),
+    ("IPQUEUESZ", Action::EmptyList),
+    ("PROFILEZ", Action::Profile),
+    ("EXPVARZ", Action::RuntimeVariables),
 ];
 /// Requests below `$SYS.REQ.SERVER.<id>` only.
 const FOR_ONE_SERVER: [(&str, Action); 3] = [

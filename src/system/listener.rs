@@ -9,11 +9,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
+use gnatsd_shards::Handle;
 
 use super::answers::Request;
-use super::endpoints::{self, Endpoint};
+use super::endpoints::{self, Endpoint, PeerEvent};
 use super::link::{self, Incoming, Message};
+use super::peers::leaving_server;
 use super::worker::{Command, Shared};
+use crate::shard::control::Control;
+use crate::shard::system::SystemControl;
 
 /// Size of the buffer for reading, in bytes.
 const READ_BYTES: usize = 32 * 1024;
@@ -24,11 +28,21 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 pub(super) struct Listener {
     shared: Arc<Shared>,
     pongs: Sender<()>,
+    /// Shard that owns the routes, if there are any.
+    route_shard: Handle<Control>,
 }
 
 impl Listener {
-    pub(super) fn new(shared: Arc<Shared>, pongs: Sender<()>) -> Self {
-        Listener { shared, pongs }
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        pongs: Sender<()>,
+        route_shard: Handle<Control>,
+    ) -> Self {
+        Listener {
+            shared,
+            pongs,
+            route_shard,
+        }
     }
 
     /// Reads until the process ends.
@@ -56,7 +70,14 @@ impl Listener {
         let subject = String::from_utf8_lossy(&message.subject).into_owned();
         match endpoints::find(&subject) {
             Some(Endpoint::Event(event)) => {
-                let event = (event, message.payload.as_deref().unwrap_or_default());
+                let payload = message.payload.as_deref().unwrap_or_default();
+                if event == PeerEvent::LameDuck
+                    && let Some(id) = leaving_server(payload)
+                {
+                    let leaves = SystemControl::MemberLeaves(id);
+                    self.route_shard.offer(Control::System(leaves));
+                }
+                let event = (event, payload);
                 let (accounts, id) = (&config.accounts, &config.info.server_id);
                 if shared.peers().handle(event, accounts, id, Instant::now()) {
                     shared.send(Command::Greet);

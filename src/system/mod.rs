@@ -67,9 +67,8 @@ impl System {
     /// Returns an error if the process runs out of threads or file descriptors.
     pub fn start(pages: &Arc<Pages>, shards: &[Handle<Control>]) -> io::Result<System> {
         let config = pages.config();
-        let Some(first) = shards
-            .first()
-            .filter(|_| config.accounts.system().is_some())
+        let (Some(first), Some(last), Some(_)) =
+            (shards.first(), shards.last(), config.accounts.system())
         else {
             return Ok(System {
                 shared: None,
@@ -87,7 +86,7 @@ impl System {
         let ((to_worker, commands), (to_main, reloads)) = (unbounded(), unbounded());
         let shared = Arc::new(Shared::new(Arc::clone(pages), link, to_worker));
         let (to_waiter, pongs): (Sender<()>, _) = bounded(1);
-        let listener = Listener::new(Arc::clone(&shared), to_waiter);
+        let listener = Listener::new(Arc::clone(&shared), to_waiter, last.clone());
         let worker = Worker::new(Arc::clone(&shared), shards, to_main);
         let named = |name: &str| thread::Builder::new().name(name.to_owned());
         named("system-in").spawn(move || listener.run())?;

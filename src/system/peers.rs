@@ -26,6 +26,11 @@ struct Fields {
     conns: u32,
 }
 
+/// Returns the id of the server that has sent the event LAMEDUCK with this payload.
+pub(super) fn leaving_server(payload: &[u8]) -> Option<String> {
+    Some(serde_json::from_slice::<Fields>(payload).ok()?.id)
+}
+
 /// State of another server.
 #[derive(Debug)]
 struct Peer {

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use serde::Serialize;
 use x509_parser::asn1_rs::Tag;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::{FromDer, X509Certificate};
@@ -100,6 +101,33 @@ impl PeerNames {
             .chain([&self.subject])
             .map(String::as_str)
             .filter(|name| !name.is_empty())
+    }
+}
+
+/// DER-encoded certificate that a client has sent.
+#[derive(Clone, Debug)]
+pub struct PeerCertificate(pub(super) Box<[u8]>);
+
+/// What monitoring shows of a certificate. The names are those of nats-server 2.x.
+#[derive(Debug, Serialize)]
+pub struct CertificateInfo {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    subject: String,
+    /// Digest of the public key, as `pinned_certs` takes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    spki_sha256: Option<String>,
+    cert_sha256: String,
+}
+
+impl PeerCertificate {
+    /// Describes the certificate. If it is invalid, only its own digest is known.
+    pub fn info(&self) -> CertificateInfo {
+        let parsed = X509Certificate::from_der(&self.0);
+        CertificateInfo {
+            subject: parsed.map_or_else(|_| String::new(), |(_, it)| well_known(it.subject())),
+            spki_sha256: key_digest(&self.0).map(|digest| hex(&digest)),
+            cert_sha256: hex(digest(&SHA256, &self.0).as_ref()),
+        }
     }
 }
 

@@ -39,7 +39,7 @@ mod trust;
 mod verifier;
 mod watch;
 
-pub use identity::PeerNames;
+pub use identity::{CertificateInfo, PeerCertificate, PeerNames};
 pub use names::{CIPHER_NAMES, CURVE_NAMES, check_names, describe_suite};
 pub use options::{HANDSHAKE_FIRST_AUTO, HandshakeFirst, KeyFiles, TlsOptions, TlsVersion};
 pub use route::RouteTls;

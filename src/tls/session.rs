@@ -308,6 +308,14 @@ impl Session {
         PeerNames::of(self.certificate()?)
     }
 
+    /// Returns copies of the certificates that the peer has sent, its own first.
+    pub fn peer_certificates(&self) -> Vec<identity::PeerCertificate> {
+        let chain = self.tls.peer_certificates().unwrap_or_default().iter();
+        chain
+            .map(|der| identity::PeerCertificate(der.as_ref().into()))
+            .collect()
+    }
+
     /// Returns the size of the TLS session's buffers in bytes. It is 0 for an idle session.
     pub fn buffered_bytes(&self) -> usize {
         self.held.capacity() + self.spare.capacity() + self.unsent.capacity()

@@ -62,6 +62,8 @@ pub struct Refusal {
     pub response: Vec<u8>,
     /// Reason for the log. It contains nothing that the client has sent.
     pub reason: String,
+    /// Whether the origin of the request is not allowed.
+    pub is_for_origin: bool,
 }
 
 impl Refusal {
@@ -81,6 +83,7 @@ impl Refusal {
         Refusal {
             response: response.encode(ResponseFormat::default()),
             reason: reason.into(),
+            is_for_origin: false,
         }
     }
 
@@ -90,6 +93,7 @@ impl Refusal {
         Refusal {
             response: response.encode(ResponseFormat::default()),
             reason: "the client does not use TLS".to_owned(),
+            is_for_origin: false,
         }
     }
 }
@@ -98,6 +102,7 @@ impl From<HeadError> for Refusal {
     fn from(error: HeadError) -> Self {
         Refusal {
             response: error.response(),
+            is_for_origin: false,
             reason: error.to_string(),
         }
     }
@@ -119,8 +124,10 @@ impl UpgradeRules {
         let request = Request::parse(head)?;
         check_path(&request)?;
         let key = check_request(&request)?;
-        self.check_origin(&request, is_tls)
-            .map_err(|why| Refusal::new(403, format!("origin not allowed: {why}")))?;
+        self.check_origin(&request, is_tls).map_err(|why| Refusal {
+            is_for_origin: true,
+            ..Refusal::new(403, format!("origin not allowed: {why}"))
+        })?;
         let accept = digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key, KEY_SUFFIX].concat());
         let accept = BASE64.encode(accept.as_ref());
         let extension = self.compression.then(|| accept_deflate(&request)).flatten();
@@ -224,6 +231,7 @@ fn check_path(request: &Request) -> Result<(), Refusal> {
         Err(Refusal {
             response: response.encode(ResponseFormat::default()),
             reason: "the path has an empty or a relative part".to_owned(),
+            is_for_origin: false,
         })
     } else if path.ends_with(b"/mqtt") {
         Err(Refusal::new(404, "mqtt websocket endpoint not enabled"))

@@ -9,6 +9,7 @@ mod delivery;
 mod dials;
 mod examples;
 mod lame_duck;
+mod members;
 mod monitoring;
 mod permissions;
 mod proxy;

@@ -1,8 +1,11 @@
 //! Monitoring pages of the real server.
 
 mod access;
+mod accounts;
+mod certificates;
 mod counters;
 mod fields;
+mod health;
 mod state;
 
 use std::collections::BTreeMap;
@@ -12,7 +15,7 @@ use serde_json::{Value, json};
 use crate::support::{Server, TIMEOUT, both_drivers, wait_until};
 
 /// Returns the value of each series in `/metrics`, without the prefix and the label of the server.
-fn metrics(server: &Server) -> BTreeMap<String, f64> {
+pub(crate) fn metrics(server: &Server) -> BTreeMap<String, f64> {
     let text = server.http("/metrics").text();
     let series = text.lines().filter(|line| !line.starts_with('#'));
     let series = series.map(|line| {
@@ -30,7 +33,7 @@ fn metrics(server: &Server) -> BTreeMap<String, f64> {
 
 /// Waits until `/statez` satisfies `is_wanted`, and returns it.
 #[track_caller]
-fn wait_state(server: &Server, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+pub(crate) fn wait_state(server: &Server, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
     let mut page = Value::Null;
     wait_until(TIMEOUT, what, || {
         page = server.http("/statez").json();

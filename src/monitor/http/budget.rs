@@ -13,13 +13,20 @@ const RESERVE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct EncodedResponse {
     bytes: Vec<u8>,
     /// Memory reserved for a large response, released when the response is dropped.
-    _reservation: Option<Reservation>,
+    reservation: Option<Reservation>,
 }
 
 impl EncodedResponse {
     /// Returns the bytes to send.
     pub(super) fn bytes(&self) -> &[u8] {
         &self.bytes
+    }
+
+    /// Returns the memory in bytes that does not count towards [`LIST_BYTES_MAX`].
+    pub(super) fn unreserved_bytes(&self) -> usize {
+        self.reservation
+            .as_ref()
+            .map_or(self.bytes.capacity(), |_| 0)
     }
 }
 
@@ -28,7 +35,7 @@ impl From<Vec<u8>> for EncodedResponse {
     fn from(bytes: Vec<u8>) -> Self {
         EncodedResponse {
             bytes,
-            _reservation: None,
+            reservation: None,
         }
     }
 }
@@ -44,7 +51,7 @@ impl MemoryBudget {
     /// Wraps a list. Returns `None` if there is no room for it within [`RESERVE_TIMEOUT`].
     pub(super) fn admit(self: &Arc<Self>, bytes: Vec<u8>) -> Option<EncodedResponse> {
         Some(EncodedResponse {
-            _reservation: Some(self.reserve(bytes.len(), RESERVE_TIMEOUT)?),
+            reservation: Some(self.reserve(bytes.len(), RESERVE_TIMEOUT)?),
             bytes,
         })
     }

@@ -5,7 +5,7 @@
 
 use std::io::{self, ErrorKind};
 use std::mem;
-use std::net::TcpStream;
+use std::net::{IpAddr, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -48,8 +48,8 @@ enum Stage {
     Head { searched: usize },
     /// The last `left` bytes of a request's body must arrive.
     Body { request: Box<Request>, left: usize },
-    /// Another thread must finish its work.
-    Away,
+    /// Another thread must finish its work, which holds `bytes` of memory.
+    Away { bytes: usize },
     /// The socket must accept the response from the position `at` on.
     Write {
         response: EncodedResponse,
@@ -72,7 +72,11 @@ pub(super) enum Need {
 /// Connection on which the client has sent something.
 pub(super) struct Connection {
     pub(super) id: u64,
-    pub(super) place: Place,
+    /// Client's IPv4 address or IPv6 /64 network.
+    pub(super) network: IpAddr,
+    accepted: Instant,
+    /// See [`Place::idle_from`].
+    idle_from: Option<Instant>,
     stream: HttpStream,
     stage: Stage,
     /// Time at which the connection is closed if it still waits for the client.
@@ -108,11 +112,9 @@ impl Connection {
         };
         Ok(Connection {
             id,
-            place: Place {
-                network: new.network,
-                accepted: new.accepted,
-                idle_from: Some(Instant::now()),
-            },
+            network: new.network,
+            accepted: new.accepted,
+            idle_from: Some(Instant::now()),
             stream: HttpStream {
                 socket: Arc::new(new.stream),
                 session: tls.flatten(),
@@ -129,6 +131,27 @@ impl Connection {
         &self.stream.socket
     }
 
+    /// Returns what decides whether the connection must make room for others.
+    pub(super) fn place(&self) -> Place {
+        let stage_bytes = match &self.stage {
+            Stage::Body { request, .. } => request.heap_bytes(),
+            Stage::Away { bytes } => *bytes,
+            Stage::Write { response, .. } => response.unreserved_bytes(),
+            Stage::Handshake { .. } | Stage::Head { .. } | Stage::Linger { .. } => 0,
+        };
+        Place {
+            network: self.network,
+            accepted: self.accepted,
+            idle_from: self.idle_from,
+            held_bytes: stage_bytes + self.input.capacity() + self.stream.held_bytes(),
+        }
+    }
+
+    /// Records that a worker creates the response, so that the connection is not idle.
+    pub(super) fn mark_busy(&mut self) {
+        self.idle_from = None;
+    }
+
     /// Returns the format of the response to the current request.
     pub(super) fn format(&self) -> ResponseFormat {
         self.format
@@ -138,7 +161,7 @@ impl Connection {
     /// Returns `None` while another thread works for the connection.
     pub(super) fn interest(&self, now: Instant) -> Option<(PollFd<'_>, Instant)> {
         let (flags, has_input) = match &self.stage {
-            Stage::Away => return None,
+            Stage::Away { .. } => return None,
             Stage::Handshake { wants_write: true } | Stage::Write { .. } => (PollFlags::OUT, false),
             Stage::Handshake { wants_write: false } => (PollFlags::IN, false),
             Stage::Head { searched } if *searched < self.input.len() => (PollFlags::IN, true),
@@ -151,10 +174,12 @@ impl Connection {
     /// Does the work that is possible now.
     pub(super) fn step(&mut self, buffers: &mut Buffers) -> Need {
         let result = match &self.stage {
-            Stage::Away => return Need::Nothing,
+            Stage::Away { .. } => return Need::Nothing,
             _ if Instant::now() >= self.deadline => return Need::Close,
             Stage::Handshake { .. } => {
-                self.stage = Stage::Away;
+                self.stage = Stage::Away {
+                    bytes: self.stream.held_bytes(),
+                };
                 return self
                     .stream
                     .session
@@ -189,7 +214,7 @@ impl Connection {
         (self.stage, self.deadline) = (Stage::Write { response, at: 0 }, now + WRITE_TIMEOUT);
         // A client that reads slowly keeps its connection for this time. After that, a new
         // connection may replace it.
-        self.place.idle_from = Some(now + HEAD_TIMEOUT);
+        self.idle_from = Some(now + HEAD_TIMEOUT);
     }
 
     fn read_head(&mut self, searched: usize, buffers: &mut Buffers) -> io::Result<Need> {
@@ -221,7 +246,7 @@ impl Connection {
             Err(error) => {
                 (self.format, self.has_unread) = (ResponseFormat::default(), true);
                 self.respond(error.response().into());
-                self.place.idle_from = Some(Instant::now());
+                self.idle_from = Some(Instant::now());
                 Need::Nothing
             }
         })
@@ -241,13 +266,18 @@ impl Connection {
         let length = length.unwrap_or(0);
         let left = length - self.input.drain(..length.min(self.input.len())).len();
         if left == 0 {
-            self.stage = Stage::Away;
-            return Need::Response(request);
+            return self.await_response(request);
         }
         let request = Box::new(request);
         (self.stage, self.deadline) =
             (Stage::Body { request, left }, Instant::now() + HEAD_TIMEOUT);
         Need::Nothing
+    }
+
+    fn await_response(&mut self, request: Request) -> Need {
+        let bytes = request.heap_bytes();
+        self.stage = Stage::Away { bytes };
+        Need::Response(request)
     }
 
     /// Reads and discards a part of a request's body, or of the input behind the last response.
@@ -265,10 +295,12 @@ impl Connection {
                 return Ok(Need::Nothing);
             }
         }
-        Ok(match mem::replace(&mut self.stage, Stage::Away) {
-            Stage::Body { request, .. } => Need::Response(*request),
-            _ => Need::Close,
-        })
+        Ok(
+            match mem::replace(&mut self.stage, Stage::Away { bytes: 0 }) {
+                Stage::Body { request, .. } => self.await_response(*request),
+                _ => Need::Close,
+            },
+        )
     }
 
     fn write(&mut self, buffers: &mut Buffers) -> io::Result<Need> {
@@ -285,7 +317,7 @@ impl Connection {
         }
         self.stream.flush()?;
         let now = Instant::now();
-        self.place.idle_from = Some(now);
+        self.idle_from = Some(now);
         if self.format.keeps_connection {
             (self.stage, self.deadline) = (Stage::Head { searched: 0 }, now + IDLE_TIMEOUT);
             return Ok(Need::Nothing);

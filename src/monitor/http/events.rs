@@ -26,7 +26,7 @@ pub(super) enum Outcome {
     Handshake(Box<Session>, Step),
     Login(Box<Attempt>, Login),
     Response(EncodedResponse),
-    /// The work has panicked.
+    /// The work has panicked, or its connection has been closed.
     Failed,
 }
 

@@ -38,6 +38,8 @@ pub(super) enum Verdict {
     Granted(Request),
     /// The request gets this response in place of its page.
     Refused(Response),
+    /// The request has wrong credentials, and gets [`unauthorized`].
+    Wrong,
     /// The password is being hashed. [`Logins::finish`] continues with the result.
     Pending,
 }
@@ -66,7 +68,7 @@ impl Logins {
         };
         let job = match authenticator.check(&credentials, None, None) {
             Check::Granted(_) => return Verdict::Granted(request),
-            Check::Refused(_) => return Verdict::Refused(unauthorized()),
+            Check::Refused(_) => return Verdict::Wrong,
             Check::Hash(job) => job,
         };
         let field = String::from_utf8_lossy(request.field("Authorization").unwrap_or_default());
@@ -129,12 +131,13 @@ impl Logins {
                 Verdict::Granted(request)
             }
             Login::Refused(refusal) if refusal.is_late => Verdict::Refused(overloaded()),
-            _ => Verdict::Refused(unauthorized()),
+            _ => Verdict::Wrong,
         }
     }
 }
 
-fn unauthorized() -> Response {
+/// Returns the response that asks for a login.
+pub(super) fn unauthorized() -> Response {
     let challenge = "Basic realm=\"gnatsd\", charset=\"UTF-8\"";
     Response::error(401, "a login is required\n").with_field("WWW-Authenticate", challenge)
 }

@@ -12,8 +12,9 @@
 //!
 //! # Limits
 //!
-//! - 32 connections, and 512 that have not sent anything yet
+//! - 512 connections with 16 MiB together, and 512 more that have not sent anything yet
 //! - 64 KiB for a request head, which must arrive within 5 s
+//! - 30 s in which a request waits for a worker
 //! - one list at a time, and 32 MiB for lists that clients have not received yet
 //!
 //! A request that fails, even by a panic, ends only its own connection.

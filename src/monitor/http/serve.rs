@@ -9,16 +9,17 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags};
 
 use super::connection::{Connection, Need};
-use super::connection_limit::{CONNECTIONS_MAX, replaceable};
+use super::connection_limit::{Place, connections_max, oversized, replaceable};
 use super::events::{Event, EventSender, Events, Outcome};
-use super::login::{Logins, Verdict};
+use super::login::{Logins, Verdict, unauthorized};
 use super::silent::{SilentConnection, SilentConnections};
 use super::site::{Effort, Site};
 use super::stream::Buffers;
-use super::workers::{Job, TOO_MANY_LISTS, Work, Workers, survive};
+use super::workers::{Job, TOO_MANY_REQUESTS, Work, Workers, survive};
 use crate::auth::client_network;
 use crate::http::{Request, Response};
 use crate::listen::is_shut_down;
+use crate::logging::LimitedLog;
 
 /// Delay after the first failed accept. It doubles with each further failure, up to
 /// [`RETRY_DELAY_MAX`].
@@ -53,6 +54,8 @@ pub(in crate::monitor) fn serve(site: Arc<dyn Site>) -> io::Result<Port> {
         retry: None,
         silent: SilentConnections::new(),
         open: Vec::new(),
+        open_max: connections_max(),
+        refusal_log: LimitedLog::default(),
         last_id: 0,
         buffers: None,
     };
@@ -76,6 +79,10 @@ struct Server {
     retry: Option<(Instant, Duration)>,
     silent: SilentConnections,
     open: Vec<Connection>,
+    /// Maximum length of `open`.
+    open_max: usize,
+    /// Log for wrong credentials.
+    refusal_log: LimitedLog,
     /// Id of the newest connection.
     last_id: u64,
     buffers: Buffers,
@@ -112,6 +119,9 @@ impl Server {
         }
         for connection in speaking {
             self.admit(connection);
+        }
+        while let Some(at) = oversized(&self.places()) {
+            self.open.remove(at);
         }
         if is_ready.get(dues.len() + 1) == Some(&true) {
             self.accept();
@@ -152,20 +162,24 @@ impl Server {
         }
     }
 
-    /// Starts to serve a connection that has data. At the limit, this closes it or another one.
+    /// Starts to serve a connection that has data. At the limit, it replaces another one. If none
+    /// can be replaced, it only gets a response that needs no worker, and is closed.
     fn admit(&mut self, new: SilentConnection) {
-        if self.open.len() >= CONNECTIONS_MAX {
-            let places: Vec<_> = self.open.iter().map(|open| open.place).collect();
-            match replaceable(&places, new.network, Instant::now()) {
-                Some(at) => drop(self.open.remove(at)),
-                None => return,
-            }
+        if self.open.len() >= self.open_max
+            && let Some(at) = replaceable(&self.places(), new.network, Instant::now())
+        {
+            self.open.remove(at);
         }
         self.last_id += 1;
         if let Ok(connection) = Connection::new(self.last_id, new, self.site.tls().as_ref()) {
             self.open.push(connection);
             self.serve(self.last_id, Server::step);
+            self.open.truncate(self.open_max);
         }
+    }
+
+    fn places(&self) -> Vec<Place> {
+        self.open.iter().map(Connection::place).collect()
     }
 
     fn handle_event(&mut self, event: Event) {
@@ -175,7 +189,10 @@ impl Server {
                 let _ = listener.set_nonblocking(true);
                 (self.listener, self.retry) = (Some(listener), None);
             }
-            Event::Done(id, outcome) => self.serve(id, |server, at| server.resume(at, outcome)),
+            Event::Done(id, outcome) => {
+                self.workers.finish(id);
+                self.serve(id, |server, at| server.resume(at, outcome));
+            }
         }
     }
 
@@ -185,13 +202,12 @@ impl Server {
         let Some(at) = self.open.iter().position(|open| open.id == id) else {
             return;
         };
-        let stays = survive(|| match work(self, at) {
+        let need = survive(|| match work(self, at) {
             Need::Handshake(session) => self.submit(at, Work::Handshake(session)),
-            Need::Response(request) => !matches!(self.check_login(at, request), Need::Close),
-            Need::Nothing => true,
-            Need::Close => false,
+            Need::Response(request) => self.check_login(at, request),
+            need => need,
         });
-        if stays != Some(true) {
+        if !matches!(need, Some(Need::Nothing)) {
             self.open.remove(at);
         }
     }
@@ -237,14 +253,16 @@ impl Server {
             // The connection counts as idle, so wrong passwords cannot occupy the port.
             Verdict::Pending => return Need::Nothing,
             Verdict::Refused(response) => response,
+            Verdict::Wrong => {
+                self.record_refused_login(at);
+                unauthorized()
+            }
             Verdict::Granted(request) => match self.site.effort(&request) {
                 Effort::None => self.site.response(&request),
+                _ if at >= self.open_max => Response::error(503, TOO_MANY_REQUESTS),
                 effort => {
-                    self.open[at].place.idle_from = None;
-                    if self.submit(at, Work::Page(Box::new(request), format, effort)) {
-                        return Need::Nothing;
-                    }
-                    Response::error(503, TOO_MANY_LISTS)
+                    self.open[at].mark_busy();
+                    return self.submit(at, Work::Page(Box::new(request), format, effort));
                 }
             },
         };
@@ -252,13 +270,28 @@ impl Server {
         self.step(at)
     }
 
-    /// Queues work for a connection. Returns `false` if too much work is waiting.
-    fn submit(&self, at: usize, work: Work) -> bool {
+    /// Counts and logs a request with wrong credentials. The user name is left out, because it may
+    /// be a mistyped password.
+    fn record_refused_login(&mut self, at: usize) {
+        self.site.record_refused_login();
+        let connection = &self.open[at];
+        let peer = connection.socket().peer_addr();
+        let peer = peer.map_or_else(|_| connection.network.to_string(), |peer| peer.to_string());
+        let line = format_args!("{peer} - Wrong credentials on the monitoring port");
+        self.refusal_log
+            .error(line, "logins on the monitoring port", Instant::now());
+    }
+
+    /// Queues work for a connection. Returns [`Need::Nothing`].
+    fn submit(&mut self, at: usize, work: Work) -> Need {
+        let connection = &self.open[at];
         self.workers.submit(Job {
-            id: self.open[at].id,
-            socket: Arc::downgrade(self.open[at].socket()),
+            id: connection.id,
+            socket: Arc::downgrade(connection.socket()),
+            network: connection.network,
             queued: Instant::now(),
             work,
-        })
+        });
+        Need::Nothing
     }
 }

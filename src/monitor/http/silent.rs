@@ -9,16 +9,12 @@ use std::net::{IpAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Resource, getrlimit};
+
+use super::connection_limit::open_files_share;
 
 /// Timeout for receiving a request's headers. Measured from accept for the first request, and from
 /// the first byte for later ones.
 pub(super) const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of connections that have not sent anything yet.
-const SILENT_MAX: u64 = 512;
-/// Limits monitoring connections that have not sent any data to `1 / OPEN_FILES_DIVISOR` of the
-/// open-file limit, leaving the rest for clients.
-const OPEN_FILES_DIVISOR: u64 = 16;
 
 /// Accepted connection whose client has not sent anything yet.
 pub(super) struct SilentConnection {
@@ -36,11 +32,9 @@ pub(super) struct SilentConnections {
 
 impl SilentConnections {
     pub(super) fn new() -> Self {
-        let open_files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        let max = SILENT_MAX.min(open_files / OPEN_FILES_DIVISOR).max(1);
         SilentConnections {
             waiting: VecDeque::new(),
-            max: usize::try_from(max).unwrap_or(usize::MAX),
+            max: open_files_share(),
         }
     }
 

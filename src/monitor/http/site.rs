@@ -9,12 +9,13 @@ use crate::tls::TlsServer;
 
 /// Time between two calls of [`Site::tick`].
 pub(super) const TICK: Duration = Duration::from_secs(1);
-/// Response body for a request that fails because a shard does not respond.
+/// Response body for a request that fails because a shard does not respond. The start page
+/// knows this text, because a proxy also answers with the status 503.
 pub(in crate::monitor) const SHARD_UNAVAILABLE_BODY: &str =
     "a part of the server did not answer in time\n";
 
 /// Work that a response needs. It decides which thread creates the response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(in crate::monitor) enum Effort {
     /// The response is small and waits for nothing, so the polling thread creates it.
     None,
@@ -31,6 +32,9 @@ pub(in crate::monitor) trait Site: Send + Sync {
 
     /// Returns the login that a request must pass. `None` means that anybody gets the response.
     fn login(&self, request: &Request) -> Option<Arc<Authenticator>>;
+
+    /// Records that a request had wrong credentials.
+    fn record_refused_login(&self);
 
     /// Returns the work that the response to a request needs.
     fn effort(&self, request: &Request) -> Effort;

@@ -36,6 +36,11 @@ impl HttpStream {
         self.session.as_ref().is_some_and(|tls| tls.has_plaintext())
     }
 
+    /// Returns the size of the buffers for TLS in bytes.
+    pub(super) fn held_bytes(&self) -> usize {
+        self.session.as_ref().map_or(0, |tls| tls.buffered_bytes())
+    }
+
     /// Writes a part of `bytes`, which are not empty, and returns its length.
     ///
     /// # Errors

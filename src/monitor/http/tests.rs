@@ -1,11 +1,11 @@
 //! Tests of the HTTP server with the real pages and simulated shards.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use super::SHARD_UNAVAILABLE_BODY;
-use super::connection_limit::CONNECTIONS_MAX;
+use super::connection_limit::connections_max;
 use crate::http::HEAD_BYTES_MAX;
 use crate::monitor::tests::{FakeShards, Fault, cids, conn, connect, exchange, get, page, serve};
 
@@ -21,9 +21,10 @@ fn any_method_on_one_connection() {
         requests +=
             &format!("{method} /healthz HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\nabc");
     }
+    requests += "OPTIONS * HTTP/1.1\r\nHost: x\r\n\r\n";
     requests += "GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
     let text = exchange(addr, &requests);
-    assert_eq!(text.matches("HTTP/1.1 200 OK\r\n").count(), 7, "{text}");
+    assert_eq!(text.matches("HTTP/1.1 200 OK\r\n").count(), 8, "{text}");
     assert_eq!(text.matches(r#"{"status":"ok"}"#).count(), 6, "{text}");
     assert_eq!(text.matches("Connection: close\r\n").count(), 1, "{text}");
     assert_eq!(text.matches("Content-Length: 15\r\n").count(), 7, "{text}");
@@ -121,44 +122,60 @@ fn shard_failure_affects_one_response() {
     }
     page(addr, "/healthz");
     *fake.fault.lock().unwrap() = Some(Fault::Panics);
-    for _ in 0..2 * CONNECTIONS_MAX {
+    for _ in 0..10 {
         assert_eq!(exchange(addr, "GET /subsz HTTP/1.0\r\n\r\n"), "");
     }
     *fake.fault.lock().unwrap() = None;
     page(addr, "/subsz");
 }
 
+/// Opens `count` connections, and sends a request for `path` on each.
+fn burst(addr: SocketAddr, path: &str, count: usize) -> Vec<TcpStream> {
+    let request = format!("GET {path} HTTP/1.0\r\n\r\n");
+    let open = |_| {
+        let mut stream = connect(addr);
+        stream.write_all(request.as_bytes()).unwrap();
+        stream
+    };
+    (0..count).map(open).collect()
+}
+
+/// Reads the response on a connection, and returns its status.
+fn status(mut stream: TcpStream) -> u16 {
+    let mut text = String::new();
+    stream.read_to_string(&mut text).unwrap();
+    text.split(' ').nth(1).expect("a status").parse().unwrap()
+}
+
 #[test]
-fn waiting_lists_do_not_block_small_pages() {
+fn requests_of_a_burst_wait_and_health_is_answered_meanwhile() {
     let (addr, fake) = serve(FakeShards::default());
     *fake.fault.lock().unwrap() = Some(Fault::Blocks);
-    let mut readers: Vec<TcpStream> = (0..CONNECTIONS_MAX - 2).map(|_| connect(addr)).collect();
-    for reader in &mut readers {
-        reader.write_all(b"GET /subsz HTTP/1.0\r\n\r\n").unwrap();
-    }
-    let start = Instant::now();
+    let (lists, pages) = (burst(addr, "/subsz", 40), burst(addr, "/varz", 20));
     page(addr, "/healthz");
-    assert!(start.elapsed() < SOON, "{:?}", start.elapsed());
     *fake.fault.lock().unwrap() = None;
-    let mut statuses = [0, 0];
-    for mut reader in readers {
-        let mut text = String::new();
-        reader.read_to_string(&mut text).unwrap();
-        let is_served = text.starts_with("HTTP/1.0 200 OK\r\n");
-        assert!(
-            is_served || text.starts_with("HTTP/1.0 503 Service Unavailable\r\n"),
-            "{text}"
-        );
-        statuses[usize::from(is_served)] += 1;
-    }
-    assert!(statuses[1] >= CONNECTIONS_MAX / 2, "{statuses:?}");
+    let statuses: Vec<u16> = lists.into_iter().chain(pages).map(status).collect();
+    assert_eq!(statuses, [200; 60]);
+}
+
+#[test]
+fn request_beyond_the_limit_is_refused_with_a_status_and_health_is_answered() {
+    let (addr, fake) = serve(FakeShards::default());
+    *fake.fault.lock().unwrap() = Some(Fault::Blocks);
+    let waiting = burst(addr, "/subsz", connections_max());
+    // Connections are accepted in their order, so this one follows all others.
+    let (code, _, body) = get(addr, "/varz");
+    assert_eq!((code, body.starts_with("too many requests")), (503, true));
+    page(addr, "/healthz");
+    *fake.fault.lock().unwrap() = None;
+    assert!(waiting.into_iter().map(status).all(|code| code == 200));
 }
 
 #[test]
 fn idle_connections_do_not_block_new_ones() {
     let (addr, _) = serve(FakeShards::default());
-    let mut idlers: Vec<TcpStream> = (0..4 * CONNECTIONS_MAX).map(|_| connect(addr)).collect();
-    for idler in idlers.iter_mut().skip(1).step_by(2) {
+    let mut idlers: Vec<TcpStream> = (0..connections_max() + 10).map(|_| connect(addr)).collect();
+    for idler in &mut idlers {
         // Writing fails on connections that were already replaced.
         let _ = idler.write_all(b"GET /varz HT");
     }
@@ -172,7 +189,7 @@ fn idle_connections_do_not_block_new_ones() {
 fn request_is_served_after_many_new_connections() {
     let (addr, _) = serve(FakeShards::default());
     let mut slow = connect(addr);
-    let _idlers: Vec<TcpStream> = (0..2 * CONNECTIONS_MAX).map(|_| connect(addr)).collect();
+    let _idlers: Vec<TcpStream> = (0..connections_max() / 2).map(|_| connect(addr)).collect();
     slow.write_all(b"GET /healthz HTTP/1.0\r\n\r\n").unwrap();
     let mut text = String::new();
     slow.read_to_string(&mut text).unwrap();

@@ -1,14 +1,16 @@
 //! `/accstatz`: connections and traffic of each account.
 
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 
-use gnatsd_core::engine::snapshot;
+use gnatsd_core::engine::snapshot::{self, ConnLoad};
 use gnatsd_core::interest::AccountId;
 use serde::Serialize;
 
 use super::{Content, PageError, Request};
 use crate::monitor::shards::{ShardUnavailable, sum};
-use crate::monitor::survey::{Usage, account_usages};
+use crate::monitor::survey::{Usage, Usages, account_usages};
+use crate::shard::control::ShardReport;
 
 /// Content of the `/accstatz` page.
 #[derive(Serialize)]
@@ -94,23 +96,39 @@ pub(super) fn usages(
     request: &Request<'_>,
 ) -> Result<BTreeMap<AccountId, Usage>, ShardUnavailable> {
     let shards = &*request.pages.shards;
-    if request.config.accounts.is_configured() {
-        return account_usages(shards, &shards.loads()?);
+    match request.config.accounts.is_configured() {
+        true => account_usages(shards, &shards.loads()?),
+        false => Ok([(AccountId::DEFAULT, server_usage(&shards.stats()?))].into()),
     }
-    let reports = shards.stats()?;
-    let all = Usage {
+}
+
+/// Returns the figures of each configured account that has been used, by its name. `loads` must
+/// have been read just before.
+pub(super) fn named_usages(
+    request: &Request<'_>,
+    loads: &[ConnLoad],
+) -> Result<Usages, ShardUnavailable> {
+    let name = |id| Some(Arc::clone(request.config.accounts.get(id)?.name()));
+    let usages = account_usages(&*request.pages.shards, loads)?.into_iter();
+    Ok(usages
+        .filter_map(|(id, usage)| Some((name(id)?, usage)))
+        .collect())
+}
+
+/// Returns the totals of the server.
+pub(super) fn server_usage(reports: &[ShardReport]) -> Usage {
+    Usage {
         traffic: snapshot::Traffic {
-            in_msgs: sum(&reports, |r| r.engine.in_msgs),
-            in_bytes: sum(&reports, |r| r.engine.in_bytes),
-            out_msgs: sum(&reports, |r| r.engine.out_msgs),
-            out_bytes: sum(&reports, |r| r.engine.out_bytes),
+            in_msgs: sum(reports, |r| r.engine.in_msgs),
+            in_bytes: sum(reports, |r| r.engine.in_bytes),
+            out_msgs: sum(reports, |r| r.engine.out_msgs),
+            out_bytes: sum(reports, |r| r.engine.out_bytes),
         },
-        slow_consumers: sum(&reports, |r| r.engine.slow_consumers),
-        connections: sum(&reports, |r| r.engine.connections),
-        subscriptions: sum(&reports, |r| r.engine.interest.subscriptions),
+        slow_consumers: sum(reports, |r| r.engine.slow_consumers),
+        connections: sum(reports, |r| r.engine.connections),
+        subscriptions: sum(reports, |r| r.engine.interest.subscriptions),
         ..Usage::default()
-    };
-    Ok([(AccountId::DEFAULT, all)].into())
+    }
 }
 
 impl<'a> AccountStats<'a> {

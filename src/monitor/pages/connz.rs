@@ -1,7 +1,7 @@
 //! `/connz`: a sorted list of open and closed connections.
 
 use std::cmp::Ordering;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow;
 
 use gnatsd_core::accounts::{AccountId, intersection};
@@ -13,9 +13,9 @@ use super::subsz::{SubInfo, Subs, fill_details};
 use super::{Content, PageError, Request};
 use crate::monitor::format;
 use crate::monitor::query::{InvalidParameter, Query, Window};
-use crate::monitor::shards::{ShardUnavailable, sum};
+use crate::monitor::shards::{ShardQueries, ShardUnavailable, sum};
 use crate::shard::control::ShardReport;
-use crate::tls::describe_suite;
+use crate::tls::{CertificateInfo, PeerCertificate, describe_suite};
 
 /// Minimum number of connections that `/connz` buffers before sorting them and discarding the
 /// excess.
@@ -246,6 +246,8 @@ struct ConnInfo {
     tls_version: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     tls_cipher_suite: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tls_peer_certs: Vec<CertificateInfo>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     tls_first: bool,
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -311,6 +313,9 @@ impl<'a> Connz<'a> {
             let lists = open.map(|conn| (conn.cid, &mut conn.subscriptions_list_detail));
             fill_details(shards, lists.collect())?;
         }
+        if parameters.auth {
+            fill_certificates(shards, &mut connections)?;
+        }
         Ok(Connz {
             server_id: &request.config.info.server_id,
             now: request.time(now),
@@ -321,6 +326,21 @@ impl<'a> Connz<'a> {
             connections: Some(connections),
         })
     }
+}
+
+/// Adds the certificates of the open TLS connections.
+fn fill_certificates(
+    shards: &dyn ShardQueries,
+    connections: &mut [ConnInfo],
+) -> Result<(), ShardUnavailable> {
+    let with_tls = connections.iter_mut();
+    let with_tls = with_tls.filter(|conn| conn.stop.is_none() && conn.tls_version.is_some());
+    let mut by_id: HashMap<u64, &mut ConnInfo> = with_tls.map(|conn| (conn.cid, conn)).collect();
+    shards.certificates(by_id.keys().copied().collect(), &mut |(cid, chain)| {
+        if let Some(conn) = by_id.get_mut(&cid) {
+            conn.tls_peer_certs = chain.iter().map(PeerCertificate::info).collect();
+        }
+    })
 }
 
 /// Returns the connections that the page shows, and the number of all that match its filters.
@@ -495,6 +515,7 @@ impl ConnInfo {
             version: conn.version,
             tls_version,
             tls_cipher_suite,
+            tls_peer_certs: Vec::new(),
             tls_first: conn.encryption.is_some_and(|tls| tls.is_first),
             authorized_user: if parameters.auth {
                 conn.user

@@ -8,6 +8,8 @@ mod account_detail;
 mod accounts;
 mod connz;
 mod figures;
+mod healthz;
+mod members;
 mod metrics;
 mod root;
 mod routez;
@@ -20,7 +22,7 @@ mod system;
 mod varz;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
@@ -28,6 +30,7 @@ use gnatsd_core::time::Time;
 use gnatsd_shards::Handle;
 use serde::Serialize;
 
+use super::health::Probes;
 use super::history::{History, ProcessUse};
 use super::http::Effort;
 use super::query::{InvalidParameter, Query};
@@ -38,9 +41,6 @@ use crate::shard::clock::Clock;
 use crate::shard::control::Control;
 pub use accounts::{AccountStats, Messages};
 pub use connz::type_name;
-
-/// Response body for `/healthz` in lame duck mode, in the format used by nats-server 2.x.
-const LAME_DUCK_BODY: &[u8] = br#"{"status":"unavailable","error":"lame duck mode"}"#;
 
 /// All monitoring pages.
 const PAGES: &[Page] = &[
@@ -76,6 +76,8 @@ const PAGES: &[Page] = &[
     Page::new("/metrics", metrics::page),
     Page {
         effort: |query| list_if_given(query, "search"),
+        // Only the start page reads it, and it has the names of users.
+        is_for_other_origins: false,
         ..Page::new("/statez", statez::page)
     },
     Page::new("/accountz", account_detail::accountz),
@@ -87,10 +89,7 @@ const PAGES: &[Page] = &[
         effort: |_| Effort::None,
         is_public: true,
         counted: Counted::Never,
-        ..Page::new("/healthz", |request| match request.config.info.ldm {
-            true => Err(PageError::Unhealthy(LAME_DUCK_BODY)),
-            false => Ok(Content::json(br#"{"status":"ok"}"#.to_vec())),
-        })
+        ..Page::new("/healthz", healthz::page)
     },
     Page {
         counted: Counted::Never,
@@ -118,6 +117,8 @@ struct Page {
     effort: fn(&Query) -> Effort,
     /// Whether the page needs no login.
     is_public: bool,
+    /// Whether web pages of other origins may read the page, if the port has no login.
+    is_for_other_origins: bool,
     /// Which requests to this endpoint count toward `http_req_stats` in `/varz`.
     counted: Counted,
     /// Handler that renders the response.
@@ -132,6 +133,7 @@ impl Page {
             aliases: &[],
             effort: |_| Effort::Query,
             is_public: false,
+            is_for_other_origins: true,
             counted: Counted::Always,
             make,
         }
@@ -219,7 +221,7 @@ pub(super) enum PageError {
     /// A shard does not respond.
     Unavailable,
     /// The server should get no more clients. Holds the explanation as JSON.
-    Unhealthy(&'static [u8]),
+    Unhealthy(Vec<u8>),
     /// A value cannot be written as JSON.
     Encoding,
 }
@@ -250,6 +252,11 @@ pub struct Pages {
     /// Number of logical CPUs available to the process at the start.
     cores: usize,
     history: Mutex<History>,
+    probes: Mutex<Probes>,
+    /// Whether the server has begun to stop.
+    is_stopping: AtomicBool,
+    /// Number of requests with wrong credentials.
+    refused_logins: AtomicU64,
     sample: statez::SharedSample,
     labelled_users: metrics::Labelled,
     labelled_accounts: metrics::Labelled,
@@ -280,6 +287,9 @@ impl Pages {
             shards,
             cores: thread::available_parallelism().map_or(1, usize::from),
             history: Mutex::default(),
+            probes: Mutex::default(),
+            is_stopping: AtomicBool::new(false),
+            refused_logins: AtomicU64::new(0),
             sample: statez::SharedSample::default(),
             labelled_users: metrics::Labelled::default(),
             labelled_accounts: metrics::Labelled::default(),
@@ -298,6 +308,17 @@ impl Pages {
         self.table
             .iter()
             .any(|page| page.is_public && page.has_path(path))
+    }
+
+    /// Returns whether web pages of other origins may read the page at `path`.
+    pub(super) fn is_for_other_origins(&self, path: &[u8]) -> bool {
+        let mut pages = self.table.iter();
+        pages.any(|page| page.is_for_other_origins && page.has_path(path))
+    }
+
+    /// Counts a request with wrong credentials.
+    pub(super) fn count_refused_login(&self) {
+        self.refused_logins.fetch_add(1, Relaxed);
     }
 
     /// Returns the work that [`create`](Self::create) needs for these arguments.
@@ -323,11 +344,31 @@ impl Pages {
         (page.make)(&self.request(query))
     }
 
-    /// Adds a point to the history of rates. Call this once a second.
+    /// Adds a point to the history of rates, and probes the shards if one does not answer. Call
+    /// this once a second.
     pub(super) fn record_history(&self) {
         let reports = self.shards.stats().ok();
+        if reports.is_none() {
+            self.probe_shards();
+        } else {
+            // This logs the end of a silence.
+            self.silent_shard();
+        }
         let process = self.process_use();
         self.history().record(process, reports);
+    }
+
+    fn probe_shards(&self) {
+        self.probes().send(&*self.shards, self.clock.now());
+    }
+
+    /// Returns the index of a shard that has not answered for several seconds.
+    fn silent_shard(&self) -> Option<usize> {
+        self.probes().silent_shard(self.clock.now())
+    }
+
+    fn probes(&self) -> MutexGuard<'_, Probes> {
+        self.probes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn process_use(&self) -> ProcessUse {

@@ -1,17 +1,16 @@
 //! `/routez`: the connections to other servers.
 
 use gnatsd_core::engine::snapshot::{RouteSnapshot, SubjectLists};
-use gnatsd_core::route::DownRoute;
 use gnatsd_core::time::Time;
 use serde::Serialize;
 
+use super::members::{DownRouteInfo, MemberInfo};
 use super::subsz::{SubInfo, Subs, fill_details};
 use super::{Content, PageError, Request};
 use crate::config::ClusterOptions;
 use crate::monitor::format;
 use crate::monitor::query::Query;
 use crate::shard::control::RouteReport;
-use crate::text::host_port;
 
 /// Content of the `/routez` page.
 #[derive(Serialize)]
@@ -29,27 +28,10 @@ struct Routez<'a> {
     /// One entry for each connection. A member with a route pool has several.
     routes: Vec<RouteInfo>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    down_routes: Vec<DownRouteInfo>,
-}
-
-/// Configured route that leads to no member.
-#[derive(Serialize)]
-pub(super) struct DownRouteInfo {
-    /// Host and port, as in `cluster.urls` of `/varz`.
-    url: String,
-    attempts: u32,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    last_error: Option<String>,
-}
-
-impl From<DownRoute> for DownRouteInfo {
-    fn from(route: DownRoute) -> Self {
-        DownRouteInfo {
-            url: host_port(&route.address.host, route.address.port),
-            attempts: route.attempts,
-            last_error: route.last_error,
-        }
-    }
+    down_routes: Vec<DownRouteInfo<'a>>,
+    /// One entry for each other server, also if it has no route.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    members: Vec<MemberInfo<'a, String>>,
 }
 
 /// Details of one route in a `/routez` response. Fields added since gnatsd 1.2.0 follow nats-server
@@ -141,7 +123,7 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
     let has_subjects = subs == Subs::Subjects;
     let RouteReport {
         open: mut routes,
-        down,
+        membership,
     } = request.pages.shards.routes()?;
     routes.sort_by_key(|route| route.connection.cid);
     if has_subjects {
@@ -162,6 +144,8 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
         fill_details(&*request.pages.shards, lists.collect())?;
     }
     let cluster = request.config.options.cluster.as_ref();
+    let members = membership.members.iter();
+    let members = members.map(|member| MemberInfo::new(member, |at| request.time(at)));
     request.json(&Routez {
         server_id: &request.config.info.server_id,
         server_name: &request.config.info.server_name,
@@ -170,7 +154,8 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
         export: cluster.and_then(ClusterOptions::export),
         num_routes: routes.len(),
         routes,
-        down_routes: down.into_iter().map(Into::into).collect(),
+        down_routes: membership.down_routes.iter().map(Into::into).collect(),
+        members: members.collect(),
     })
 }
 
@@ -198,7 +183,7 @@ mod tests {
         connection.subjects = vec![b"foo".as_slice().into()];
         let (addr, _) = serve(FakeShards {
             routes: RouteReport {
-                down: Vec::new(),
+                membership: Default::default(),
                 open: vec![RouteSnapshot {
                     connection,
                     remote_id: "S".into(),

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::{Content, PageError, Request};
 use crate::monitor::format;
 use crate::monitor::query::InvalidParameter;
-use crate::monitor::shards::{ShardQueries, ShardUnavailable};
+use crate::monitor::shards::ShardUnavailable;
 
 /// Content of the `/subjectz` page.
 #[derive(Serialize)]
@@ -29,6 +29,9 @@ struct Subjectz<'a> {
 /// Estimated traffic of one subject.
 #[derive(Serialize)]
 pub(super) struct SubjectInfo {
+    /// `None` unless accounts are configured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    account: Option<String>,
     subject: String,
     msgs: u64,
     bytes: u64,
@@ -36,9 +39,14 @@ pub(super) struct SubjectInfo {
     bytes_rate: f64,
 }
 
-impl From<SubjectCount> for SubjectInfo {
-    fn from(count: SubjectCount) -> Self {
+impl SubjectInfo {
+    pub(super) fn new(request: &Request<'_>, count: &SubjectCount) -> Self {
+        let accounts = &request.config.accounts;
+        let account = accounts
+            .get(count.account)
+            .filter(|_| accounts.is_configured());
         SubjectInfo {
+            account: account.map(|account| format::cut(account.name()).into_owned()),
             subject: format::cut(&String::from_utf8_lossy(&count.subject)).into_owned(),
             msgs: count.msgs,
             bytes: count.bytes,
@@ -53,13 +61,15 @@ pub(super) type Rank = fn(&SubjectCount) -> f64;
 /// Default order of subjects.
 pub(super) const BY_MSGS_RATE: Rank = |count| count.msgs_rate;
 
-/// Returns the subjects of all shards in the order of `rank`.
+/// Returns the subjects of all shards in the order of `rank`. Those of accounts that a reload has
+/// removed are left out.
 pub(super) fn busiest(
-    shards: &dyn ShardQueries,
+    request: &Request<'_>,
     rank: Rank,
 ) -> Result<Vec<SubjectCount>, ShardUnavailable> {
-    let mut by_subject: HashMap<Arc<[u8]>, SubjectCount> = HashMap::new();
-    for count in shards.subjects()? {
+    let mut by_subject: HashMap<_, SubjectCount> = HashMap::new();
+    let counts = request.pages.shards.subjects()?.into_iter();
+    for count in counts.filter(|count| request.config.accounts.get(count.account).is_some()) {
         let add = |sum: &mut SubjectCount| {
             sum.msgs += count.msgs;
             sum.bytes += count.bytes;
@@ -67,14 +77,14 @@ pub(super) fn busiest(
             sum.bytes_rate += count.bytes_rate;
         };
         by_subject
-            .entry(Arc::clone(&count.subject))
+            .entry((count.account, Arc::clone(&count.subject)))
             .and_modify(add)
             .or_insert(count);
     }
     let mut all: Vec<SubjectCount> = by_subject.into_values().collect();
     all.sort_unstable_by(|a, b| {
         let order = rank(b).total_cmp(&rank(a)).then(b.msgs.cmp(&a.msgs));
-        order.then_with(|| a.subject.cmp(&b.subject))
+        order.then_with(|| (&a.subject, a.account).cmp(&(&b.subject, b.account)))
     });
     Ok(all)
 }
@@ -91,10 +101,12 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
             return Err(InvalidParameter::with_value("Invalid sorting option: ", text).into());
         }
     };
-    let all = busiest(&*request.pages.shards, rank)?;
+    let all = busiest(request, rank)?;
     let total = all.len();
-    let shown = all.into_iter().take(window.end()).skip(window.start());
-    let subjects: Vec<SubjectInfo> = shown.map(Into::into).collect();
+    let shown = all.iter().take(window.end()).skip(window.start());
+    let subjects: Vec<SubjectInfo> = shown
+        .map(|count| SubjectInfo::new(request, count))
+        .collect();
     request.json(&Subjectz {
         server_id: &request.config.info.server_id,
         now: request.now(),

@@ -88,8 +88,7 @@ pub(super) struct Subsz {
     details: Option<Details>,
 }
 
-/// The page with the fields that nats-server 2.x adds. Only the system account gets them, because
-/// gnatsd 1.2.0 had none over HTTP.
+/// The page with the fields that nats-server 2.x adds.
 #[derive(Serialize)]
 struct Signed<'a> {
     server_id: &'a str,
@@ -138,9 +137,6 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
     };
     if parameters.subs && account != Some(None) {
         page.details = details(shards, &parameters, accounts, account.flatten())?;
-    }
-    if !request.is_from_system {
-        return request.json(&page);
     }
     request.json(&Signed {
         server_id: &request.config.info.server_id,
@@ -379,6 +375,8 @@ mod tests {
             ..FakeShards::default()
         });
         let figures = [
+            "server_id",
+            "now",
             "num_subscriptions",
             "num_cache",
             "num_inserts",
@@ -400,7 +398,7 @@ mod tests {
         }
         let (_, _, body) = get(addr, "/subsz?subs=1&limit=2");
         assert_eq!(
-            keys(&body)[8..],
+            keys(&body)[figures.len()..],
             ["total", "offset", "limit", "subscriptions_list"]
         );
         let want = "  \"total\": 2,\n  \"offset\": 0,\n  \"limit\": 2,\n  \"subscriptions_list\": [\n    {\n      \

@@ -47,6 +47,16 @@ impl Pages {
         Ok(self.run(&Query::default(), make)?.body)
     }
 
+    /// Returns the result of `/healthz`. It also probes the shards for the next call, because
+    /// nothing else watches them on a server without a monitoring port.
+    ///
+    /// # Errors
+    /// Returns the reason why the server should get no clients.
+    pub fn check_health(&self) -> Result<(), String> {
+        self.probe_shards();
+        self.health()
+    }
+
     /// Returns the figures of the accounts that have been used. `None` if a shard does not respond.
     pub fn account_usages(&self) -> Option<BTreeMap<AccountId, Usage>> {
         accounts::usages(&self.request(&Query::default())).ok()

@@ -231,6 +231,7 @@ mod tests {
                 rescues: 18,
             },
             lane_depth: 19,
+            refused_origins: 0,
             longest_turn_cause: "writes",
         };
         let (addr, _) = serve(FakeShards {

@@ -92,8 +92,8 @@ pub(super) enum Progress {
     Offload(SlowStep),
     /// The offloaded step has not come back yet.
     OnHelper,
-    /// The client has been sent a refusal with this reason. The next step needs input.
-    Refused(String),
+    /// The client has been sent this refusal. The next step needs input.
+    Refused(Refusal),
     /// The caller must pass this result to [`Handshake::finish`].
     Ended(Ending),
 }
@@ -496,7 +496,7 @@ impl Handshake {
         scratch: &mut Scratch,
     ) -> Progress {
         exchange.refuse(wire, &refusal.response, scratch);
-        self.enter(Phase::Refused, Progress::Refused(refusal.reason))
+        self.enter(Phase::Refused, Progress::Refused(refusal))
     }
 }
 

@@ -204,3 +204,29 @@ fn monitor_has_three_threads_however_many_clients_it_serves() {
         );
     });
 }
+
+#[test]
+fn wrong_credentials_are_counted_and_logged_at_a_limited_rate() {
+    both_drivers(|driver| {
+        for password in ["s3cret", HASH] {
+            let conf = format!("http_authorization {{ user: op, password: \"{password}\" }}");
+            let server = Server::with(driver).conf(&conf).monitor().start();
+            // A browser always asks without credentials first.
+            assert_eq!(server.http("/").status, 401);
+            (0..40).for_each(|_| assert_eq!(get(&server, "/varz", WRONG).status, 401));
+            assert_eq!(
+                get(&server, "/varz", BASIC).json()["refused_http_logins"],
+                40
+            );
+            server.wait_log(
+                "Many logins on the monitoring port fail",
+                crate::support::TIMEOUT,
+            );
+            let log = server.log();
+            let errors = log.lines().filter(|line| line.contains("[ERR] 127.0.0.1:"));
+            let errors = errors.filter(|line| line.ends_with("credentials on the monitoring port"));
+            assert_eq!(errors.count(), 30, "{log}");
+            assert!(!log.contains("wrong"), "{log}");
+        }
+    });
+}

@@ -47,6 +47,34 @@ fn pages_are_answered_without_a_monitoring_port() {
 }
 
 #[test]
+fn requests_about_the_internals_of_nats_server_are_answered() {
+    both_drivers(|driver| {
+        let server = with_accounts(driver, "").start();
+        let mut admin = User::log_in(&server, "sys");
+        for target in ["PING", &admin.server_id()] {
+            let mut ask = |name| admin.ask(&format!("SERVER.{target}.{name}"), r#"{"name":"cpu"}"#);
+            for name in ["RAFTZ", "IPQUEUESZ"] {
+                assert_eq!(ask(name)["data"], json!({}), "{name}");
+            }
+            let (profile, variables) = (ask("PROFILEZ"), ask("EXPVARZ"));
+            for error in [
+                &profile["data"]["error"],
+                &variables["error"]["description"],
+            ] {
+                assert!(
+                    error.as_str().unwrap().starts_with("not supported"),
+                    "{error}"
+                );
+            }
+        }
+        assert_eq!(
+            admin.try_ask("SERVER.PING.RAFTZ", r#"{"server_name":"other"}"#),
+            None
+        );
+    });
+}
+
+#[test]
 fn ordinary_user_sees_only_its_own_account() {
     on_shards(&[1, 4], |driver, cores| {
         let server = with_accounts(driver, "").cores(cores).start();

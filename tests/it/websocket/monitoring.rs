@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::client::WebClient;
 use super::{address, builder};
+use crate::monitoring::metrics;
 use crate::support::both_drivers;
 
 #[test]
@@ -32,5 +33,18 @@ fn pages_show_the_port_and_the_type_of_each_client() {
             .lines()
             .filter(|line| line.starts_with("gnatsd_websocket_connections{"));
         assert!(lines.next().unwrap().ends_with("} 1"));
+    });
+}
+
+#[test]
+fn refused_origins_are_counted() {
+    both_drivers(|driver| {
+        let builder = builder(driver, "allowed_origins: [\"https://a.test\"]", "");
+        let server = builder.cores(2).start();
+        let is_open = |fields| WebClient::try_open(address(&server), None, fields).is_ok();
+        assert!(is_open("Origin: https://a.test\r\n"));
+        assert!(!is_open("Host: twice\r\n"));
+        (0..3).for_each(|_| assert!(!is_open("Origin: https://b.test\r\n")));
+        assert_eq!(metrics(&server)["refused_origins_total"], 3.0);
     });
 }

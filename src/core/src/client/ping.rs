@@ -126,6 +126,11 @@ impl PingTimer {
     pub fn is_measuring(&self) -> bool {
         self.sent.is_some()
     }
+
+    /// Returns whether a PING has waited for its PONG for `time`, or for a whole interval.
+    pub fn is_overdue(&self, now: Time, time: Duration) -> bool {
+        self.outstanding > 1 || self.sent.is_some_and(|sent| now.since(sent) >= time)
+    }
 }
 
 #[cfg(test)]

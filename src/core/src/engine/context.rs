@@ -9,6 +9,7 @@ use super::interface::snapshot::ShardStats;
 use super::schedule::{Jobs, Quota, ReadyQueue};
 use super::subject_sample::SubjectSample;
 use super::{EngineConfig, Mutant, Setup};
+use crate::interest::AccountId;
 use crate::interest::Interest;
 use crate::time::Time;
 
@@ -76,7 +77,7 @@ impl Context {
     /// Adds the series that was received last to the sample of subjects.
     #[cold]
     #[inline(never)]
-    pub(crate) fn pick_subject(&mut self, subject: &[u8], messages: u64, bytes: u64) {
+    pub(crate) fn pick_subject(&mut self, subject: (AccountId, &[u8]), messages: u64, bytes: u64) {
         let (series, received) = ((messages, bytes), self.stats.in_msgs);
         self.subjects
             .pick(&mut self.quota, subject, series, received, self.now);

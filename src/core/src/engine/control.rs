@@ -244,6 +244,20 @@ impl Engine {
         }
     }
 
+    /// Reports that another server is in lame duck mode, so that its end is no fault.
+    pub fn mark_member_leaving(&mut self, server_id: &str) {
+        if let Some(routes) = &mut self.routes {
+            routes.mark_leaving(server_id);
+        }
+    }
+
+    /// Stops expecting the members that have no route now.
+    pub fn forget_missing_members(&mut self) {
+        if let Some(routes) = &mut self.routes {
+            routes.forget_missing(&mut self.parts.cx);
+        }
+    }
+
     /// Reports the result of [`Edge::resolve`]: at least one address, or an error message.
     pub fn handle_lookup(&mut self, id: DialId, result: Result<&[SocketAddr], &str>, now: Time) {
         self.parts.cx.now = now;

@@ -5,11 +5,11 @@
 //! work for each second and the memory are therefore limited, whatever clients publish.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::interface::snapshot::{SubjectCount, TEXT_BYTES_MAX};
 use super::schedule::Quota;
+use crate::interest::AccountId;
 use crate::rng::Rng;
 use crate::time::Time;
 
@@ -29,6 +29,8 @@ const PERIOD: Duration = Duration::from_secs(5);
 const PICK_WORK: usize = 512;
 /// Start of the subjects of most replies. Each is used once, so they are counted together.
 const INBOX: &[u8] = b"_INBOX.";
+/// Length of the number of an account in a key of the sample.
+const ACCOUNT_BYTES: usize = size_of::<u32>();
 
 /// Numbers of messages and of their payload bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -84,7 +86,8 @@ pub(crate) struct SubjectSample {
     /// Second of the last pick since `start`, and the number of picks in it.
     picks: (u64, u32),
     rng: Rng,
-    subjects: BTreeMap<Arc<[u8]>, Counters>,
+    /// Counters by the number of the account in [`ACCOUNT_BYTES`] bytes, followed by the subject.
+    subjects: BTreeMap<Box<[u8]>, Counters>,
 }
 
 impl SubjectSample {
@@ -111,7 +114,7 @@ impl SubjectSample {
     pub(crate) fn pick(
         &mut self,
         quota: &mut Quota,
-        subject: &[u8],
+        subject: (AccountId, &[u8]),
         (msgs, bytes): (u64, u64),
         received: u64,
         now: Time,
@@ -134,6 +137,11 @@ impl SubjectSample {
             Some(more) => STRIDE_MAX.min(STRIDE_MIN << (more / PICKS_PER_DOUBLING).min(16)),
         };
         self.next = received + self.gap();
+    }
+
+    /// Leaves out a series in which a pick is due, so that its messages count for no other subject.
+    pub(crate) fn skip(&mut self, received: u64) {
+        self.next = received + 1;
     }
 
     /// Picks every message again if no pick has happened in this second. Otherwise the end of a
@@ -159,19 +167,23 @@ impl SubjectSample {
         now.since(self.start).as_secs() / PERIOD.as_secs()
     }
 
-    fn add(&mut self, subject: &[u8], msgs: u64, bytes: u64, period: u64) {
+    fn add(&mut self, (account, subject): (AccountId, &[u8]), msgs: u64, bytes: u64, period: u64) {
         let subject = match subject.starts_with(INBOX) {
             true => b"_INBOX.>",
             // The last byte only shows that the subject is longer.
             false => &subject[..subject.len().min(TEXT_BYTES_MAX + 1)],
         };
-        let counters = match self.subjects.get_mut(subject) {
+        let mut key = [0; ACCOUNT_BYTES + TEXT_BYTES_MAX + 1];
+        let key = &mut key[..ACCOUNT_BYTES + subject.len()];
+        key[..ACCOUNT_BYTES].copy_from_slice(&account.0.to_be_bytes());
+        key[ACCOUNT_BYTES..].copy_from_slice(subject);
+        let counters = match self.subjects.get_mut(key) {
             Some(counters) => counters,
             None => {
                 if self.subjects.len() >= SUBJECTS_MAX {
                     self.forget_half(period);
                 }
-                self.subjects.entry(subject.into()).or_default()
+                self.subjects.entry((&*key).into()).or_default()
             }
         };
         *counters = counters.in_period(period);
@@ -198,17 +210,19 @@ impl SubjectSample {
         let period = self.period(now);
         let earlier = PERIOD.as_secs() * period.saturating_sub(1);
         let seconds = (now.since(self.start).as_secs_f64() - earlier as f64).max(1.0);
-        let count = |(subject, counters): (&Arc<[u8]>, &Counters)| {
+        let counts = self.subjects.iter().filter_map(|(key, counters)| {
+            let (account, subject) = key.split_first_chunk()?;
             let recent = counters.in_period(period).recent();
-            SubjectCount {
-                subject: Arc::clone(subject),
+            Some(SubjectCount {
+                account: AccountId(u32::from_be_bytes(*account)),
+                subject: subject.into(),
                 msgs: counters.total.msgs,
                 bytes: counters.total.bytes,
                 msgs_rate: recent.msgs as f64 / seconds,
                 bytes_rate: recent.bytes as f64 / seconds,
-            }
-        };
-        self.subjects.iter().map(count).collect()
+            })
+        });
+        counts.collect()
     }
 }
 
@@ -236,12 +250,21 @@ mod tests {
 
         /// Receives a series of messages with 10 bytes each.
         fn receive(&mut self, subject: &str, msgs: u64) {
+            self.receive_in(AccountId::DEFAULT, subject, msgs);
+        }
+
+        fn receive_in(&mut self, account: AccountId, subject: &str, msgs: u64) {
             self.received += msgs;
             if self.sample.is_due(self.received) {
                 self.picks += 1;
                 let (quota, series) = (&mut Quota::new(PICK_WORK), (msgs, msgs * 10));
-                self.sample
-                    .pick(quota, subject.as_bytes(), series, self.received, self.now);
+                self.sample.pick(
+                    quota,
+                    (account, subject.as_bytes()),
+                    series,
+                    self.received,
+                    self.now,
+                );
             }
         }
 
@@ -271,6 +294,17 @@ mod tests {
         assert_eq!((shard.count("a").msgs, shard.count("a").bytes), (900, 9000));
         assert_eq!(shard.count("_INBOX.>").msgs, 300);
         assert_eq!(shard.count(&"x".repeat(TEXT_BYTES_MAX + 1)).msgs, 300);
+    }
+
+    #[test]
+    fn same_subject_is_counted_for_each_account() {
+        let mut shard = Shard::new(true, 1);
+        for (account, msgs) in [(1, 30), (256, 5), (1, 2)] {
+            shard.receive_in(AccountId(account), "orders", msgs);
+        }
+        let counts = shard.sample.counts(shard.now).into_iter();
+        let counts: Vec<_> = counts.map(|count| (count.account.0, count.msgs)).collect();
+        assert_eq!(counts, [(1, 32), (256, 5)]);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use super::address::{Address, Dial, DialId, Lookup, RouteUrl, Task};
 use super::members::{Link, Members, Slot, listen_address};
+use super::roster::Identity;
 use super::target::{
     DELAY_MAX, DELAY_MAX_BACKOFF, Endpoint, Endpoints, REPORTED_ATTEMPTS_MAX, Reach, Report,
     Target, backoff,
@@ -35,6 +36,9 @@ const POOL_PAUSE: Duration = Duration::from_secs(1);
 const REPORTED_MAX: usize = 1000;
 /// Maximum number of addresses that are used of one name.
 const ADDRESSES_MAX: usize = 256;
+/// Time after the last report of a server for which it counts as a member. This server tries to
+/// reach it for about as long.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(3 * 60);
 
 /// Settings for connecting to cluster peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -217,9 +221,9 @@ impl Dialler {
         };
         let known = self.targets.iter().position(is_same);
         if let Some(report) = known.and_then(|at| self.targets[at].report.as_mut())
-            && report.server_id == info.server_id
+            && report.server.id == info.server_id
         {
-            report.failures = 0;
+            (report.failures, report.reported) = (0, from.map(|_| due));
             report
                 .reporters
                 .extend(from.filter(|from| !report.reporters.contains(from)));
@@ -232,7 +236,8 @@ impl Dialler {
             return false;
         }
         let report = Report {
-            server_id: info.server_id.clone(),
+            server: Identity::of(info),
+            reported: from.map(|_| due),
             listen,
             reporters: from.into_iter().collect(),
             had_route: false,
@@ -308,7 +313,7 @@ impl Dialler {
             let Some(report) = &mut target.report else {
                 return true;
             };
-            let is_member = members.find(&report.server_id).is_some();
+            let is_member = members.find(&report.server.id).is_some();
             // The reported server may have restarted with another ID before it was reached.
             report.had_route |= is_member || is_connected;
             let is_dialled = |attempt: &Attempt| target.addresses.contains(&attempt.address);
@@ -448,7 +453,7 @@ impl Dialler {
         for address in addresses.iter().filter(|a| !target.addresses.contains(a)) {
             let endpoint = self.endpoints.entry(*address).or_default();
             if let Some(report) = &target.report {
-                expect(endpoint, &report.server_id, now.max(target.search_at));
+                expect(endpoint, &report.server.id, now.max(target.search_at));
             }
             if self.config.own_addresses.contains(address) {
                 self.own.insert(*address);
@@ -548,6 +553,7 @@ impl Dialler {
         for target in &mut self.targets {
             if let Some(report) = &mut target.report {
                 report.reporters.retain(|&reporter| reporter != link.conn);
+                report.reported.take_if(|_| report.server.id == server_id);
             }
             if !target.leads_to(server_id, &self.endpoints) {
                 continue;
@@ -606,10 +612,30 @@ impl Dialler {
         })
     }
 
-    /// Returns whether a configured URL leads to the given server.
-    pub(super) fn is_configured(&self, server_id: &str) -> bool {
-        let mut configured = self.targets.iter().take_while(|t| t.is_configured());
-        configured.any(|target| target.leads_to(server_id, &self.endpoints))
+    /// Returns the configured URLs that lead to the given server.
+    pub(super) fn configured_urls(&self, server_id: &str) -> impl Iterator<Item = &Address> {
+        let configured = self.targets.iter().take_while(|t| t.is_configured());
+        let leading = configured.filter(|target| target.leads_to(server_id, &self.endpoints));
+        leading.map(|target| &target.url.address)
+    }
+
+    /// Returns the servers that a member has reported recently, but to which attempts keep failing.
+    /// Each comes with the last error.
+    pub(super) fn unreachable(&self, now: Time) -> impl Iterator<Item = (&Identity, &String)> {
+        self.targets.iter().filter_map(move |target| {
+            let report = target.report.as_ref()?;
+            // The first attempt also fails if both servers dial at once.
+            let is_failing = target.failures > 1 && target.is_down(&self.endpoints);
+            let is_member = now.since(report.reported?) < REPORT_AGE_MAX;
+            (is_failing && is_member).then_some((&report.server, target.last_error.as_ref()?))
+        })
+    }
+
+    /// Makes no server [`unreachable`](Self::unreachable) until it is reported again.
+    pub(super) fn forget_reports(&mut self) {
+        for report in self.targets.iter_mut().flat_map(|t| &mut t.report) {
+            report.reported = None;
+        }
     }
 
     pub(super) fn down_routes(&self) -> Vec<DownRoute> {

@@ -71,6 +71,8 @@ pub(super) struct Member {
     links: Vec<Link>,
     /// Whether a reload has removed the server from `routes`.
     is_removed: bool,
+    /// Whether the end of the route is expected, although `info` does not say so.
+    is_leaving: bool,
     pins: MemberPins,
 }
 
@@ -89,6 +91,11 @@ impl Member {
 
     pub(super) fn is_removed(&self) -> bool {
         self.is_removed
+    }
+
+    /// Returns whether the end of the route is expected.
+    pub(super) fn is_leaving(&self) -> bool {
+        self.is_leaving || self.info.ldm
     }
 
     /// Returns the pool size of the member, or 0 if the two servers use no pool.
@@ -189,6 +196,12 @@ impl Members {
     pub(super) fn mark_removed(&mut self, server_id: &str) {
         if let Some(member) = self.by_id.get_mut(server_id) {
             member.is_removed = true;
+        }
+    }
+
+    pub(super) fn mark_leaving(&mut self, server_id: &str) {
+        if let Some(member) = self.by_id.get_mut(server_id) {
+            member.is_leaving = true;
         }
     }
 

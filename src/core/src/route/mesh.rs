@@ -1,13 +1,15 @@
 //! Decides which routes the server opens and keeps.
 
+use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::address::{Address, ClientUrls, DialId, Task};
 use super::dialler::{Dialler, DownRoute, Failure, MeshConfig, Plan};
 use super::gossip::{self, Repetition};
-use super::members::{Link, Members, Slot};
+use super::members::{Link, Member, Members, Slot};
 use super::pins::{Carried, Pin};
+use super::roster::{Identity, MemberState, MemberStatus, Roster};
 use crate::auth::Secret;
 use crate::interest::ConnKey;
 use crate::proto::route::{Dialect, RouteInfo};
@@ -80,6 +82,15 @@ pub enum InfoSubject {
     Other,
 }
 
+/// State of the cluster, as monitoring shows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Membership {
+    /// The other servers: those with a route, the missing ones, and those that have just left.
+    pub members: Vec<MemberStatus>,
+    /// Configured URLs that lead to no member, except those of a server that has just left.
+    pub down_routes: Vec<DownRoute>,
+}
+
 /// The local server's view of the cluster: its known peers and the routes to them.
 #[derive(Debug)]
 pub struct Mesh {
@@ -87,6 +98,7 @@ pub struct Mesh {
     /// Pool size that this server announces. 0 means that it takes part in no pools.
     own_pool_size: u32,
     members: Members,
+    roster: Roster,
     dialler: Dialler,
     repetition: Repetition,
 }
@@ -98,6 +110,7 @@ impl Mesh {
             own_id: own.server_id.clone(),
             own_pool_size: own.pool_size(),
             members: Members::default(),
+            roster: Roster::new(own),
             dialler: Dialler::new(seed),
             repetition: Repetition::default(),
         }
@@ -123,6 +136,7 @@ impl Mesh {
                 .map_or(&[][..], |member| member.links());
             if !is_reported && links.iter().any(|link| link.is_dialled) {
                 removed.extend(links.iter().map(|link| (link.conn, url.clone())));
+                self.members.mark_leaving(&id);
             }
         }
         self.refresh();
@@ -245,7 +259,12 @@ impl Mesh {
     fn add(&mut self, link: Link, info: &RouteInfo) -> Registration {
         let (is_main, is_pinned) = (link.is_main(), matches!(link.slot, Slot::Account(_)));
         match self.members.add(link, info) {
-            Ok(()) => Registration::Accepted { is_main, is_pinned },
+            Ok(()) => {
+                if is_main {
+                    self.roster.remove(&Identity::of(info));
+                }
+                Registration::Accepted { is_main, is_pinned }
+            }
             Err(of) => {
                 let peer_decides = info.bilingual && info.server_id < self.own_id;
                 Registration::Duplicate { of, peer_decides }
@@ -299,6 +318,7 @@ impl Mesh {
 
     /// Records that a connection has closed because of `error`. Returns whether it was registered.
     pub fn closed(&mut self, conn: ConnKey, error: &str, now: Time) -> bool {
+        self.record_departure(conn, error, now);
         let Some((link, id)) = self.members.remove(conn) else {
             return false;
         };
@@ -307,6 +327,47 @@ impl Mesh {
         self.repetition.schedule(self.len(), now);
         self.refresh();
         true
+    }
+
+    /// Puts the member on `conn` on the roster if that is its main connection, unless the server
+    /// has already joined again after a restart.
+    fn record_departure(&mut self, conn: ConnKey, error: &str, now: Time) {
+        let Some((member, link)) = self.members.of(conn).filter(|(_, link)| link.is_main()) else {
+            return;
+        };
+        let identity = Identity::of(member.info());
+        let is_successor = |other: &Member| {
+            other.main().is_some_and(|main| main.since > link.since)
+                && self.roster.is_same(&identity, &Identity::of(other.info()))
+        };
+        if self.members.iter().any(is_successor) {
+            return;
+        }
+        let urls = self.dialler.configured_urls(&member.info().server_id);
+        self.roster.add(MemberStatus {
+            identity,
+            state: match member.is_leaving() {
+                true => MemberState::Left,
+                false => MemberState::Lost,
+            },
+            since: Some(now),
+            last_error: Some(error.to_owned()),
+            urls: urls.cloned().collect(),
+        });
+    }
+
+    /// Records that a server is in lame duck mode, before or after its route ends. nats-server does
+    /// not say so in an INFO if it has no clients.
+    pub fn mark_leaving(&mut self, server_id: &str) {
+        self.members.mark_leaving(server_id);
+        self.roster.mark_left(server_id);
+    }
+
+    /// Forgets the servers without a route, and returns the names of the lost ones. A server is
+    /// missing again as soon as a member reports it.
+    pub fn forget_missing(&mut self) -> Vec<String> {
+        self.dialler.forget_reports();
+        self.roster.forget_lost()
     }
 
     /// Records that the peer has sent `-ERR` with the given text on `conn`.
@@ -407,13 +468,61 @@ impl Mesh {
 
     /// Returns whether the peer on route `conn` is listed in the configuration.
     pub fn is_configured(&self, conn: ConnKey) -> bool {
-        self.info(conn)
-            .is_some_and(|info| self.dialler.is_configured(&info.server_id))
+        let urls = |info: &RouteInfo| self.dialler.configured_urls(&info.server_id).count();
+        self.info(conn).map_or(0, urls) > 0
     }
 
     /// Returns the configured URLs that lead to no member.
     pub fn down_routes(&self) -> Vec<DownRoute> {
         self.dialler.down_routes()
+    }
+
+    /// Returns the state of the cluster. `is_silent` tells whether the peer on a connection has
+    /// stopped answering.
+    ///
+    /// # Cost
+    /// Linear in the number of servers for each missing one.
+    pub fn membership(&self, is_silent: impl Fn(ConnKey) -> bool, now: Time) -> Membership {
+        let joined = self.members.joined().map(|(conn, member)| MemberStatus {
+            identity: Identity::of(member.info()),
+            state: match (member.is_leaving(), is_silent(conn)) {
+                (true, _) => MemberState::Leaving,
+                (false, true) => MemberState::Silent,
+                (false, false) => MemberState::Up,
+            },
+            since: member.main().map(|link| link.since),
+            last_error: None,
+            urls: Vec::new(),
+        });
+        let mut members: Vec<_> = joined.chain(self.roster.iter(now).cloned()).collect();
+        for (server, error) in self.dialler.unreachable(now) {
+            let is_listed = |member: &MemberStatus| self.roster.is_same(&member.identity, server);
+            if !members.iter().any(is_listed) {
+                members.push(MemberStatus {
+                    identity: server.clone(),
+                    state: MemberState::Unreachable,
+                    since: None,
+                    last_error: Some(error.clone()),
+                    urls: Vec::new(),
+                });
+            }
+        }
+        let left = members.iter().filter(|m| m.state == MemberState::Left);
+        let expected: HashSet<&Address> = left.flat_map(|member| &member.urls).collect();
+        let mut down_routes = self.down_routes();
+        down_routes.retain(|route| !expected.contains(&route.address));
+        for member in members.iter_mut().filter(|member| !member.urls.is_empty()) {
+            if let Some(route) = down_routes
+                .iter()
+                .find(|r| member.urls.contains(&r.address))
+            {
+                member.last_error.clone_from(&route.last_error);
+            }
+        }
+        Membership {
+            members,
+            down_routes,
+        }
     }
 
     /// Returns the client-facing addresses of all peers that are not in lame duck mode.

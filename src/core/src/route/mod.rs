@@ -11,6 +11,7 @@
 //! | `target.rs` | a configured or reported URL, and the addresses that it stands for |
 //! | `dialler.rs` | when to resolve a name, and which address to dial next |
 //! | `gossip.rs` | what the members are told about each other |
+//! | `roster.rs` | the servers that have been members, and are missing now |
 //! | `mesh.rs` | connects these parts |
 //!
 //! # Time until the mesh is complete
@@ -32,6 +33,7 @@ mod gossip;
 mod members;
 mod mesh;
 mod pins;
+mod roster;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -39,5 +41,6 @@ mod tests;
 pub use address::{Address, ClientUrls, Dial, DialId, Lookup, RouteUrl, Task};
 pub use dialler::{DownRoute, Failure, MeshConfig, Plan};
 pub use members::Slot;
-pub use mesh::{InfoSubject, Mesh, Registration, Rejection};
+pub use mesh::{InfoSubject, Membership, Mesh, Registration, Rejection};
 pub use pins::Carried;
+pub use roster::{Identity, MemberState, MemberStatus};

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::address::{DialId, RouteUrl};
+use super::roster::Identity;
 use crate::interest::ConnKey;
 use crate::time::Time;
 
@@ -66,7 +67,10 @@ pub(super) enum Reach {
 /// What the members have reported about a server.
 #[derive(Clone, Debug)]
 pub(super) struct Report {
-    pub(super) server_id: String,
+    pub(super) server: Identity,
+    /// Time of the last report of a member. `None` if the route to the server has ended since then,
+    /// or the report has been forgotten.
+    pub(super) reported: Option<Time>,
     /// Second address of the server, see [`listen_address`](super::members::listen_address).
     pub(super) listen: Option<SocketAddr>,
     /// Connections on which the server was reported.

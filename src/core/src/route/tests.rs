@@ -2,6 +2,7 @@
 
 mod clusters;
 mod pools;
+mod roster;
 mod world;
 
 use std::net::SocketAddr;

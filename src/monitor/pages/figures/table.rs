@@ -1,5 +1,6 @@
 //! Table of all figures of the server and its shards. A new figure is one entry in it.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use gnatsd_core::client::CloseReason;
@@ -208,6 +209,18 @@ pub(super) const FIGURES: &[Figure] = &[
     .counter(
         "refused_logins",
         "Clients and routes closed because of their credentials.",
+    ),
+    field(
+        "refused_http_logins",
+        Server(|v| v.request.pages.refused_logins.load(Relaxed).into()),
+    )
+    .counter(
+        "refused_http_logins",
+        "Requests to the monitoring port with wrong credentials.",
+    ),
+    field("refused_origins", Sum(|r| r.refused_origins)).counter(
+        "refused_origins",
+        "WebSocket requests from an origin that is not allowed.",
     ),
     field("dropped_requests", Sum(|r| r.engine.dropped_requests)).counter(
         "dropped_requests",

@@ -3,6 +3,8 @@
 //! A name consists of the page and the path of a field in it. The exporter declares counters as
 //! gauges. They stay so, and the real counters have other names.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -18,8 +20,24 @@ use crate::monitor::survey::{Survey, Usage};
 const TEXTS: [&str; 4] = ["server_id", "server_name", "version", "name"];
 /// Fields whose time becomes a number of milliseconds since 1970.
 const TIMES: [&str; 2] = ["start", "config_load_time"];
+/// Help of each series.
+const FIELD_HELP: &str = "Field of a monitoring page, named as by prometheus-nats-exporter.";
+/// Series of each account: the end of the name, and the value.
+#[allow(clippy::type_complexity, reason = "the comment above names the parts")]
+const ACCOUNT_SERIES: [(&str, fn(&Usage) -> u64); 9] = [
+    ("current_connections", |u| u.connections),
+    // It includes leaf nodes, but no closed connections.
+    ("total_connections", |u| u.connections),
+    ("subscriptions", |u| u.subscriptions),
+    ("leaf_nodes", |_| 0),
+    ("sent_messages", |u| u.traffic.out_msgs),
+    ("sent_bytes", |u| u.traffic.out_bytes),
+    ("received_messages", |u| u.traffic.in_msgs),
+    ("received_bytes", |u| u.traffic.in_bytes),
+    ("slow_consumers", |u| u.slow_consumers),
+];
 
-/// Writes the series for all pages that the exporter reads.
+/// Writes the series for all pages that the exporter reads, except `/accstatz`.
 pub(super) fn write(
     out: &mut Exposition,
     varz: &Varz<'_>,
@@ -54,7 +72,7 @@ pub(super) fn write(
         "server_name",
         &varz.info.server_name.as_str().into(),
     );
-    let (code, status) = if varz.info.ldm {
+    let (code, status) = if varz.request.pages.health().is_err() {
         (1, "unavailable")
     } else {
         (0, "ok")
@@ -66,6 +84,17 @@ pub(super) fn write(
     out.metric("healthz_status_value", Type::Gauge, help)
         .series(&[("value", status)], 1 - code);
     Ok(())
+}
+
+/// Writes the series for `/accstatz`.
+pub(super) fn write_accstatz(out: &mut Exposition, accounts: &BTreeMap<&str, Usage>) {
+    for (name, read) in ACCOUNT_SERIES {
+        out.metric(&format!("accstatz_{name}"), Type::Gauge, FIELD_HELP);
+        for (account, usage) in accounts {
+            let labels = ["account", "account_id", "account_name"].map(|label| (label, *account));
+            out.series(&labels, read(usage));
+        }
+    }
 }
 
 /// Writes the sums over the open connections. Unlike those of the exporter, they cover all of them.
@@ -109,15 +138,15 @@ fn write_field(out: &mut Exposition, parent: &str, key: &str, value: &Value) {
     } else {
         Type::Gauge
     };
-    let help = "Field of a monitoring page, named as by prometheus-nats-exporter.";
     match value {
-        Value::Number(number) => out.metric(&name, kind, help).series(&[], number),
+        Value::Number(number) => out.metric(&name, kind, FIELD_HELP).series(&[], number),
         Value::String(text) if TEXTS.contains(&key) => {
-            out.metric(&name, kind, help).series(&[("value", text)], 1);
+            out.metric(&name, kind, FIELD_HELP)
+                .series(&[("value", text)], 1);
         }
         Value::String(text) if TIMES.contains(&key) => {
             if let Ok(time) = text.parse::<Timestamp>() {
-                out.metric(&name, kind, help)
+                out.metric(&name, kind, FIELD_HELP)
                     .series(&[], time.as_millisecond());
             }
         }

@@ -10,15 +10,18 @@ mod exposition;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use gnatsd_core::accounts::DEFAULT_ACCOUNT;
 use gnatsd_core::engine::snapshot::OTHER_OWNERS;
+use gnatsd_core::route::{MemberState, MemberStatus};
 use gnatsd_shards::TURN_LIMITS;
 use serde_json::Value;
 
+use super::accounts::{named_usages, server_usage};
 use super::figures::{Figure, Series, Source, Varz};
 use super::{Content, Kind, PageError, Request};
 use crate::monitor::history::busy_time;
 use crate::monitor::process;
-use crate::monitor::survey::{Survey, Usage, Usages, account_usages};
+use crate::monitor::survey::{Survey, Usage, Usages};
 use exposition::{Exposition, Type};
 
 /// Maximum number of users with series of their own, and of such accounts.
@@ -108,7 +111,8 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
         "user",
         &request.pages.labelled_users.label(&survey.users),
     );
-    write_accounts(&mut out, request, &survey)?;
+    write_accounts(&mut out, &varz, &survey)?;
+    write_members(&mut out, &survey.membership.members);
     let routes = survey
         .routes
         .iter()
@@ -194,7 +198,7 @@ fn write_state(out: &mut Exposition, varz: &Varz<'_>, survey: &Survey) {
         .series(&[], configured);
     let help = "Configured routes that lead to no member.";
     out.metric("routes_down", Type::Gauge, help)
-        .series(&[], survey.down_routes.len());
+        .series(&[], survey.membership.down_routes.len());
     let help = "Time at which the certificate in use expires.";
     out.metric("certificate_expiry_timestamp_seconds", Type::Gauge, help);
     for (listener, tls) in varz.request.config.certificates() {
@@ -235,24 +239,44 @@ fn write_turns(out: &mut Exposition, varz: &Varz<'_>) {
     }
 }
 
-/// Writes the series of the accounts that have been used, if accounts are configured.
-fn write_accounts(
-    out: &mut Exposition,
-    request: &Request<'_>,
-    survey: &Survey,
-) -> Result<(), PageError> {
-    let (pages, accounts) = (request.pages, &request.config.accounts);
+/// Writes the series of the accounts with our names, and with those of the exporter.
+fn write_accounts(out: &mut Exposition, varz: &Varz<'_>, survey: &Survey) -> Result<(), PageError> {
+    let (request, accounts) = (varz.request, &varz.request.config.accounts);
+    let used = match accounts.is_configured() {
+        true => named_usages(request, &survey.loads)?,
+        false => [(DEFAULT_ACCOUNT.into(), server_usage(&varz.reports))].into(),
+    };
+    let mut labelled = request.pages.labelled_accounts.label(&used);
     if accounts.is_configured() {
-        let usages = account_usages(&*pages.shards, &survey.loads)?.into_iter();
-        let named =
-            usages.filter_map(|(id, usage)| Some((Arc::clone(accounts.get(id)?.name()), usage)));
-        write_owners(
-            out,
-            "account",
-            &pages.labelled_accounts.label(&named.collect()),
-        );
+        write_owners(out, "account", &labelled);
     }
+    // The exporter also lists the accounts that have not been used.
+    for account in accounts.iter().filter(|a| !used.contains_key(a.name())) {
+        if labelled.len() < USERS_MAX {
+            labelled.entry(account.name()).or_default();
+        }
+    }
+    exporter::write_accstatz(out, &labelled);
     Ok(())
+}
+
+/// Writes how many other servers are missing, and which ones.
+fn write_members(out: &mut Exposition, members: &[MemberStatus]) {
+    let missing = members.iter().filter(|member| member.state.is_missing());
+    let help = "Members of the cluster that are lost, silent or unreachable.";
+    out.metric("members_missing", Type::Gauge, help)
+        .series(&[], missing.count());
+    // Several servers can have the same name.
+    let mut by_name = BTreeMap::new();
+    for member in members.iter().filter(|m| m.state != MemberState::Left) {
+        *by_name.entry(&*member.identity.name).or_insert(true) &= !member.state.is_missing();
+    }
+    let help =
+        "Whether the member has a working route. One that has left on purpose has no series.";
+    out.metric("member_up", Type::Gauge, help);
+    for (name, is_up) in by_name {
+        out.series(&[("member", name)], u8::from(is_up));
+    }
 }
 
 /// Writes the series of users, accounts or routes. `label` also starts their names.

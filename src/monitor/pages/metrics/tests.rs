@@ -92,6 +92,11 @@ fn figures_have_the_names_of_the_exporter_and_their_own() {
         ("denied_operations_total{operation=\"publish\"}", 2.0),
         ("connections_closed_total{reason=\"Stale Connection\"}", 0.0),
         ("lame_duck_mode", 0.0),
+        ("members_missing", 0.0),
+        (
+            r#"accstatz_received_messages{account="$G",account_id="$G",account_name="$G"}"#,
+            7.0,
+        ),
     ] {
         assert_eq!(series.get(name), Some(&value), "{name}");
     }
@@ -186,8 +191,12 @@ fn manual_names_every_series_and_their_number() {
         "{per_shard}"
     );
     // A cluster, TLS, WebSocket and requests for further pages add up to 35 series.
+    let of_accounts = one
+        .keys()
+        .filter(|key| key.starts_with("accstatz_"))
+        .count();
     assert!(
-        one.len() - per_shard - OWNER_SERIES.len() + 35 <= 200,
+        one.len() - per_shard - OWNER_SERIES.len() - of_accounts + 35 <= 200,
         "{}",
         one.len()
     );

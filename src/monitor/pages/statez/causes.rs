@@ -5,13 +5,13 @@
 use std::time::Duration;
 
 use gnatsd_core::engine::snapshot::ConnSnapshot;
-use gnatsd_core::route::DownRoute;
+use gnatsd_core::route::{DownRoute, MemberState, MemberStatus};
 use gnatsd_core::time::Time;
 use jiff::Timestamp;
 use serde::Serialize;
 
+use crate::monitor::pages::members::url;
 use crate::monitor::{ActiveConfig, format};
-use crate::text::host_port;
 
 /// Time for which a closed slow consumer is a cause.
 const SLOW_CONSUMER_TIME: Duration = Duration::from_secs(60);
@@ -20,6 +20,8 @@ const SLOW_CONSUMER_TIME: Duration = Duration::from_secs(60);
 const CERTIFICATE_TIME_S: i64 = 30 * 24 * 60 * 60;
 /// Share of `max_connections` from which the number of connections is a cause, in percent.
 const CONNECTIONS_PERCENT: u64 = 90;
+/// Number of missing members that have a cause of their own. One more cause counts the others.
+const NAMED_MEMBERS_MAX: usize = 5;
 
 /// Reason why a server is not well.
 #[derive(Debug, Serialize)]
@@ -35,7 +37,9 @@ pub(super) struct Facts<'a> {
     pub(super) config: &'a ActiveConfig,
     pub(super) now: Time,
     pub(super) connections: u64,
-    pub(super) down_routes: &'a [DownRoute],
+    pub(super) members: &'a [MemberStatus],
+    /// Configured routes that are down, except those to the missing `members`.
+    pub(super) down_routes: &'a [&'a DownRoute],
     /// Last closed connections, newest first.
     pub(super) closed: &'a [ConnSnapshot],
 }
@@ -52,14 +56,20 @@ impl Facts<'_> {
                 "The server is in lame duck mode. It closes its clients and stops.".into(),
             );
         }
-        for route in self.down_routes {
-            let url = host_port(&route.address.host, route.address.port);
-            let error = route.last_error.as_deref().map(format::cut);
-            let error = error.map(|error| format!(": {}", error.trim_end_matches('.')));
+        let mut missing = self.members.iter().filter_map(describe_missing);
+        for text in missing.by_ref().take(NAMED_MEMBERS_MAX) {
+            add("member_missing", text);
+        }
+        if let more @ 1.. = missing.count() {
             add(
-                "route_down",
-                format!("The route to {url} is down{}.", error.unwrap_or_default()),
+                "member_missing",
+                format!("Further missing members: {more}."),
             );
+        }
+        for route in self.down_routes {
+            let url = url(&route.address);
+            let end = sentence_end(route.last_error.as_deref());
+            add("route_down", format!("The route to {url} is down{end}"));
         }
         if self.config.has_failed_reload {
             // The errors may quote the file, so only the log has them.
@@ -117,4 +127,27 @@ impl Facts<'_> {
             name => format!("\"{}\"", format::cut(name)),
         })
     }
+}
+
+/// Says what is wrong with a member, or returns `None` if it is not missing.
+fn describe_missing(member: &MemberStatus) -> Option<String> {
+    let what = match member.state {
+        MemberState::Up | MemberState::Leaving | MemberState::Left => return None,
+        MemberState::Silent => "does not answer",
+        MemberState::Lost => "is lost",
+        MemberState::Unreachable => "has routes to other members, but none to this one",
+    };
+    let (name, address) = (&member.identity.name, member.identity.address.as_ref());
+    let place = address.map_or_else(String::new, |at| format!(" at {}", url(at)));
+    // The error of an attempt tells what to mend. The reason for the end of a route rarely does.
+    let is_dialled = member.state == MemberState::Unreachable || !member.urls.is_empty();
+    let end = sentence_end(member.last_error.as_deref().filter(|_| is_dialled));
+    Some(format!("The member {name}{place} {what}{end}"))
+}
+
+/// Returns the end of a sentence, with the error behind a colon if there is one.
+fn sentence_end(error: Option<&str>) -> String {
+    error.map_or(".".into(), |error| {
+        format!(": {}.", format::cut(error).trim_end_matches('.'))
+    })
 }

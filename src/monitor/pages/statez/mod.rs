@@ -6,30 +6,32 @@
 mod causes;
 mod readings;
 mod rows;
+mod search;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use gnatsd_core::engine::snapshot::{ConnLoad, ConnQuery, ConnSnapshot};
+use gnatsd_core::route::{DownRoute, Membership};
 use gnatsd_core::time::Time;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::connz::type_name;
 use super::figures::Varz;
+use super::members::{DownRouteInfo, MemberInfo};
 use super::metrics::NO_USER;
-use super::routez::DownRouteInfo;
 use super::subjectz::{self, BY_MSGS_RATE, SubjectInfo};
-use super::{Content, PageError, Request};
+use super::{Content, PageError, Request, accounts};
 use crate::monitor::format::rounded;
 use crate::monitor::history::COLUMNS;
 use crate::monitor::shards::sum;
-use crate::monitor::survey::Survey;
+use crate::monitor::survey::{Survey, Usages};
 use causes::{Cause, Facts};
 use readings::{LISTED_MAX, Reading};
 use rows::{ConnRow, Link, OwnerRow, Rates};
+use search::Search;
 
 /// Age from which the sample of a server without clients is renewed. A single page that asks every
 /// second then always gets a new one.
@@ -43,8 +45,8 @@ const SAMPLE_AGE_MAX: Duration = Duration::from_secs(10);
 const CLOSED_MAX: usize = 50;
 /// Number of slow consumers that the list of closed connections has even if they are older.
 const CLOSED_SLOW_MAX: usize = 20;
-/// Number of users in the list.
-const USERS_MAX: usize = 100;
+/// Number of users in their list, and of accounts in theirs.
+const OWNERS_MAX: usize = 100;
 /// Number of subjects in the list.
 const SUBJECTS_MAX: usize = 50;
 /// Fields of `/varz` that are repeated as `totals`.
@@ -87,8 +89,11 @@ struct Overview<'a> {
     totals: BTreeMap<&'static str, Value>,
     shards: Vec<Value>,
     routes: Vec<OwnerRow<'a>>,
-    down_routes: Vec<DownRouteInfo>,
+    members: Vec<MemberInfo<'a, i64>>,
+    down_routes: Vec<DownRouteInfo<'a>>,
     users: Vec<OwnerRow<'a>>,
+    /// `None` unless accounts are configured.
+    accounts: Option<Vec<OwnerRow<'a>>>,
     subjects: Option<Vec<SubjectInfo>>,
 }
 
@@ -102,6 +107,10 @@ struct Lists<'a> {
 /// Creates the `/statez` page.
 pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
     let since = request.query.int("since")?;
+    // Open pages would otherwise wait for the shard one after the other, and give up.
+    if request.pages.silent_shard().is_some() {
+        return Err(PageError::Unavailable);
+    }
     let sample = request.pages.sample.current(request)?;
     let found = match request.query.text("search") {
         Some(text) => Some(search(request, &sample.reading, text)?),
@@ -148,19 +157,26 @@ impl Sample {
         let shards = &*request.pages.shards;
         let survey = Survey::take(shards)?;
         let varz = Varz::new(request)?;
-        let (reading, selected) = Reading::new(previous, &survey, varz.now);
+        let (mut reading, selected) = Reading::new(previous, &survey, varz.now);
+        let has_accounts = request.config.accounts.is_configured();
+        if has_accounts {
+            reading.accounts = accounts::named_usages(request, &survey.loads)?;
+        }
+        let down_routes = unexplained(&survey.membership);
+        let members = survey.membership.members.iter();
         let open = shards.open_connections(&selected)?;
         let closed = newest(shards.last_closed(CLOSED_MAX, CLOSED_SLOW_MAX)?);
         let facts = Facts {
             config: &request.config,
             now: varz.now,
             connections: sum(&varz.reports, |r| r.engine.connections),
-            down_routes: &survey.down_routes,
+            members: &survey.membership.members,
+            down_routes: &down_routes,
             closed: &closed,
         };
         let (state, causes) = facts.state();
         let subjects = match varz.options.monitoring.samples_subjects {
-            true => Some(subjectz::busiest(shards, BY_MSGS_RATE)?),
+            true => Some(subjectz::busiest(request, BY_MSGS_RATE)?),
             false => None,
         };
         let overview = serde_json::to_vec(&Overview {
@@ -170,10 +186,21 @@ impl Sample {
             totals: totals(&varz),
             shards: shard_rows(&varz),
             routes: routes(request, &survey.loads, previous, &reading)?,
-            down_routes: survey.down_routes.iter().cloned().map(Into::into).collect(),
-            users: users(previous, &reading),
-            subjects: subjects
-                .map(|all| all.into_iter().take(SUBJECTS_MAX).map(Into::into).collect()),
+            members: members
+                .map(|member| MemberInfo::new(member, |at| request.millis(at)))
+                .collect(),
+            down_routes: down_routes.into_iter().map(Into::into).collect(),
+            users: match reading.users.keys().all(|name| name.is_empty()) {
+                true => Vec::new(),
+                false => busiest(previous, &reading, |of| &of.users),
+            },
+            accounts: has_accounts.then(|| busiest(previous, &reading, |of| &of.accounts)),
+            subjects: subjects.map(|all| {
+                let first = all.iter().take(SUBJECTS_MAX);
+                first
+                    .map(|count| SubjectInfo::new(request, count))
+                    .collect()
+            }),
         })?;
         Ok(Sample {
             overview,
@@ -262,18 +289,27 @@ fn routes<'a>(
     Ok(rows.collect())
 }
 
-/// Returns the busiest users, or nothing if no client has had a user.
-fn users<'a>(previous: &Reading, reading: &'a Reading) -> Vec<OwnerRow<'a>> {
-    if reading.users.keys().all(|name| name.is_empty()) {
-        return Vec::new();
-    }
-    let rows = reading.users.iter().map(|(name, usage)| {
-        let rates = reading.of_owner(usage, previous.users.get(name), previous.at);
+/// Returns the configured routes that are down, except those that a lost member explains.
+fn unexplained(membership: &Membership) -> Vec<&DownRoute> {
+    let explained: HashSet<_> = membership.members.iter().flat_map(|m| &m.urls).collect();
+    let down = membership.down_routes.iter();
+    down.filter(|route| !explained.contains(&route.address))
+        .collect()
+}
+
+/// Returns the busiest of the users or accounts that `owners` selects from a reading.
+fn busiest<'a>(
+    previous: &Reading,
+    reading: &'a Reading,
+    owners: fn(&Reading) -> &Usages,
+) -> Vec<OwnerRow<'a>> {
+    let rows = owners(reading).iter().map(|(name, usage)| {
+        let rates = reading.of_owner(usage, owners(previous).get(name), previous.at);
         OwnerRow::new(if name.is_empty() { NO_USER } else { name }, usage, rates)
     });
     let mut rows: Vec<_> = rows.collect();
     rows.sort_by(|a, b| b.flow.rates.msgs().total_cmp(&a.flow.rates.msgs()));
-    rows.truncate(USERS_MAX);
+    rows.truncate(OWNERS_MAX);
     rows
 }
 
@@ -317,30 +353,14 @@ fn lists(
 
 /// Encodes the [`Lists`] of the connections that match `text`.
 fn search(request: &Request<'_>, reading: &Reading, text: &[u8]) -> Result<Vec<u8>, PageError> {
-    let text = String::from_utf8_lossy(text).to_ascii_lowercase();
-    let cid: Option<u64> = text.parse().ok();
+    let search = Search::new(&String::from_utf8_lossy(text));
     let matches = |conn: &ConnSnapshot| {
-        let (ip, reason) = (
-            conn.ip.to_string(),
-            conn.stop.map_or("", |(_, why)| why.text()),
-        );
-        let fields = [
-            &*conn.name,
-            &conn.user,
-            super::connz::account_name(request, conn).unwrap_or_default(),
-            &conn.lang,
-            &ip,
-            type_name(conn),
-            reason,
-        ];
-        cid == Some(conn.cid)
-            || fields
-                .iter()
-                .any(|field| field.to_ascii_lowercase().contains(&text))
+        let is_slow = is_closed_as_slow(conn) || reading.of_connection(conn.cid).1;
+        search.matches(conn, super::connz::account_name(request, conn), is_slow)
     };
     let (shards, mut open, mut closed) = (&request.pages.shards, Vec::new(), Vec::new());
     shards.connections(ConnQuery::default(), &mut |conn| {
-        if (open.len() < LISTED_MAX || cid == Some(conn.cid)) && matches(&conn) {
+        if (open.len() < LISTED_MAX || search.is_for_id(conn.cid)) && matches(&conn) {
             open.truncate(LISTED_MAX - 1);
             open.push(conn);
         }

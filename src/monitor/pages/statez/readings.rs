@@ -35,6 +35,8 @@ pub(super) struct Reading {
     connections: HashMap<u64, Activity>,
     pub(super) users: Usages,
     pub(super) routes: Usages,
+    /// Accounts that have been used. Empty unless accounts are configured.
+    pub(super) accounts: Usages,
 }
 
 impl Reading {
@@ -66,6 +68,7 @@ impl Reading {
                 .collect(),
             users: survey.users.clone(),
             routes: survey.routes.clone(),
+            accounts: Usages::new(),
         };
         (reading, select(&all))
     }
@@ -81,7 +84,7 @@ impl Reading {
         (Rates::new(activity.new, activity.time), activity.is_slow)
     }
 
-    /// Returns the rates of a user or a route. `before` is what the reading at `since` had of it.
+    /// Returns the rates of an owner. `before` is what the reading at `since` had of it.
     pub(super) fn of_owner(&self, usage: &Usage, before: Option<&Usage>, since: Time) -> Rates {
         let before = before.map(|before| before.traffic).unwrap_or_default();
         Rates::new(

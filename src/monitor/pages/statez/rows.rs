@@ -38,7 +38,7 @@ impl Rates {
     }
 }
 
-/// Figures that connections, users and routes have in common.
+/// Figures that connections, users, accounts and routes have in common.
 #[derive(Serialize)]
 pub(super) struct Flow {
     pending_bytes: u64,
@@ -52,7 +52,7 @@ pub(super) struct Flow {
     pub(super) rates: Rates,
 }
 
-/// Row of a user or a route.
+/// Row of a user, an account or a route.
 #[derive(Serialize)]
 pub(super) struct OwnerRow<'a> {
     name: Cow<'a, str>,

@@ -370,13 +370,30 @@ impl Connection {
         messages: u64,
         bytes: u64,
     ) {
+        self.count_received_in(cx, Connection::account, subject, messages, bytes);
+    }
+
+    /// Like [`count_received`](Self::count_received), for a route, whose messages belong to any
+    /// account. `account` is only called if the subject is sampled.
+    #[inline(always)]
+    pub(crate) fn count_received_in(
+        &mut self,
+        cx: &mut Context,
+        account: impl FnOnce(&Self) -> AccountId,
+        subject: &[u8],
+        messages: u64,
+        bytes: u64,
+    ) {
         self.traffic.in_msgs += messages;
         self.traffic.in_bytes += bytes;
         self.last_activity = cx.now;
         cx.stats.in_msgs += messages;
         cx.stats.in_bytes += bytes;
-        if cx.subjects.is_due(cx.stats.in_msgs) && !self.is_internal() {
-            cx.pick_subject(subject, messages, bytes);
+        if cx.subjects.is_due(cx.stats.in_msgs) {
+            match self.is_internal() {
+                true => cx.subjects.skip(cx.stats.in_msgs),
+                false => cx.pick_subject((account(self), subject), messages, bytes),
+            }
         }
     }
 

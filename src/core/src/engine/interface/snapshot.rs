@@ -221,6 +221,8 @@ impl ConnAccount {
 /// Estimated traffic of a subject.
 #[derive(Clone, Debug)]
 pub struct SubjectCount {
+    /// Account in which the messages were published.
+    pub account: AccountId,
     /// Subject, or its start if it is longer than [`TEXT_BYTES_MAX`].
     pub subject: Arc<[u8]>,
     /// Number of messages since the subject has entered the sample.

@@ -13,7 +13,7 @@ use crate::engine::snapshot::{
 use crate::engine::{Engine, SystemEvent};
 use crate::interest::ConnKey;
 use crate::proto::encode;
-use crate::route::DownRoute;
+use crate::route::Membership;
 use crate::time::Time;
 
 /// How long to wait for a client's first PING before measuring its round-trip time anyway. Source:
@@ -346,10 +346,10 @@ impl Engine {
             .map_or_else(Vec::new, |routes| routes.snapshots(&self.parts, of))
     }
 
-    /// Returns the configured routes that lead to no member.
-    pub fn down_routes(&self) -> Vec<DownRoute> {
-        self.routes
-            .as_ref()
-            .map_or_else(Vec::new, |routes| routes.down_routes())
+    /// Returns the state of the other servers and of the configured routes. It is empty on a shard
+    /// for clients.
+    pub fn membership(&self, now: Time) -> Membership {
+        let routes = self.routes.as_ref();
+        routes.map_or_else(Membership::default, |r| r.membership(&self.parts, now))
     }
 }

@@ -112,6 +112,23 @@ impl Routes {
         self.wake_duplicates(parts);
     }
 
+    /// Records that the server with this ID is in lame duck mode.
+    pub(crate) fn mark_leaving(&mut self, server_id: &str) {
+        self.mesh.mark_leaving(server_id);
+    }
+
+    /// Forgets the servers without a route, and logs the lost ones.
+    ///
+    /// # Cost
+    /// Linear in the number of other servers.
+    pub(crate) fn forget_missing(&mut self, cx: &mut Context) {
+        for name in self.mesh.forget_missing() {
+            let name = shown(name.as_bytes());
+            let text = format_args!("Lost server is no longer expected - Remote: {name}");
+            cx.log.add_plain(Level::Info, text);
+        }
+    }
+
     /// Logs whether the server will reconnect after a route that it has dialled was closed.
     #[cold]
     fn log_plan(&self, cx: &mut Context, address: SocketAddr) {

@@ -57,8 +57,8 @@ impl Routes {
         };
         deliveries.reserve(parts, edge, Source::Conn(conn), found)?;
         if !self.names.is_system(account) {
-            let bytes = routed.body.len() as u64;
-            parts.connections[key].count_received(&mut parts.cx, routed.subject, 1, bytes);
+            let (route, bytes) = (&mut parts.connections[key], routed.body.len() as u64);
+            route.count_received_in(&mut parts.cx, |_| account, routed.subject, 1, bytes);
         }
         parts.cx.charge_interest(&mut parts.interest);
         if !may_import(&parts.cx, routed) && !self.replies.matches(account, routed.subject) {

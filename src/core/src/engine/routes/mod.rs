@@ -49,7 +49,7 @@ use crate::client::CloseReason;
 use crate::engine::connections::Farewell;
 use crate::interest::{ConnKey, Interest};
 use crate::proto::route::RouteInfo;
-use crate::route::{Address, ClientUrls, DownRoute, Mesh, Task};
+use crate::route::{Address, ClientUrls, Membership, Mesh, Task};
 use crate::time::Time;
 use accounts::{Replies, mesh_config};
 use names::Names;
@@ -237,9 +237,10 @@ impl Routes {
         })
     }
 
-    /// Returns the configured routes that lead to no member.
-    pub(crate) fn down_routes(&self) -> Vec<DownRoute> {
-        self.mesh.down_routes()
+    /// Returns the state of the other servers and of the configured routes.
+    pub(crate) fn membership(&self, parts: &Parts, now: Time) -> Membership {
+        self.mesh
+            .membership(|key| self.is_silent(parts, key, now), now)
     }
 
     /// Starts the attempts to connect that are due, and tells the other servers what has changed.

@@ -13,6 +13,7 @@ use crate::engine::connections::Farewell;
 use crate::engine::parts::Parts;
 use crate::interest::ConnKey;
 use crate::proto::encode;
+use crate::time::Time;
 
 /// Time from the registration of a route to its first PING, which measures the round-trip time.
 const FIRST_PING_DELAY: Duration = Duration::from_secs(1);
@@ -20,6 +21,8 @@ const FIRST_PING_DELAY: Duration = Duration::from_secs(1);
 const PROBE_SILENCE: Duration = Duration::from_secs(1);
 /// How long a peer has to answer a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a peer may leave a PING unanswered and send nothing, until monitoring calls it silent.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Plans the first PING of a route that has just been registered.
 pub(super) fn schedule_first_ping(parts: &mut Parts, key: ConnKey) {
@@ -33,6 +36,14 @@ impl Routes {
     /// PING of a registered one, because only a PONG proves that both directions work.
     pub(crate) fn is_opening(&mut self, key: ConnKey) -> bool {
         self.session(key).stage != Stage::Registered
+    }
+
+    /// Returns whether the peer on a route has stopped answering. The route stays open until
+    /// `ping_max` is reached, and its messages may be lost in this time.
+    pub(super) fn is_silent(&self, parts: &Parts, key: ConnKey, now: Time) -> bool {
+        let session = self.sessions.get(&key.0);
+        session.is_some_and(|session| now.since(session.last_input) >= SILENCE_MAX)
+            && parts.connections[key].ping.is_overdue(now, SILENCE_MAX)
     }
 
     /// Sends a probe on a route, unless its peer has just sent something and `is_forced` is false.

@@ -39,7 +39,7 @@ pub(super) struct World {
     pub(super) named: Vec<usize>,
     /// Pairs of a dialling and an accepting server between which no connection opens.
     pub(super) blocked: Vec<[usize; 2]>,
-    now: Time,
+    pub(super) now: Time,
     rng: Rng,
     /// Number of connections that were opened.
     pub(super) opened: usize,

@@ -114,6 +114,12 @@ fn logged_attempts(cluster: &mut Cluster) -> Vec<u32> {
         .collect()
 }
 
+/// Returns the configured routes of the first server that are down.
+fn down_routes(cluster: &mut Cluster) -> Vec<crate::route::DownRoute> {
+    let engine = &cluster.cluster_shard(0).engine;
+    engine.membership(crate::time::Time::ZERO).down_routes
+}
+
 #[test]
 fn failed_attempts_are_logged_as_configured() {
     let mut cluster = Cluster {
@@ -121,7 +127,7 @@ fn failed_attempts_are_logged_as_configured() {
         links: Vec::new(),
     };
     let fail = |cluster: &mut Cluster, attempts| {
-        while cluster.cluster_shard(0).engine.down_routes()[0].attempts < attempts {
+        while down_routes(cluster)[0].attempts < attempts {
             cluster.advance_in_steps(millis(500), millis(500));
         }
         logged_attempts(cluster)
@@ -135,12 +141,12 @@ fn failed_attempts_are_logged_as_configured() {
 
     cluster.servers.push(server(1, &[]));
     cluster.advance_in_steps(Duration::from_secs(3), millis(500));
-    assert_eq!(cluster.cluster_shard(0).engine.down_routes(), []);
+    assert_eq!(down_routes(&mut cluster), []);
     cluster.servers.pop();
     let [(_, key), _] = cluster.links.remove(0);
     cluster.cluster_shard(0).socket(key).is_finished = true;
     cluster.run();
-    let down = cluster.cluster_shard(0).engine.down_routes();
+    let down = down_routes(&mut cluster);
     assert_eq!(
         down[0].last_error.as_deref(),
         Some("127.0.0.1:1000: Client Closed")
