@@ -3,11 +3,15 @@
 /** Time limit of a request in milliseconds. The server itself waits 2 s for its shards. */
 const TIMEOUT_MS = 5000;
 
-/** The server has answered with another status than 200. */
+/** Start of the server's answer if a shard is silent. A proxy uses the same status for others. */
+const STALLED_TEXT = "a part of the server did not answer";
+
+/** The server, or a proxy in front of it, has answered with another status than 200. */
 export class StatusError extends Error {
-  constructor(status) {
-    super(`The server answers with status ${status}.`);
+  constructor(status, text) {
+    super(`The answer has the status ${status}.`);
     this.status = status;
+    this.isStalled = text.startsWith(STALLED_TEXT);
   }
 }
 
@@ -22,6 +26,6 @@ export function endpoint(name, parameters) {
 /** Fetches a JSON document. Throws a `StatusError`, or another error if there is no answer. */
 export async function fetchJson(url) {
   const response = await fetch(url, { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
-  if (!response.ok) throw new StatusError(response.status);
+  if (!response.ok) throw new StatusError(response.status, await response.text());
   return response.json();
 }

@@ -2,7 +2,9 @@
 //
 // A column has a `label`, and a function `value` that returns what a row is sorted by. `mount`
 // fills an empty cell, and returns a function that shows a row in it. The options are:
-// - `width` in rem. The columns without one share the rest.
+// - `width` in rem. A column grows if its content needs more. The columns without one
+//   share the rest, by the length of their texts.
+// - `minWidth` in rem, for a column without a `width`.
 // - `from`: the narrowest table that shows the column: "medium", "large", "wide" or "full".
 // - `hint`: an explanation of the label.
 
@@ -17,7 +19,29 @@ function setLongText(node, text) {
 
 /** Column of texts. `value` returns a string, or nothing. */
 export function text(label, value, options = {}) {
-  const mount = (cell) => (row) => setLongText(cell, value(row) || UNKNOWN);
+  const mount = (cell) => {
+    const node = element("span");
+    cell.append(element("div", { className: "texts" }, node));
+    return (row) => setLongText(node, value(row) || UNKNOWN);
+  };
+  return { label, value, mount, ...options };
+}
+
+/** Column of short texts of the server, which are never cut. It is as wide as they need. */
+export function word(label, value, options = {}) {
+  const mount = (cell) => (row) => setText(cell, value(row));
+  return { label, value, mount, width: 4, ...options };
+}
+
+/** Column of states in one word. `tone` returns "good", "warning" or "neutral" for a row. */
+export function state(label, value, tone, options = {}) {
+  const mount = (cell) => {
+    const mark = cell.appendChild(element("span"));
+    return (row) => {
+      mark.className = `badge ${tone(row)}`;
+      setText(mark, value(row));
+    };
+  };
   return { label, value, mount, ...options };
 }
 
@@ -27,7 +51,7 @@ export function number(label, value, format, options = {}) {
     setText(cell, value(row) == null ? UNKNOWN : format(value(row)));
     cell.classList.toggle("zero", !value(row));
   };
-  return { label, value, mount, isNumber: true, width: 6.25, ...options };
+  return { label, value, mount, isNumber: true, width: 5.5, ...options };
 }
 
 /** Column of bars for shares between 0 and 1. */
@@ -41,7 +65,7 @@ export function share(label, value, options = {}) {
       setText(figure, percent(value(row)));
     };
   };
-  return { label, value, mount, isDescending: true, ...options };
+  return { label, value, mount, minWidth: 7, isDescending: true, ...options };
 }
 
 /**
@@ -53,7 +77,7 @@ export function name(label, value, { badge, remark, onClick, ...options } = {}) 
     const title = element(onClick ? "button" : "span", { className: "title" });
     const mark = element("span", { className: "badge" });
     const note = element("span", { className: "remark" });
-    cell.append(element("div", { className: "name" }, title, mark, note));
+    cell.append(element("div", { className: "texts" }, title, mark, note));
     return (row) => {
       // A button needs a text that can be seen.
       setLongText(title, value(row).trim() ? value(row) : `"${value(row)}"`);

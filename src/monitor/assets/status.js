@@ -16,6 +16,7 @@ const STATES = {
 
 /** Section of the page with the details of a kind of cause. */
 const SECTIONS = {
+  member_missing: "routes",
   route_down: "routes",
   slow_consumers: "closed",
   connection_limit: "connections",
@@ -64,14 +65,18 @@ export function showStatus(snapshot) {
 
 /** Shows that a poll has failed with `error`. `snapshot` is the last one, if there is one. */
 export function showOutage(error, snapshot) {
-  const [state, text] = {
-    401: ["locked", "The server refuses the login. Reload the page to log in again."],
-    503: ["stalled", "A shard of the server does not answer. The page keeps trying."],
-  }[error.status] ?? [
-    "lost",
-    `${error.status ? error.message : "The server does not answer."} The page keeps trying.`,
-  ];
+  const [state, text] = describeOutage(error);
   show(state, [{ text }, ...ageOf(snapshot)]);
+}
+
+/** Returns the state for a failed poll, and a text. */
+function describeOutage({ status, message, isStalled }) {
+  if (status === 401) {
+    return ["locked", "The server refuses the login. Reload the page to log in again."];
+  }
+  const retry = "The page keeps trying.";
+  if (isStalled) return ["stalled", `A shard of the server does not answer. ${retry}`];
+  return ["lost", `${status ? message : "The server does not answer."} ${retry}`];
 }
 
 /** Shows that the user has stopped the polls after `snapshot`. */
@@ -86,7 +91,7 @@ function ageOf(snapshot) {
 function summary({ totals, routes, server, search }) {
   if (totals.connections === 0) return "Waiting for clients. Nothing needs attention.";
   const clients = counted(totals.connections, "client");
-  const peers = server.is_clustered ? ` and ${counted(routes.length, "route")}` : "";
+  const peers = server.is_clustered ? `, with ${counted(routes.length, "other member")}` : "";
   // The answer to a search lacks the slow clients that do not match it.
   return `Serving ${clients}${peers}.${search ? "" : " Nothing needs attention."}`;
 }

@@ -97,6 +97,7 @@ export class Table {
     const button = element("button", { title: column.hint ?? "" }, column.label);
     const header = element("th", { scope: "col", className: classOf(column) }, button);
     if (column.width) header.style.width = `${column.width}rem`;
+    header.style.minWidth = `${column.width ?? column.minWidth ?? 0}rem`;
     button.onclick = () => this.#sortBy(column, header);
     return header;
   }

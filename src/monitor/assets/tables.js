@@ -1,7 +1,7 @@
 // Which tables the page has, and which rows of a snapshot they show.
 
-import { name, number, share, text } from "./columns.js";
-import { byId } from "./dom.js";
+import { name, number, share, state, text, word } from "./columns.js";
+import { byId, printable } from "./dom.js";
 import {
   address,
   byteRate,
@@ -27,26 +27,38 @@ const field = (key) => (row) => row[key];
 const from = (size, column) => ({ ...column, from: size });
 
 const MSGS_IN = number("In/s", field("in_msgs_rate"), count, {
-  width: 5.25,
+  width: 4.5,
   hint: "Messages per second that the server receives",
 });
 const MSGS_OUT = number("Out/s", field("out_msgs_rate"), count, {
-  width: 5.25,
+  width: 4.5,
   hint: "Messages per second that the server sends",
 });
 const PENDING = number("Pending", field("pending_bytes"), bytes, {
   hint: "Data that waits to be sent",
 });
 const SUBSCRIPTIONS = number("Subs", field("subscriptions"), count, {
-  width: 5.25,
+  width: 4.5,
   hint: "Subscriptions",
 });
 const ROUND_TRIP = number("RTT", field("rtt_us"), micros, { hint: "Round trip time of a PING" });
 const CLIENTS = number("Clients", field("connections"), exact, { width: 5.5 });
 // A row has an account only if the server has accounts.
-const USER = text("User", (row) => [row.account, row.user].filter(Boolean).join("/"), { width: 8 });
-const ADDRESS = text("Address", (row) => address(row.ip, row.port), { width: 12 });
-const TYPE = text("Type", (row) => row.type + (row.tls_version ? ", TLS" : ""), { width: 9 });
+const USER = text("User", (row) => [row.account, row.user].filter(Boolean).join("/"), {
+  minWidth: 8,
+});
+const ADDRESS = word("Address", (row) => address(row.ip, row.port), { width: 11 });
+const TYPE = word("Type", (row) => row.type + (row.tls_version ? ", TLS" : ""));
+const REASON = text("Reason", (row) => row.reason?.replace(/^Client$/, "Closed by the client"), {
+  minWidth: 8,
+});
+const DATA = number("Data", (row) => row.in_bytes_rate + row.out_bytes_rate, byteRate, {
+  width: 7.5,
+  hint: "Payload in both directions",
+});
+
+/** Colour of each state of a member. The other states need attention. */
+const MEMBER_TONES = { up: "good", leaving: "neutral", left: "neutral" };
 
 const traffic = (row) => (row.in_msgs_rate ?? 0) + (row.out_msgs_rate ?? 0);
 const busiestFirst = by(traffic, true);
@@ -54,17 +66,18 @@ const busiestFirst = by(traffic, true);
 /** Returns the order in which the rows for which `isMarked` holds come before the busiest ones. */
 const markedFirst = (isMarked) => (a, b) => isMarked(b) - isMarked(a) || busiestFirst(a, b);
 
-/** Returns whether one of `texts` contains `search`, in upper or lower case. */
+/** Returns whether one of `texts`, as a table shows it, contains `search` in any case. */
 function matches(search, ...texts) {
-  return texts.some((text) => (text ?? "").toLowerCase().includes(search.toLowerCase()));
+  return texts.some((text) => printable(text ?? "").toLowerCase().includes(search.toLowerCase()));
 }
 
 /** Returns the connections of `list` in `snapshot` that match `search`. */
 function found(snapshot, list, search) {
   // The server searches all connections. Until it has answered, the known ones are searched.
   if (snapshot.search === search) return snapshot[list];
-  const isMatch = (row) => matches(search, row.name, row.user, row.account, row.ip, row.lang);
-  return snapshot[list].filter((row) => isMatch(row) || String(row.cid) === search);
+  const texts = (row) => [USER, ADDRESS, TYPE, REASON].map((column) => column.value(row));
+  const isMatch = (row) => matches(search, row.name || "unnamed", row.lang, ...texts(row));
+  return snapshot[list].filter((row) => isMatch(row) || `${row.cid}` === search.replace(/^#/, ""));
 }
 
 function clientName({ openConnection }) {
@@ -113,34 +126,52 @@ const shards = () => ({
   }),
 });
 
+/** Returns a row for each other server, and for each configured route that is down. */
+function memberRows({ members, routes, down_routes, now }) {
+  const traffic = new Map(routes.map((route) => [route.name, route]));
+  const hasRoute = (member) => member.last_error === undefined;
+  const rows = members.map((member) => ({
+    ...(hasRoute(member) && traffic.get(member.name)),
+    ...member,
+    remark: member.url,
+    age: member.since && now - member.since,
+  }));
+  for (const { url, last_error } of down_routes) {
+    rows.push({ id: url, name: url, state: "down", remark: last_error });
+  }
+  return rows.map((row) => ({ ...row, isMissing: !MEMBER_TONES[row.state] }));
+}
+
+/** Counts the rows in each state, for example `2 up, 1 lost`. */
+function countStates(rows) {
+  const counts = { up: 0 };
+  for (const { state } of rows) counts[state] = (counts[state] ?? 0) + 1;
+  return Object.entries(counts).map(([state, count]) => `${count} ${state}`).join(", ");
+}
+
 const routes = () => ({
-  title: "Routes",
+  title: "Other members",
   limit: SHARDS_LIMIT,
-  key: field("key"),
-  order: (a, b) => b.isDown - a.isDown || by(field("name"))(a, b),
-  isMarked: field("isDown"),
+  key: field("id"),
+  order: (a, b) => b.isMissing - a.isMissing || by(field("name"))(a, b),
+  isMarked: field("isMissing"),
   columns: [
-    name("Server", field("name"), {
-      badge: (row) => row.isDown && "down",
-      remark: field("remark"),
+    name("Server", field("name"), { remark: field("remark") }),
+    state("State", field("state"), (row) => MEMBER_TONES[row.state] ?? "warning", { width: 4 }),
+    number("Since", field("age"), duration, {
+      hint: "Time since the route was opened or has ended",
     }),
     from("large", ROUND_TRIP),
     from("medium", MSGS_IN),
     from("medium", MSGS_OUT),
-    PENDING,
+    from("large", PENDING),
   ],
-  select: ({ routes, down_routes, server }, search) => {
-    const up = routes.map((route) => {
-      const remark = address(route.ip, route.port);
-      return { ...route, key: `${route.name} ${remark}`, remark, isDown: false };
-    });
-    const down = down_routes.map(({ url, last_error }) => {
-      return { key: url, name: url, remark: last_error, isDown: true };
-    });
+  select: (snapshot, search) => {
+    const [rows, { is_clustered }] = [memberRows(snapshot), snapshot.server];
     return {
-      rows: [...down, ...up].filter((row) => matches(search, row.name, row.remark)),
-      note: server.is_clustered ? `${up.length} up, ${down.length} down` : "",
-      empty: server.is_clustered ? "No server has joined." : "This server is not in a cluster.",
+      rows: rows.filter((row) => matches(search, row.name, row.remark, row.state)),
+      note: is_clustered ? countStates(rows) : "",
+      empty: is_clustered ? "No server has joined." : "This server is not in a cluster.",
     };
   },
 });
@@ -159,11 +190,7 @@ const connections = (actions) => ({
     from("large", SUBSCRIPTIONS),
     MSGS_IN,
     MSGS_OUT,
-    number("Data", (row) => row.in_bytes_rate + row.out_bytes_rate, byteRate, {
-      width: 7.5,
-      from: "wide",
-      hint: "Payload in both directions",
-    }),
+    from("wide", DATA),
     from("medium", PENDING),
     from("wide", ROUND_TRIP),
     number("Age", field("age"), duration, { from: "full" }),
@@ -187,17 +214,17 @@ const connections = (actions) => ({
 const subjects = () => ({
   title: "Busiest subjects",
   limit: 6,
-  key: field("subject"),
+  key: (row) => `${row.account} ${row.subject}`,
   order: by(field("msgs_rate"), true),
   columns: [
-    name("Subject", field("subject")),
+    name("Subject", field("subject"), { remark: field("account") }),
     share("Share", field("share"), { width: 9, from: "medium", hint: "Share of these messages" }),
     number("Msgs/s", field("msgs_rate"), count),
-    number("Data", field("bytes_rate"), byteRate, { width: 7.5 }),
+    number("Data", field("bytes_rate"), byteRate, { width: 7.5, from: "medium" }),
   ],
   select: ({ subjects }, search) => {
     const total = subjects?.reduce((sum, row) => sum + row.msgs_rate, 0);
-    const rows = (subjects ?? []).filter((row) => matches(search, row.subject));
+    const rows = (subjects ?? []).filter((row) => matches(search, row.subject, row.account));
     return {
       rows: rows.map((row) => ({ ...row, share: total ? row.msgs_rate / total : 0 })),
       note: subjects ? "estimated from a sample" : "",
@@ -214,8 +241,7 @@ const users = ({ searchFor }) => ({
   key: field("name"),
   order: busiestFirst,
   columns: [
-    // The server ends a name that it has cut with an ellipsis.
-    name("User", field("name"), { onClick: (row) => searchFor(row.name.replace(/…$/, "")) }),
+    name("User", field("name"), { onClick: (row) => searchFor(row.name) }),
     from("medium", CLIENTS),
     from("large", SUBSCRIPTIONS),
     MSGS_IN,
@@ -231,6 +257,27 @@ const users = ({ searchFor }) => ({
   }),
 });
 
+const accounts = ({ searchFor }) => ({
+  title: "Accounts",
+  limit: 6,
+  key: field("name"),
+  order: busiestFirst,
+  columns: [
+    name("Account", field("name"), { onClick: (row) => searchFor(row.name) }),
+    from("medium", CLIENTS),
+    from("large", SUBSCRIPTIONS),
+    MSGS_IN,
+    MSGS_OUT,
+    from("large", DATA),
+    from("medium", PENDING),
+  ],
+  select: ({ accounts }, search) => ({
+    rows: (accounts ?? []).filter((row) => matches(search, row.name)),
+    empty: "No account has been used.",
+    isHidden: !accounts,
+  }),
+});
+
 const closed = (actions) => ({
   title: "Closed connections",
   limit: 6,
@@ -240,7 +287,7 @@ const closed = (actions) => ({
   isMarked: field("isRecentlySlow"),
   columns: [
     clientName(actions),
-    text("Reason", ({ reason }) => (reason === "Client" ? "Closed by the client" : reason)),
+    REASON,
     from("large", USER),
     from("full", ADDRESS),
     from("wide", TYPE),
@@ -265,14 +312,15 @@ const closed = (actions) => ({
  * function that shows the rows of a snapshot which match a search.
  */
 export function createTables(actions) {
-  const definitions = { shards, routes, connections, subjects, users, closed };
+  const definitions = { shards, routes, connections, subjects, users, accounts, closed };
   const tables = Object.entries(definitions).map(([id, define]) => {
     const definition = define(actions);
-    return [new Table(byId(id), definition), definition.select];
+    return [byId(id), new Table(byId(id), definition), definition.select];
   });
   return (snapshot, search) => {
-    for (const [table, select] of tables) {
+    for (const [section, table, select] of tables) {
       const content = select(snapshot, search);
+      section.hidden = Boolean(content.isHidden);
       table.show(search ? { ...content, empty: "Nothing matches the search." } : content);
     }
   };

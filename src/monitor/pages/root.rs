@@ -64,6 +64,7 @@ mod tests {
     use std::fs;
 
     use super::*;
+    use crate::monitor::http::SHARD_UNAVAILABLE_BODY;
     use crate::monitor::tests::{FakeShards, exchange, get, serve};
 
     #[test]
@@ -74,6 +75,13 @@ mod tests {
         assert_eq!(names.collect::<BTreeSet<_>>(), embedded);
         let bytes: usize = FILES.iter().map(|(_, body)| body.len()).sum();
         assert!(bytes <= 150_000, "{bytes}");
+    }
+
+    #[test]
+    fn page_knows_the_text_for_a_silent_shard() {
+        let script = String::from_utf8(file(b"/page/api.js").unwrap().body).unwrap();
+        let (_, rest) = script.split_once("const STALLED_TEXT = \"").unwrap();
+        assert!(SHARD_UNAVAILABLE_BODY.starts_with(rest.split('"').next().unwrap()));
     }
 
     #[test]

@@ -1,9 +1,11 @@
 """Checks of the monitoring page in Chromium, which scripts/check-page runs. Each check has its own server."""
 
 import contextlib
+import functools
 import re
 import signal
 import sys
+import urllib.parse
 from collections.abc import Iterator
 
 from browser import TIMEOUT_MS, chromium, watch
@@ -118,6 +120,11 @@ def is_shown_as(name: str, text: str) -> bool:
     return text == (escaped(name) if name.strip() else f'"{name}"')
 
 
+def has_search(answer: Response, text: str) -> bool:
+    """Returns whether the page has asked for `answer` in order to search for `text`."""
+    return urllib.parse.parse_qs(urllib.parse.urlsplit(answer.url).query).get("search") == [text]
+
+
 def escaped(name: str) -> str:
     """Returns a name with escapes for the control characters in HOSTILE_NAMES."""
     return re.sub("[\0-\x1f\x7f\u2028\u202e\u2066]", lambda found: f"\\u{ord(found[0]):04x}", name)
@@ -128,6 +135,7 @@ def empty_server_explains_how_to_connect(browser: Browser, program: str) -> None
         expect(page.locator("#state")).to_have_text("Healthy")
         expect(page.locator("#welcome pre")).to_contain_text(f"nats -s {server.url} sub")
         expect(page.locator("#subjects")).to_contain_text("sample_subjects")
+        expect(page.locator("#accounts")).to_be_hidden()
         assert_accessible(page)
         for link in page.locator("footer a").all():
             assert page.request.get(link.evaluate("(link) => link.href")).ok, link.inner_text()
@@ -279,10 +287,17 @@ def page_survives_a_restart(browser: Browser, program: str) -> None:
 
 def failed_polls_have_their_own_states(browser: Browser, program: str) -> None:
     with configured(program) as server, opened(browser, server, has_outage=True) as page:
-        status = 200
-        page.route("**/statez*", lambda route: route.fulfill(status=status) if status != 200 else route.continue_())
-        for next_status, word in [(503, "Stalled"), (502, "Lost"), (200, "Healthy"), (401, "Locked")]:
-            status = next_status
+        status, body = 200, ""
+        page.route("**/statez*", lambda r: r.fulfill(status=status, body=body) if status != 200 else r.continue_())
+        for answer, word in [
+            ((503, "a part of the server did not answer in time\n"), "Stalled"),
+            # A proxy sends this for a server that has ended.
+            ((503, "<h1>503 Service Unavailable</h1>"), "Lost"),
+            ((200, ""), "Healthy"),
+            ((502, ""), "Lost"),
+            ((401, ""), "Locked"),
+        ]:
+            status, body = answer
             expect(page.locator("#state")).to_have_text(word)
 
 
@@ -295,11 +310,41 @@ def state_names_its_causes(browser: Browser, program: str) -> None:
         peer.stop()
         expect(page.locator("#state")).to_have_text("Degraded")
         expect(page.locator("#causes")).to_contain_text(address)
-        expect(page.locator("#routes .marked")).to_contain_text(f"{address}down")
+        expect(page.locator("#routes .marked")).to_contain_text(f"east-1{address}lost")
+        expect(page.locator("#routes .head p")).to_have_text("0 up, 1 lost")
+        assert_accessible(page)
         server.reload("max_payload: plenty")
         expect(page.locator("#causes")).to_contain_text(re.compile("reload", re.IGNORECASE))
         server.process.send_signal(signal.SIGUSR2)
         expect(page.locator("#state")).to_have_text("Draining")
+
+
+def accounts_stay_apart_and_each_text_finds_its_row(browser: Browser, program: str) -> None:
+    user = "warehouse-replenishment-service"
+    users = {"SHOP": user, "B": "b"}
+    blocks = [f"{account} {{ users: [{{ user: {name}, password: secret }}] }}" for account, name in users.items()]
+    with configured(program, f"sample_subjects: true, accounts {{ {', '.join(blocks)} }}") as server:
+        with Client(server, "", user):
+            pass
+        much, little = Client(server, "Büro\x1b", user), Client(server, "little", "b")
+        streams = [Stream(much, "orders", 1000), Stream(little, "orders", 20)]
+        with Traffic(streams, []), opened(browser, server) as page:
+            expect(rows(page, "subjects").locator(".texts")).to_have_text(["ordersSHOP", "ordersB"])
+            expect(titles(page, "accounts")).to_have_text(["SHOP", "B"])
+            cut = "(all) => all.filter((node) => node.scrollWidth > node.clientWidth).map((node) => node.textContent)"
+            assert not (texts := page.locator(".texts > *").evaluate_all(cut)), texts
+            assert_fits(page)
+            for table in ["connections", "closed"]:
+                page.fill("#search", "")
+                expect(rows(page, "connections")).to_have_count(2)
+                parts = rows(page, table).first.locator(".texts > *").all_text_contents()
+                for text in filter(None, parts):
+                    with page.expect_response(functools.partial(has_search, text=text)) as answer:
+                        page.fill("#search", text)
+                    assert parts[2] in [f"#{row['cid']}" for row in answer.value.json()[table]], text
+            page.fill("#search", "")
+            titles(page, "accounts").get_by_text("SHOP").click()
+            expect(titles(page, "connections")).to_have_text(["Büro\\u001b"])
 
 
 def page_works_with_a_base_path_and_a_login(browser: Browser, program: str) -> None:
@@ -323,6 +368,7 @@ CHECKS = [
     page_survives_a_restart,
     failed_polls_have_their_own_states,
     state_names_its_causes,
+    accounts_stay_apart_and_each_text_finds_its_row,
     page_works_with_a_base_path_and_a_login,
 ]
 
