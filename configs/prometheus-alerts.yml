@@ -10,6 +10,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer."
 
+      - alert: GnatsdMemberMissing
+        expr: gnatsd_member_up == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }} cannot reach the member {{ $labels.member }}."
+          description: >-
+            Their clients miss each other's messages. If that server was removed for good, reload the configuration of the others.
+
       - alert: GnatsdRouteDown
         expr: gnatsd_routes_down > 0
         for: 2m

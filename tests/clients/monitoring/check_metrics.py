@@ -5,11 +5,14 @@
 Prometheus scrapes a loaded cluster of three servers, which require a login. `promtool` must accept
 their output, and every query of our board and of the exporter's stock board must return data, with
 both prefixes. No alert may be active at first. Then the script causes faults, and expects their alerts.
+In a second cluster, it kills one member and partitions the other two. The unchanged rules must fire,
+which takes a minute, and must end after the repair.
 
 Debian's package `prometheus` is installed if it is missing. With systemd, that also starts its service.
 """
 
 import argparse
+import concurrent.futures
 import contextlib
 import json
 import pathlib
@@ -18,6 +21,7 @@ import signal
 import string
 import subprocess
 import tempfile
+import time
 import urllib.parse
 import urllib.request
 from collections.abc import Iterator
@@ -25,7 +29,8 @@ from typing import Any
 
 from installs import debian_program
 from sample_clients import HOSTILE_NAMES, Client, Stream, Traffic, authorization, flood
-from sample_servers import ConfiguredServer, cluster, wait_for
+from sample_network import Link
+from sample_servers import ConfiguredServer, cluster, configured, wait_for
 from server_process import TIMEOUT
 
 CONFIGS = pathlib.Path(__file__).resolve().parents[3] / "configs"
@@ -42,6 +47,8 @@ CONNECTIONS_MAX = 100
 HOSTILE_USERS = [name for name in HOSTILE_NAMES if len(name.encode()) < 100]
 # Alert that this script does not cause, because it takes minutes of full load.
 SATURATED = "GnatsdShardSaturated"
+# Seconds for which a server or a member must be missing until its alert fires.
+ALERT_DELAY = 60
 
 # Opens URLs without the proxy of the environment.
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -70,6 +77,17 @@ class Prometheus:
     def rules(self) -> list[dict[str, Any]]:
         """Returns the alert rules with their state."""
         return [rule for group in self.get("rules")["groups"] for rule in group["rules"]]
+
+    def expect_firing(self, summaries: set[str]) -> None:
+        """Waits until the alerts that fire have exactly these summaries."""
+
+        def firing() -> set[str]:
+            alerts = self.get("alerts")["alerts"]
+            return {alert["annotations"]["summary"] for alert in alerts if alert["state"] == "firing"}
+
+        with contextlib.suppress(TimeoutError):
+            wait_for("the alerts", lambda: firing() == summaries, ALERT_DELAY + TIMEOUT)
+        assert firing() == summaries, firing()
 
 
 @contextlib.contextmanager
@@ -176,6 +194,41 @@ def check_alerts(prometheus: Prometheus, servers: list[ConfiguredServer], folder
     print(f"ok  faults cause {len(names)} alerts, which name their server")
 
 
+def check_outage(program: str) -> None:
+    """Kills one of three members and partitions the others. Expects that the alerts fire, and end after the repair."""
+    with contextlib.ExitStack() as stack:
+        folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        links = [stack.enter_context(Link()) for _ in range(3)]
+        servers = []
+        for number, link in enumerate(links, 1):
+            # The first server is the only seed, so no configured route leads to the other two.
+            seed = f'routes: ["nats://{links[0].address}"]' if number > 1 else ""
+            block = f'cluster {{ name: east, listen: "127.0.0.1:-1", advertise: "{link.address}"\n{seed} }}'
+            text = f"server_name: east-{number}, ping_interval: 1s, ping_max: 5\n{block}"
+            servers.append(stack.enter_context(configured(program, text, shards=1)))
+            link.target = servers[-1].route_port()
+        prometheus = stack.enter_context(scraping(servers, folder))
+        prometheus.expect("sum(gnatsd_member_up) == 6")
+        assert not prometheus.query("ALERTS"), prometheus.query("ALERTS")
+
+        start, third = time.monotonic(), servers[2]
+        third.keep_ports()
+        third.stop()
+        links[0].is_cut = links[1].is_cut = True
+        pairs = [(1, 2), (1, 3), (2, 1), (2, 3)]
+        summaries = {f"east-{own} cannot reach the member east-{other}." for own, other in pairs}
+        prometheus.expect_firing({*summaries, f"127.0.0.1:{third.http_port} does not answer."})
+        print(f"ok  a dead member and a partition fire 5 alerts after {time.monotonic() - start:.0f} s")
+
+        start = time.monotonic()
+        links[0].is_cut = links[1].is_cut = False
+        third.start()
+        links[2].target = third.route_port()
+        prometheus.expect("sum(gnatsd_member_up) == 6")
+        wait_for("the end of all alerts", lambda: not prometheus.get("alerts")["alerts"])
+        print(f"ok  they end {time.monotonic() - start:.0f} s after the repair")
+
+
 def main() -> None:
     """Starts the cluster, its clients and Prometheus, and runs the checks."""
     parser = argparse.ArgumentParser(
@@ -189,7 +242,9 @@ def main() -> None:
     # The short `ping_interval` measures the round trip times of the routes soon.
     text = f"max_connections: {CONNECTIONS_MAX}, max_pending: 4MB, ping_interval: 1s, ping_max: {TIMEOUT}\n"
     text += f"http_authorization {{ token: {TOKEN} }}\n{authorization(['shop', *HOSTILE_USERS])}"
-    with contextlib.ExitStack() as stack:
+    with concurrent.futures.ThreadPoolExecutor() as threads, contextlib.ExitStack() as stack:
+        # This check waits most of the time, so the others run meanwhile.
+        outage = threads.submit(check_outage, program)
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
         servers = stack.enter_context(cluster(program, 3, text, write_certificate(folder, days=365)))
         readers = [Client(server, "reader", "shop").subscribe("orders") for server in servers]
@@ -210,6 +265,7 @@ def main() -> None:
             server.reload("")
         prometheus.expect(f"count(gnatsd_varz_connections) == {len(servers)}")
         check_alerts(prometheus, servers, folder)
+    outage.result()
 
 
 if __name__ == "__main__":

@@ -14,9 +14,9 @@ from server_process import TIMEOUT, Server
 Value = TypeVar("Value")
 
 
-def wait_for(what: str, probe: Callable[[], Value | None]) -> Value:
+def wait_for(what: str, probe: Callable[[], Value | None], seconds: float = TIMEOUT) -> Value:
     """Calls `probe` until its result is true, and returns that. Raises TimeoutError."""
-    deadline = time.monotonic() + TIMEOUT
+    deadline = time.monotonic() + seconds
     while not (result := probe()):
         if time.monotonic() > deadline:
             raise TimeoutError(f"waited in vain for {what}")
@@ -41,6 +41,10 @@ class ConfiguredServer(Server):
         """Returns the URL with which other servers open a route to this one."""
         found = wait_for("the port for routes", lambda: re.search(r"route connections on (\S+:\d+)\s", self.log()))
         return f"nats://{found[1]}"
+
+    def route_port(self) -> int:
+        """Returns the port for routes."""
+        return int(self.route_url().rpartition(":")[2])
 
 
 @contextlib.contextmanager
