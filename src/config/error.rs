@@ -174,7 +174,9 @@ impl fmt::Display for Reason {
                 _ => write!(f, "{key}: {reason}"),
             },
             Reason::Strict(text) => f.write_str(text),
-            Reason::Unsupported(key) => write!(f, "{key:?} is not supported yet"),
+            Reason::Unsupported(key) => {
+                write!(f, "{key:?} is not supported: remove it, or use nats-server")
+            }
             Reason::Misspelled {
                 problem,
                 known,
@@ -293,7 +295,10 @@ mod tests {
                 wrong_type.of_key("port"),
                 "port must be a whole number, not a list",
             ),
-            (Reason::Unsupported(text()), r#""x" is not supported yet"#),
+            (
+                Reason::Unsupported(text()),
+                r#""x" is not supported: remove it, or use nats-server"#,
+            ),
             (
                 Reason::AddressForm(text()),
                 r#"Could not parse address string "x"; write it as host:port"#,

@@ -92,9 +92,9 @@ impl<T> FlagTable for Part<T> {
                 let name = typed.trim_start_matches('-');
                 invalid_value(&given.value.to_string(), name, reason)
             }),
-            Effect::Unsupported if !given.value.is_zero_value() => {
-                Err(format!("flag {typed} is not supported yet"))
-            }
+            Effect::Unsupported if !given.value.is_zero_value() => Err(format!(
+                "flag {typed} is not supported: remove it, or use nats-server"
+            )),
             Effect::Missing(consequence) if !given.value.is_zero_value() => {
                 findings.missing(&format!("flag {typed}"), consequence);
                 Ok(())

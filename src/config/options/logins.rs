@@ -254,7 +254,7 @@ pub(in crate::config) const BLOCK: &[Opt<Logins>] = &[
         #[cfg(test)]
         tests: &[fails(
             "authorization { auth_callout { a: 1 } }",
-            "1:17: \"auth_callout\" is not supported yet",
+            "1:17: \"auth_callout\" is not supported: remove it, or use nats-server",
         )],
         ..Opt::NEW
     },
@@ -263,7 +263,7 @@ pub(in crate::config) const BLOCK: &[Opt<Logins>] = &[
         #[cfg(test)]
         tests: &[fails(
             "authorization { proxy_required: true }",
-            "1:17: \"proxy_required\" is not supported yet",
+            "1:17: \"proxy_required\" is not supported: remove it, or use nats-server",
         )],
         ..Opt::NEW
     },
@@ -421,7 +421,7 @@ pub(in crate::config) const USER: &[Opt<UserDraft>] = &[
             ),
             fails(
                 "authorization { users: [{user: a, password: b, proxy_required: true}] }",
-                "1:48: \"proxy_required\" is not supported yet",
+                "1:48: \"proxy_required\" is not supported: remove it, or use nats-server",
             ),
         ],
         ..Opt::NEW

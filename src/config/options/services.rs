@@ -26,21 +26,27 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         tests: &[
             fails(
                 "operator \"eyJ0\"",
-                "1:1: \"operator\" is not supported yet",
+                "1:1: \"operator\" is not supported: remove it, or use nats-server",
             ),
             fails(
                 "operators \"eyJ0\"",
-                "1:1: \"operators\" is not supported yet",
+                "1:1: \"operators\" is not supported: remove it, or use nats-server",
             ),
-            fails("roots \"eyJ0\"", "1:1: \"roots\" is not supported yet"),
-            fails("root \"eyJ0\"", "1:1: \"root\" is not supported yet"),
+            fails(
+                "roots \"eyJ0\"",
+                "1:1: \"roots\" is not supported: remove it, or use nats-server",
+            ),
+            fails(
+                "root \"eyJ0\"",
+                "1:1: \"root\" is not supported: remove it, or use nats-server",
+            ),
             fails(
                 "root_operators \"eyJ0\"",
-                "1:1: \"root_operators\" is not supported yet",
+                "1:1: \"root_operators\" is not supported: remove it, or use nats-server",
             ),
             fails(
                 "root_operator \"eyJ0\"",
-                "1:1: \"root_operator\" is not supported yet",
+                "1:1: \"root_operator\" is not supported: remove it, or use nats-server",
             ),
         ],
         ..Opt::NEW
@@ -50,10 +56,13 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         effect: Effect::Unsupported,
         #[cfg(test)]
         tests: &[
-            fails("trusted [OAB]", "1:1: \"trusted\" is not supported yet"),
+            fails(
+                "trusted [OAB]",
+                "1:1: \"trusted\" is not supported: remove it, or use nats-server",
+            ),
             fails(
                 "trusted_keys [OAB]",
-                "1:1: \"trusted_keys\" is not supported yet",
+                "1:1: \"trusted_keys\" is not supported: remove it, or use nats-server",
             ),
         ],
         ..Opt::NEW
@@ -65,15 +74,15 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         tests: &[
             fails(
                 "resolver { a: 1 }",
-                "1:1: \"resolver\" is not supported yet",
+                "1:1: \"resolver\" is not supported: remove it, or use nats-server",
             ),
             fails(
                 "account_resolver { a: 1 }",
-                "1:1: \"account_resolver\" is not supported yet",
+                "1:1: \"account_resolver\" is not supported: remove it, or use nats-server",
             ),
             fails(
                 "accounts_resolver { a: 1 }",
-                "1:1: \"accounts_resolver\" is not supported yet",
+                "1:1: \"accounts_resolver\" is not supported: remove it, or use nats-server",
             ),
         ],
         ..Opt::NEW
@@ -84,7 +93,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         #[cfg(test)]
         tests: &[fails(
             "resolver_tls { a: 1 }",
-            "1:1: \"resolver_tls\" is not supported yet",
+            "1:1: \"resolver_tls\" is not supported: remove it, or use nats-server",
         )],
         ..Opt::NEW
     },
@@ -94,7 +103,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         #[cfg(test)]
         tests: &[fails(
             "resolver_preload { a: 1 }",
-            "1:1: \"resolver_preload\" is not supported yet",
+            "1:1: \"resolver_preload\" is not supported: remove it, or use nats-server",
         )],
         ..Opt::NEW
     },
@@ -104,7 +113,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         #[cfg(test)]
         tests: &[fails(
             "resolver_pinned_accounts [A]",
-            "1:1: \"resolver_pinned_accounts\" is not supported yet",
+            "1:1: \"resolver_pinned_accounts\" is not supported: remove it, or use nats-server",
         )],
         ..Opt::NEW
     },
@@ -114,7 +123,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         #[cfg(test)]
         tests: &[fails(
             "default_sentinel x",
-            "1:1: \"default_sentinel\" is not supported yet",
+            "1:1: \"default_sentinel\" is not supported: remove it, or use nats-server",
         )],
         ..Opt::NEW
     },
@@ -124,7 +133,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         #[cfg(test)]
         tests: &[fails(
             "proxies { a: 1 }",
-            "1:1: \"proxies\" is not supported yet",
+            "1:1: \"proxies\" is not supported: remove it, or use nats-server",
         )],
         ..Opt::NEW
     },

@@ -461,7 +461,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
         #[cfg(test)]
         tests: &[fails(
             "tls { cert_store: 'x' }",
-            "1:7: \"cert_store\" is not supported yet",
+            "1:7: \"cert_store\" is not supported: remove it, or use nats-server",
         )],
         ..Opt::NEW
     },
@@ -470,7 +470,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
         #[cfg(test)]
         tests: &[fails(
             "tls { cert_match_by: 'x' }",
-            "1:7: \"cert_match_by\" is not supported yet",
+            "1:7: \"cert_match_by\" is not supported: remove it, or use nats-server",
         )],
         ..Opt::NEW
     },
@@ -479,7 +479,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
         #[cfg(test)]
         tests: &[fails(
             "tls { cert_match: 'x' }",
-            "1:7: \"cert_match\" is not supported yet",
+            "1:7: \"cert_match\" is not supported: remove it, or use nats-server",
         )],
         ..Opt::NEW
     },
@@ -488,7 +488,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
         #[cfg(test)]
         tests: &[fails(
             "tls { cert_match_skip_invalid: 'x' }",
-            "1:7: \"cert_match_skip_invalid\" is not supported yet",
+            "1:7: \"cert_match_skip_invalid\" is not supported: remove it, or use nats-server",
         )],
         ..Opt::NEW
     },
@@ -497,7 +497,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
         #[cfg(test)]
         tests: &[fails(
             "tls { ca_certs_match: 'x' }",
-            "1:7: \"ca_certs_match\" is not supported yet",
+            "1:7: \"ca_certs_match\" is not supported: remove it, or use nats-server",
         )],
         ..Opt::NEW
     },
@@ -506,7 +506,7 @@ pub(in crate::config) const BLOCK: &[Opt<TlsOptions>] = &[
         #[cfg(test)]
         tests: &[fails(
             "tls { ocsp_peer: 'x' }",
-            "1:7: \"ocsp_peer\" is not supported yet",
+            "1:7: \"ocsp_peer\" is not supported: remove it, or use nats-server",
         )],
         ..Opt::NEW
     },

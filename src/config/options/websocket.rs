@@ -366,7 +366,7 @@ pub(in crate::config) const BLOCK: &[Opt<WebSocketOptions>] = &[
         #[cfg(test)]
         tests: &[fails(
             "ws { jwt_cookie: j }",
-            "1:6: \"jwt_cookie\" is not supported yet",
+            "1:6: \"jwt_cookie\" is not supported: remove it, or use nats-server",
         )],
         ..Opt::NEW
     },

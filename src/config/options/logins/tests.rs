@@ -178,7 +178,7 @@ fn mistakes() {
         ),
         (
             "auth_callout { a: 1 }",
-            "1:17: \"auth_callout\" is not supported yet",
+            "1:17: \"auth_callout\" is not supported: remove it, or use nats-server",
         ),
         (
             "token: 5",
