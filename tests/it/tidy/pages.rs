@@ -146,7 +146,7 @@ fn has_member(source: &str, owner: &str, member: &str) -> bool {
 fn pages_mention_only_existing_names() {
     let is_code = |path: &String| {
         let extension = Path::new(path).extension().and_then(|e| e.to_str());
-        let known = ["rs", "py", "js", "toml", "json", "conf", "service"];
+        let known = ["rs", "py", "js", "toml", "json", "yml", "conf", "service"];
         extension.is_some_and(|e| known.contains(&e))
             || path.starts_with("scripts/") && extension.is_none()
     };
