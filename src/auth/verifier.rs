@@ -134,7 +134,7 @@ impl Verifier {
 /// the same process.
 ///
 /// bcrypt hashes and empty strings are returned unchanged.
-pub fn fingerprint(secret: &Secret) -> Secret {
+pub(super) fn fingerprint(secret: &Secret) -> Secret {
     static DIGESTER: LazyLock<Digester> = LazyLock::new(Digester::new);
     match Verifier::new(secret, &DIGESTER) {
         Verifier::Text(Digest(tag)) if !secret.is_empty() => {

@@ -1,36 +1,25 @@
 //! Checks the credentials of requests, if the monitoring port has a login.
 //!
-//! A browser or a scraper sends its credentials with each request. Credentials that needed a bcrypt
-//! hash are therefore remembered for a short time, as a keyed digest.
+//! A browser or a scraper sends its credentials with each request. Only the first one needs a
+//! bcrypt hash, because the [`Authenticator`] remembers an accepted password.
 
-use std::collections::VecDeque;
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use gnatsd_core::auth::{Login, Secret};
+use gnatsd_core::auth::Login;
 
-use crate::auth::{Authenticator, Check, HashPool, PeerState, fingerprint};
+use crate::auth::{Authenticator, Check, HashPool, PeerState};
 use crate::http::{self, Request, Response};
 
-/// Time for which accepted credentials need no further hash.
-const REMEMBERED_TIME: Duration = Duration::from_secs(5 * 60);
-/// Maximum number of remembered credentials. One token can be sent in many forms.
-const REMEMBERED_MAX: usize = 16;
 /// Time for which a request waits for a thread that hashes its password.
 const HASH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Request whose password is being hashed.
 pub(super) struct Attempt {
     request: Request,
-    proof: Proof,
-}
-
-/// Credentials of a request, with the login that they are for.
-struct Proof {
+    /// Login that the password is checked for.
     authenticator: Arc<Authenticator>,
-    /// Keyed digest of the field `Authorization`.
-    digest: Secret,
 }
 
 /// Result of checking a request.
@@ -49,15 +38,13 @@ pub(super) enum Verdict {
 pub(super) struct Logins {
     /// Threads for bcrypt. They only start with the first hash.
     pool: HashPool,
-    /// Accepted credentials and the times at which they are forgotten, oldest first.
-    remembered: VecDeque<(Proof, Instant)>,
 }
 
 impl Logins {
     /// Checks a request that has arrived on `socket`. If the result is [`Verdict::Pending`], `done`
     /// is called later on another thread.
     pub(super) fn check(
-        &mut self,
+        &self,
         authenticator: Arc<Authenticator>,
         request: Request,
         socket: &Arc<TcpStream>,
@@ -71,23 +58,6 @@ impl Logins {
             Check::Refused(_) => return Verdict::Wrong,
             Check::Hash(job) => job,
         };
-        let field = String::from_utf8_lossy(request.field("Authorization").unwrap_or_default());
-        let proof = Proof {
-            authenticator,
-            digest: fingerprint(&Secret::new(field)),
-        };
-        let now = Instant::now();
-        // A reload replaces the authenticator, and with it the password.
-        self.remembered.retain(|(known, until)| {
-            now < *until && Arc::ptr_eq(&known.authenticator, &proof.authenticator)
-        });
-        if self
-            .remembered
-            .iter()
-            .any(|(known, _)| known.digest == proof.digest)
-        {
-            return Verdict::Granted(request);
-        }
         let Ok(peer) = socket.peer_addr() else {
             return Verdict::Refused(overloaded());
         };
@@ -97,12 +67,18 @@ impl Logins {
                 .upgrade()
                 .map_or(PeerState::Disconnected, PeerState::of)
         };
-        let attempt = Box::new(Attempt { request, proof });
+        let attempt = Box::new(Attempt {
+            request,
+            authenticator,
+        });
         let done = move |login| done(attempt, login);
-        match self
-            .pool
-            .submit(job, now + HASH_TIMEOUT, peer.ip(), peer_state, done)
-        {
+        match self.pool.submit(
+            job,
+            Instant::now() + HASH_TIMEOUT,
+            peer.ip(),
+            peer_state,
+            done,
+        ) {
             Ok(()) => Verdict::Pending,
             Err(_) => Verdict::Refused(overloaded()),
         }
@@ -111,25 +87,20 @@ impl Logins {
     /// Decides about a request whose password has been hashed. `current` returns the login that a
     /// request must pass now.
     pub(super) fn finish(
-        &mut self,
         attempt: Attempt,
         login: &Login,
         current: impl FnOnce(&Request) -> Option<Arc<Authenticator>>,
     ) -> Verdict {
-        let Attempt { request, proof } = attempt;
-        if current(&request).is_some_and(|now| !Arc::ptr_eq(&now, &proof.authenticator)) {
+        let Attempt {
+            request,
+            authenticator,
+        } = attempt;
+        if current(&request).is_some_and(|now| !Arc::ptr_eq(&now, &authenticator)) {
             // A reload may have changed the password meanwhile.
             return Verdict::Refused(overloaded());
         }
         match login {
-            Login::Granted(_) => {
-                if self.remembered.len() >= REMEMBERED_MAX {
-                    self.remembered.pop_front();
-                }
-                self.remembered
-                    .push_back((proof, Instant::now() + REMEMBERED_TIME));
-                Verdict::Granted(request)
-            }
+            Login::Granted(_) => Verdict::Granted(request),
             Login::Refused(refusal) if refusal.is_late => Verdict::Refused(overloaded()),
             _ => Verdict::Wrong,
         }

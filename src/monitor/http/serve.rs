@@ -221,7 +221,7 @@ impl Server {
         match outcome {
             Outcome::Handshake(session, step) => self.open[at].resume_handshake(session, &step),
             Outcome::Login(attempt, login) => {
-                let verdict = self.logins.finish(*attempt, &login, |r| self.site.login(r));
+                let verdict = Logins::finish(*attempt, &login, |r| self.site.login(r));
                 self.answer(at, verdict)
             }
             Outcome::Response(response) => {
