@@ -164,6 +164,8 @@ struct Request<'a> {
     pages: &'a Pages,
     /// Whether the system account asks. It gets JSON on one line.
     is_from_system: bool,
+    /// Whether the request has one of the `aliases` of its page.
+    is_for_alias: bool,
 }
 
 impl Request<'_> {
@@ -341,7 +343,10 @@ impl Pages {
         if is_counted {
             self.request_counts[at].fetch_add(1, Relaxed);
         }
-        (page.make)(&self.request(query))
+        (page.make)(&Request {
+            is_for_alias: path != page.path.as_bytes(),
+            ..self.request(query)
+        })
     }
 
     /// Adds a point to the history of rates, and probes the shards if one does not answer. Call
@@ -385,6 +390,7 @@ impl Pages {
             config: self.config.read(),
             pages: self,
             is_from_system: false,
+            is_for_alias: false,
         }
     }
 

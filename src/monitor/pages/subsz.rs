@@ -88,7 +88,8 @@ pub(super) struct Subsz {
     details: Option<Details>,
 }
 
-/// The page with the fields that nats-server 2.x adds.
+/// The page with the fields that nats-server 2.x adds. The older path `/subscriptionsz` keeps
+/// exactly the fields of gnatsd 1.2.0.
 #[derive(Serialize)]
 struct Signed<'a> {
     server_id: &'a str,
@@ -137,6 +138,9 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
     };
     if parameters.subs && account != Some(None) {
         page.details = details(shards, &parameters, accounts, account.flatten())?;
+    }
+    if request.is_for_alias {
+        return request.json(&page);
     }
     request.json(&Signed {
         server_id: &request.config.info.server_id,
@@ -386,9 +390,9 @@ mod tests {
             "max_fanout",
             "avg_fanout",
         ];
+        assert_eq!(keys(&get(addr, "/subscriptionsz").2), figures[2..]);
         for path in [
             "/subsz",
-            "/subscriptionsz",
             "/subsz?subs=1&test=nobody",
             "/subsz?subs=1&offset=3",
         ] {
