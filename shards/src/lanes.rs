@@ -246,8 +246,7 @@ impl<T> Lanes<T> {
         // Load the epoch before the tail, as in `take`.
         let epoch = peer.epoch.0.load(Ordering::Acquire);
         let ring = &peer.inbound[lane].ring;
-        (1..=ring.len())
-            .any(|count| ring.has_at_least(count, |e| e.epoch <= epoch && test(&e.item)))
+        ring.any(|entry, _| entry.epoch <= epoch && test(&entry.item))
     }
 
     fn peer(&self, index: usize) -> &Peer<T> {
@@ -287,9 +286,18 @@ impl<T: Default + Send> Lanes<T> {
     /// Panics if the lane is full.
     #[inline]
     pub fn push(&mut self, to: ShardId, lane: usize, item: &mut T) {
+        self.push_weighted(to, lane, 1, item);
+    }
+
+    /// Like [`push`](Self::push), for an entry that counts as `weight` entries until it is taken.
+    ///
+    /// It needs only one free slot. The weight counts as at least 1, and at most as the capacity of
+    /// the lane.
+    #[inline]
+    pub fn push_weighted(&mut self, to: ShardId, lane: usize, weight: usize, item: &mut T) {
         let epoch = self.published_epoch + 1;
         let outbound = &mut self.peer_mut(to.index()).outbound[lane];
-        outbound.ring.fill(|entry| {
+        outbound.ring.fill(weight, |entry| {
             entry.epoch = epoch;
             mem::swap(&mut entry.item, item);
         });
@@ -414,11 +422,10 @@ impl<T> Peer<T> {
         if epoch == self.idle_epoch.get() {
             return false;
         }
-        let is_visible = |entry: &Entry<T>| entry.epoch <= epoch;
-        let has_enough = self
-            .inbound
-            .iter()
-            .any(|inbound| inbound.ring.has_at_least(inbound.wakes_at, is_visible));
+        let has_enough = self.inbound.iter().any(|Inbound { ring, wakes_at, .. }| {
+            ring.len() >= *wakes_at
+                && ring.any(|entry, weight| weight >= *wakes_at && entry.epoch <= epoch)
+        });
         if !has_enough {
             self.idle_epoch.set(epoch);
         }

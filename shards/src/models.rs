@@ -86,7 +86,7 @@ fn park(wake: &Wake, has_work: impl Fn() -> bool) {
     wake.end_sleep();
 }
 
-fn values_cross_a_ring(entries: usize, count: u32) {
+fn values_cross_a_ring(entries: usize, weight: usize, count: u32) {
     model(3, move || {
         let (mut sender, mut receiver) = ring::<u32>(entries);
         let filling = thread::spawn(move || {
@@ -94,7 +94,7 @@ fn values_cross_a_ring(entries: usize, count: u32) {
                 while sender.room(1) == 0 {
                     thread::yield_now();
                 }
-                sender.fill(|slot| {
+                sender.fill(weight, |slot| {
                     assert_eq!(*slot, 0);
                     *slot = value;
                 });
@@ -120,12 +120,18 @@ fn values_cross_a_ring(entries: usize, count: u32) {
 
 #[test]
 fn values_cross_a_ring_of_one() {
-    values_cross_a_ring(1, 3);
+    values_cross_a_ring(1, 1, 3);
 }
 
 #[test]
 fn values_cross_a_ring_of_two() {
-    values_cross_a_ring(2, 4);
+    values_cross_a_ring(2, 1, 4);
+}
+
+/// Every second entry ends beyond the capacity, on the slot of the one before.
+#[test]
+fn heavy_values_cross_a_ring() {
+    values_cross_a_ring(4, 3, 4);
 }
 
 /// Checks that entries published together become visible to all receivers at once.

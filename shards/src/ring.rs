@@ -13,6 +13,9 @@
 //! contain a value, and both sides work on it in place. A value that the sender has filled
 //! therefore returns to the sender after the receiver has emptied it.
 //!
+//! An entry of *weight* `n` advances the positions by `n`, and uses only the first of its slots.
+//! It needs one free slot, so the last entry can end beyond the capacity.
+//!
 //! Each side keeps its own position and the last known position of the other side. It reads the
 //! other side's cache line only if the known position shows no room or no entry.
 
@@ -31,7 +34,7 @@ pub(crate) fn ring<T: Default>(entries: usize) -> (Sender<T>, Receiver<T>) {
         "{entries} entries"
     );
     let slots: Box<[_]> = (0..entries.next_power_of_two())
-        .map(|_| UnsafeCell::new(T::default()))
+        .map(|_| UnsafeCell::new(Slot::default()))
         .collect();
     let ring = Arc::new(Ring {
         tail: Padded(AtomicUsize::new(0)),
@@ -63,9 +66,18 @@ struct Ring<T> {
     entries: usize,
     /// Ring buffer storage. Its length is `entries` rounded up to a power of two.
     ///
-    /// Invariant: the receiver owns the slots from `head` to the published tail, and the sender
-    /// owns the rest. Ownership is transferred only by a `Release` store of the owner's position.
-    slots: Box<[UnsafeCell<T>]>,
+    /// Invariant: the receiver owns the slots at which an entry between `head` and the published
+    /// tail begins, and the sender owns the rest. Every entry begins less than `entries` behind
+    /// `head`, so no two share a slot. Ownership is transferred only by a `Release` store of the
+    /// owner's position.
+    slots: Box<[UnsafeCell<Slot<T>>]>,
+}
+
+#[derive(Default)]
+struct Slot<T> {
+    /// Distance to the position of the next entry.
+    weight: usize,
+    value: T,
 }
 
 /// The receiver's read position, plus a flag that the sender sets while waiting for space.
@@ -86,7 +98,7 @@ unsafe impl<T: Send> Sync for Ring<T> {}
 unsafe impl<T: Send> Send for Ring<T> {}
 
 impl<T> Ring<T> {
-    fn slot(&self, position: usize) -> &UnsafeCell<T> {
+    fn slot(&self, position: usize) -> &UnsafeCell<Slot<T>> {
         &self.slots[position & (self.slots.len() - 1)]
     }
 }
@@ -94,7 +106,7 @@ impl<T> Ring<T> {
 /// Sending end of a queue. There is exactly one per queue.
 pub(crate) struct Sender<T> {
     ring: Arc<Ring<T>>,
-    /// Next write position in the queue. Invariant: `tail - head <= entries`.
+    /// Next write position in the queue.
     tail: usize,
     /// Cached copy of the receiver's read position. It may lag behind the real value.
     head: usize,
@@ -107,12 +119,18 @@ impl<T> Sender<T> {
     /// The receiver's position is reloaded only if fewer than `wanted` slots are known to be free.
     #[inline]
     pub(crate) fn room(&mut self, wanted: usize) -> usize {
-        let room = self.ring.entries - self.tail.wrapping_sub(self.head);
+        let room = self.known_room();
         if room >= wanted {
             return room;
         }
         self.head = self.load_head();
-        self.ring.entries - self.tail.wrapping_sub(self.head)
+        self.known_room()
+    }
+
+    #[inline]
+    fn known_room(&self) -> usize {
+        let used = self.tail.wrapping_sub(self.head);
+        self.ring.entries.saturating_sub(used)
     }
 
     /// Returns whether at least half of the queue's slots are free now.
@@ -120,7 +138,7 @@ impl<T> Sender<T> {
         self.depth() <= self.ring.entries / 2
     }
 
-    /// Returns the number of entries in the queue, including unpublished ones.
+    /// Returns the weight of all entries in the queue, including unpublished ones.
     pub(crate) fn depth(&self) -> usize {
         self.tail.wrapping_sub(self.load_head())
     }
@@ -128,20 +146,26 @@ impl<T> Sender<T> {
     /// Calls `f` to fill the next free slot of the queue. The receiver sees the entry after
     /// [`publish`](Self::publish).
     ///
-    /// The slot contains the value that the receiver left in it.
+    /// The slot contains the value that the receiver left in it. The `weight` counts as at least 1,
+    /// and at most as the capacity.
     ///
     /// # Panics
     /// Panics if the queue is full.
     #[inline]
-    pub(crate) fn fill<R>(&mut self, f: impl FnOnce(&mut T) -> R) -> R {
+    pub(crate) fn fill<R>(&mut self, weight: usize, f: impl FnOnce(&mut T) -> R) -> R {
         assert!(self.room(1) > 0, "no room in the ring");
+        let weight = weight.clamp(1, self.ring.entries);
         let slot = self.ring.slot(self.tail);
-        // SAFETY: `tail - head <= entries - 1 < slots`, so the slot is outside of `head..tail` and
-        // belongs to the sender. If the receiver had it before, it returned it by its `Release`
-        // store of a head that we loaded with `Acquire`. `&mut self` of the only sender excludes
-        // another reference on this side.
-        let result = slot.with_mut(|value| f(unsafe { &mut *value }));
-        self.tail = self.tail.wrapping_add(1);
+        let result = slot.with_mut(|slot| {
+            // SAFETY: `tail - head <= entries - 1 < slots`, so the slot is outside of `head..tail`
+            // and belongs to the sender. If the receiver had it before, it returned it by its
+            // `Release` store of a head that we loaded with `Acquire`. `&mut self` of the only
+            // sender excludes another reference on this side.
+            let slot = unsafe { &mut *slot };
+            slot.weight = weight;
+            f(&mut slot.value)
+        });
+        self.tail = self.tail.wrapping_add(weight);
         result
     }
 
@@ -163,11 +187,11 @@ impl<T> Sender<T> {
     pub(crate) fn visit_free(&mut self, mut f: impl FnMut(&mut T)) {
         self.head = self.load_head();
         let used = self.tail.wrapping_sub(self.head);
-        for ahead in 0..self.ring.slots.len() - used {
+        for ahead in 0..self.ring.slots.len().saturating_sub(used) {
             let slot = self.ring.slot(self.tail.wrapping_add(ahead));
             // SAFETY: `ahead < slots - used`, so the slot is outside of `head..tail`. The other
             // reasons are the same as in `fill`.
-            slot.with_mut(|value| f(unsafe { &mut *value }));
+            slot.with_mut(|slot| f(unsafe { &mut (*slot).value }));
         }
     }
 
@@ -205,31 +229,41 @@ impl<T> Receiver<T> {
             return false;
         }
         let slot = self.ring.slot(self.head);
-        // SAFETY: `head < tail`, so the slot belongs to the receiver. The sender passed it on by
-        // its `Release` store of a tail that we loaded with `Acquire`, and takes it back only when
-        // `head` has passed it. `&mut self` of the only receiver excludes another reference on this
-        // side.
-        let is_emptied = slot.with_mut(|value| f(unsafe { &mut *value }));
-        if is_emptied {
-            self.head = self.head.wrapping_add(1);
+        let emptied = slot.with_mut(|slot| {
+            // SAFETY: `head < tail`, so the slot belongs to the receiver. The sender passed it on
+            // by its `Release` store of a tail that we loaded with `Acquire`, and takes it back
+            // only when `head` has passed it. `&mut self` of the only receiver excludes another
+            // reference on this side.
+            let slot = unsafe { &mut *slot };
+            f(&mut slot.value).then_some(slot.weight)
+        });
+        if let Some(weight) = emptied {
+            self.head = self.head.wrapping_add(weight);
             let position = &self.ring.head.0.position;
             position.store(self.head, Ordering::Release);
         }
-        is_emptied
+        emptied.is_some()
     }
 
-    /// Returns whether the queue has at least `count` published entries and the `count`-th one
-    /// satisfies `test`.
-    pub(crate) fn has_at_least(&self, count: usize, test: impl FnOnce(&T) -> bool) -> bool {
-        let tail = self.load_tail();
-        if tail.wrapping_sub(self.head) < count {
-            return false;
+    /// Returns whether `test` is true for a published entry. It also gets the weight of that entry
+    /// and all before it.
+    pub(crate) fn any(&self, mut test: impl FnMut(&T, usize) -> bool) -> bool {
+        let (len, mut weight) = (self.len(), 0);
+        while weight < len {
+            let slot = self.ring.slot(self.head.wrapping_add(weight));
+            let is_found = slot.with(|slot| {
+                // SAFETY: an entry between `head` and a published tail begins at this slot, so it
+                // belongs to the receiver, as in `take_if`. That method needs `&mut self`, so
+                // nothing writes to the slot while we read.
+                let slot = unsafe { &*slot };
+                weight += slot.weight;
+                test(&slot.value, weight)
+            });
+            if is_found {
+                return true;
+            }
         }
-        let slot = self.ring.slot(self.head.wrapping_add(count - 1));
-        // SAFETY: the slot is between `head` and a published tail, so it belongs to the receiver,
-        // as in `take_if`. That method needs `&mut self`, so nothing writes to the slot while we
-        // read.
-        slot.with(|value| test(unsafe { &*value }))
+        false
     }
 
     /// Returns whether the sender is waiting for space in the queue.
@@ -248,7 +282,7 @@ impl<T> Receiver<T> {
         self.len() <= self.ring.entries / 2
     }
 
-    /// Returns the number of published entries in the queue.
+    /// Returns the weight of the published entries in the queue.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.load_tail().wrapping_sub(self.head)
@@ -294,7 +328,7 @@ mod tests {
     #[test]
     fn nothing_is_visible_before_it_is_published() {
         let (mut sender, mut receiver) = ring(4);
-        sender.fill(|slot| *slot = 7);
+        sender.fill(1, |slot| *slot = 7);
         assert_eq!(take(&mut receiver), None);
         sender.publish();
         assert_eq!(take(&mut receiver), Some(7));
@@ -310,7 +344,7 @@ mod tests {
             for round in 0..100 {
                 let batch = round % (entries + 1);
                 for _ in 0..batch {
-                    sender.fill(|slot| *slot = next_in);
+                    sender.fill(1, |slot| *slot = next_in);
                     next_in += 1;
                 }
                 assert_eq!(sender.depth(), batch);
@@ -327,6 +361,27 @@ mod tests {
     }
 
     #[test]
+    fn weights_fill_the_ring_and_keep_the_order() {
+        for entries in 1..=9 {
+            let (mut sender, mut receiver) = ring(entries);
+            let mut queued = std::collections::VecDeque::new();
+            for value in 0..200 {
+                let weight = value as usize * 7 % 11;
+                while sender.room(1) == 0 {
+                    assert_eq!(take(&mut receiver), queued.pop_front().map(|(it, _)| it));
+                }
+                sender.fill(weight, |slot| *slot = value);
+                sender.publish();
+                sender.visit_free(|slot| *slot = u32::MAX);
+                queued.push_back((value, weight.clamp(1, entries)));
+                let used: usize = queued.iter().map(|(_, weight)| weight).sum();
+                assert_eq!(sender.room(usize::MAX), entries.saturating_sub(used));
+                assert!(receiver.any(|&last, weight| last == value && weight == used));
+            }
+        }
+    }
+
+    #[test]
     fn positions_may_wrap() {
         let (mut sender, mut receiver) = ring(3);
         let start = usize::MAX - 1;
@@ -336,7 +391,7 @@ mod tests {
         let head = &sender.ring.head.0.position;
         head.store(start, Ordering::Relaxed);
         for value in 0..20 {
-            sender.fill(|slot| *slot = value);
+            sender.fill(1, |slot| *slot = value);
             sender.publish();
             assert_eq!(sender.room(3), 2);
             assert_eq!(take(&mut receiver), Some(value));
@@ -347,7 +402,7 @@ mod tests {
     fn room_is_looked_up_only_when_the_last_answer_is_too_little() {
         let (mut sender, mut receiver) = ring(4);
         for value in 0..3 {
-            sender.fill(|slot| *slot = value);
+            sender.fill(1, |slot| *slot = value);
         }
         sender.publish();
         take(&mut receiver);
@@ -361,18 +416,18 @@ mod tests {
     #[should_panic(expected = "no room in the ring")]
     fn filling_without_room_is_a_bug() {
         let (mut sender, _receiver) = ring(1);
-        sender.fill(|slot| *slot = 1);
-        sender.fill(|slot| *slot = 2);
+        sender.fill(1, |slot| *slot = 1);
+        sender.fill(1, |slot| *slot = 2);
     }
 
     #[test]
     fn a_slot_keeps_its_value_until_it_is_given_back() {
         let (mut sender, mut receiver) = ring::<Vec<u8>>(1);
-        sender.fill(|slot| slot.extend_from_slice(b"full"));
+        sender.fill(1, |slot| slot.extend_from_slice(b"full"));
         sender.publish();
         receiver.refresh();
-        assert!(receiver.has_at_least(1, |slot| slot == b"full"));
-        assert!(!receiver.has_at_least(2, |_| true));
+        assert!(receiver.any(|slot, _| slot == b"full"));
+        assert!(!receiver.any(|_, weight| weight > 1));
         assert!(!receiver.take_if(|slot| slot.is_empty()));
         assert_eq!(sender.room(1), 0);
         assert!(receiver.take_if(|slot| {
@@ -381,14 +436,14 @@ mod tests {
         }));
         assert!(!receiver.take_if(|_| true));
         // The buffer has returned and kept its capacity.
-        assert!(sender.fill(|slot| slot.is_empty() && slot.capacity() >= 4));
+        assert!(sender.fill(1, |slot| slot.is_empty() && slot.capacity() >= 4));
     }
 
     #[test]
     fn free_slots_are_visited_and_no_others() {
         let (mut sender, mut receiver) = ring(5);
         for value in 1..=5 {
-            sender.fill(|slot| *slot = value);
+            sender.fill(1, |slot| *slot = value);
         }
         sender.publish();
         let mut seen = 0;
@@ -402,7 +457,7 @@ mod tests {
         for value in 2..=5 {
             assert_eq!(take(&mut receiver), Some(value));
         }
-        assert_eq!(sender.fill(|slot| *slot), 100);
+        assert_eq!(sender.fill(1, |slot| *slot), 100);
     }
 
     #[test]
@@ -420,7 +475,7 @@ mod tests {
         let value = std::sync::Arc::new(());
         let (mut sender, receiver) = ring(4);
         for _ in 0..3 {
-            sender.fill(|slot| *slot = Some(std::sync::Arc::clone(&value)));
+            sender.fill(1, |slot| *slot = Some(std::sync::Arc::clone(&value)));
         }
         sender.publish();
         drop(sender);
