@@ -58,7 +58,7 @@ impl AccountsDraft {
         for permissions in default.chain(of_users).flatten() {
             permissions.allow_missing_lists();
         }
-        logins.resolve(findings);
+        logins.resolve(&spec.name, findings);
         // Two equal names in one list have been reported already.
         let mut seen = HashSet::new();
         let names = logins.names.iter().filter(|(name, _)| seen.insert(name));

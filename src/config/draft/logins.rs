@@ -107,8 +107,9 @@ impl Logins {
         self.websocket_users.extend(other.websocket_users);
     }
 
-    /// Finalizes the user list, applying the default permissions to users that have none.
-    pub(in crate::config) fn resolve(&mut self, findings: &mut Findings) {
+    /// Finalizes the user list of `account`, applying the default permissions to users that have
+    /// none.
+    pub(in crate::config) fn resolve(&mut self, account: &str, findings: &mut Findings) {
         let Some(list) = &mut self.authorization.users else {
             return;
         };
@@ -116,6 +117,9 @@ impl Logins {
         let default = default.and_then(|(_, permissions)| permissions.as_ref());
         let mut is_default_used = false;
         for user in std::mem::take(&mut self.users) {
+            if let Some((_, at)) = user.named_account.as_ref().filter(|it| it.0 != account) {
+                findings.refuse(at, Reason::Login(LoginError::AccountOfUser));
+            }
             self.names.push((user.name.clone(), user.position.clone()));
             let kind = if user.nkey.is_some() { "nkey" } else { "user" };
             let owner = format!("{kind} {:?}", user.name);
@@ -177,6 +181,8 @@ pub(in crate::config) struct UserDraft {
     pub(in crate::config) permissions: Option<Permissions>,
     /// Whether the user may log in over a connection type that this server supports.
     pub(in crate::config) is_allowed: bool,
+    /// Value and position of the key `account`, which assigns no account.
+    pub(in crate::config) named_account: Option<(String, Position)>,
     /// Only transport that the user may use. `None` allows both.
     pub(in crate::config) transport: Option<PortKind>,
 }

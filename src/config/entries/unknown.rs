@@ -7,7 +7,7 @@
 
 use std::iter;
 
-use gnatsd_core::conf::{Entry, Problem, Value};
+use gnatsd_core::conf::{Entry, Map, Position, Problem, Value};
 
 use crate::config::block::{Effect, Opt};
 use crate::config::error::Reason;
@@ -76,6 +76,9 @@ const SUBJECTS: [(&str, &str); 7] = [
     ("deny", "permissions"),
     ("allow_responses", "permissions"),
 ];
+
+/// Further names of [`SUBJECTS`]. At the top level they can be variables for accounts.
+const DIRECTIONS: [(&str, &str); 2] = [("import", "permissions"), ("export", "permissions")];
 
 /// Top-level options that set the address for clients.
 const ADDRESS: [&str; 4] = ["listen", "host", "port", "net"];
@@ -160,7 +163,10 @@ impl Unknown {
             }),
             (_, Some(name)) => Some(misspelled(name, None)),
             (_, None) => {
-                let mut others = SECURITY.iter().chain(&SUBJECTS);
+                let directions = DIRECTIONS
+                    .iter()
+                    .filter(|_| matches!(self, Unknown::WarnInUser | Unknown::WarnInService));
+                let mut others = SECURITY.iter().chain(&SUBJECTS).chain(directions);
                 let other = others.find(|(name, _)| {
                     is_close(&key, name) || is_alias(&key, name) || is_behind_comma(&key, name)
                 });
@@ -210,6 +216,20 @@ impl Unknown {
 /// Returns an error if a block contains login settings that would be ignored, and `None` otherwise.
 pub(in crate::config) fn lost_login(entry: &Entry) -> Option<Reason> {
     Unknown::WarnAtTop.contained(entry)
+}
+
+/// Returns the account that an entry of `users` names, with the position of its key. If that key
+/// were ignored, the users of several tenants would share one account.
+pub(in crate::config) fn named_account(user: &Map) -> Option<(String, Position)> {
+    let entry = user.iter().find(|entry| {
+        let key = entry.key.to_lowercase();
+        !entry.is_variable && (key == "acc" || is_close(&key, "account"))
+    })?;
+    let name = match &entry.value.value {
+        Value::String(name) => name.clone(),
+        _ => String::new(),
+    };
+    Some((name, entry.key_position.clone()))
 }
 
 /// Returns an error if a key is followed by a comment instead of a value, as can happen when a
@@ -305,6 +325,42 @@ fn edits_max(name: &str) -> usize {
 #[cfg(test)]
 mod tests {
     use crate::config::test_support::{errors, warnings};
+
+    #[test]
+    fn key_is_refused_if_ignoring_it_joins_what_should_be_apart() {
+        let user = |key: &str| format!("users: [{{user: a, password: b, {key}}}]");
+        for (text, part) in [
+            (
+                format!("authorization {{ {} }}", user("account: RED")),
+                "1:48: a user cannot name",
+            ),
+            (
+                format!("authorization {{ {} }}", user("Acount: RED")),
+                "cannot name its account",
+            ),
+            (
+                format!("accounts {{ A {{ {} }} }}", user("acc: B")),
+                "cannot name its account",
+            ),
+            (
+                format!("authorization {{ {} }}", user("export: a")),
+                "\"permissions\"",
+            ),
+            (
+                "cluster { port: 1, import: a }".to_owned(),
+                "\"permissions\"",
+            ),
+        ] {
+            let found = errors(&text).concat();
+            assert!(found.contains(part), "{text}: {found}");
+        }
+        let harmless = format!("accounts {{ A {{ {} }} }}; exports: []", user("account: A"));
+        assert!(
+            warnings(&harmless)
+                .concat()
+                .contains("unknown field \"account\"")
+        );
+    }
 
     #[test]
     fn misspelled_security_options_are_refused() {

@@ -25,6 +25,8 @@ pub enum LoginError {
     MonitorIncomplete,
     /// The given user name or nkey appears more than once in `users`.
     Duplicate(String),
+    /// A `users` entry names an account other than the one that lists it.
+    AccountOfUser,
     /// A `users` entry combines an nkey with a user name or password.
     NkeyAndPassword,
     /// The value is not a valid public user nkey.
@@ -60,7 +62,8 @@ impl fmt::Display for LoginError {
                 f.write_str("http_authorization needs a user with a password, or a token")
             }
             LoginError::Duplicate(name) => write!(f, "Duplicate user {name:?} detected"),
-            LoginError::NkeyAndPassword => {
+            LoginError::AccountOfUser => f.write_str("a user cannot name its account; list the user in accounts { NAME { users: [...] } }"),
+LoginError::NkeyAndPassword => {
                 f.write_str("Nkey users do not take usernames or passwords")
             }
             LoginError::Nkey => f.write_str("Not a valid public nkey for a user"),

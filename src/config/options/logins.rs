@@ -4,6 +4,7 @@
 
 use std::collections::HashSet;
 
+use gnatsd_core::accounts::DEFAULT_ACCOUNT;
 use gnatsd_core::auth::Secret;
 use gnatsd_core::conf::{Entry, Located, Position, Value};
 use gnatsd_core::port::PortKind;
@@ -80,7 +81,7 @@ pub(in crate::config) fn is_text(key: &str) -> bool {
 fn read_block(draft: &mut Draft, value: &Located, findings: &mut Findings) {
     if let Some((mut logins, positions)) = read(value, findings) {
         logins.check(&positions, findings);
-        logins.resolve(findings);
+        logins.resolve(DEFAULT_ACCOUNT, findings);
         draft.logins = logins;
     }
 }
@@ -502,6 +503,7 @@ fn read_user(value: &Located, findings: &mut Findings) -> Option<UserDraft> {
         nkey: None,
         permissions: None,
         is_allowed: true,
+        named_account: entries::named_account(map),
         transport: None,
     };
     let before = findings.errors.len();
