@@ -8,7 +8,7 @@ const ERRORS_MAX: u32 = 30;
 /// Length of a period. The warning about the limit calls it a minute.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// Log for one kind of error. Beyond [`ERRORS_MAX`] in a minute, they become debug lines.
+/// Log for one kind of error. Beyond `ERRORS_MAX` in a minute, they become debug lines.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LimitedLog {
     /// End of the current period.

@@ -194,6 +194,7 @@ pub(super) fn cluster_config(
             route_pool_size: cluster.pool_size.into(),
             bilingual: true,
             via: true,
+            imports: true,
             lnoc: true,
             lnocu: true,
             ln: true,

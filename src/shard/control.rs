@@ -12,7 +12,7 @@ use gnatsd_core::auth::Login;
 use gnatsd_core::engine::snapshot::{
     ConnQuery, ConnSnapshot, Page, RouteSnapshot, ShardStats, SubSnapshot,
 };
-use gnatsd_core::engine::{Flow, Move};
+use gnatsd_core::engine::{Engine, Flow, Move};
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::route::{ClientUrls, Dial, DialId, Membership};
 use gnatsd_core::time::Time;
@@ -59,8 +59,7 @@ pub enum Control {
     Summary(Summary),
     /// Takes the sample of who has sent to whom.
     Flows(Sender<FlowReport>),
-    /// Moves connections to other shards. One thread must send it to all shards. Later messages
-    /// wait until it is done.
+    /// Moves connections to other shards. One thread must send it to all shards.
     Move(Arc<[Move]>),
     /// Requests all open connections, in order to force moves.
     Members(Sender<Vec<gnatsd_core::engine::Member>>),
@@ -80,6 +79,25 @@ pub enum Control {
     /// Stops the shard after its clients have received their messages, see
     /// [`Engine::stop`](gnatsd_core::engine::Engine::stop).
     Stop,
+}
+
+impl Control {
+    /// Returns whether the message must wait while connections move.
+    pub(super) fn must_wait(&self, engine: &Engine) -> bool {
+        match self {
+            Control::Stop => false,
+            // These concern all connections, wherever they are afterwards. In particular, a
+            // connection arrives under the options that it had.
+            Control::Configure(..)
+            | Control::CheckCertificates
+            | Control::KeepClosed(_)
+            | Control::CloseSurplus(_)
+            | Control::CloseClients(_)
+            | Control::Flows(_)
+            | Control::Move(_) => engine.is_moving(),
+            _ => engine.is_halted(),
+        }
+    }
 }
 
 /// State of the routes to other servers.

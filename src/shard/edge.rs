@@ -24,7 +24,7 @@ use super::memory::ClientMemory;
 use super::moves::MovePort;
 use super::recheck::CertificateRecheck;
 use super::rollout::LiveConfig;
-use super::sockets::Sockets;
+use super::sockets::{Socket, Sockets};
 use super::stream::{read_socket, sent};
 use crate::auth::{Authenticator, Check};
 use crate::logging::wait_for_log;
@@ -261,6 +261,10 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
             return 0;
         };
         usize::from(self.has_unsent(key)) + gnatsd_shards::unacknowledged_bytes(&socket.stream)
+    }
+
+    fn has_hung_up(&self, key: ConnKey) -> bool {
+        self.sockets.find(key).is_some_and(Socket::has_hung_up)
     }
 
     fn shutdown_write(&mut self, key: ConnKey) {

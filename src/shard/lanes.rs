@@ -123,7 +123,8 @@ impl Lanes for ShardLanes {
     #[inline]
     fn push(&mut self, to: u16, lane: Lane, batch: &mut Batch) {
         self.trim.pushes += 1;
-        self.rings.push(ShardId(to), lane.index(), batch);
+        self.rings
+            .push_weighted(ShardId(to), lane.index(), batch.weight(), batch);
     }
 
     #[inline]

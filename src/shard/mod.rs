@@ -354,12 +354,10 @@ impl ShardService {
         }
     }
 
-    /// Handles the control messages that have waited for a halt, until one begins the next.
+    /// Handles the control messages that have waited for a halt, or defers them again.
     #[cold]
     fn resume_control(&mut self, io: &mut impl Io) {
-        while !self.engine.is_moving()
-            && let Some(message) = self.services.moves.take_deferred()
-        {
+        for message in self.services.moves.take_deferred() {
             self.control(io, message);
         }
     }
@@ -392,15 +390,14 @@ impl Service for ShardService {
 
     fn control(&mut self, io: &mut impl Io, message: Control) {
         self.turn_cause.has_control_messages = true;
-        // In particular, new options wait, so that a connection arrives under those it had.
-        if self.engine.is_moving() && !matches!(message, Control::Stop) {
+        if message.must_wait(&self.engine) {
             return self.services.moves.defer(message);
         }
         let (engine, mut edge, now) = self.parts(io);
         // Sending a response fails if the requester has stopped waiting.
         match message {
             Control::Stop => engine.stop(now),
-            Control::Move(moves) => engine.begin_moves(&moves, now),
+            Control::Move(moves) => engine.begin_moves(&moves),
             Control::Flows(to) => drop(to.try_send(self.take_flows(io))),
             Control::Members(to) => drop(to.try_send(engine.members())),
             // Dropping the connection closes it.
@@ -449,7 +446,7 @@ impl Service for ShardService {
         self.turn_cause.begin_turn(io.now());
         self.dispatch_ready(io);
         let is_moving = self.engine.is_moving();
-        let (has_more, handshakes_at) = if is_moving || self.engine.is_stopping() {
+        let (has_more, handshakes_at) = if self.engine.is_halted() || self.engine.is_stopping() {
             (false, None)
         } else {
             self.run_handshakes(io)
@@ -494,8 +491,8 @@ impl Service for ShardService {
         if self.engine.has_flows() {
             self.services.moves.announce_sample();
         }
-        if is_moving {
-            // The engine asks for another turn when its halt ends.
+        if is_moving && !self.engine.is_halted() {
+            // The engine asks for another turn when it handles input again.
             self.resume_control(io);
         }
         let trim_at = self.lanes.trim(io.now());

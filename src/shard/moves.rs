@@ -70,8 +70,8 @@ impl MovePort {
         self.deferred.push_back(message);
     }
 
-    pub(super) fn take_deferred(&mut self) -> Option<Control> {
-        self.deferred.pop_front()
+    pub(super) fn take_deferred(&mut self) -> VecDeque<Control> {
+        mem::take(&mut self.deferred)
     }
 
     /// Implements [`Edge::send_connection`](gnatsd_core::engine::Edge::send_connection).

@@ -10,6 +10,7 @@ use gnatsd_core::engine::{Received, Sent};
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::port::PortKind;
 use gnatsd_shards::{Io, Token};
+use rustix::event::{self, PollFd, PollFlags, Timespec};
 
 use super::peer_name::PeerName;
 use super::stream::{Stream, Workspace};
@@ -74,6 +75,13 @@ impl Socket {
     pub(super) fn peer(&self) -> Option<SocketAddr> {
         let of_socket = self.stream.peer_addr().ok()?;
         Some(*self.layers.source.as_deref().unwrap_or(&of_socket))
+    }
+
+    /// Returns whether the peer has closed or reset the connection, without reading its input.
+    pub(super) fn has_hung_up(&self) -> bool {
+        // Errors and resets are always reported.
+        let mut poll = [PollFd::new(&*self.stream, PollFlags::RDHUP)];
+        event::poll(&mut poll, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
     }
 
     /// Returns the name for log lines. Returns `None` if the connection is broken.

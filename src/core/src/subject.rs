@@ -80,7 +80,44 @@ pub fn matches(pattern: &[u8], subject: &[u8]) -> bool {
 /// message with the reply subject `$JS.ACK.a.b.1.1.1.1.0@x` under the subject `x`.
 #[inline]
 pub fn is_reserved_reply(reply: &[u8]) -> bool {
-    reply.starts_with(b"$JS.") || reply.starts_with(b"_R_.")
+    reply.starts_with(b"$JS.") || is_service_reply(reply) || is_gateway_reply(reply)
+}
+
+/// Returns whether a subject is one that a service import has made for the reply to a request.
+#[inline]
+pub fn is_service_reply(subject: &[u8]) -> bool {
+    subject.starts_with(b"_R_.")
+}
+
+/// Returns whether a subject wraps a reply for another cluster. The gateways of a nats-server
+/// unwrap it without a check of permissions, so no client may use it.
+#[inline]
+fn is_gateway_reply(subject: &[u8]) -> bool {
+    matches!(
+        subject,
+        [b'_', b'G', b'R', b'_', b'.', _, ..] | [b'$', b'G', b'R', b'.', _, ..]
+    )
+}
+
+/// Returns whether clients must not publish to a subject, because Go members would trust the
+/// message. These are the replies of gateways, and outside of the system account the subjects on
+/// which JetStream replicates its streams. Source: nats-server 2.15.
+pub fn is_reserved_subject(subject: &[u8], is_system_account: bool) -> bool {
+    is_gateway_reply(subject) || subject.starts_with(b"$NRG.") && !is_system_account
+}
+
+/// Returns whether a subject is a request to the JetStream API, with or without a domain.
+pub fn is_jetstream_api(subject: &[u8]) -> bool {
+    let rest = subject.strip_prefix(b"$JS.");
+    rest.is_some_and(|rest| tokens(rest).take(2).any(|token| token == b"API"))
+}
+
+/// Returns whether a message to a subject can change the state of JetStream.
+pub fn is_jetstream_command(subject: &[u8]) -> bool {
+    let kind = subject
+        .strip_prefix(b"$JS.")
+        .and_then(|rest| tokens(rest).next());
+    matches!(kind, Some(b"ACK" | b"FC" | b"SNAPSHOT" | b"EVENT")) || is_jetstream_api(subject)
 }
 
 #[cfg(test)]

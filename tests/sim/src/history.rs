@@ -216,6 +216,8 @@ pub enum Fault {
     StaleInterest,
     /// A shard did too much work in one event loop iteration.
     LongTurn,
+    /// A shard handled no input for too long because of a halt.
+    LongHalt,
     /// An event loop iteration of a shard never ended.
     EndlessTurn,
     /// A shard (thread) held more memory than its bounds allow.

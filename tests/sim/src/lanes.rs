@@ -33,6 +33,14 @@ struct Ring {
     is_taken: bool,
 }
 
+impl Ring {
+    /// Returns the weight of the batches that become visible up to `epoch`.
+    fn weight(&self, epoch: u64) -> usize {
+        let entries = self.entries.iter().filter(|(e, _)| *e <= epoch);
+        entries.map(|(_, batch)| batch.weight()).sum()
+    }
+}
+
 /// Shard that may have to be woken up after [`Lanes::publish`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wake {
@@ -90,28 +98,14 @@ impl Lanes {
     }
 
     fn visible(&self, from: usize, to: usize, kind: usize) -> usize {
-        self.visible_batches(from, to, kind).count()
+        self.rings[self.at(from, to, kind)].weight(self.epochs[from])
     }
 
-    /// Returns the batches that the receiver can see, oldest first.
-    pub(crate) fn visible_batches(
-        &self,
-        from: usize,
-        to: usize,
-        kind: usize,
-    ) -> impl Iterator<Item = &[u8]> {
-        let entries = &self.rings[self.at(from, to, kind)].entries;
-        entries
-            .iter()
-            .take_while(move |(epoch, _)| *epoch <= self.epochs[from])
-            .map(|(_, batch)| &batch.bytes[..])
-    }
-
-    /// Returns how many more batches fit in a cross-shard queue.
+    /// Returns the number of free entries in a lane.
     pub(crate) fn room(&mut self, from: usize, to: usize, kind: usize) -> usize {
         let capacity = self.capacity[kind];
         let ring = self.ring(from, to, kind);
-        let room = capacity - ring.entries.len();
+        let room = capacity.saturating_sub(ring.weight(u64::MAX));
         if ring.is_asked && room > 0 {
             ring.is_asked = false;
             ring.need_room = false;
@@ -134,7 +128,7 @@ impl Lanes {
         let capacity = self.capacity[kind];
         let ring = self.ring(from, to, kind);
         assert!(
-            ring.entries.len() < capacity,
+            ring.weight(u64::MAX) < capacity,
             "push from {from} to {to} without room in lane {kind}"
         );
         ring.entries.push_back((epoch, std::mem::take(batch)));
@@ -184,8 +178,7 @@ impl Lanes {
                 let half = self.capacity[kind] / 2;
                 let epoch = self.epochs[from];
                 let ring = self.ring(from, shard, kind);
-                let visible = ring.entries.iter().filter(|(e, _)| *e <= epoch);
-                (ring.need_room && visible.count() <= half).then_some(from)
+                (ring.need_room && ring.weight(epoch) <= half).then_some(from)
             }
         }
     }
@@ -223,7 +216,7 @@ impl Lanes {
             (0..KINDS).any(|kind| {
                 let out = &self.rings[self.at(shard, peer, kind)];
                 self.visible(peer, shard, kind) >= self.wakes_at[kind]
-                    || out.is_asked && out.entries.len() <= self.capacity[kind] / 2
+                    || out.is_asked && out.weight(u64::MAX) <= self.capacity[kind] / 2
             })
         })
     }

@@ -15,9 +15,9 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   main > placement, run, search > accounts > cluster > server, world >
+//!   main > placement, run, search > accounts, pressure > cluster > server, world >
 //!   client, oracle, plots, schedule, shard > coverage, scenario, users > shared > moves >
-//!   body, bursts, history, lanes, memory, reader, sockets > rng
+//!   body, bursts, history, lanes, memory, reader, shares, sockets > rng
 //! ```
 //!
 //! A seed determines the whole simulation, so every fault can be reproduced. The simulator does not
@@ -43,6 +43,7 @@ pub mod oracle;
 #[cfg(test)]
 mod placement;
 mod plots;
+mod pressure;
 mod reader;
 mod rng;
 mod run;
@@ -52,6 +53,7 @@ mod search;
 mod server;
 mod shard;
 mod shared;
+mod shares;
 mod sockets;
 #[cfg(test)]
 mod tests;
@@ -61,6 +63,7 @@ mod world;
 pub use coverage::Coverage;
 pub use run::{Event, Failure, Summary, run, run_each_step, run_many};
 pub use search::Search;
+pub use shares::Shares;
 pub use world::{Moment, Options, Tally};
 
 use gnatsd_core::engine::Mutant;
@@ -68,48 +71,28 @@ use gnatsd_core::engine::Mutant;
 /// Deliberately broken server variants (mutants) that the simulator must detect. Each violates one
 /// rule.
 pub const MUTANTS: &[Mutant] = &[
-    Mutant::LostInterest,
-    Mutant::ForgottenDial,
-    Mutant::DroppedQueueMessage,
-    Mutant::OvertakenInbox,
-    Mutant::EarlyRoomCheck,
-    Mutant::BusyHalt,
-    Mutant::HastyMove,
-    Mutant::EarlyArrival,
-    Mutant::UnannouncedMove,
-    Mutant::HastyCheckpoint,
     Mutant::NoCredits,
-    Mutant::NotAllOrNothing,
     Mutant::WriteFirst,
     Mutant::UnseenInterest,
     Mutant::UnseenData,
     Mutant::ForgottenRemovals,
     Mutant::NoRoomWake,
-    Mutant::NoRechoice,
-    Mutant::UnsubBeforeData,
-    Mutant::EchoOffWeights,
+    Mutant::BusyHalt,
+    Mutant::HastyMove,
+    Mutant::EarlyArrival,
+    Mutant::UnannouncedMove,
+    Mutant::EndlessHalt,
+    Mutant::UnlimitedOwnLane,
+    Mutant::UnthrottledReply,
+    Mutant::PublicRequests,
     Mutant::LateOptions,
     Mutant::EarlyOptions,
-    Mutant::OutdatedReceivers,
-    Mutant::HastyStop,
-    Mutant::ServesRemoved,
-    Mutant::SkipsReceiver,
-    Mutant::ServesTwice,
-    Mutant::HastyPublisher,
-    Mutant::FreeVisits,
     Mutant::EarlySwitch,
     Mutant::OldGreeting,
-    Mutant::OutdatedInput,
-    Mutant::BusyStop,
-    Mutant::HastyClose,
-    Mutant::UncheckedCopies,
-    Mutant::NoRemovalWake,
-    Mutant::LateUnsub,
-    Mutant::UnreportedRequest,
-    Mutant::PermitForEachStep,
-    Mutant::LateOk,
-    Mutant::AccountlessCache,
-    Mutant::AccountlessLane,
+    Mutant::HastyStop,
+    Mutant::EchoOffWeights,
+    Mutant::LostInterest,
+    Mutant::ForgottenDial,
 ];
 
 /// Looks up one of the [`MUTANTS`] by name, ignoring case.

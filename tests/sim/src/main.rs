@@ -8,7 +8,7 @@ use gnatsd_sim::{MUTANTS, Moment, Options, Search, Summary, mutant_named, run, r
 const USAGE: &str = "\
 usage: gnatsd-sim [--seeds N] [--from N] [--threads N] [--failures N] [--mutant NAME | --mutants]
        gnatsd-sim --seed N [--mutant NAME] [--trace]
-       gnatsd-sim --clusters | --accounts [--seeds N | --seed N [--trace]] [--mutant NAME]
+       gnatsd-sim --clusters | --accounts | --pressure [--seeds N | --seed N [--trace]] [--mutant NAME]
        gnatsd-sim --search [--minutes N | --seeds N | --seed N] [--from N]
 
   --seeds N      worlds to run (1000)
@@ -20,6 +20,7 @@ usage: gnatsd-sim [--seeds N] [--from N] [--threads N] [--failures N] [--mutant 
   --seed N       this world alone
   --clusters     simulate several servers and a network with faults
   --accounts     simulate accounts with imports and mappings, on 1 to 3 servers
+  --pressure     simulate replies through imports for a slow requester
   --shards N     so many shards instead of what the seed says
   --split        give all shards the smallest work budget
   --moves        move connections between the shards at random steps
@@ -78,6 +79,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
             "--clusters" => args.options.clusters = true,
             "--moves" => args.options.moves = true,
             "--accounts" => args.options.accounts = true,
+            "--pressure" => args.options.pressure = true,
             "--split" => args.options.split = true,
             "--trace" => args.options.trace = true,
             "--mutants" => args.all_mutants = true,
@@ -104,6 +106,11 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
             "--accounts has no --clusters, --shards, --stops, --reloads, --search or --mutants"
                 .into(),
         );
+    }
+    let is_other = options.clusters || options.accounts || args.search || args.all_mutants;
+    if options.pressure && (is_other || options.split || options.stop.or(options.reload).is_some())
+    {
+        return Err("--pressure combines only with --shards and --mutant".into());
     }
     Ok(args)
 }
@@ -223,7 +230,7 @@ fn print_summary(args: &Args, summary: &Summary) {
         tally.rechosen,
         tally.slowed
     );
-    if args.options.moves {
+    if args.options.moves || args.options.pressure {
         println!("{} moves", tally.moved);
     }
     let [copies, group_messages, statuses] = tally.promised;

@@ -103,10 +103,10 @@ impl Accounts {
     }
 
     /// Returns the maximum length of all batches in a lane in bytes. A large batch takes an entry
-    /// for each 256 KiB, as far as the lane has room.
+    /// for each 256 KiB, and the last one needs only one.
     fn lane_bytes_max(&self) -> usize {
         let batch = self.batch_bytes_max();
-        (self.entries - 1) * batch.min(256 * KIB) + 2 * batch
+        (self.entries - 1) * batch.min(256 * KIB) + batch
     }
 
     /// Returns the maximum pending data of a connection in bytes. The last message or run before
@@ -155,7 +155,7 @@ impl Accounts {
             shard,
             "delayed records",
             held.delayed,
-            MIB + 4 * shards * self.lane_bytes_max(),
+            MIB + 4 * (shards - 1) * self.lane_bytes_max(),
         );
         if self.measures_usage {
             let table = engine.interest_memory();

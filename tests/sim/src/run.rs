@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::accounts;
 use crate::cluster::Cluster;
-use crate::history::Finding;
+use crate::history::{Fault, Finding};
+use crate::shares::Shares;
 use crate::world::{Moment, Options, Tally, World};
+use crate::{accounts, pressure};
 
 /// Simulation that has found a fault.
 #[derive(Clone, Debug)]
@@ -60,6 +61,7 @@ fn flags(options: &Options) -> String {
     clusters
         .into_iter()
         .chain(accounts)
+        .chain(options.pressure.then(|| " --pressure".to_owned()))
         .chain(mutant)
         .chain(shards)
         .chain(split)
@@ -88,6 +90,8 @@ impl Runner {
         let stacks = &mut self.stacks;
         let result = if options.accounts {
             accounts::run(seed, options, stacks)
+        } else if options.pressure {
+            pressure::run(seed, options).map_err(|finding| vec![finding])
         } else if options.clusters {
             Cluster::new(seed, options, stacks).run()
         } else {
@@ -193,6 +197,16 @@ fn run_all(
                     match result {
                         Ok(tally) => all.tally.add(&tally),
                         Err(failure) => all.failures.push(failure),
+                    }
+                    if let Some(text) = all.tally.shares.bias() {
+                        let fault = Fault::UnevenDistribution;
+                        let findings = vec![Finding { fault, text }];
+                        all.failures.push(Failure {
+                            seed,
+                            options,
+                            findings,
+                        });
+                        all.tally.shares = Shares::default();
                     }
                     if all.failures.len() >= failures_max {
                         return;

@@ -6,9 +6,12 @@ use std::cell::RefCell;
 use std::net::Ipv4Addr;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
+use gnatsd_core::engine::snapshot::ShardStats;
 use gnatsd_core::engine::{EngineConfig, Mutant, NewConnection, Setup};
 
+use crate::history::Fault;
 use crate::rng::Rng;
 use crate::shard::{Shard, new_stack};
 use crate::shared::{Control, Pause, Shared, Step};
@@ -53,7 +56,7 @@ impl Server {
         let id = shared.sockets.all.len();
         shared.sockets.all.push(Socket::new(usize::MAX, unread_max));
         let opening = NewConnection::new(id as u64 + 1, Ipv4Addr::LOCALHOST.into(), 1000);
-        shared.control[shard].push_back(Control::Open(id, opening));
+        shared.send(shard, Control::Open(id, opening));
         id
     }
 
@@ -75,6 +78,52 @@ impl Server {
                 Some(Pause::Sleep { .. }) | None => return false,
             }
         }
+    }
+
+    /// Lets `time` pass, and runs one turn of each shard that is awake, with their steps in a
+    /// random order. Returns whether any was awake.
+    ///
+    /// # Errors
+    /// Returns the fault of a shard that has panicked.
+    pub(crate) fn run_round(
+        &mut self,
+        rng: &mut Rng,
+        time: Duration,
+    ) -> Result<bool, (Fault, String)> {
+        let mut shared = self.shared.borrow_mut();
+        shared.now = shared.now + time;
+        let is_awake = |&at: &usize| match self.shards[at].pause {
+            Some(Pause::Sleep { asked, .. }) => {
+                shared.sleep[at].is_woken
+                    || shared.sockets.are_some_ready(at)
+                    || asked.is_some_and(|until| until <= shared.now)
+            }
+            pause => pause.is_some(),
+        };
+        let mut running: Vec<_> = (0..self.shards.len()).filter(is_awake).collect();
+        drop(shared);
+        let was_awake = !running.is_empty();
+        while !running.is_empty() {
+            let at = rng.below(running.len());
+            let shard = &mut self.shards[running[at]];
+            shard.try_step()?;
+            if !matches!(shard.pause, Some(Pause::Step(step)) if step != Step::Loop) {
+                running.swap_remove(at);
+            }
+        }
+        Ok(was_awake)
+    }
+
+    /// Ends the loops of all shards, and returns their statistics.
+    pub(crate) fn end(mut self) -> impl Iterator<Item = ShardStats> {
+        for (at, shard) in self.shards.iter_mut().enumerate() {
+            self.shared.borrow_mut().send(at, Control::Exit);
+            while shard.pause.is_some() {
+                shard.step();
+            }
+        }
+        let engines = self.shards.into_iter().filter_map(|shard| shard.engine);
+        engines.map(|engine| engine.stats())
     }
 }
 

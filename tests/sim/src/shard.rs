@@ -151,8 +151,8 @@ fn run_loop(
     loop {
         let now = edge.shared.borrow().now;
         loop {
-            match edge.next_control(engine.is_moving(), &mut deferred) {
-                Some(Control::Move(plan)) => engine.begin_moves(&plan, now),
+            match edge.next_control(&engine, &mut deferred) {
+                Some(Control::Move(plan)) => engine.begin_moves(&plan),
                 Some(Control::Open(socket, opening)) => {
                     if mutant != Some(Mutant::OldGreeting) {
                         engine.poll_config(&mut edge, now);
@@ -220,18 +220,15 @@ impl ShardEdge<'_> {
         self.shared.borrow_mut()
     }
 
-    /// Returns the next control message. While connections move, most of them are `deferred`.
-    fn next_control(&self, is_moving: bool, deferred: &mut VecDeque<Control>) -> Option<Control> {
-        let queue = &mut self.shared_mut().control[self.shard];
-        if !is_moving {
-            return deferred.pop_front().or_else(|| queue.pop_front());
-        }
-        loop {
-            match queue.pop_front()? {
-                control @ (Control::Stop | Control::Exit) => return Some(control),
-                control => deferred.push_back(control),
-            }
-        }
+    /// Returns the next control message that need not wait for a halt. Others are `deferred`.
+    fn next_control(&self, engine: &Engine, deferred: &mut VecDeque<Control>) -> Option<Control> {
+        deferred.extend(self.shared_mut().control[self.shard].drain(..));
+        let first = deferred.iter().position(|control| match control {
+            Control::Stop | Control::Exit => true,
+            Control::Configure(_) | Control::Move(_) => !engine.is_moving(),
+            _ => !engine.is_halted(),
+        });
+        deferred.remove(first?)
     }
 
     /// Leaves the moves so far out of the length of the turn. They have a limit of their own.
@@ -245,6 +242,7 @@ impl ShardEdge<'_> {
         let (shard, mut shared) = (self.shard, self.shared_mut());
         shared.end_turn(shard);
         shared.record_suspended(shard, engine.suspended());
+        shared.is_halted[shard] = engine.is_halted();
         shared.memory.check_turn(shard, engine);
         for line in engine.poll_log() {
             shared.trace(format_args!("shard {shard}: log {}", line.text));
@@ -476,6 +474,11 @@ impl Edge for ShardEdge<'_> {
 
     fn has_unsent(&self, _: ConnKey) -> bool {
         false
+    }
+
+    fn has_hung_up(&self, key: ConnKey) -> bool {
+        let sockets = &self.shared().sockets;
+        sockets.all[sockets.id(self.shard, key)].has_hung_up()
     }
 
     fn shutdown_write(&mut self, key: ConnKey) {

@@ -146,6 +146,8 @@ pub(crate) struct Shared {
     pub(crate) turn_steps_max: Vec<u64>,
     /// For each shard, the operations left unfinished by its last event loop iteration.
     pub(crate) suspended: Vec<Suspended>,
+    /// For each shard, whether it was halted after its last turn.
+    pub(crate) is_halted: Vec<bool>,
     /// Number of turns that left a delivery, a batch, a search and a removal unfinished.
     pub(crate) splits: [u64; 4],
     /// Number of times that new options took effect, or that a shard (thread) began to stop.
@@ -184,6 +186,7 @@ impl Shared {
             turn_steps: vec![0; shards],
             turn_steps_max: vec![0; shards],
             suspended: vec![Suspended::default(); shards],
+            is_halted: vec![false; shards],
             splits: [0; 4],
             disruptions: 0,
             mutant,

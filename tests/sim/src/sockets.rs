@@ -70,6 +70,11 @@ impl Socket {
                 || self.is_closed && !self.is_finished && self.outgoing.is_empty())
     }
 
+    /// Returns whether the server can see that the client has closed or reset the connection.
+    pub(crate) fn has_hung_up(&self) -> bool {
+        self.is_finished || self.is_broken
+    }
+
     /// Returns `true` if the server will receive nothing more from the client.
     pub(crate) fn is_done(&self) -> bool {
         self.is_broken || self.is_cut || self.is_finished

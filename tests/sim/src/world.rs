@@ -23,6 +23,7 @@ use crate::scenario::{Plan, Scenario};
 use crate::schedule::{Actor, Schedule};
 use crate::shard::{Shard, new_stack};
 use crate::shared::{Pause, Rollout, Shared, Step};
+use crate::shares::Shares;
 use crate::{oracle, plots, users};
 pub(crate) use config::config;
 use config::{SERVER_NAME, TURN_WORKS, turn_work};
@@ -41,6 +42,8 @@ pub struct Options {
     pub clusters: bool,
     /// Whether to simulate several accounts, on one to three servers.
     pub accounts: bool,
+    /// Whether to simulate a service that answers faster than its requester reads.
+    pub pressure: bool,
     /// Whether to print every step of the simulation.
     pub trace: bool,
     /// Whether all shards have the smallest work budget, which suspends long operations at every
@@ -63,26 +66,20 @@ pub struct Options {
 impl Options {
     /// Returns options for a simulation that can detect `mutant`.
     pub fn with_mutant(self, mutant: Mutant) -> Self {
-        let needs_stop = matches!(
+        let needs_stop = mutant == Mutant::HastyStop;
+        let needs_cluster = matches!(mutant, Mutant::LostInterest | Mutant::ForgottenDial);
+        let needs_pressure = matches!(
             mutant,
-            Mutant::HastyStop | Mutant::BusyStop | Mutant::HastyClose
-        );
-        let needs_cluster = matches!(
-            mutant,
-            Mutant::LostInterest
-                | Mutant::ForgottenDial
-                | Mutant::DroppedQueueMessage
-                | Mutant::OvertakenInbox
-                | Mutant::EarlyRoomCheck
+            Mutant::EndlessHalt | Mutant::UnlimitedOwnLane | Mutant::UnthrottledReply
         );
         let needs_moves = matches!(
             mutant,
             Mutant::BusyHalt | Mutant::HastyMove | Mutant::EarlyArrival | Mutant::UnannouncedMove
         );
-        let needs_accounts = matches!(mutant, Mutant::AccountlessCache | Mutant::AccountlessLane);
         Options {
             mutant: Some(mutant),
-            accounts: self.accounts || needs_accounts,
+            accounts: self.accounts || mutant == Mutant::PublicRequests,
+            pressure: self.pressure || needs_pressure,
             moves: self.moves || needs_moves,
             clusters: self.clusters || needs_cluster,
             stop: self.stop.or(needs_stop.then_some(Moment::Random)),
@@ -134,6 +131,8 @@ pub struct Tally {
     /// Situations in which new options took effect, or in which another shard (thread) began to
     /// stop.
     pub coverage: Coverage,
+    /// How evenly queue groups have shared their messages.
+    pub shares: Shares,
     /// Hash of all deliveries, used to check that two simulations had the same outcome.
     pub digest: u64,
 }
@@ -155,6 +154,7 @@ impl Tally {
         self.imported = std::array::from_fn(|at| self.imported[at] + other.imported[at]);
         self.splits = std::array::from_fn(|at| self.splits[at] + other.splits[at]);
         self.coverage.add(&other.coverage);
+        self.shares.add(&other.shares);
         self.digest ^= other.digest;
     }
 
@@ -314,7 +314,7 @@ impl World {
         // A fault that has ended the run comes first, because it causes gaps in the history.
         let mut findings = std::mem::take(&mut self.findings);
         findings.extend(oracle::judge(&self.history));
-        self.check_distributions(&mut findings);
+        self.count_shares();
         self.check_visits(&mut findings);
         self.check_turns(&mut findings);
         self.count();

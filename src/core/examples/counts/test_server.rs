@@ -267,6 +267,7 @@ fn config(is_required: bool, is_member: bool) -> EngineConfig {
             proto: 2,
             headers: true,
             via: true,
+            imports: true,
             ..RouteInfo::default()
         },
         ..ClusterConfig::default()

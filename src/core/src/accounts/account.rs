@@ -18,6 +18,7 @@ pub struct Account {
     pub(super) seats: Arc<Seats>,
     pub(super) role: Role,
     pub(super) answers_imports: bool,
+    pub(super) measures_latency: bool,
     pub(super) streams: Box<[Arc<StreamImport>]>,
     pub(super) services: PatternIndex<Arc<ServiceImport>>,
     pub(super) mappings: PatternIndex<Arc<Mapping>>,
@@ -55,10 +56,15 @@ impl Account {
         !self.mappings.is_empty() || !self.services.is_empty()
     }
 
-    /// Returns whether some account imports a service from this one, as all do from the system
-    /// account.
+    /// Returns whether the clients of the account can get messages through a service import that
+    /// they may answer: requests in an exporting account, and replies in an importing one.
     pub fn answers_imports(&self) -> bool {
         self.answers_imports
+    }
+
+    /// Returns whether a service that the account imports reports its latency.
+    pub fn measures_latency(&self) -> bool {
+        self.measures_latency
     }
 
     /// Returns the stream imports of the account.
@@ -69,9 +75,9 @@ impl Account {
     /// Applies the mapping with the most specific source, and appends the new subject. `random`
     /// returns a number below its argument.
     ///
-    /// Returns whether a mapping matches. The next message with this subject may then get another
-    /// result, even if this one keeps its subject, as it does if the new one would be invalid.
-    /// Nothing is appended if no mapping matches, or if the weights drop the message.
+    /// Returns whether a mapping matches. If so, the caller must not reuse the result for the next
+    /// message. The old subject is appended if the new one would be invalid. Nothing is appended if
+    /// no mapping matches, or if the weights drop the message.
     #[must_use]
     pub fn map(
         &self,

@@ -64,13 +64,16 @@ pub(super) fn compile(
             _ => Role::Plain,
         };
         let of_domain = domain.iter().flat_map(|domain| domain.of(role)).cloned();
+        let has_services = exporters.contains(&id) || !parts.services.is_empty();
+        let measures_latency = parts.services.iter().any(|(_, it)| it.latency.is_some());
         let services = parts.services.into_iter().map(|(_, import)| import);
         Arc::new(Account {
             id,
             spec: account,
             seats: names.seats(id).clone(),
             role,
-            answers_imports: role == Role::System || exporters.contains(&id),
+            answers_imports: role == Role::System || has_services,
+            measures_latency,
             streams: parts.streams.into_iter().map(|s| Arc::new(s.1)).collect(),
             services: PatternIndex::new(services.map(|i| (i.local().to_vec(), Arc::new(i)))),
             mappings: PatternIndex::new(parts.mappings.into_iter().chain(of_domain)),

@@ -1,21 +1,45 @@
 //! Checks of exports, and of the right to import them.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use super::index::PatternIndex;
 use super::pattern::{covers, is_clean, is_clean_literal};
-use super::spec::{ExportSpec, ImportSpec, Sampling};
+use super::spec::{ExportSpec, ImportSpec, ResponseType, Sampling};
 
 /// Exports of one account.
 pub(super) struct Exports<'a>(PatternIndex<Export<'a>>);
 
 struct Export<'a> {
-    spec: &'a ExportSpec,
+    /// The export, with the options for responses of all entries for its subject.
+    spec: ExportSpec,
     /// Accounts that may import. An empty set allows all.
     importers: HashSet<&'a str>,
 }
 
-impl Export<'_> {
+impl<'a> Export<'a> {
+    /// Returns the export for `spec`, which is one of `all` entries for its subject. As in
+    /// nats-server, they count as one export. A public entry beside a private one therefore admits
+    /// nobody, and the result is `None`.
+    fn among(spec: &'a ExportSpec, all: &[&ExportSpec]) -> Option<Self> {
+        let is_private =
+            |it: &ExportSpec| !it.accounts.is_empty() || it.account_token_position.is_some();
+        if !is_private(spec) && all.iter().any(|it| is_private(it)) {
+            return None;
+        }
+        let mut merged = spec.clone();
+        for other in all {
+            if merged.response == ResponseType::Singleton {
+                merged.response = other.response;
+            }
+            merged.threshold = merged.threshold.or(other.threshold);
+            merged.latency = merged.latency.or_else(|| other.latency.clone());
+        }
+        Some(Export {
+            spec: merged,
+            importers: spec.accounts.iter().map(|name| &**name).collect(),
+        })
+    }
+
     fn admits(&self, importer: &str, subject: &str) -> bool {
         let has_name_at = |position: usize| {
             let index = position.checked_sub(1);
@@ -28,18 +52,21 @@ impl Export<'_> {
 
 impl<'a> Exports<'a> {
     pub(super) fn new(specs: &'a [ExportSpec]) -> Self {
-        Exports(PatternIndex::new(specs.iter().map(|spec| {
-            let importers = spec.accounts.iter().map(|name| &**name).collect();
-            (&spec.subject, Export { spec, importers })
+        let mut entries = HashMap::<_, Vec<&ExportSpec>>::new();
+        for spec in specs {
+            entries
+                .entry((spec.kind, &spec.subject))
+                .or_default()
+                .push(spec);
+        }
+        Exports(PatternIndex::new(specs.iter().filter_map(|spec| {
+            let export = Export::among(spec, &entries[&(spec.kind, &spec.subject)])?;
+            Some((&spec.subject, export))
         })))
     }
 
     /// Returns the most specific export that allows an import.
-    pub(super) fn find(
-        &self,
-        importer: &str,
-        import: &ImportSpec,
-    ) -> Result<&'a ExportSpec, String> {
+    pub(super) fn find(&self, importer: &str, import: &ImportSpec) -> Result<&ExportSpec, String> {
         let subject = import.subject.as_bytes();
         let mut covering: Vec<&Export> = (self.0.matching(subject))
             .filter(|export| export.spec.kind == import.kind)
@@ -51,7 +78,7 @@ impl<'a> Exports<'a> {
                 "{account:?} exports no {kind} that includes the subject"
             ));
         }
-        // As in nats-server, a private export of the very subject overrides the other exports.
+        // As in nats-server, a private export of exactly this subject overrides the other exports.
         let overrides = |e: &&Export| e.spec.subject == import.subject && !e.importers.is_empty();
         if covering.iter().any(overrides) {
             covering.retain(overrides);
@@ -60,7 +87,7 @@ impl<'a> Exports<'a> {
             .iter()
             .find(|e| e.admits(importer, &import.subject));
         let refusal = || format!("{:?} does not export it to {importer:?}", import.account);
-        export.map(|export| export.spec).ok_or_else(refusal)
+        export.map(|export| &export.spec).ok_or_else(refusal)
     }
 }
 

@@ -22,6 +22,26 @@ impl AccountId {
     /// Number of [`DEFAULT_ACCOUNT`].
     pub const DEFAULT: Self = Self(0);
 
+    /// Bit that [`for_importers`](Self::for_importers) sets. No account has such a high number.
+    const IMPORTERS_BIT: u32 = 1 << 31;
+
+    /// Returns the number under which a subscription in this account is added and announced if it
+    /// belongs to an *importer*: a client of another account that imports a stream. Requests and
+    /// replies that have passed a service import must not reach such a subscription.
+    pub(crate) fn for_importers(self) -> Self {
+        Self(self.0 | Self::IMPORTERS_BIT)
+    }
+
+    /// Reverses [`for_importers`](Self::for_importers). Returns the account, and whether the number
+    /// was that for its importers.
+    #[inline]
+    pub(crate) fn split(self) -> (Self, bool) {
+        (
+            Self(self.0 & !Self::IMPORTERS_BIT),
+            self.0 >= Self::IMPORTERS_BIT,
+        )
+    }
+
     /// Returns the number as an index.
     pub fn index(self) -> usize {
         self.0 as usize

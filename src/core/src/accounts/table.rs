@@ -41,8 +41,8 @@ impl Accounts {
             .expect("an empty description has no mistakes")
     }
 
-    /// Checks and compiles a description. The result keeps the numbers, the seats and the reply
-    /// prefix of `previous`.
+    /// Checks and compiles a description. The result keeps the numbers, the [`Seats`](super::Seats)
+    /// and the reply prefix of `previous`.
     ///
     /// # Errors
     ///

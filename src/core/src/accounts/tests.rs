@@ -143,7 +143,8 @@ fn a_request_reaches_every_matching_import() {
         let account = accounts.named(name).unwrap();
         (account.translates(), account.answers_imports())
     };
-    assert_eq!([flags(b"A"), flags(b"P")], [(true, false), (false, true)]);
+    // A requester can answer a reply.
+    assert_eq!([flags(b"A"), flags(b"P")], [(true, true), (false, true)]);
 }
 
 #[test]

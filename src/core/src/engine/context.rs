@@ -54,7 +54,8 @@ impl Context {
         cx
     }
 
-    /// Decides when the next delivery is added to the sample of who sends to whom, if ever.
+    /// Decides when the next delivery is added to the [traffic sample](crate::engine::flow_sample),
+    /// if ever.
     pub(crate) fn plan_next_pick(&mut self) {
         // Routes never move, so nobody asks their shard for a sample.
         let samples = self.config.moves_connections && !self.is_cluster_shard;
@@ -74,7 +75,8 @@ impl Context {
         }
     }
 
-    /// Adds the series that was received last to the sample of subjects.
+    /// Adds the [series](crate::engine::deliver::Feed) that was received last to the sample of
+    /// subjects.
     #[cold]
     #[inline(never)]
     pub(crate) fn pick_subject(&mut self, subject: (AccountId, &[u8]), messages: u64, bytes: u64) {
@@ -86,9 +88,6 @@ impl Context {
     /// Charges the work that `interest` has done since the last call.
     #[inline]
     pub(crate) fn charge_interest(&mut self, interest: &mut Interest) {
-        let work = interest.take_work();
-        if !self.is_mutant(Mutant::FreeVisits) {
-            self.quota.charge(work);
-        }
+        self.quota.charge(interest.take_work());
     }
 }

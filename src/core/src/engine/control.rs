@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 
 use super::connections::{Connection, Farewell, Wait};
-use super::parts::{Parts, apply_interest};
-use super::refs::{ConnRef, Source};
-use super::schedule::{Class, Job, Share};
+use super::parts::Parts;
+use super::refs::ConnRef;
+use super::schedule::{Class, Mode};
 use super::snapshot::ConnSnapshot;
 use super::{Edge, Engine, Level, Mutant, NewConnection, STOP_MAX};
 use crate::auth::Login;
@@ -225,15 +225,7 @@ impl Engine {
     /// lanes wait for.
     fn receive_all(&mut self, edge: &mut impl Edge, now: Time) {
         self.parts.cx.now = now;
-        self.parts.cx.quota.begin(Share::All);
-        apply_interest(&mut self.parts, edge);
-        let is_of_lane = |job: &Job| matches!(job.source(), Some(Source::Lane(_)));
-        while let Some(job) = self.parts.cx.jobs.take(is_of_lane) {
-            self.run_job(edge, job);
-        }
-        let is_done = self.receive_visible(edge);
-        debug_assert!(is_done, "nothing is suspended without a budget");
-        self.finish_ends(edge);
+        self.deliver_pending(edge, Mode::CatchingUp);
     }
 
     /// Starts connecting to the configured servers. Does nothing on shards that serve clients.

@@ -1,7 +1,9 @@
-//! Sample of who sends to whom, from which connections are placed on the shards.
+//! The *traffic sample* records which publishers send to which subscribers. The placement of
+//! connections on the shards is based on it.
 //!
-//! A delivery is *picked* whenever the shard has done a certain amount of work. A pair of
-//! connections is therefore seen as often as it costs, whether it sends floods or single requests.
+//! A delivery is *picked* whenever the shard has done a certain amount of work. The number of picks
+//! of two connections is therefore proportional to their cost, for floods as well as for single
+//! requests.
 
 use std::mem;
 

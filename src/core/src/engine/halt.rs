@@ -5,8 +5,16 @@
 //! 1. **Roll call.** They work as usual until each has shown that it runs and agrees. A shard that
 //!    hangs therefore halts nobody.
 //! 2. **Drain.** They handle no input, and deliver the messages that are on their way.
-//! 3. **Leave.** The connections leave their shards.
-//! 4. **Arrive.** Their new shards take them in, and announce their subscriptions.
+//! 3. **Vote.** Each confirms that it has not given up.
+//! 4. **Leave.** The connections leave their shards.
+//! 5. **Arrive.** Their new shards take them in, and announce their subscriptions.
+//!
+//! # Giving up
+//!
+//! A move is only an optimization, so a shard gives up after [`DRAIN_MAX`]. It handles input again
+//! at once and objects in its next report, which ends the halt on all shards. Only its vote binds a
+//! shard. The lanes are empty by then, so no vote waits behind a long delivery. A message that
+//! arrives after the vote proves that another shard has given up, and frees this one, too.
 //!
 //! # Ordering rules
 //!
@@ -22,16 +30,18 @@
 //!   before it knows the new place of a subscription.
 
 use std::mem;
+use std::time::Duration;
 
 use super::connections::MovedConnection;
-use super::output::flush_dirty;
 use super::parts::{Parts, send_batches};
 use super::refs::ConnRef;
 use super::report::owner_of;
-use super::schedule::Job;
+use super::schedule::Mode;
 use super::{Edge, Engine, Level, Move, Mutant, Next};
 use crate::time::Time;
 
+/// Time after which a shard that still waits for the end of the drain gives up.
+const DRAIN_MAX: Duration = Duration::from_millis(2);
 /// Most memory of subscriptions that leave a shard in one halt, in bytes. This is about 4000, which
 /// take a few milliseconds.
 const SUBSCRIPTION_BYTES_MAX: usize = 1024 * 1024;
@@ -42,6 +52,9 @@ const PENDING_CHANGES_MAX: usize = 1024;
 enum Stage {
     RollCall,
     Drain,
+    /// Holds the number of messages that other shards had sent to this one when the lanes were
+    /// empty.
+    Vote(u64),
     Leave,
     Arrive,
 }
@@ -52,20 +65,25 @@ pub(super) struct Halt {
     stage: Stage,
     /// Moves of this shard's connections.
     moves: Vec<Move>,
-    /// Start of the drain.
-    since: Time,
+    /// Time since which the shard handles no input. `None` in the roll call, and after it has given
+    /// up.
+    since: Option<Time>,
+    /// Whether `since` is the start of a turn that has still handled input. The next turn corrects
+    /// it.
+    is_since_early: bool,
 }
 
 impl Engine {
     /// Begins a halt in which connections move. Every shard of the server must get the same
     /// `moves`. A connection that cannot move at that moment stays.
     ///
-    /// While [`is_moving`](Self::is_moving), the caller may only run turns, ask for the state and
-    /// call [`stop`](Self::stop). In particular, new options must wait.
+    /// While [`is_moving`](Self::is_moving), new options and further moves must wait. While
+    /// [`is_halted`](Self::is_halted), the caller may only run turns, ask for the state and call
+    /// [`stop`](Self::stop).
     ///
     /// # Cost
     /// Linear in the number of moves.
-    pub fn begin_moves(&mut self, moves: &[Move], now: Time) {
+    pub fn begin_moves(&mut self, moves: &[Move]) {
         debug_assert!(!self.is_moving(), "two halts at once");
         let Parts { cx, peers, .. } = &self.parts;
         // The reports of a stopping shard object.
@@ -80,7 +98,8 @@ impl Engine {
         self.halt = Some(Box::new(Halt {
             stage: Stage::RollCall,
             moves: moves.iter().filter(is_possible).copied().collect(),
-            since: now,
+            since: None,
+            is_since_early: false,
         }));
     }
 
@@ -90,90 +109,121 @@ impl Engine {
         self.halt.is_some()
     }
 
-    /// Runs one turn of a halt, and puts `halt` back into the engine unless it is over.
-    #[cold]
-    #[inline(never)]
-    pub(super) fn turn_while_moving(
-        &mut self,
-        edge: &mut impl Edge,
-        mut halt: Box<Halt>,
-        work_max: usize,
-    ) -> Next {
-        let deadline = self.stopping.as_ref().map(|stop| stop.deadline());
-        let is_served = deadline.is_none()
-            && (halt.stage == Stage::RollCall || self.parts.cx.is_mutant(Mutant::BusyHalt));
-        let mut next = Next::Park(deadline);
-        if is_served {
-            // This is an ordinary turn, because `halt` is not in the engine at the moment.
-            next = self.turn_within(edge, &[], self.parts.cx.now, work_max);
-        } else {
-            // The jobs must see the halt, so that they read no input.
-            self.halt = Some(halt);
-            self.run_jobs_of_halt(edge);
-            halt = self.halt.take().expect("no job ends a halt");
-            self.receive_batches(edge);
-            self.finish_ends(edge);
-        }
-        let is_late = deadline.is_some_and(|deadline| self.parts.cx.now >= deadline);
-        let is_over = self.advance(edge, &mut halt) || is_late;
-        let is_halted = halt.stage != Stage::RollCall;
-        send_batches(&mut self.parts, edge);
-        self.parts.connections.output_mut().resume_postponed();
-        flush_dirty(&mut self.parts, edge);
-        self.finish_ends(edge);
-        send_batches(&mut self.parts, edge);
-        if is_over {
-            let Parts { cx, peers, .. } = &mut self.parts;
-            peers.leave_rounds();
-            if is_halted {
-                cx.stats.halts += 1;
-                cx.stats.halted += cx.now.since(halt.since);
-            }
-            return Next::Again;
-        }
-        let has_work = self.has_work_in_halt(edge, halt.stage, is_served);
-        self.halt = Some(halt);
-        if has_work { Next::Again } else { next }
+    /// Returns whether the shard handles no input at the moment, because of a halt.
+    #[inline]
+    pub fn is_halted(&self) -> bool {
+        self.halt.as_ref().is_some_and(|halt| halt.since.is_some())
     }
 
     /// Ends the present round if it is complete, and makes the next report. Returns whether the
-    /// halt is over.
-    fn advance(&mut self, edge: &mut impl Edge, halt: &mut Halt) -> bool {
-        let cx = &self.parts.cx;
-        let (now, is_hasty) = (cx.now, cx.is_mutant(Mutant::HastyMove));
-        let is_single = cx.is_mutant(Mutant::SingleRound);
-        let is_early = cx.is_mutant(Mutant::EarlyArrival);
-        if let Some(all) = self.parts.peers.end_round() {
-            match halt.stage {
-                Stage::RollCall if all.objects => return true,
-                Stage::RollCall if !is_hasty => (halt.stage, halt.since) = (Stage::Drain, now),
-                Stage::Drain if all.is_active && !is_single => {}
-                Stage::RollCall | Stage::Drain => {
-                    self.send_away(edge, &mem::take(&mut halt.moves));
-                    halt.stage = Stage::Leave;
-                    if is_early {
-                        self.take_in(edge);
-                    }
-                }
-                Stage::Leave => {
-                    if !is_early {
-                        self.take_in(edge);
-                    }
-                    halt.stage = Stage::Arrive;
-                }
-                Stage::Arrive => return true,
-            }
+    /// shard has gone back to handling input, or the halt is over.
+    #[cold]
+    pub(super) fn advance_halt(&mut self, edge: &mut impl Edge) -> bool {
+        let Some(mut halt) = self.halt.take() else {
+            return false;
+        };
+        let now = self.parts.cx.now;
+        let is_late = (self.stopping.as_ref()).is_some_and(|stop| now >= stop.deadline());
+        if mem::take(&mut halt.is_since_early) {
+            halt.since = halt.since.and(Some(now));
         }
+        // The last shard to answer the roll call stops at once. The others would wait for its next
+        // turn.
+        if halt.stage == Stage::RollCall {
+            self.report_if_due(&halt);
+            send_batches(&mut self.parts, edge);
+        }
+        let is_over = self.end_round(edge, &mut halt) || is_late;
         send_batches(&mut self.parts, edge);
-        if self.may_report(halt.stage) {
-            let objects = halt.stage == Stage::RollCall && self.objects_to_halt();
+        let resumes = is_over || self.gives_up(&halt);
+        if let Some(since) = halt.since.take_if(|_| resumes) {
+            self.parts.cx.stats.halts += 1;
+            self.parts.cx.stats.halted += now.since(since);
+        }
+        if is_over {
+            self.parts.peers.leave_rounds();
+            return true;
+        }
+        self.report_if_due(&halt);
+        self.halt = Some(halt);
+        resumes
+    }
+
+    fn report_if_due(&mut self, halt: &Halt) {
+        if self.may_report(halt) {
+            let objects = match halt.stage {
+                Stage::RollCall => self.objects_to_halt(),
+                _ => halt.since.is_none(),
+            };
             self.parts.peers.report_round(&self.parts.cx, objects);
         }
+    }
+
+    /// Begins the next stage if the present round allows it. Returns whether the halt is over.
+    fn end_round(&mut self, edge: &mut impl Edge, halt: &mut Halt) -> bool {
+        let Some(all) = self.parts.peers.end_round() else {
+            return false;
+        };
+        let cx = &self.parts.cx;
+        let is_early = cx.is_mutant(Mutant::EarlyArrival);
+        halt.stage = match halt.stage {
+            Stage::RollCall | Stage::Drain | Stage::Vote(_) if all.objects => return true,
+            Stage::RollCall if !cx.is_mutant(Mutant::HastyMove) => {
+                (halt.since, halt.is_since_early) = (Some(cx.now), true);
+                Stage::Drain
+            }
+            Stage::Drain if all.is_active => Stage::Drain,
+            Stage::Drain => Stage::Vote(cx.stats.crossed_in),
+            Stage::RollCall | Stage::Vote(_) => {
+                halt.since.get_or_insert(cx.now);
+                self.send_away(edge, &mem::take(&mut halt.moves));
+                if is_early {
+                    self.take_in(edge);
+                }
+                Stage::Leave
+            }
+            Stage::Leave => {
+                if !is_early {
+                    self.take_in(edge);
+                }
+                Stage::Arrive
+            }
+            Stage::Arrive => return true,
+        };
         false
     }
 
+    /// Returns whether a halted shard handles input again before the halt is over.
+    fn gives_up(&mut self, halt: &Halt) -> bool {
+        let Parts { cx, peers, .. } = &self.parts;
+        if halt.since.is_none() || cx.is_mutant(Mutant::EndlessHalt) {
+            return false;
+        }
+        let is_lost = match halt.stage {
+            Stage::RollCall | Stage::Leave | Stage::Arrive => false,
+            Stage::Drain => peers.has_objection(),
+            Stage::Vote(received) => {
+                peers.has_objection()
+                    || cx.stats.crossed_in != received
+                    || cx.jobs.has(|job| job.runs_in(Mode::CatchingUp))
+            }
+        };
+        let now = cx.now;
+        is_lost || self.drain_deadline(halt).is_some_and(|at| at <= now)
+    }
+
+    /// Returns when a halted shard gives up. Returns `None` if it has voted, or can do so now.
+    fn drain_deadline(&mut self, halt: &Halt) -> Option<Time> {
+        let is_free = match halt.stage {
+            Stage::Drain => !self.parts.cx.is_mutant(Mutant::EndlessHalt),
+            Stage::Vote(_) => !self.parts.peers.has_reported() && !self.may_report(halt),
+            Stage::RollCall | Stage::Leave | Stage::Arrive => false,
+        };
+        (halt.since.filter(|_| is_free)).map(|since| since + DRAIN_MAX)
+    }
+
     /// Returns whether the report of the present round is due (rules K7 and K9).
-    fn may_report(&mut self, stage: Stage) -> bool {
+    fn may_report(&mut self, halt: &Halt) -> bool {
         let Parts {
             cx,
             interest,
@@ -185,7 +235,24 @@ impl Engine {
         let is_done = !self.deliveries.has_held()
             && !peers.has_delayed()
             && (is_announced || cx.is_mutant(Mutant::UnannouncedMove));
-        !peers.has_reported() && (stage == Stage::RollCall || is_done)
+        !peers.has_reported() && (halt.since.is_none() || is_done)
+    }
+
+    /// Returns what the halt needs after a turn.
+    #[cold]
+    pub(super) fn next_of_halt(&mut self) -> Next {
+        let Some(halt) = self.halt.take() else {
+            return Next::Again;
+        };
+        let has_work =
+            halt.is_since_early || self.may_report(&halt) || self.parts.peers.is_round_complete();
+        let stop = self.stopping.as_ref().map(|stop| stop.deadline());
+        let deadline = self.drain_deadline(&halt).into_iter().chain(stop).min();
+        self.halt = Some(halt);
+        match has_work {
+            true => Next::Again,
+            false => Next::Park(deadline),
+        }
     }
 
     fn objects_to_halt(&self) -> bool {
@@ -196,24 +263,6 @@ impl Engine {
             || self.is_stopping()
             || self.is_reconfiguring()
             || self.parts.interest.pending_changes() > PENDING_CHANGES_MAX
-    }
-
-    /// Decides whether the shard may sleep (rule K5). If it `is_served`, its ordinary turn has
-    /// answered for everything but the halt.
-    fn has_work_in_halt(&mut self, edge: &mut impl Edge, stage: Stage, is_served: bool) -> bool {
-        let may_report = self.may_report(stage);
-        let Parts {
-            cx,
-            connections,
-            interest,
-            peers,
-        } = &mut self.parts;
-        may_report
-            || peers.is_round_complete()
-            || cx.jobs.has(Job::runs_in_halt)
-            || !connections.output().is_empty()
-            || !peers.is_idle()
-            || peers.request_room(cx, interest, edge, is_served)
     }
 
     /// Hands the connections that can move to the edge.

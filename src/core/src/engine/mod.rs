@@ -23,9 +23,9 @@
 //! | `report` | state for monitoring and for the simulator |
 //! | `reload` | switch to new options |
 //! | `input` | reads from sockets and lanes |
-//! | `upkeep` | jobs, timers and ends of connections |
-//! | `stop` | turns of a shard that stops |
-//! | `halt` | turns in which connections move between shards |
+//! | `upkeep` | pending deliveries, jobs, timers and ends of connections |
+//! | `stop` | stages of a shard that stops |
+//! | `halt` | stages in which connections move between shards |
 //! | `control` | calls of the caller between two turns |
 //! | `turn` | the order of a turn |
 

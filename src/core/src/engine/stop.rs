@@ -10,8 +10,7 @@
 use std::time::Duration;
 
 use super::connections::{ConnectionState, Connections, Farewell};
-use super::output::flush_dirty;
-use super::parts::{Parts, send_batches};
+use super::parts::Parts;
 use super::peers::Report;
 use super::refs::ConnRef;
 use super::schedule::Class;
@@ -66,58 +65,41 @@ impl Engine {
         self.stopping.get_or_insert(Stopping { deadline, sending });
     }
 
+    /// Closes all connections when no message is left, or when the time is over. Returns whether it
+    /// has done that now.
     #[cold]
-    pub(super) fn turn_while_stopping(&mut self, edge: &mut impl Edge) -> Next {
-        self.drain_ready(edge);
-        self.run_jobs(edge);
-        self.receive_batches(edge);
-        self.finish_ends(edge);
-        let Engine {
-            parts,
-            deliveries,
-            stopping: Some(stopping),
-            ..
-        } = self
-        else {
-            return Next::Again;
+    pub(super) fn advance_stop(&mut self) -> bool {
+        let parts = &mut self.parts;
+        let Some(stopping) = self.stopping.as_mut().filter(|it| !it.is_sending()) else {
+            return false;
         };
         // A held delivery can forward its message at the end.
-        let has_ended = stopping.sending.is_none()
-            && !deliveries.has_held()
-            && !parts.peers.has_delayed()
-            && exchange_reports(parts);
-        send_batches(parts, edge);
-        parts.connections.output_mut().resume_postponed();
-        flush_dirty(parts, edge);
-        let is_over = parts.cx.now >= stopping.deadline;
-        if (has_ended || is_over) && stopping.sending.is_none() {
+        let has_ended =
+            !self.deliveries.has_held() && !parts.peers.has_delayed() && exchange_reports(parts);
+        if has_ended || parts.cx.now >= stopping.deadline {
             stopping.sending = Some(Sending::begin(parts));
         }
-        self.finish_ends(edge);
-        send_batches(&mut self.parts, edge);
+        stopping.is_sending()
+    }
+
+    /// Returns what the stop needs after a turn.
+    #[cold]
+    pub(super) fn next_of_stop(&mut self, edge: &impl Edge) -> Next {
         let Parts {
             cx,
             connections,
-            interest,
             peers,
-        } = &mut self.parts;
-        let sending = self.stopping.as_mut().and_then(|s| s.sending.as_mut());
-        let is_sent = |s: &mut Sending| {
-            cx.is_mutant(Mutant::HastyClose) || s.is_done(connections, edge, cx.now)
-        };
-        let is_done = sending.is_some_and(is_sent) || is_over;
-        if is_done {
-            Next::Stop
-        } else if cx.ready.is_empty()
-            && cx.jobs.is_empty()
-            && connections.output().is_empty()
-            && peers.is_idle()
-            && !peers.is_round_complete()
-            && !peers.request_room(cx, interest, edge, false)
-        {
-            Next::Park(Some(cx.now + CHECK_INTERVAL))
-        } else {
-            Next::Again
+            ..
+        } = &self.parts;
+        let is_done = self.stopping.as_mut().is_some_and(|stop| {
+            let sending = stop.sending.as_mut();
+            sending.is_some_and(|it| it.is_done(connections, edge, cx.now))
+                || cx.now >= stop.deadline
+        });
+        match is_done {
+            true => Next::Stop,
+            false if peers.is_round_complete() => Next::Again,
+            false => Next::Park(Some(cx.now + CHECK_INTERVAL)),
         }
     }
 
@@ -126,7 +108,8 @@ impl Engine {
     ///
     /// # Cost
     /// Can visit all connections in one turn. This happens only while the server stops.
-    fn drain_ready(&mut self, edge: &mut impl Edge) {
+    #[cold]
+    pub(super) fn discard_input(&mut self, edge: &mut impl Edge) {
         for class in [Class::Quiet, Class::New, Class::Busy] {
             for _ in 0..self.parts.cx.ready.len(class) {
                 let Parts {
@@ -144,8 +127,6 @@ impl Engine {
                         Received::Eof | Received::Invalid => {}
                         Received::Failed => connections.drop_socket(cx, key),
                     }
-                } else if cx.is_mutant(Mutant::BusyStop) {
-                    self.serve(edge, key, READ_BYTES);
                 }
             }
         }
@@ -155,7 +136,7 @@ impl Engine {
 /// Ends the present round if it is complete, and makes the next report. Returns whether no messages
 /// are left.
 fn exchange_reports(Parts { cx, peers, .. }: &mut Parts) -> bool {
-    let is_silent = |all: Report| !all.is_active || cx.is_mutant(Mutant::SingleRound);
+    let is_silent = |all: Report| !all.is_active;
     if peers.others().is_empty()
         || cx.is_mutant(Mutant::HastyStop)
         || peers.end_round().is_some_and(is_silent)

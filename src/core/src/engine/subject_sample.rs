@@ -15,7 +15,8 @@ use crate::time::Time;
 
 /// Maximum number of subjects. When it is reached, the less busy half is forgotten.
 const SUBJECTS_MAX: usize = 1024;
-/// Number of picks in each second before messages are skipped. One pick covers a whole series.
+/// Number of picks in each second before messages are skipped. One pick covers a whole
+/// [series](crate::engine::deliver::Feed).
 const EXACT_PICKS: u32 = 1024;
 /// Number of picks after which the distance between them doubles.
 const PICKS_PER_DOUBLING: u32 = 256;
@@ -109,8 +110,8 @@ impl SubjectSample {
         received >= self.next
     }
 
-    /// Counts a series in which a pick [is due](Self::is_due). It has `msgs` messages with `bytes`
-    /// of payload, and its last message has the number `received`.
+    /// Counts a [series](crate::engine::deliver::Feed) in which a pick [is due](Self::is_due). It
+    /// has `msgs` messages with `bytes` of payload, and its last message has the number `received`.
     pub(crate) fn pick(
         &mut self,
         quota: &mut Quota,

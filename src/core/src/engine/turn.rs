@@ -1,12 +1,13 @@
 //! The order of a turn, which is one pass of the shard's loop.
 //!
 //! A turn has a budget that is counted in work, not in time. `schedule/policy.rs` divides it.
+//! The shard's [`Mode`] leaves some steps out while connections move, and while it stops.
 
 use super::connections::Wait;
 use super::output::{flush_dirty, flush_urgent};
 use super::parts::{Parts, apply_interest, send_batches};
 use super::schedule::policy::{READ_BYTES, idle_eighths};
-use super::schedule::{Class, Share};
+use super::schedule::{Class, Mode, Share};
 use super::{Edge, Engine, Mutant, Next, Ready};
 use crate::time::Time;
 
@@ -38,25 +39,55 @@ impl Engine {
             connections.handle_readiness(cx, ready);
         }
         self.poll_config(edge, now);
-        if self.is_moving()
-            && let Some(halt) = self.halt.take()
-        {
-            return self.turn_while_moving(edge, halt, work_max);
+        let is_interrupted = self.halt.is_some() || self.is_stopping();
+        let mut mode = match is_interrupted {
+            true => self.mode(),
+            false => Mode::Serving,
+        };
+        match mode {
+            Mode::Serving => self.serve_connections(edge),
+            Mode::Stopping => self.discard_input(edge),
+            Mode::Halted | Mode::CatchingUp => {}
         }
-        if self.is_stopping() {
-            return self.turn_while_stopping(edge);
-        }
-        apply_interest(&mut self.parts, edge);
-        self.serve_connections(edge);
-        self.run_jobs(edge);
-        self.receive_batches(edge);
-        self.finish_ends(edge);
-        if let Some(routes) = &mut self.routes {
+        self.deliver_pending(edge, mode);
+        if let Some(routes) = self.routes.as_mut().filter(|_| mode == Mode::Serving) {
             routes.serve(&mut self.parts, edge);
+        }
+        let mut has_changed = false;
+        if is_interrupted {
+            has_changed = match self.halt {
+                Some(_) => self.advance_halt(edge),
+                None => self.advance_stop(),
+            };
+            self.finish_ends(edge);
+            mode = self.mode();
         }
         self.parts.connections.output_mut().resume_postponed();
         self.write(edge);
-        // What the timers and the memory limit cause is written in the same turn.
+        if mode == Mode::Serving {
+            self.enforce_limits(edge);
+        }
+        send_batches(&mut self.parts, edge);
+        match has_changed {
+            true => Next::Again,
+            false => self.next(edge, mode, is_interrupted),
+        }
+    }
+
+    /// Returns the mode of a shard that takes part in a halt or a stop.
+    #[cold]
+    fn mode(&self) -> Mode {
+        match (self.is_moving(), self.is_stopping()) {
+            (false, true) => Mode::Stopping,
+            (true, true) => Mode::Halted,
+            _ if self.is_halted() && !self.parts.cx.is_mutant(Mutant::BusyHalt) => Mode::Halted,
+            _ => Mode::Serving,
+        }
+    }
+
+    /// Runs the timers and applies the memory limit, and writes what they have caused.
+    #[inline(always)]
+    fn enforce_limits(&mut self, edge: &mut impl Edge) {
         self.run_timers(edge);
         let Parts {
             cx,
@@ -67,14 +98,13 @@ impl Engine {
         self.memory.limit(cx, connections, interest, edge);
         flush_dirty(&mut self.parts, edge);
         self.finish_ends(edge);
-        send_batches(&mut self.parts, edge);
-        self.next(edge)
     }
 
     /// Serves the connections that have input: first the idle ones, whose PONGs are written at
     /// once, then those that have waited for a lane, and then the busy ones.
     #[inline(always)]
     fn serve_connections(&mut self, edge: &mut impl Edge) {
+        apply_interest(&mut self.parts, edge);
         let Parts {
             cx,
             connections,
@@ -155,7 +185,7 @@ impl Engine {
     fn serve_tickets(&mut self, edge: &mut impl Edge, mut received: usize) -> usize {
         self.parts.cx.quota.begin(Share::Tickets);
         let input_end = Share::Tickets.input_end(received);
-        for lane in self.parts.peers.contended_lanes(&self.parts.cx) {
+        for lane in self.parts.peers.contended_lanes() {
             while let Some(conn) = self
                 .parts
                 .peers
@@ -185,35 +215,49 @@ impl Engine {
         self.finish_ends(edge);
     }
 
-    /// Decides whether the shard may sleep (rule K5).
+    /// Decides whether the shard may sleep (rule K5). It `is_interrupted` by a halt or a stop.
     #[inline(always)]
-    fn next(&mut self, edge: &mut impl Edge) -> Next {
+    fn next(&mut self, edge: &mut impl Edge, mode: Mode, is_interrupted: bool) -> Next {
+        let mut deadline = Time::NEVER;
+        if is_interrupted {
+            let next = match self.halt {
+                Some(_) => self.next_of_halt(),
+                None => self.next_of_stop(edge),
+            };
+            let Next::Park(until) = next else {
+                return next;
+            };
+            deadline = until.unwrap_or(deadline);
+        }
         let Parts {
             cx,
             connections,
             interest,
             peers,
         } = &mut self.parts;
-        let has_work = self.memory.trim(cx.now, connections)
-            || !cx.ready.is_empty()
-            || !cx.jobs.is_empty()
+        let (is_serving, routes) = (mode == Mode::Serving, self.routes.as_ref());
+        if is_serving && self.memory.trim(cx.now, connections)
+            || mode != Mode::Halted && !cx.ready.is_empty()
+            || !cx.jobs.is_empty() && cx.jobs.has(|job| job.runs_in(mode))
             || !connections.output().is_empty()
             || !peers.is_idle()
-            || connections.next_timer().min(self.imports.next_deadline()) <= cx.now
-            || self.routes.as_ref().is_some_and(|routes| routes.has_work())
-            || peers.request_room(cx, interest, edge, true);
-        if has_work {
+            || is_serving && routes.is_some_and(|routes| routes.has_work())
+        {
             return Next::Again;
         }
-        let dial = self
-            .routes
-            .as_ref()
-            .and_then(|routes| routes.next_deadline());
-        let deadline = connections
-            .next_timer()
-            .min(self.memory.next_check())
-            .min(self.imports.next_deadline())
-            .min(dial.unwrap_or(Time::NEVER));
-        Next::Park((deadline != Time::NEVER).then_some(deadline))
+        if is_serving {
+            let timer = connections.next_timer().min(self.imports.next_deadline());
+            if timer <= cx.now {
+                return Next::Again;
+            }
+            let dial = routes.and_then(|routes| routes.next_deadline());
+            deadline = (deadline.min(timer))
+                .min(self.memory.next_check())
+                .min(dial.unwrap_or(Time::NEVER));
+        }
+        match peers.request_room(cx, interest, edge, is_serving) {
+            true => Next::Again,
+            false => Next::Park((deadline != Time::NEVER).then_some(deadline)),
+        }
     }
 }

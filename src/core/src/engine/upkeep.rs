@@ -1,4 +1,5 @@
-//! Work of a turn that no input starts: jobs, timers, and the rest of a connection's end.
+//! Work of a turn that no input starts: pending deliveries, jobs, timers, and the rest of a
+//! connection's end.
 
 use super::connections::{Due, Ended, Wait};
 use super::output::{check_write_deadline, flush, flush_log, resume_publishers};
@@ -7,32 +8,29 @@ use super::refs::Source;
 use super::report::owner_of;
 use super::schedule::policy::READ_BYTES;
 use super::schedule::prices::STEP_WORK;
-use super::schedule::{Class, Job, Jobs, Share, Step};
+use super::schedule::{Class, Job, Mode, Share, Step};
 use super::{Edge, Engine, Level, TurnPart};
 
 impl Engine {
-    /// Serves the jobs in rotation until their share ends.
-    #[inline]
-    pub(super) fn run_jobs(&mut self, edge: &mut impl Edge) {
+    /// Delivers the messages that are on their way: it runs the jobs of `mode`, and then takes the
+    /// batches of other shards.
+    #[inline(always)]
+    pub(super) fn deliver_pending(&mut self, edge: &mut impl Edge, mode: Mode) {
         if !self.parts.cx.jobs.is_empty() {
-            self.run_each_job(edge, Jobs::pop);
+            self.run_jobs(edge, mode);
         }
+        self.receive_batches(edge, mode);
+        self.finish_ends(edge);
     }
 
-    /// Like [`run_jobs`](Self::run_jobs), for those that messages can wait for.
-    pub(super) fn run_jobs_of_halt(&mut self, edge: &mut impl Edge) {
-        self.run_each_job(edge, |jobs| jobs.take(Job::runs_in_halt));
-    }
-
+    /// Serves the jobs in rotation until their share ends.
     #[inline(never)]
-    fn run_each_job(&mut self, edge: &mut impl Edge, next: fn(&mut Jobs) -> Option<Job>) {
-        self.parts
-            .cx
-            .quota
-            .begin(Share::Jobs(self.deliveries.has_held()));
-        while let Some(job) = next(&mut self.parts.cx.jobs) {
-            let outer = self.parts.cx.quota.narrow(Share::OneJob);
-            self.run_job(edge, job);
+    fn run_jobs(&mut self, edge: &mut impl Edge, mode: Mode) {
+        let share = mode.share(Share::Jobs(self.deliveries.has_held()));
+        self.parts.cx.quota.begin(share);
+        while let Some(job) = self.parts.cx.jobs.take(|job| job.runs_in(mode)) {
+            let outer = self.parts.cx.quota.narrow(mode.share(Share::OneJob));
+            self.run_job(edge, job, mode);
             self.parts.cx.quota.widen(outer);
             if self.parts.cx.quota.is_spent(edge) {
                 break;
@@ -42,7 +40,7 @@ impl Engine {
     }
 
     /// Makes one step of a job, and queues its rest.
-    pub(super) fn run_job(&mut self, edge: &mut impl Edge, job: Job) {
+    fn run_job(&mut self, edge: &mut impl Edge, job: Job, mode: Mode) {
         let (start, source) = (self.parts.cx.quota.spent(), job.source());
         let is_search = matches!(job, Job::Search(..));
         let Engine {
@@ -79,15 +77,12 @@ impl Engine {
             Some(Source::Lane(from)) => {
                 self.receive_from(edge, from, 1);
             }
-            Some(Source::Conn(conn)) if !self.is_stopping() => {
-                let is_moving = self.is_moving();
-                match self.parts.connections.find_open(conn) {
-                    Some(it) if is_moving => it.mark_ready(&mut self.parts.cx, Class::Busy),
-                    Some(_) => _ = self.serve(edge, conn.key(), READ_BYTES),
-                    None => {}
-                }
-            }
-            _ => {}
+            Some(Source::Conn(conn)) => match self.parts.connections.find_open(conn) {
+                Some(_) if mode == Mode::Serving => _ = self.serve(edge, conn.key(), READ_BYTES),
+                Some(it) => it.mark_ready(&mut self.parts.cx, Class::Busy),
+                None => {}
+            },
+            None => {}
         }
         self.finish_ends(edge);
         let part = source.map_or(TurnPart::Maintenance, |_| TurnPart::LongOperations);
@@ -117,7 +112,7 @@ impl Engine {
             match parts.connections.pop_timer(&mut parts.cx) {
                 Some(Due::Deadline(key)) => {
                     if let Some(routes) = routes {
-                        routes.check_deadline(parts, key);
+                        routes.check_deadline(parts, edge, key);
                     }
                     check_write_deadline(parts, edge, key);
                 }

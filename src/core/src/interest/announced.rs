@@ -2,7 +2,8 @@
 //!
 //! The other shards receive the following:
 //! - for a literal subject: the hash of its account and text, and whether there are subscriptions
-//! - for a wildcard subject: its account and text, and whether there are subscriptions
+//! - for a wildcard subject, or one with [importers](AccountId::for_importers): its account and
+//!   text, and whether there are subscriptions
 //! - for a queue group: its account, subject and name, and the number of members, called *weight*
 //!
 //! A SUB that begins interest and an UNSUB that ends it are encoded at once, because clients rely
@@ -207,7 +208,8 @@ enum InterestKey<'a> {
 
 impl<'a> InterestKey<'a> {
     fn new(hashes: &Hashes, account: AccountId, subject: &'a [u8], queue: &'a [u8]) -> Self {
-        if queue.is_empty() && !subject::has_wildcard(subject) {
+        let (_, is_importer) = account.split();
+        if queue.is_empty() && !is_importer && !subject::has_wildcard(subject) {
             InterestKey::Literal(hashes.name(account, subject))
         } else {
             InterestKey::Text(

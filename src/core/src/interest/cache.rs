@@ -126,14 +126,6 @@ impl Cache {
         is_current
     }
 
-    /// Returns the account of the result in `slot`, if that is for `subject`.
-    #[cfg(feature = "mutants")]
-    pub(super) fn account_of(&self, slot: u32, subject: &[u8]) -> Option<AccountId> {
-        let set = &self.slots.get(slot as usize)?.set;
-        set.has_subject(set.account(), subject)
-            .then(|| set.account())
-    }
-
     /// Returns the cache slot of the match result for `subject`. The result may be outdated.
     ///
     /// # Cost

@@ -9,7 +9,7 @@
 use super::filters::Filter;
 use super::hash::{Hashes, fold};
 use super::match_set::Receiver;
-use super::subs::{AccountId, Holder, SubId};
+use super::subs::{AccountId, Owner, SubId};
 use crate::meter::{Meter, comparison_work};
 use crate::subject;
 
@@ -68,11 +68,12 @@ impl Fingerprints {
 pub(super) struct WildcardChange {
     pub(super) added: bool,
     sub: SubId,
-    holder: Holder,
+    owner: Owner,
     account: AccountId,
     subject_len: u32,
     sid_len: u32,
     filter: Option<Filter>,
+    is_importer: bool,
     text: Vec<u8>,
 }
 
@@ -85,11 +86,12 @@ impl WildcardChange {
         let (sid, queue) = self.text[self.subject_len as usize..].split_at(self.sid_len as usize);
         Receiver {
             sub: self.sub,
-            holder: self.holder,
+            owner: self.owner,
             sid,
             queue,
             account: self.account,
             filter: self.filter.as_ref(),
+            is_importer: self.is_importer,
         }
     }
 }
@@ -139,11 +141,12 @@ impl ChangeLog {
         let change = WildcardChange {
             added,
             sub: receiver.sub,
-            holder: receiver.holder,
+            owner: receiver.owner,
             account: receiver.account,
             subject_len: pattern.len() as u32,
             sid_len: receiver.sid.len() as u32,
             filter: receiver.filter.cloned(),
+            is_importer: receiver.is_importer,
             text: self
                 .changes
                 .get_mut(at)

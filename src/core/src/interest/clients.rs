@@ -4,7 +4,8 @@
 //! and its end (see [`ClientChange`]). Routes of both dialects are served:
 //!
 //! - [`Dialect::Two`]: one line for each account, subject and queue group, with the number of
-//!   subscriptions. Several changes of a subject in one turn are combined.
+//!   subscriptions. Several changes of a subject in one turn are combined. Our own servers get
+//!   a line of its own for the importers of a stream.
 //! - [`Dialect::One`]: one line for each subscription of the default account.
 //!
 //! The methods that write lines for a route take a function `name`. It returns the word for an
@@ -23,13 +24,40 @@ use super::client_changes::ClientChange;
 use super::hash::{Hashes, fold, spread};
 use super::split_table::{Hashed, SplitTable};
 use crate::permissions::Permissions;
-use crate::proto::route::{Dialect, write};
+use crate::proto::route::{Dialect, IMPORTERS_ORIGIN, RouteInfo, write};
 
 /// Subject of the requests for information about a user. Only the server of that user answers, so
 /// the system account does not announce it.
 const USER_INFO_SUBJECT: &[u8] = b"$SYS.REQ.USER.*.INFO";
 /// Number of bytes that an entry counts as if a new route gets no line for it.
 const SKIPPED_ENTRY_BYTES: usize = 4;
+
+/// Numbers for the own clients of an account, and for its [importers](AccountId::for_importers).
+type Weights = [u32; 2];
+
+/// Servers that get a line about a subject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Audience {
+    /// All of them, because the subject has no importers.
+    All,
+    /// Those that do not tell importers from other subscribers.
+    Joined,
+    /// The others. The line is about the importers if the flag is set.
+    Apart(bool),
+}
+
+impl Audience {
+    /// Returns the origin that the line names for a route, or `None` if the route does not get it.
+    fn origin(self, progress: Progress) -> Option<&'static [u8]> {
+        match (self, progress.keeps_importers_apart) {
+            (Audience::Apart(true), true) => Some(IMPORTERS_ORIGIN),
+            (Audience::All, _) | (Audience::Joined, false) | (Audience::Apart(_), true) => {
+                Some(b"")
+            }
+            (Audience::Joined, true) | (Audience::Apart(_), false) => None,
+        }
+    }
+}
 
 /// Aggregate of all client subscriptions that share an account, a subject and a queue group.
 #[derive(Debug, Default)]
@@ -39,10 +67,10 @@ struct Subject {
     text: Box<[u8]>,
     subject_len: u32,
     hash: u32,
-    /// Number of subscriptions.
-    count: u32,
-    /// Subscription count last announced to cluster peers. See [`Subject::weight`].
-    announced: u32,
+    /// Number of subscriptions of the account's own clients, and that of its importers.
+    counts: Weights,
+    /// Weights that were last announced to other servers. See [`Subject::weights`].
+    announced: Weights,
     /// Whether this subject is already queued for the next update to cluster peers.
     is_changed: bool,
     /// Whether the permissions forbid announcing these subscriptions to other servers.
@@ -63,17 +91,54 @@ impl Subject {
         !self.is_private && self.account == AccountId::DEFAULT
     }
 
-    /// Returns the subscription count to announce to cluster peers, or 0 if the subject is hidden
-    /// from them.
-    ///
-    /// Non-queue subscriptions are capped at 1, since peers only need to know whether any exist.
-    fn weight(&self) -> u32 {
-        if self.is_private {
-            0
-        } else if self.is_queue() {
-            self.count
+    /// Returns the weights to announce to other servers. They are 0 if the subject is private.
+    fn weights(&self) -> Weights {
+        self.counts.map(|count| match self.is_private {
+            true => 0,
+            false => self.capped(count),
+        })
+    }
+
+    /// Limits a weight to 1 outside of queue groups, where only the presence of interest matters.
+    fn capped(&self, weight: u32) -> u32 {
+        if self.is_queue() {
+            weight
         } else {
-            self.count.min(1)
+            weight.min(1)
+        }
+    }
+
+    /// Returns the audience and the weight of each line that changes the weights `old` into `new`.
+    fn lines(&self, old: Weights, new: Weights) -> impl Iterator<Item = (Audience, u32)> + use<> {
+        let has_importers = old[1] > 0 || new[1] > 0;
+        let sum = |[own, importers]: Weights| self.capped(own + importers);
+        let lines = [
+            (Audience::All, sum(old), sum(new)),
+            (Audience::Joined, sum(old), sum(new)),
+            (Audience::Apart(false), old[0], new[0]),
+            (Audience::Apart(true), old[1], new[1]),
+        ];
+        lines.into_iter().filter_map(move |(audience, old, new)| {
+            (old != new && has_importers != (audience == Audience::All)).then_some((audience, new))
+        })
+    }
+
+    /// Appends the [`lines`](Self::lines) for one route. `account` is the word for the account.
+    ///
+    /// # Cost
+    /// At most two lines.
+    fn write(
+        &self,
+        [old, new]: [Weights; 2],
+        progress: Progress,
+        account: &[u8],
+        out: &mut Vec<u8>,
+    ) {
+        let (subject, queue) = self.parts();
+        for (audience, weight) in self.lines(old, new) {
+            if let Some(origin) = audience.origin(progress) {
+                write::interest_from(out, [origin, account], subject, queue, weight);
+            }
         }
     }
 }
@@ -83,6 +148,7 @@ struct Subscription {
     cid: u64,
     sid: Box<[u8]>,
     subject: u32,
+    is_importer: bool,
     /// Whether the subscription has been announced to peers that speak the 1.x route protocol.
     is_announced: bool,
 }
@@ -104,15 +170,15 @@ impl Hashed for Key {
 #[derive(Debug, Default)]
 struct Lines {
     text: Vec<u8>,
-    /// For each line, the index of the table entry it describes, its account and its end offset in
-    /// `text`.
-    ends: Vec<(u32, AccountId, usize)>,
+    /// For each line, the index of the table entry it describes, its account and audience, and its
+    /// end offset in `text`.
+    ends: Vec<(u32, (AccountId, Audience), usize)>,
 }
 
 impl Lines {
-    fn push(&mut self, entry: u32, account: AccountId, write: impl FnOnce(&mut Vec<u8>)) {
+    fn push(&mut self, entry: u32, to: (AccountId, Audience), write: impl FnOnce(&mut Vec<u8>)) {
         write(&mut self.text);
-        self.ends.push((entry, account, self.text.len()));
+        self.ends.push((entry, to, self.text.len()));
     }
 
     fn clear(&mut self) {
@@ -123,16 +189,19 @@ impl Lines {
         self.ends.shrink_to(LINES_BYTES_KEPT / 16);
     }
 
-    /// Returns the lines for the table entries below the index `known`, with their accounts.
-    fn below(&self, known: u32) -> impl Iterator<Item = (AccountId, &[u8])> {
+    /// Returns the lines for the table entries below the index `known`, with their accounts and
+    /// audiences.
+    fn below(&self, known: u32) -> impl Iterator<Item = ((AccountId, Audience), &[u8])> {
         let mut start = 0;
-        self.ends.iter().filter_map(move |&(entry, account, end)| {
+        self.ends.iter().filter_map(move |&(entry, to, end)| {
             let line = &self.text[std::mem::replace(&mut start, end)..end];
-            (entry < known).then_some((account, line))
+            (entry < known).then_some((to, line))
         })
     }
 }
 
+/// Account and audience of all lines of [`Dialect::One`].
+const IN_DIALECT_ONE: (AccountId, Audience) = (AccountId::DEFAULT, Audience::All);
 /// Maximum capacity that a line buffer retains after being cleared, in bytes.
 const LINES_BYTES_KEPT: usize = 64 * 1024;
 
@@ -140,6 +209,8 @@ const LINES_BYTES_KEPT: usize = 64 * 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
     dialect: Dialect,
+    /// Whether the peer gets the interest of importers apart from that of other subscribers.
+    keeps_importers_apart: bool,
     /// Index of the first table entry not yet sent to the peer, or `u32::MAX` once all have been
     /// sent.
     known: u32,
@@ -148,7 +219,24 @@ pub struct Progress {
 impl Progress {
     /// Creates the state for a new route, to which nothing has been announced yet.
     pub fn new(dialect: Dialect) -> Self {
-        Progress { dialect, known: 0 }
+        Progress {
+            dialect,
+            keeps_importers_apart: false,
+            known: 0,
+        }
+    }
+
+    /// Like [`new`](Self::new), for the server that has sent `info`.
+    pub fn of(info: &RouteInfo) -> Self {
+        Progress {
+            keeps_importers_apart: info.imports,
+            ..Progress::new(info.dialect())
+        }
+    }
+
+    /// Returns the state in which everything is announced to the same peer again.
+    pub fn restarted(self) -> Self {
+        Progress { known: 0, ..self }
     }
 
     /// Returns the route protocol dialect that the peer speaks.
@@ -269,7 +357,7 @@ impl ClientSubscriptions {
         subscription.is_announced = subject.is_in_dialect_one();
         let Subscription { cid, ref sid, .. } = *subscription;
         let (name, queue) = subject.parts();
-        self.subscription_lines.push(at, AccountId::DEFAULT, |out| {
+        self.subscription_lines.push(at, IN_DIALECT_ONE, |out| {
             if subject.is_private {
                 write::subscription_end(out, subject.is_queue(), cid, sid);
             } else {
@@ -336,25 +424,28 @@ impl ClientSubscriptions {
             debug_assert!(false, "a subscription has started twice");
             return;
         }
-        let subject_at = self.count_subject(hashes, account, subject, queue);
+        let (account, is_importer) = account.split();
+        let subject_at = self.find_or_add_subject(hashes, account, subject, queue);
+        self.subjects[subject_at].counts[usize::from(is_importer)] += 1;
+        self.mark_changed(subject_at);
         let is_announced = self.subjects[subject_at].is_in_dialect_one();
         let at = self.subscriptions.insert(Subscription {
             cid,
             sid: sid.into(),
             subject: subject_at,
+            is_importer,
             is_announced,
         });
         self.subscription_keys.insert(Key { hash, at });
         if is_announced {
-            self.subscription_lines.push(at, account, |out| {
+            self.subscription_lines.push(at, IN_DIALECT_ONE, |out| {
                 write::subscription(out, subject, queue, cid, sid)
             });
         }
     }
 
-    /// Increments the subscription count for a subject and queue group, and returns the index of
-    /// their entry.
-    fn count_subject(
+    /// Returns the index of the entry for a subject and queue group.
+    fn find_or_add_subject(
         &mut self,
         hashes: &Hashes,
         account: AccountId,
@@ -367,7 +458,7 @@ impl ClientSubscriptions {
             let entry = &subjects[key.at];
             key.hash == hash && entry.account == account && entry.parts() == (subject, queue)
         });
-        let at = match found {
+        match found {
             Some(key) => key.at,
             None => {
                 let is_private = self.is_private(account, subject, queue);
@@ -382,10 +473,7 @@ impl ClientSubscriptions {
                 self.subject_keys.insert(Key { hash, at });
                 at
             }
-        };
-        self.subjects[at].count += 1;
-        self.mark_changed(at);
-        at
+        }
     }
 
     fn remove(&mut self, hashes: &Hashes, cid: u64, sid: &[u8]) {
@@ -398,11 +486,11 @@ impl ClientSubscriptions {
             .remove(spread(hash), |key| key.at == at);
         let subscription = self.subscriptions.remove(at, Subscription::default());
         let subject = &mut self.subjects[subscription.subject];
-        subject.count -= 1;
+        subject.counts[usize::from(subscription.is_importer)] -= 1;
         let is_queue = subject.is_queue();
         self.mark_changed(subscription.subject);
         if subscription.is_announced {
-            self.subscription_lines.push(at, AccountId::DEFAULT, |out| {
+            self.subscription_lines.push(at, IN_DIALECT_ONE, |out| {
                 write::subscription_end(out, is_queue, cid, sid);
             });
         }
@@ -435,15 +523,16 @@ impl ClientSubscriptions {
         for at in std::mem::take(&mut self.changed) {
             let subject = &mut self.subjects[at];
             subject.is_changed = false;
-            let weight = subject.weight();
-            if weight != subject.announced {
-                subject.announced = weight;
+            let weights = subject.weights();
+            let old = std::mem::replace(&mut subject.announced, weights);
+            for (audience, weight) in subject.lines(old, weights) {
                 let (name, queue) = subject.parts();
-                self.subject_lines.push(at, subject.account, |out| {
-                    write::interest(out, b"", name, queue, weight)
-                });
+                self.subject_lines
+                    .push(at, (subject.account, audience), |out| {
+                        write::interest(out, b"", name, queue, weight)
+                    });
             }
-            if subject.count == 0 {
+            if subject.counts == [0; 2] {
                 let hash = subject.hash;
                 self.subject_keys.remove(spread(hash), |key| key.at == at);
                 self.subjects.remove(at, Subject::default());
@@ -466,9 +555,9 @@ impl ClientSubscriptions {
             let lines = self.subscription_lines.below(progress.known);
             return lines.for_each(|(_, line)| out.extend_from_slice(line));
         }
-        for (account, line) in self.subject_lines.below(progress.known) {
-            if let Some(account) = name(account) {
-                write::interest_in(out, account, line);
+        for ((account, audience), line) in self.subject_lines.below(progress.known) {
+            if let Some((origin, account)) = audience.origin(progress).zip(name(account)) {
+                write::interest_in(out, [origin, account], line);
             }
         }
     }
@@ -487,9 +576,8 @@ impl ClientSubscriptions {
         let known = 0..self.subjects.end().min(progress.known);
         for at in known.filter(|&at| self.subjects.contains(at)) {
             let subject = &self.subjects[at];
-            if let Some(account) = name(subject.account).filter(|_| subject.announced > 0) {
-                let (text, queue) = subject.parts();
-                write::interest(out, account, text, queue, 0);
+            if let Some(account) = name(subject.account) {
+                subject.write([subject.announced, [0; 2]], progress, account, out);
             }
         }
     }
@@ -532,9 +620,8 @@ impl ClientSubscriptions {
                 }
                 Dialect::Two if self.subjects.contains(at) => {
                     let subject = &self.subjects[at];
-                    if let Some(account) = name(subject.account).filter(|_| !subject.is_private) {
-                        let (text, queue) = subject.parts();
-                        write::interest(out, account, text, queue, subject.weight());
+                    if let Some(account) = name(subject.account) {
+                        subject.write([[0; 2], subject.weights()], *progress, account, out);
                     }
                 }
                 _ => {}
@@ -631,7 +718,14 @@ mod tests {
             let texts = [Dialect::One, Dialect::Two].map(|dialect| {
                 let known = u32::MAX;
                 let mut out = Vec::new();
-                table.write_changes(Progress { dialect, known }, name, &mut out);
+                table.write_changes(
+                    Progress {
+                        known,
+                        ..Progress::new(dialect)
+                    },
+                    name,
+                    &mut out,
+                );
                 String::from_utf8(out).unwrap()
             });
             table.clear_changes();

@@ -4,47 +4,48 @@
 //! members. Instead, the search ends with the lists of subscriptions that it has found, and looks
 //! up their result here. Only the subject in it is replaced.
 //!
-//! Such a result is never patched. Any change of a wildcard subscription ends it.
+//! Such a result is never patched. Any change of a wildcard subscription invalidates it.
 
 use std::rc::Rc;
 
 use super::lists::SubList;
 use super::match_set::MatchSet;
 
-/// Number of rows. The lists of a search select one, and replace what it holds.
+/// Number of rows in the cache. A new [`SearchKey`] replaces the content of its row.
 const ROWS: usize = 256;
 /// Most lists of a common result.
 const LISTS_MAX: usize = 4;
 
-/// Outcome of a search: its lists, and the number of wildcard changes at its time.
+/// Cache key: the lists that a search has found, and the number of wildcard changes before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct SearchKey {
     lists: [SubList; LISTS_MAX],
     changes: u64,
 }
 
-impl Place {
+impl SearchKey {
     /// Returns `None` if there are too many lists.
     #[inline]
     pub(super) fn new(lists: &[SubList], changes: u64) -> Option<Self> {
-        (lists.len() <= LISTS_MAX).then(|| Place {
+        (lists.len() <= LISTS_MAX).then(|| SearchKey {
             lists: std::array::from_fn(|at| lists.get(at).copied().unwrap_or(SubList::NONE)),
             changes,
         })
     }
 
-    /// The hash needs no key: a collision only causes the search that would be made without it.
+    /// Returns the index of the row for this key. The hash function is not keyed, because a
+    /// collision only causes a cache miss.
     #[inline]
-    fn row(&self) -> usize {
+    fn row_index(&self) -> usize {
         let mix = |hash: u32, list: &SubList| (hash ^ list.bits()).wrapping_mul(0x9e37_79b9);
         self.lists.iter().rfold(0, mix) as usize / (u32::MAX as usize / ROWS + 1)
     }
 }
 
-/// What is known about a place.
+/// Cached state for one [`SearchKey`].
 #[derive(Debug)]
 pub(super) enum Row {
-    /// One search has ended there. The result is built for the second one.
+    /// The key has occurred once. The result is built when it occurs again.
     Seen,
     Built(Rc<MatchSet>),
     /// The receivers depend on the subject, or there is no memory for them.
@@ -54,7 +55,7 @@ pub(super) enum Row {
 #[derive(Debug)]
 pub(super) struct CommonResults {
     /// Empty until the first use.
-    rows: Vec<Option<(Place, Row)>>,
+    rows: Vec<Option<(SearchKey, Row)>>,
     bytes: usize,
     bytes_max: usize,
 }
@@ -68,35 +69,35 @@ impl CommonResults {
         }
     }
 
-    /// Returns the row of `place`. Returns `None` and remembers the place if it is new.
+    /// Returns the row of `key`. Returns `None` and remembers the key if it is new.
     #[inline]
-    pub(super) fn visit(&mut self, place: &Place) -> Option<&mut Row> {
-        let at = place.row();
-        if !matches!(self.rows.get(at), Some(Some((known, _))) if known == place) {
-            self.replace(place, Row::Seen);
+    pub(super) fn visit(&mut self, key: &SearchKey) -> Option<&mut Row> {
+        let at = key.row_index();
+        if !matches!(self.rows.get(at), Some(Some((known, _))) if known == key) {
+            self.replace(key, Row::Seen);
             return None;
         }
         self.rows[at].as_mut().map(|(_, row)| row)
     }
 
-    /// Stores the result of `place`, if it can serve other subjects and there is room.
-    pub(super) fn store(&mut self, place: &Place, set: &Rc<MatchSet>) {
-        self.replace(place, Row::Unfit);
+    /// Stores the result of `key`, if it can serve other subjects and there is room.
+    pub(super) fn store(&mut self, key: &SearchKey, set: &Rc<MatchSet>) {
+        self.replace(key, Row::Unfit);
         if !set.is_filtered() && self.bytes + set.bytes() <= self.bytes_max {
             self.bytes += set.bytes();
-            self.replace(place, Row::Built(Rc::clone(set)));
+            self.replace(key, Row::Built(Rc::clone(set)));
         }
     }
 
     #[inline(never)]
-    fn replace(&mut self, place: &Place, row: Row) {
+    fn replace(&mut self, key: &SearchKey, row: Row) {
         self.rows.resize_with(ROWS, || None);
-        if let Some((_, Row::Built(set))) = self.rows[place.row()].replace((*place, row)) {
+        if let Some((_, Row::Built(set))) = self.rows[key.row_index()].replace((*key, row)) {
             self.bytes -= set.bytes();
         }
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.bytes + self.rows.capacity() * size_of::<Option<(Place, Row)>>()
+        self.bytes + self.rows.capacity() * size_of::<Option<(SearchKey, Row)>>()
     }
 }

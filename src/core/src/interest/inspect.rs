@@ -54,16 +54,6 @@ pub struct InterestStats {
 }
 
 impl Interest {
-    /// Returns the account of the result that `hint` leads to, if that is for `subject`.
-    #[cfg(feature = "mutants")]
-    pub fn hinted_account(
-        &self,
-        hint: super::MatchHint,
-        subject: &[u8],
-    ) -> Option<super::AccountId> {
-        self.cache.account_of(hint.slot, subject)
-    }
-
     /// Returns subscription statistics for the `/subsz` endpoint.
     ///
     /// # Cost
@@ -214,7 +204,7 @@ impl Interest {
         if let Some(announced) = &self.announced {
             let own = self.subs.iter().filter(|&(id, _)| self.is_own(id));
             let subscriptions =
-                own.map(|(_, sub)| (sub.account(), sub.subject(), sub.queue_name()));
+                own.map(|(_, sub)| (sub.announced_account(), sub.subject(), sub.queue_name()));
             announced.check_invariants(&self.hashes, subscriptions);
         }
     }

@@ -9,13 +9,13 @@ use std::rc::Rc;
 
 use super::admission::SIMPLE_WORK;
 use super::cache::{SLOT_COMMON, SLOT_LAST};
-use super::common::{Place, Row};
+use super::common::{Row, SearchKey};
 use super::filters::Filters;
 use super::hash::{UNHASHED, fold};
 use super::lists::{SubList, SubLists};
 use super::match_set::{BuildBuffers, LONG_SUBJECT_BYTES, MatchSet};
 use super::search::SearchId;
-use super::subs::{AccountId, Holder, SubId, Subs};
+use super::subs::{AccountId, Owner, SubId, Subs};
 use super::{Interest, MatchRef, Receivers};
 use crate::meter::{MATCH_WORK, Meter, RECEIVER_WORK};
 use crate::shard_set::ShardSet;
@@ -93,6 +93,30 @@ impl Interest {
         }
     }
 
+    /// Returns the `receivers` of `subject` without those that import a stream.
+    ///
+    /// # Cost
+    /// If there are any such, all receivers are visited and charged.
+    pub fn without_importers(
+        &mut self,
+        receivers: Receivers,
+        account: AccountId,
+        subject: &[u8],
+    ) -> Receivers {
+        // An importer is never among the simple receivers.
+        let Receivers::Set(found) = receivers else {
+            return receivers;
+        };
+        let (set, mut ids) = (self.cache.set(found.slot), Vec::new());
+        if !set.has_importers {
+            return receivers;
+        }
+        set.visit_positions(&mut self.meter, |id, _| {
+            ids.extend(Some(id).filter(|&id| !self.subs[id].is_importer()));
+        });
+        Receivers::Set(self.build_simple(account, subject, &ids, set.literal_shards))
+    }
+
     /// Builds a result for one message. It is not marked as complete, so no hint can find it.
     #[inline(never)]
     fn build_simple(
@@ -137,11 +161,11 @@ impl Interest {
             1 => {
                 let id = self.lists.first(self.found[0]);
                 let sub = &self.subs[id];
-                match sub.holder() {
+                match sub.owner() {
                     _ if !sub.is_plain() => {}
-                    Holder::Conn(_) if shards.is_empty() => return Some(Receivers::One(id)),
-                    Holder::Conn(_) => {}
-                    Holder::Shard { shard, .. } => {
+                    Owner::Conn(_) if shards.is_empty() => return Some(Receivers::One(id)),
+                    Owner::Conn(_) => {}
+                    Owner::Shard { shard, .. } => {
                         shards.insert(shard);
                         return Some(Receivers::Shards(shards));
                     }
@@ -306,14 +330,14 @@ impl Interest {
 
     #[inline(always)]
     fn find_common(&mut self, query: Query<'_>, work_max: usize) -> Option<usize> {
-        let place = Place::new(&self.found, self.change_log.count())?;
+        let key = SearchKey::new(&self.found, self.change_log.count())?;
         self.cache.set_common(None);
-        let shared = match self.common.visit(&place)? {
+        let shared = match self.common.visit(&key)? {
             Row::Unfit => return None,
             // A publisher that repeats a subject is faster with a result of its own.
             Row::Built(set) if set.has_subject(query.account, query.subject) => return None,
             Row::Built(set) => set,
-            Row::Seen => return self.build_common(query, &place, work_max),
+            Row::Seen => return self.build_common(query, &key, work_max),
         };
         // A delivery that takes several turns needs its subject.
         let set = Rc::get_mut(shared)?;
@@ -324,7 +348,12 @@ impl Interest {
     }
 
     #[cold]
-    fn build_common(&mut self, query: Query<'_>, place: &Place, work_max: usize) -> Option<usize> {
+    fn build_common(
+        &mut self,
+        query: Query<'_>,
+        key: &SearchKey,
+        work_max: usize,
+    ) -> Option<usize> {
         let Self { buffers, meter, .. } = self;
         let mut set = MatchSet::default();
         set.begin(query.account, query.subject, &self.hashes, buffers, meter);
@@ -333,7 +362,7 @@ impl Interest {
         add_lists(&mut set, &self.found, tables, buffers, meter, work_max).ok()?;
         set.set_literal_shards(self.remotes.literal(query.hash), meter);
         let set = Rc::new(set);
-        self.common.store(place, &set);
+        self.common.store(key, &set);
         self.cache.set_common(Some(&set));
         Some(set.receivers())
     }

@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use super::filters::{Filter, Filters};
 use super::hash::{Hashes, fold, spread};
 use super::split_table::{Hashed, SplitTable};
-use super::subs::{AccountId, ConnKey, Holder, Sub, SubId, Subs};
+use super::subs::{AccountId, ConnKey, Owner, Sub, SubId, Subs};
 use crate::bytes::bytes_equal;
 use crate::meter::{
     CHOICE_WORK, DELIVERY_WORK, FILTER_WORK, GROUP_WORK, Meter, MeteredVec, RECEIVER_WORK,
@@ -169,6 +169,8 @@ pub struct MatchSet {
     is_filtered: bool,
     /// Whether the prefix of a receiver may have another subject.
     has_imports: bool,
+    /// Whether a receiver on any shard may be in another account, which imports a stream.
+    pub(super) has_importers: bool,
     /// Number of bytes in `text` that are no longer used.
     garbage: u32,
     /// Total number of subscriptions in all queue groups.
@@ -176,7 +178,7 @@ pub struct MatchSet {
     /// Keyed hash of the account and the published subject, or [`UNHASHED`](super::hash::UNHASHED).
     pub(super) hash: u64,
     /// Other shards that have non-queue subscriptions to this exact subject.
-    literal_shards: ShardSet,
+    pub(super) literal_shards: ShardSet,
     /// Matching wildcard subscriptions on other shards, excluding queue subscriptions.
     remote_patterns: Vec<(SubId, u16)>,
     /// Other shards that have matching non-queue subscriptions.
@@ -190,11 +192,13 @@ pub struct MatchSet {
 pub(super) struct Receiver<'a> {
     pub(super) sub: SubId,
     pub(super) account: AccountId,
-    pub(super) holder: Holder,
+    pub(super) owner: Owner,
     pub(super) sid: &'a [u8],
     /// Name of the queue group. Empty for a non-queue subscription.
     pub(super) queue: &'a [u8],
     pub(super) filter: Option<&'a Filter>,
+    /// Whether the subscriber is in another account, which imports a stream.
+    pub(super) is_importer: bool,
 }
 
 impl<'a> Receiver<'a> {
@@ -202,11 +206,12 @@ impl<'a> Receiver<'a> {
     pub(super) fn new(id: SubId, sub: &'a Sub, filters: &'a Filters) -> Self {
         Self {
             sub: id,
-            holder: sub.holder(),
+            owner: sub.owner(),
             sid: sub.sid(),
             queue: sub.queue_name(),
             account: sub.account(),
             filter: filters.get(id, sub),
+            is_importer: sub.is_importer(),
         }
     }
 
@@ -379,7 +384,7 @@ impl MatchSet {
     /// the subject is long or the result is common to several.
     #[inline]
     pub fn start_before(&self, target: &Target) -> &[u8] {
-        // A sid has no blank, so only a complete prefix goes on after the verb.
+        // A sid contains no blank, so a prefix that is longer than the verb is complete.
         if !self.has_short_prefixes
             || matches!(self.prefix(target).strip_prefix(VERB), Some([_, ..]))
         {
@@ -495,7 +500,7 @@ impl MatchSet {
         self.subject_key = subject_key(account, subject);
         self.sid_len_max = 0;
         (self.has_short_prefixes, self.is_common, self.is_filtered) = (false, false, false);
-        (self.has_imports, self.garbage) = (false, 0);
+        (self.has_imports, self.has_importers, self.garbage) = (false, false, 0);
         self.members = 0;
         self.literal_shards = ShardSet::NONE;
         self.remote_patterns.clear();
@@ -566,13 +571,14 @@ impl MatchSet {
         debug_assert_eq!(receiver.account, self.account(), "account of a receiver");
         let Receiver { sub, queue, .. } = *receiver;
         meter.charge(RECEIVER_WORK + queue.len());
-        let conn = match receiver.holder {
-            Holder::Conn(conn) => conn,
-            Holder::Shard { shard, .. } if queue.is_empty() => {
+        self.has_importers |= receiver.is_importer;
+        let conn = match receiver.owner {
+            Owner::Conn(conn) => conn,
+            Owner::Shard { shard, .. } if queue.is_empty() => {
                 self.add_pattern(sub, shard);
                 return Some(self.remote_patterns.len() - 1);
             }
-            Holder::Shard { shard, weight } => {
+            Owner::Shard { shard, weight } => {
                 let at = self.group_for(queue, last_group, buffers, meter);
                 self.add_members(at, RemoteMembers { shard, weight, sub });
                 return Some(self.groups[at].remote.len() - 1);
@@ -757,15 +763,15 @@ impl MatchSet {
 
     /// Returns all receivers in a canonical order, so that match results can be compared. Non-queue
     /// subscriptions have an empty group name.
-    pub(super) fn receivers_sorted(&self) -> Vec<(Vec<u8>, Holder, SubId, Vec<u8>)> {
+    pub(super) fn receivers_sorted(&self) -> Vec<(Vec<u8>, Owner, SubId, Vec<u8>)> {
         let line = |name: &[u8], target: &Target| {
             let prefix = [self.start_before(target), self.prefix(target)].concat();
-            (name.to_vec(), Holder::Conn(target.conn), target.sub, prefix)
+            (name.to_vec(), Owner::Conn(target.conn), target.sub, prefix)
         };
         let elsewhere = |name: &[u8], sub: SubId, shard: u16, weight: u32| {
             (
                 name.to_vec(),
-                Holder::Shard { shard, weight },
+                Owner::Shard { shard, weight },
                 sub,
                 Vec::new(),
             )

@@ -4,14 +4,14 @@
 //! subscribe to it. A new inbox therefore costs the other shards only a few bytes. A collision of
 //! these 64 bits delivers nothing, because the shard that gets the message matches it again.
 //!
-//! A wildcard subject or a queue group is stored like a subscription. Its [`Holder`] is the other
-//! shard. Indexes and cached results can then treat it like a subscription of this shard.
+//! A wildcard subject, a queue group or a shadow is stored like a subscription. Its [`Owner`] is
+//! the other shard. Indexes and cached results can then treat it like a subscription of this shard.
 
 use super::announced::InterestChange;
 use super::hash::{fold, spread};
 use super::match_set::Receiver;
 use super::split_table::{Hashed, SplitTable};
-use super::subs::{AccountId, ConnSubs, Holder};
+use super::subs::{AccountId, ConnSubs, Owner};
 use super::{Interest, SidKey};
 use crate::meter::REMOTE_CHANGE_WORK;
 use crate::shard_set::ShardSet;
@@ -161,7 +161,7 @@ impl Interest {
         queue: &[u8],
         weight: u32,
     ) {
-        let holder = Holder::Shard {
+        let owner = Owner::Shard {
             shard: from,
             weight,
         };
@@ -170,8 +170,8 @@ impl Interest {
         let found = self.remotes.texts.remove(spread(hash), |key| {
             let sub = &self.subs[key.sub];
             key.hash == hash
-                && matches!(sub.holder(), Holder::Shard { shard, .. } if shard == from)
-                && sub.has_subject(account, subject)
+                && matches!(sub.owner(), Owner::Shard { shard, .. } if shard == from)
+                && (sub.announced_account(), sub.subject()) == (account, subject)
                 && sub.queue_name() == queue
         });
         if let Some(SidKey { sub: id, .. }) = found {
@@ -190,15 +190,17 @@ impl Interest {
         let of_shard = &mut shards[usize::from(from)];
         let id = self
             .subs
-            .insert(account, holder, of_shard, subject, b"", queue);
+            .insert(account, owner, of_shard, subject, b"", queue);
         self.remotes.texts.insert(SidKey { hash, sub: id });
+        let (account, is_importer) = account.split();
         let receiver = Receiver {
             sub: id,
-            holder,
+            owner,
             sid: b"",
             queue,
             account,
             filter: None,
+            is_importer,
         };
         self.add_to_indexes(id, subject, &receiver);
     }

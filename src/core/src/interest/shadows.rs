@@ -1,7 +1,9 @@
 //! Stream imports. A subscription that can receive imported messages has a *shadow* for each
 //! import: a subscription of the same connection in the exporter's account.
 //!
-//! Other shards and other servers see a shadow as an ordinary subscription. Its
+//! Other shards and our other servers know a shadow as the subscription of an importer, because
+//! messages that have passed a service import must not reach it. Go servers cannot tell it from an
+//! ordinary subscription. Its
 //! [filter](super::filters) gives each message the subject that the importer expects. It is not in
 //! the list of its connection, has no sid of its own, and ends with its parent.
 
@@ -11,7 +13,7 @@ use std::sync::Arc;
 use super::Interest;
 use super::filters::Filter;
 use super::match_set::Receiver;
-use super::subs::{ConnSubs, Holder, SubId};
+use super::subs::{ConnSubs, Owner, SubId};
 use crate::accounts::StreamImport;
 use crate::meter::{REMOVAL_WORK, comparison_work, count_steps};
 
@@ -87,8 +89,8 @@ impl Interest {
         is_urgent: bool,
     ) -> SubId {
         let (sub, account) = (&self.subs[parent], import.exporter);
-        let (holder, sid, queue) = (
-            Holder::Conn(sub.conn()),
+        let (owner, sid, queue) = (
+            Owner::Conn(sub.conn()),
             sub.sid().to_vec(),
             sub.queue_name().to_vec(),
         );
@@ -101,9 +103,10 @@ impl Interest {
         };
         self.meter
             .charge(REMOVAL_WORK + pattern.len() + sid.len() + queue.len());
+        let announced_account = account.for_importers();
         let id = self.subs.insert(
-            account,
-            holder,
+            announced_account,
+            owner,
             &mut self.shadows.records,
             pattern,
             &sid,
@@ -112,22 +115,33 @@ impl Interest {
         self.subs[id].set_parent(parent);
         let receiver = Receiver {
             sub: id,
-            holder,
+            owner,
             sid: &sid,
             queue: &queue,
             account,
             filter: Some(&filter),
+            is_importer: true,
         };
         self.add_to_indexes(id, pattern, &receiver);
         self.charge(conn_subs, id);
         self.filters.set(id, &mut self.subs[id], Some(filter));
         match &mut self.announced {
-            Some(announced) if is_urgent => announced.add(&self.hashes, account, pattern, &queue),
-            Some(announced) => announced.add_later(&self.hashes, account, pattern, &queue),
+            Some(announced) if is_urgent => {
+                announced.add(&self.hashes, announced_account, pattern, &queue)
+            }
+            Some(announced) => {
+                announced.add_later(&self.hashes, announced_account, pattern, &queue)
+            }
             None => {}
         }
         if let Some(changes) = &mut self.client_changes {
-            changes.start(account, conn_subs.cid(), &route_sid(id), pattern, &queue);
+            changes.start(
+                announced_account,
+                conn_subs.cid(),
+                &route_sid(id),
+                pattern,
+                &queue,
+            );
         }
         self.counts.inserts += 1;
         self.counts.by_account.of(account).inserts += 1;

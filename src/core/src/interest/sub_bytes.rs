@@ -30,7 +30,7 @@ impl Sub {
         if subject.len() < COUNTED_SUBJECT_BYTES {
             return bytes + subject.len() * SHORT_SUBJECT_FACTOR;
         }
-        // A series of tokens needs one node, and another one where it branches off.
+        // A sequence of tokens needs one node, and another one where it branches off.
         let nodes = subject::tokens(subject)
             .take(SINGLE_TOKENS as usize + 2)
             .count();

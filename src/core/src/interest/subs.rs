@@ -14,7 +14,7 @@ pub struct ConnKey(pub u32);
 
 /// Owner of a subscription record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Holder {
+pub(super) enum Owner {
     /// The subscription belongs to a connection on this shard.
     Conn(ConnKey),
     /// The record stands in for all subscriptions on another shard that share a subject and queue
@@ -46,6 +46,8 @@ const FILTERED_BIT: u32 = 1 << 31;
 const SHARD_BIT: u32 = 1 << 30;
 /// Flag in `Sub::sid_len` marking a [shadow](super::shadows).
 const SHADOW_BIT: u32 = 1 << 29;
+/// Flag in `Sub::sid_len` marking a shadow, or the record of shadows on another shard or server.
+const IMPORTER_BIT: u32 = 1 << 28;
 
 /// A client subscription.
 ///
@@ -63,9 +65,9 @@ pub struct Sub {
     pub max: u64,
     /// The owner's connection key, or its shard index if [`SHARD_BIT`] is set.
     ///
-    /// A full [`Holder`] would not fit in the cache line, so a shard's member count is stored in
+    /// A full [`Owner`] would not fit in the cache line, so a shard's member count is stored in
     /// `max`.
-    holder: u32,
+    owner: u32,
     /// Previous entry in the connection's circular list of subscriptions.
     conn_prev: u32,
     /// Next entry in the connection's circular list of subscriptions.
@@ -75,8 +77,8 @@ pub struct Sub {
     /// Position in the subject's subscription list. Unused if the list has only one element.
     pub(super) list_index: u32,
     subject_len: u32,
-    /// Length of the subscription's sid in bytes, combined with [`FILTERED_BIT`] and
-    /// [`SHARD_BIT`].
+    /// Length of the subscription's sid in bytes, combined with the flags from
+    /// [`IMPORTER_BIT`] upward.
     sid_len: u32,
     account: AccountId,
 }
@@ -87,7 +89,7 @@ impl Sub {
     /// Returns the connection that owns the subscription.
     pub fn conn(&self) -> ConnKey {
         debug_assert!(self.is_local(), "the record belongs to another shard");
-        ConnKey(self.holder)
+        ConnKey(self.owner)
     }
 
     /// Returns whether the subscription belongs to a connection on this shard.
@@ -96,13 +98,13 @@ impl Sub {
     }
 
     /// Returns the subscription's owner: either a local connection or another shard.
-    pub(super) fn holder(&self) -> Holder {
+    pub(super) fn owner(&self) -> Owner {
         if self.is_local() {
-            return Holder::Conn(ConnKey(self.holder));
+            return Owner::Conn(ConnKey(self.owner));
         }
         // Both values were stored from these types.
-        let (shard, weight) = (self.holder as u16, self.max as u32);
-        Holder::Shard { shard, weight }
+        let (shard, weight) = (self.owner as u16, self.max as u32);
+        Owner::Shard { shard, weight }
     }
 
     /// Returns the subject of the subscription.
@@ -125,7 +127,7 @@ impl Sub {
     }
 
     fn sid_bytes(&self) -> u32 {
-        self.sid_len & !(FILTERED_BIT | SHARD_BIT | SHADOW_BIT)
+        self.sid_len & !(FILTERED_BIT | SHARD_BIT | SHADOW_BIT | IMPORTER_BIT)
     }
 
     /// Returns whether the subscription has a permission filter.
@@ -170,6 +172,21 @@ impl Sub {
         self.account
     }
 
+    /// Returns whether the subscriber is in another account, which imports a stream.
+    #[inline]
+    pub(super) fn is_importer(&self) -> bool {
+        self.sid_len & IMPORTER_BIT != 0
+    }
+
+    /// Returns the number under which other shards know the subscription, see
+    /// [`AccountId::for_importers`].
+    pub(super) fn announced_account(&self) -> AccountId {
+        match self.is_importer() {
+            true => self.account.for_importers(),
+            false => self.account,
+        }
+    }
+
     /// Returns the combined length of the subject, sid and queue group name, in bytes.
     pub(super) fn text_bytes(&self) -> usize {
         self.text.len()
@@ -181,7 +198,7 @@ impl Sub {
             text: Box::default(),
             delivered: 0,
             max: 0,
-            holder: NIL,
+            owner: NIL,
             conn_prev: NIL,
             conn_next: NIL,
             trie_node: NOT_IN_TRIE,
@@ -303,11 +320,11 @@ impl Subs {
     }
 
     /// Creates a subscription record and appends it to its connection's list. The caller must add
-    /// it to the indexes.
+    /// it to the indexes. `account` may be the number [for importers](AccountId::for_importers).
     pub(super) fn insert(
         &mut self,
         account: AccountId,
-        holder: Holder,
+        owner: Owner,
         conn_subs: &mut ConnSubs,
         subject: &[u8],
         sid: &[u8],
@@ -318,12 +335,13 @@ impl Subs {
         text.extend_from_slice(sid);
         text.extend_from_slice(queue);
         assert!(
-            text.len() < SHADOW_BIT as usize,
-            "a control line is far below 512 MiB"
+            text.len() < IMPORTER_BIT as usize,
+            "a control line is far below 256 MiB"
         );
-        let (holder, max, kind_bit) = match holder {
-            Holder::Conn(key) => (key.0, 0, 0),
-            Holder::Shard { shard, weight } => (shard.into(), weight.into(), SHARD_BIT),
+        let (account, is_importer) = account.split();
+        let (owner, max, kind_bit) = match owner {
+            Owner::Conn(key) => (key.0, 0, 0),
+            Owner::Shard { shard, weight } => (shard.into(), weight.into(), SHARD_BIT),
         };
         let (prev, next) = match conn_subs.first() {
             Some(first) => (self[first].conn_prev, first.0),
@@ -331,12 +349,12 @@ impl Subs {
         };
         let id = SubId(self.records.insert(Sub {
             text: text.into_boxed_slice(),
-            holder,
+            owner,
             max,
             conn_prev: prev,
             conn_next: next,
             subject_len: subject.len() as u32,
-            sid_len: sid.len() as u32 | kind_bit,
+            sid_len: sid.len() as u32 | kind_bit | (IMPORTER_BIT * u32::from(is_importer)),
             account,
             ..Sub::vacant()
         }));
@@ -411,7 +429,7 @@ impl Subs {
                 (id.0, id.0),
                 "neighbours of {id:?}"
             );
-            let is_own = |other: &Sub| other.holder == sub.holder || sub.parent().is_some();
+            let is_own = |other: &Sub| other.owner == sub.owner || sub.parent().is_some();
             assert!(
                 is_own(prev) && is_own(next),
                 "a ring is one connection's, or has the shadows"

@@ -83,12 +83,12 @@ impl Token {
                     bytes,
                 }
             }
-            None => Self::series(text),
+            None => Self::sequence(text),
         }
     }
 
     /// Creates a trie node label from one or more dot-separated tokens.
-    pub(super) fn series(text: &[u8]) -> Self {
+    pub(super) fn sequence(text: &[u8]) -> Self {
         let first_len = memchr::memchr(TOKEN_SEPARATOR, text).unwrap_or(text.len());
         Self::Heap {
             first_len: first_len as u32,

@@ -7,9 +7,9 @@
 //! subscriptions. Each account with wildcard subscriptions has a root of its own.
 //!
 //! Behind the first [`SINGLE_TOKENS`] tokens, a node holds all tokens up to the next branch, see
-//! [`series`].
+//! [`sequences`].
 
-mod series;
+mod sequences;
 
 use std::ops::Range;
 
@@ -46,7 +46,7 @@ struct Node {
     /// Subscriptions whose subject ends with `>` after this trie node.
     full_wildcard: SubList,
     /// Whether this node may hold several tokens, which is the case beyond depth [`SINGLE_TOKENS`].
-    is_series: bool,
+    is_sequence: bool,
 }
 
 const _: () = assert!(size_of::<Node>() == 56);
@@ -62,7 +62,7 @@ impl Node {
             child_ids: 0,
             exact: SubList::NONE,
             full_wildcard: SubList::NONE,
-            is_series: false,
+            is_sequence: false,
         }
     }
 
@@ -113,7 +113,8 @@ struct Visit {
 /// Scratch buffers reused across trie searches.
 #[derive(Debug, Default)]
 pub(super) struct WalkBuffers {
-    /// Positions of all tokens of the subject. Empty until the search reaches a series.
+    /// Positions of all tokens of the subject. Empty until the search reaches a
+    /// [sequence](sequences).
     spans: Vec<Range<usize>>,
     /// Stack of trie nodes left to visit. Used instead of recursion, which could overflow the
     /// call stack on subjects with many tokens.
@@ -209,7 +210,7 @@ impl Trie {
                     break;
                 }
                 _ if depth == SINGLE_TOKENS => {
-                    at = self.find_or_add_series(hashes, at, pattern, meter);
+                    at = self.find_or_add_sequence(hashes, at, pattern, meter);
                     let node = &mut self.nodes[at];
                     entry = ends_with_full_wildcard(pattern).then_some(&mut node.full_wildcard);
                     break;
@@ -259,7 +260,7 @@ impl Trie {
             }
             at = self.remove_node(at);
         }
-        if self.nodes[at].is_series {
+        if self.nodes[at].is_sequence {
             self.merge_with_child(at);
         }
         removed
@@ -339,10 +340,10 @@ impl Trie {
             if !list.is_none() {
                 work += found(list);
             }
-            // The rest of the subject is only read if a pattern goes on.
+            // The rest of the subject is only read if a pattern has further tokens.
             if has_token && (node.children != 0 || node.star_child != NIL) {
                 if visit.depth >= SINGLE_TOKENS {
-                    self.push_matching_series(visit, hashes, subject, walk, meter);
+                    self.push_matching_sequence(visit, hashes, subject, walk, meter);
                 } else {
                     let token = TokenKey::at(subject, visit.start);
                     work += token.text.len();

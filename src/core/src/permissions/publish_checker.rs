@@ -76,6 +76,20 @@ impl PublishChecker {
         &self.permissions
     }
 
+    /// Switches to `permissions` and keeps the reply permits, if they have the present rules.
+    /// Returns whether they have.
+    ///
+    /// # Cost
+    /// Linear in the size of the rules, unless both are the same object.
+    pub fn adopt_if_equal(&mut self, permissions: &Arc<Permissions>) -> bool {
+        let is_equal =
+            Arc::ptr_eq(&self.permissions, permissions) || self.permissions == *permissions;
+        if is_equal {
+            self.permissions = Arc::clone(permissions);
+        }
+        is_equal
+    }
+
     /// Returns whether a message may be published to `subject`. Wildcards in `subject` are taken
     /// literally.
     ///

@@ -15,7 +15,7 @@ const WORK_KEPT: f64 = 0.6;
 const PICKS_KEPT: f64 = 0.9;
 /// Picks below which something is forgotten.
 const PICKS_MIN: f64 = 0.1;
-/// Picks that one appearance in a sample cannot reach.
+/// Number of picks that shows repeated traffic. A single appearance in a sample has fewer.
 const PICKS_REPEATED: f64 = 1.05;
 /// Expected picks that a connection must miss to count as silent or closed.
 const MISSED_MAX: f64 = 5.0;
@@ -55,7 +55,7 @@ impl Node {
     }
 }
 
-/// Active connections, and who talks to whom.
+/// Active connections, and the traffic between them.
 #[derive(Debug, Default)]
 pub(super) struct Graph {
     pub(super) nodes: Vec<Node>,

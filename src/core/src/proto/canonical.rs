@@ -1,11 +1,12 @@
 //! Fast parsers for complete messages whose line is *canonical*: the verb is in upper case, single
 //! spaces separate the arguments, a size has at most seven digits, and the line ends in CR LF.
 //!
-//! They return `None` for all other input, including errors. The general parser gives the same
-//! result for everything that they accept.
+//! They return `None` for all other input, including errors and trace-only messages. The general
+//! parser gives the same result for everything that they accept.
 
 use super::op::{Headers, Publish};
 use super::parser::ParseLimits;
+use super::trace::is_trace_only;
 use crate::bytes::bytes_equal;
 use crate::subject::is_reserved_reply;
 
@@ -19,7 +20,11 @@ pub fn parse_publish<'a>(buf: &'a [u8], limits: &ParseLimits) -> Option<(Publish
         None => (buf.strip_prefix(b"HPUB ").filter(|_| limits.headers)?, true),
     };
     let (subject, tail) = split_word(arguments)?;
-    let publish = parse_tail(subject, tail, has_headers, limits)?;
+    // Each kind gets code of its own, so that a PUB does not pay for the search in headers.
+    let publish = match has_headers {
+        false => parse_tail(subject, tail, false, limits)?,
+        true => parse_tail(subject, tail, true, limits)?,
+    };
     let len = buf.len() - tail.len() + publish.tail?.len();
     Some((publish, len))
 }
@@ -69,6 +74,9 @@ fn parse_tail<'a>(
     let is_within = subject.len() + body_at - 1 <= limits.control_line_bytes_max
         && sizes.size as u64 <= limits.payload_bytes_max.cast_unsigned();
     let body = sizes.body().filter(|_| is_within)?;
+    if has_headers && sizes.headers.is_some_and(|it| is_trace_only(body, it.len)) {
+        return None;
+    }
     Some(Publish {
         subject,
         reply,

@@ -14,12 +14,14 @@ mod op;
 mod parser;
 pub mod route;
 mod run;
+mod trace;
 
 pub use canonical::{parse_publish, parse_repeat};
 pub use error::{ParseError, ProtocolError};
 pub use op::{Headers, Op, Publish};
 pub use parser::{ParseLimits, Parsed, parse};
 pub use run::{Run, RunLens, RunShape, count_repeats};
+pub use trace::{is_trace_only, may_be_trace_only};
 
 #[cfg(test)]
 mod tests;

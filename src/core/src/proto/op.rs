@@ -76,6 +76,12 @@ impl Publish<'_> {
             && (self.subject.contains(&b'\r') || self.reply.is_some_and(|r| r.contains(&b'\r')))
     }
 
+    /// Returns whether the message must reach nobody, because it is only meant to be traced.
+    #[inline]
+    pub fn is_trace_only(&self) -> bool {
+        (self.headers).is_some_and(|headers| super::is_trace_only(self.body, headers.len))
+    }
+
     /// Returns whether the message is delivered with headers. An `HPUB` with an empty header block
     /// counts as a plain message.
     pub fn has_headers(&self) -> bool {

@@ -236,6 +236,7 @@ impl Client {
                 epoch.seen = epoch.seen.min(now);
             }
             ServerOp::Pong if conn.pongs.len() < conn.pings.len() => conn.pongs.push(now),
+            ServerOp::Ping => self.write("PONG"),
             ServerOp::Error(_) if conn.left != NEVER => {}
             ServerOp::Message {
                 subject,
@@ -255,15 +256,20 @@ impl Client {
                     return self.record_status(record, &subject, rest.trim_end());
                 }
                 let (headers, info) = split_info(&headers);
+                let has_ticket = reply.as_ref().is_some_and(|it| it.starts_with(TICKET));
                 let copy = Copy {
                     sub,
                     subject,
-                    has_ticket: reply.as_ref().is_some_and(|it| it.starts_with(TICKET)),
+                    has_ticket,
                     info,
                     at: now,
                 };
-                let id = identify(record, reply.as_deref(), &headers, &payload)?;
                 count_copy(record, &copy)?;
+                if has_ticket && payload.is_empty() {
+                    // An import has replaced the reply subject, and with it the number.
+                    return Ok(());
+                }
+                let id = identify(record, reply.as_deref(), &headers, &payload)?;
                 record.msgs[id].copies.push(copy);
                 if let Some(reply) = reply.filter(|_| record.msgs[id].answers.is_none()) {
                     self.answer(record, id, &reply);

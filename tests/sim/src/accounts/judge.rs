@@ -78,6 +78,7 @@ impl Judge<'_> {
                 account: conn.account,
                 subject,
                 hops: Vec::new(),
+                is_imported: false,
                 is_certain: is_handled && view.always_has_account(conn.account),
             };
             let mut all = Vec::new();

@@ -91,6 +91,8 @@ pub(super) struct Arrival {
     pub(super) subject: String,
     /// Service imports that have brought a request here, beginning at its publisher.
     pub(super) hops: Vec<RuleId>,
+    /// Whether a service import has brought it, as a request or a reply.
+    pub(super) is_imported: bool,
     /// Whether it must happen. Otherwise it may.
     pub(super) is_certain: bool,
 }
@@ -155,6 +157,7 @@ impl Rules {
                         account: import.exporter,
                         subject,
                         hops: [&first.hops[..], &[id]].concat(),
+                        is_imported: true,
                         is_certain,
                     };
                     self.follow(view, next, all);
@@ -165,19 +168,21 @@ impl Rules {
     }
 
     /// Returns the ways in which subscribers see an arrival: as it is, and through each stream
-    /// import. These do not form chains.
+    /// import. These do not form chains, and never show what a service import has brought.
     pub(super) fn sights(&self, view: &View, arrival: &Arrival) -> Vec<Arrival> {
         let mut sights = vec![arrival.clone()];
         for (id, rule) in self.all.iter().enumerate() {
             if let Rule::Stream(import) = rule
                 && import.exporter == arrival.account
+                && !arrival.is_imported
                 && view.may_apply(id)
                 && let Some(subject) = rename(import.exported, import.local, &arrival.subject)
             {
                 sights.push(Arrival {
                     account: import.importer,
                     subject,
-                    hops: arrival.hops.clone(),
+                    hops: Vec::new(),
+                    is_imported: false,
                     is_certain: arrival.is_certain && view.recent.iter().all(|it| it.has_rule(id)),
                 });
             }

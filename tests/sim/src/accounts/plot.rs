@@ -136,6 +136,7 @@ fn is_valid(rules: &Rules) -> bool {
             account,
             subject: subject.to_owned(),
             hops: Vec::new(),
+            is_imported: false,
             is_certain: false,
         };
         let mut all = Vec::new();

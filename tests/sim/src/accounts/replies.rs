@@ -30,8 +30,7 @@ pub(super) struct Exchange<'a> {
     rules: &'a Rules,
     record: &'a Record,
     request: &'a Msg,
-    /// Each reply, with the chains of imports that its ticket may stand for. The chain is empty if
-    /// the responder has only seen the ticket through a stream import, so that it has no effect.
+    /// Each reply, with the chains of imports that its ticket may stand for.
     replies: Vec<(MsgId, Vec<Vec<RuleId>>)>,
 }
 
@@ -44,21 +43,17 @@ impl<'a> Exchange<'a> {
         arrivals: &[Arrival],
     ) -> Self {
         let (request, mut replies) = (&record.msgs[id], Vec::new());
-        let view = record.view(request.sent);
         for (reply, msg) in record.msgs.iter().enumerate().skip(id) {
             let Some((_, copy)) = msg.answers.filter(|it| it.0 == id) else {
                 continue;
             };
             let (copy, account) = (&request.copies[copy], record.conns[msg.conn].account);
-            let is_seen = |it: &Arrival| it.account == account && it.subject == copy.subject;
             let explains = |it: &&Arrival| {
                 request_info(rules, &it.hops) == copy.info
-                    && rules.sights(&view, it).iter().any(is_seen)
+                    && it.account == account
+                    && it.subject == copy.subject
             };
-            let chain = |it: &Arrival| match it.account == account {
-                true => it.hops.clone(),
-                false => Vec::new(),
-            };
+            let chain = |it: &Arrival| it.hops.clone();
             if copy.has_ticket {
                 replies.push((reply, arrivals.iter().filter(explains).map(chain).collect()));
             }
@@ -103,7 +98,8 @@ impl<'a> Exchange<'a> {
     /// Follows a reply back through `hops`.
     fn way_back(&self, reply: MsgId, hops: &[RuleId]) -> Vec<Arrival> {
         let (msgs, mut arrivals) = (&self.record.msgs, Vec::new());
-        let mut is_certain = self.is_open(reply, hops);
+        // An empty reply cannot be recognized behind an import.
+        let mut is_certain = self.is_open(reply, hops) && msgs[reply].len > 0;
         for (depth, &hop) in hops.iter().enumerate().rev() {
             for (other, chains) in self.replies.iter().filter(|it| it.0 != reply) {
                 let (this, that) = (&msgs[reply], &msgs[*other]);
@@ -121,6 +117,7 @@ impl<'a> Exchange<'a> {
                 account: self.rules.import(hop).importer,
                 subject: inbox.unwrap_or(ANY_TICKET).to_owned(),
                 hops: Vec::new(),
+                is_imported: true,
                 is_certain,
             });
         }
@@ -131,7 +128,7 @@ impl<'a> Exchange<'a> {
     /// Which of several rivals wins is open.
     pub(super) fn bounds(&self) -> (Vec<MsgId>, usize, usize) {
         let is_sure = |(reply, chains): &(MsgId, Vec<Vec<RuleId>>)| {
-            let is_open = |hops: &Vec<RuleId>| !hops.is_empty() && self.is_open(*reply, hops);
+            let is_open = |hops: &Vec<RuleId>| self.is_open(*reply, hops);
             !chains.is_empty() && chains.iter().all(is_open)
         };
         let chains = self.replies.iter().flat_map(|(_, chains)| chains);

@@ -20,8 +20,8 @@ pub(super) fn pair(a: ProcessId, b: ProcessId) -> (ProcessId, ProcessId) {
 impl Cluster<'_> {
     /// Checks the connections that a server has just closed.
     ///
-    /// Only severe faults may end a route, with one exception. A server with a second connection to
-    /// a paused one cannot tell the pause from a dead route, and replaces the route.
+    /// Only severe faults may end a route, with one exception. A server with a living second
+    /// connection to a paused one cannot tell the pause from a dead route, and replaces the route.
     pub(super) fn check_closed(&mut self, process: ProcessId) {
         let ended = std::mem::take(&mut self.processes[process].shared.borrow_mut().ended);
         for (at, &socket) in ended.iter().enumerate() {

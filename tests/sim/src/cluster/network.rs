@@ -194,7 +194,8 @@ impl Network {
         })
     }
 
-    /// Returns whether a server had an open connection to `peer` before it closed `closed_since`.
+    /// Returns whether a server had a connection to `peer` before it closed `closed_since`, whose
+    /// end it could not see.
     pub(super) fn had_open_socket(
         &self,
         process: ProcessId,
@@ -207,6 +208,7 @@ impl Network {
             .flat_map(|Link { ends: [a, b], .. }| [(a, b), (b, a)]);
         ends.any(|(own, other)| {
             (own.process, other.process) == (process, peer)
+                && !own.socket().has_hung_up()
                 && (own.socket().ended.is_none() || closed_since.contains(&own.socket))
         })
     }

@@ -133,6 +133,7 @@ impl Process {
             cluster_dynamic: !options.has_cluster_name,
             bilingual: true,
             via: true,
+            imports: true,
             ..RouteInfo::default()
         };
         let client_port = 4222 + self.reloads;

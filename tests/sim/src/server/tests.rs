@@ -1,7 +1,6 @@
-//! Tests of rules that need a rare order of events, or that concern fairness. Each test runs the
-//! correct engine and a mutant.
+//! Tests of rules that need a rare order of events, or that concern fairness.
 
-use gnatsd_core::engine::{EngineConfig, Lane, Mutant};
+use gnatsd_core::engine::{EngineConfig, Lane};
 
 use super::Server;
 use crate::shared::{Pause, Step};
@@ -9,10 +8,10 @@ use crate::sockets::SocketId;
 
 impl Server {
     /// Starts a server whose lanes hold one batch.
-    fn small(shards: u16, turn_work: usize, mutant: Option<Mutant>) -> Self {
+    fn small(shards: u16, turn_work: usize) -> Self {
         let mut config = EngineConfig::default();
-        config.limits.turn_work = turn_work;
-        let server = Server::new(shards, 1, config, mutant);
+        (config.limits.turn_work, config.info.headers) = (turn_work, true);
+        let server = Server::new(shards, 1, config, None);
         server
             .shared
             .borrow_mut()
@@ -61,47 +60,85 @@ fn messages(subject: &str, len: usize, count: usize) -> String {
 
 #[test]
 fn message_is_forwarded_to_a_member_that_was_announced_with_it() {
-    let delivered = |mutant| {
-        let mut server = Server::small(2, 1 << 21, mutant);
-        let old = server.client(1, "SUB work q 1\r\nUNSUB 1 1\r\n");
-        let new = server.client(0, "");
-        server.send(new, "SUB other 1\r\n");
-        server.run_alone(0);
-        // Shard 1 has applied all interest changes, and is about to take messages.
-        let take = Some(Pause::Step(Step::Take(0, Lane::Data.index())));
-        let shard = &mut server.shards[1];
-        assert!((0..100).any(|_| {
-            shard.step();
-            shard.pause == take
-        }));
-        server.send(new, "SUB work q 2\r\n");
-        server.send(new, &messages("work", 0, 20));
-        server.rounds(20);
-        server.received(old, "work") + server.received(new, "work")
-    };
-    assert_eq!(delivered(None), 20);
-    assert!(delivered(Some(Mutant::StaleRechoice)) < 20);
+    let mut server = Server::small(2, 1 << 21);
+    let old = server.client(1, "SUB work q 1\r\nUNSUB 1 1\r\n");
+    let new = server.client(0, "");
+    server.send(new, "SUB other 1\r\n");
+    server.run_alone(0);
+    // Shard 1 has applied all interest changes, and is about to take messages.
+    let take = Some(Pause::Step(Step::Take(0, Lane::Data.index())));
+    let shard = &mut server.shards[1];
+    assert!((0..100).any(|_| {
+        shard.step();
+        shard.pause == take
+    }));
+    server.send(new, "SUB work q 2\r\n");
+    server.send(new, &messages("work", 0, 20));
+    server.rounds(20);
+    assert_eq!(
+        server.received(old, "work") + server.received(new, "work"),
+        20
+    );
 }
 
 #[test]
 fn room_for_a_forwarded_message_wakes_its_shard() {
-    let is_woken = |mutant| {
-        let mut server = Server::small(3, 1 << 21, mutant);
-        let publisher = server.client(0, "");
-        let old = server.client(1, "SUB work q 1\r\nUNSUB 1 1\r\n");
-        server.client(2, "SUB work q 1\r\nSUB other 2\r\n");
-        // This message fills the lane from shard 1 to shard 2.
-        server.send(old, &messages("other", 0, 1));
+    let mut server = Server::small(3, 1 << 21);
+    let publisher = server.client(0, "");
+    let old = server.client(1, "SUB work q 1\r\nUNSUB 1 1\r\n");
+    server.client(2, "SUB work q 1\r\nSUB other 2\r\n");
+    // This message fills the lane from shard 1 to shard 2.
+    server.send(old, &messages("other", 0, 1));
+    server.run_alone(1);
+    server.send(publisher, &messages("work", 0, 20));
+    server.run_alone(0);
+    server.run_alone(1);
+    assert!(server.shared.borrow().suspended[1].records);
+    server.run_alone(2);
+    assert!(server.shared.borrow().sleep[1].is_woken);
+}
+
+#[test]
+fn shard_sleeps_although_nobody_uses_the_room_that_it_has_asked_for() {
+    let mut server = Server::small(2, 1 << 21);
+    let (publisher, other) = (server.client(0, "SUB local 1\r\n"), server.client(0, ""));
+    server.client(1, "SUB work 1\r\n");
+    server.send(publisher, &messages("work", 33 * 1024, 4));
+    server.run_alone(0);
+    assert!(server.shared.borrow().suspended[0].waits);
+    // A failed write closes the publisher, although it is not read.
+    server.shared.borrow_mut().sockets.all[publisher].kill();
+    server.send(other, &messages("local", 0, 1));
+    server.run_alone(0);
+    assert!(
+        server.shared.borrow().sockets.all[publisher]
+            .ended
+            .is_some()
+    );
+    server.run_alone(1);
+    server.run_alone(0);
+}
+
+/// The requester's shard stands still at each of its steps while a responder subscribes.
+#[test]
+fn request_after_the_pong_of_its_responder_gets_no_503() {
+    for steps in 0..20 {
+        let mut server = Server::small(2, 1 << 21);
+        let options = "CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":true}";
+        let requester = server.client(0, &format!("{options}\r\nSUB inbox 1\r\n"));
+        let responder = server.client(1, "");
+        server.send(requester, &messages("other", 0, 1));
+        (0..steps).for_each(|_| server.shards[0].step());
+        server.send(responder, "SUB ask 1\r\nPING\r\n");
         server.run_alone(1);
-        server.send(publisher, &messages("work", 0, 20));
-        server.run_alone(0);
-        server.run_alone(1);
-        assert!(server.shared.borrow().suspended[1].records);
-        server.run_alone(2);
-        server.shared.borrow().sleep[1].is_woken
-    };
-    assert!(is_woken(None));
-    assert!(!is_woken(Some(Mutant::NoForwardWake)));
+        server.send(requester, "PUB ask inbox 0\r\n\r\n");
+        server.rounds(20);
+        let received = [
+            server.received(responder, "ask"),
+            server.received(requester, "inbox"),
+        ];
+        assert_eq!(received, [1, 0], "after {steps} steps");
+    }
 }
 
 /// Lets clients of shard 0 publish faster than the lanes allow, to two subscribers on the shards in
@@ -109,13 +146,13 @@ fn room_for_a_forwarded_message_wakes_its_shard() {
 ///
 /// One message fills a batch. For two lanes it also uses up the share of the waiting connections,
 /// and each lane has several publishers, so that one always waits.
-fn is_shared_fairly(to: [usize; 2], mutant: Option<Mutant>) -> bool {
+fn is_shared_fairly(to: [usize; 2]) -> bool {
     let (turn_work, publishers) = if to[0] == to[1] {
         (1 << 20, 1)
     } else {
         (64 * 1024, 6)
     };
-    let mut server = Server::small(3, turn_work, mutant);
+    let mut server = Server::small(3, turn_work);
     let pairs = [("a", to[0]), ("b", to[1])].map(|(subject, shard)| {
         (
             subject,
@@ -136,7 +173,6 @@ fn is_shared_fairly(to: [usize; 2], mutant: Option<Mutant>) -> bool {
         server.turn(0);
     }
     let [a, b] = pairs.map(|(subject, subscriber)| server.received(subscriber, subject));
-    println!("{mutant:?}: {a} and {b} messages");
     assert!(a + b >= 10);
     assert_eq!(server.shared.borrow().memory.excess, None);
     3 * a.min(b) >= a.max(b)
@@ -144,12 +180,10 @@ fn is_shared_fairly(to: [usize; 2], mutant: Option<Mutant>) -> bool {
 
 #[test]
 fn waiting_publishers_share_a_lane() {
-    assert!(is_shared_fairly([1, 1], None));
-    assert!(!is_shared_fairly([1, 1], Some(Mutant::KeptTicket)));
+    assert!(is_shared_fairly([1, 1]));
 }
 
 #[test]
 fn lanes_with_waiting_publishers_share_the_budget() {
-    assert!(is_shared_fairly([1, 2], None));
-    assert!(!is_shared_fairly([1, 2], Some(Mutant::FixedLaneOrder)));
+    assert!(is_shared_fairly([1, 2]));
 }

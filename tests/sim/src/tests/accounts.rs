@@ -42,3 +42,19 @@ fn a_seed_with_accounts_replays_exactly_with_and_without_a_trace() {
         assert_eq!(first.unwrap(), second.unwrap(), "seed {seed}");
     }
 }
+
+#[test]
+fn slow_requester_gets_all_replies_within_the_bounds() {
+    let options = Options {
+        pressure: true,
+        ..Options::default()
+    };
+    let summary = run_many(1, by_tier(6, 150), 2, 3, &options);
+    let failures: Vec<String> = summary.failures.iter().map(ToString::to_string).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    let tally = summary.tally;
+    assert!(
+        tally.slowed > summary.seeds && tally.moved > summary.seeds,
+        "{tally:?}"
+    );
+}

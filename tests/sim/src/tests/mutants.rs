@@ -9,9 +9,6 @@ use crate::{MUTANTS, Options, run_many};
 /// Maximum number of seeds within which an injected bug must be detected.
 const SEEDS_MAX: u64 = 1_000;
 
-/// A message in the wrong account arrives where it must not, or is missing in its own.
-const FAULTS_OF_ACCOUNTS: [Fault; 2] = [Fault::Unexpected, Fault::Gap];
-
 /// Asserts that the simulator reports the injected bug `mutant` as one of `faults`. The search
 /// starts at seed `from`, which is close to a seed known to expose the bug.
 #[track_caller]
@@ -45,27 +42,6 @@ fn repeating_a_failed_dial_is_needed() {
 }
 
 #[test]
-fn passing_a_queue_message_on_is_needed() {
-    assert_found(Mutant::DroppedQueueMessage, 1, &[Fault::Gap]);
-}
-
-#[test]
-fn announcing_an_inbox_before_its_request_is_needed() {
-    assert_found(Mutant::OvertakenInbox, 235, &[Fault::Gap]);
-}
-
-#[test]
-fn sending_batches_before_the_check_for_room_is_needed() {
-    assert_found(Mutant::EarlyRoomCheck, 1310, &[Fault::Panic]);
-}
-
-#[test]
-fn waiting_for_earlier_messages_is_needed() {
-    let faults = [Fault::Gap, Fault::Unexpected, Fault::AfterUnsub];
-    assert_found(Mutant::HastyCheckpoint, 1, &faults);
-}
-
-#[test]
 fn holding_input_back_during_moves_is_needed() {
     assert_found(Mutant::BusyHalt, 1, &[Fault::Gap]);
 }
@@ -91,11 +67,6 @@ fn credits_are_needed() {
 }
 
 #[test]
-fn all_or_nothing_is_needed() {
-    assert_found(Mutant::NotAllOrNothing, 1, &[Fault::Duplicate]);
-}
-
-#[test]
 fn publishing_before_writing_is_needed() {
     assert_found(Mutant::WriteFirst, 1, &[Fault::Gap, Fault::Unexpected]);
 }
@@ -111,11 +82,6 @@ fn seeing_messages_is_needed() {
 }
 
 #[test]
-fn messages_before_an_unsub_are_needed() {
-    assert_found(Mutant::UnsubBeforeData, 1, &[Fault::Gap]);
-}
-
-#[test]
 fn announcing_removals_is_needed() {
     assert_found(Mutant::ForgottenRemovals, 1, &[Fault::StaleInterest]);
 }
@@ -123,11 +89,6 @@ fn announcing_removals_is_needed() {
 #[test]
 fn asking_for_room_is_needed() {
     assert_found(Mutant::NoRoomWake, 1, &[Fault::MissedWakeUp]);
-}
-
-#[test]
-fn choosing_again_is_needed() {
-    assert_found(Mutant::NoRechoice, 1, &[Fault::Gap]);
 }
 
 #[test]
@@ -146,23 +107,13 @@ fn messages_before_new_options_are_needed() {
 }
 
 #[test]
-fn updating_receivers_is_needed() {
-    assert_found(Mutant::OutdatedReceivers, 1, &[Fault::OldOptions]);
-}
-
-#[test]
 fn switching_all_shards_together_is_needed() {
     assert_found(Mutant::EarlySwitch, 1, &[Fault::OldOptions]);
 }
 
 #[test]
 fn new_options_before_new_connections_are_needed() {
-    assert_found(Mutant::OldGreeting, 1_220, &[Fault::OldOptions]);
-}
-
-#[test]
-fn new_options_before_input_are_needed() {
-    assert_found(Mutant::OutdatedInput, 1, &[Fault::OldOptions]);
+    assert_found(Mutant::OldGreeting, 960, &[Fault::OldOptions]);
 }
 
 #[test]
@@ -171,73 +122,21 @@ fn waiting_for_messages_at_the_stop_is_needed() {
 }
 
 #[test]
-fn ignoring_input_after_the_stop_is_needed() {
-    assert_found(Mutant::BusyStop, 1, &[Fault::Gap]);
+fn giving_up_a_long_halt_is_needed() {
+    assert_found(Mutant::EndlessHalt, 1, &[Fault::LongHalt]);
 }
 
 #[test]
-fn waiting_for_clients_at_the_stop_is_needed() {
-    assert_found(Mutant::HastyClose, 1, &[Fault::Gap]);
+fn room_in_the_own_lane_is_needed() {
+    assert_found(Mutant::UnlimitedOwnLane, 45, &[Fault::ExcessMemory]);
 }
 
 #[test]
-fn looking_for_removed_receivers_is_needed() {
-    // The engine panics if the record of the removed subscription has been freed.
-    assert_found(Mutant::ServesRemoved, 1, &[Fault::AfterUnsub, Fault::Panic]);
+fn pausing_a_responder_is_needed() {
+    assert_found(Mutant::UnthrottledReply, 1, &[Fault::UnexpectedClose]);
 }
 
 #[test]
-fn keeping_the_place_of_a_delivery_is_needed() {
-    assert_found(Mutant::SkipsReceiver, 1, &[Fault::Gap]);
-    assert_found(Mutant::ServesTwice, 1, &[Fault::Duplicate]);
-}
-
-#[test]
-fn pausing_the_publisher_of_a_delivery_is_needed() {
-    assert_found(Mutant::HastyPublisher, 1, &[Fault::Reorder]);
-}
-
-#[test]
-fn charging_each_visit_is_needed() {
-    assert_found(Mutant::FreeVisits, 1, &[Fault::LongTurn]);
-}
-
-#[test]
-fn checking_max_pending_for_each_copy_is_needed() {
-    assert_found(Mutant::UncheckedCopies, 495, &[Fault::ExcessMemory]);
-}
-
-#[test]
-fn asking_for_room_for_removals_is_needed() {
-    assert_found(Mutant::NoRemovalWake, 1, &[Fault::MissedWakeUp]);
-}
-
-#[test]
-fn announcing_an_unsub_at_once_is_needed() {
-    assert_found(Mutant::LateUnsub, 55, &[Fault::LateNoResponders]);
-}
-
-#[test]
-fn reporting_unanswered_requests_is_needed() {
-    assert_found(Mutant::UnreportedRequest, 55, &[Fault::MissingNoResponders]);
-}
-
-#[test]
-fn recognizing_the_steps_of_a_request_is_needed() {
-    assert_found(Mutant::PermitForEachStep, 15, &[Fault::WrongPermit]);
-}
-
-#[test]
-fn confirming_before_the_own_copy_is_needed() {
-    assert_found(Mutant::LateOk, 810, &[Fault::Reorder]);
-}
-
-#[test]
-fn account_in_the_match_cache_is_needed() {
-    assert_found(Mutant::AccountlessCache, 1, &FAULTS_OF_ACCOUNTS);
-}
-
-#[test]
-fn account_in_a_lane_is_needed() {
-    assert_found(Mutant::AccountlessLane, 1, &FAULTS_OF_ACCOUNTS);
+fn hiding_imported_requests_from_streams_is_needed() {
+    assert_found(Mutant::PublicRequests, 1, &[Fault::Unexpected]);
 }

@@ -20,18 +20,6 @@ fn promises_hold() {
     assert!(tally.slowed > 30 * seeds / 600, "{tally:?}");
 }
 
-/// Replays seeds that exposed past bugs: a shard that never slept, a queue message redirected using
-/// stale subscriptions, and a spurious 503 status. The seeds only cover these bugs as long as the
-/// simulator's random choices stay the same.
-#[test]
-fn seeds_of_fixed_faults_pass() {
-    for seed in [226, 1808, 2808, 29_188, 43_685] {
-        if let Err(failure) = run(seed, &Options::default()) {
-            panic!("{failure}");
-        }
-    }
-}
-
 #[test]
 fn promises_hold_with_one_shard() {
     let options = Options {

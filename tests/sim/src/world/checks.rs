@@ -11,9 +11,8 @@ use crate::shared::Pause;
 const TURN_STEPS_BASE: u64 = 2_000;
 
 impl World {
-    /// Checks that messages to queue groups are distributed evenly among the members, within six
-    /// standard deviations. A run of 30 000 seeds can exceed five by chance.
-    pub(super) fn check_distributions(&mut self, findings: &mut Vec<Finding>) {
+    /// Counts how the messages for queue groups were shared between the shards.
+    pub(super) fn count_shares(&mut self) {
         for share in &self.scenario.distributions {
             let (Some((_, publisher)), queue) = (
                 self.clients[share.publisher].connection,
@@ -33,23 +32,8 @@ impl World {
                     }
                 }
             }
-            let all = f64::from(counts.iter().sum::<u32>());
-            let weights: usize = share.weights.iter().sum();
-            for (shard, &count) in counts.iter().enumerate() {
-                let p = share.weights[shard] as f64 / weights as f64;
-                let slack = 6.0 * (all * p * (1.0 - p)).sqrt();
-                if (f64::from(count) - all * p).abs() > slack {
-                    let text = format!(
-                        "{} was shared as {counts:?} by shard, the weights are {:?}",
-                        share.queue, share.weights
-                    );
-                    findings.push(Finding {
-                        fault: Fault::UnevenDistribution,
-                        text,
-                    });
-                    break;
-                }
-            }
+            let own = self.clients[share.publisher].plan.shard;
+            self.tally.shares.record(own, &share.weights, &counts);
         }
     }
 

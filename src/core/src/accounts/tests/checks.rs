@@ -186,3 +186,26 @@ fn the_search_for_cycles_does_not_try_every_path() {
     let layers = (0..=60).flat_map(|layer| [account(layer, "L"), account(layer, "R")]);
     assert_says(&mistake(layers), "");
 }
+
+#[test]
+fn a_second_export_of_a_subject_does_not_make_it_public() {
+    let private = |importer: &str| ExportSpec {
+        accounts: vec![importer.into()],
+        ..ExportSpec::service("x")
+    };
+    for second in [ExportSpec::service("x"), private("C")] {
+        for exports in [[private("B"), second.clone()], [second, private("B")]] {
+            for (importer, expected) in [("A", "does not export it"), ("B", "")] {
+                let account = |name| match name {
+                    "P" => exports
+                        .iter()
+                        .cloned()
+                        .fold(named(name), AccountSpec::exporting),
+                    _ if name == importer => named(name).importing(ImportSpec::service("P", "x")),
+                    _ => named(name),
+                };
+                assert_says(&mistake(["P", "A", "B", "C"].map(account)), expected);
+            }
+        }
+    }
+}

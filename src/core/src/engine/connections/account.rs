@@ -1,4 +1,4 @@
-//! The account of a client: its seat there, the limits, and the shadows of its subscriptions.
+//! Applies the account of a client: its limits, and its stream imports.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ impl Connection {
     /// Returns whether any message of the client may be mapped, or go to another account.
     #[inline]
     pub(crate) fn is_translated(&self) -> bool {
-        self.is_translated | self.has_journey
+        self.is_translated | self.has_import_plan
     }
 
     /// Returns the streams that the client's account imports.
@@ -61,7 +61,7 @@ impl Connection {
         interest.set_imports(&mut self.subs, id, imports, is_urgent);
     }
 
-    /// Frees the seat of a client that has ended.
+    /// Removes a client that has ended from the account's count of connections.
     pub(super) fn leave_account(&mut self) {
         if let Some(account) = self.home.take() {
             account.seats().release();
@@ -106,8 +106,8 @@ impl Connections {
             connection.leave_account();
             seats.take(max)
         } else {
-            // A lower limit closes as many clients as it must. Only its change does, because the
-            // count of the other servers can be late.
+            // Surplus clients are closed only when a reload lowers the limit. At other times the
+            // count of the other servers may be out of date.
             let has_changed = connection
                 .home()
                 .is_some_and(|old| old.limits().connections_max != max);

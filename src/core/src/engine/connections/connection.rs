@@ -163,7 +163,7 @@ pub(crate) struct Connection {
     /// Whether the account has mappings or imports services.
     pub(super) is_translated: bool,
     /// Whether the message at the start of `input` has been delivered in some of its accounts.
-    pub(crate) has_journey: bool,
+    pub(crate) has_import_plan: bool,
     pub(crate) hint: MatchHint,
     pub(super) account: AccountId,
     pub(super) gate: LoginGate,
@@ -196,8 +196,7 @@ pub(crate) struct Connection {
     pub(crate) peer: Peer,
     /// User that the client has logged in as. `None` without a login.
     pub(super) user: Option<Arc<User>>,
-    /// Account in which the client has a seat. `None` before the login, after the end, and for
-    /// routes.
+    /// Account that counts this connection. `None` before the login, after the end, and for routes.
     pub(super) home: Option<Arc<Account>>,
     /// Nonce sent in INFO, which the client signs to log in with an nkey.
     pub(super) nonce: Option<Box<Nonce>>,
@@ -249,7 +248,7 @@ impl Connection {
                 .accounts
                 .get(AccountId::DEFAULT)
                 .is_some_and(|it| it.translates()),
-            has_journey: false,
+            has_import_plan: false,
             hint: MatchHint::default(),
             account: AccountId::DEFAULT,
             gate: LoginGate::Open,
@@ -346,7 +345,7 @@ impl Connection {
         self.user.as_ref().map_or("", |user| &user.name)
     }
 
-    /// Returns the end of a log line that tells who the client is, for example
+    /// Returns the end of a log line that identifies the client, for example
     /// ` - Name "billing", User "ann"`. Parts that the client does not have are left out.
     pub(super) fn identity(&self, with_user: bool) -> String {
         let name = self.client.texts.as_ref().map_or("", |texts| &texts.name);

@@ -80,7 +80,7 @@ impl Connections {
         let client = &mut connection.client;
         (client.is_connected, client.headers) = (true, true);
         (client.verbose, client.echo) = (false, false);
-        // The messages of a pedantic client take the path that notices who has sent them.
+        // Pedantic mode disables the fast path, which does not check the kind of the publisher.
         client.pedantic = true;
         self.internal.count += 1;
         self.internal.newest = Some(connection.id);

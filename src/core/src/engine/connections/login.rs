@@ -182,7 +182,7 @@ impl Connections {
         self.apply_login(cx, interest, key, login) && self.finish_connect(cx, key)
     }
 
-    /// Applies the result of a check after a reload. The log tells who is closed.
+    /// Applies the result of a credential check after a reload, and logs the user if it is closed.
     fn apply_repeated_login(
         &mut self,
         cx: &mut Context,

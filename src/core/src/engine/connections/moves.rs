@@ -78,7 +78,7 @@ impl Connections {
             && !self.is_outdated(c)
             && c.catch_up != CatchUp::Ended
             && c.final_read == FinalRead::NotNeeded
-            && !(c.has_journey || c.is_blocked || c.is_stuck || c.has_waiting_publishers())
+            && !(c.has_import_plan || c.is_blocked || c.is_stuck || c.has_waiting_publishers())
             && c.subs.len() <= SUBSCRIPTIONS_MAX
             && c.rights
                 .as_ref()
@@ -188,6 +188,7 @@ impl Connections {
         }
         self.insert(cx, connection);
         self.set_permissions(key, moved.permissions);
+        self.plan_first_ping(cx, key);
         cx.log.set_forwarded_for(peer.cid, moved.forwarded_for);
         cx.stats.connections_total -= 1;
         cx.stats.moved_in += 1;

@@ -253,6 +253,9 @@ impl Connections {
         if missed_info {
             self.send_info(cx, key);
         }
+        if is_first {
+            self.plan_first_ping(cx, key);
+        }
     }
 }
 

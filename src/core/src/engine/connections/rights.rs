@@ -90,6 +90,12 @@ impl Connection {
             .is_none_or(|rights| rights.permissions().may_receive(reply))
     }
 
+    /// Returns whether the permission lists let the client publish to a subject without a reply
+    /// permit.
+    pub(crate) fn may_always_publish(&self, subject: &[u8]) -> bool {
+        (self.rights.as_ref()).is_none_or(|rights| rights.permissions().may_publish(subject))
+    }
+
     /// Permits the client to publish to `reply`, if it has `allow_responses`.
     pub(crate) fn allow_reply(&mut self, reply: &mut ReplySubject<'_>, now: Time) {
         if let Some(rights) = &mut self.rights {
@@ -205,11 +211,12 @@ impl Connections {
         permissions: Option<Arc<Permissions>>,
     ) -> bool {
         let connection = self.table.at(key);
-        let present = connection
-            .rights
-            .as_ref()
-            .map(|rights| rights.permissions());
-        if present.map(Arc::as_ptr) == permissions.as_ref().map(Arc::as_ptr) {
+        // The reply permits stay if a reload has compiled the same rules again.
+        let is_equal = match (connection.rights.as_mut(), &permissions) {
+            (Some(rights), Some(new)) => rights.adopt_if_equal(new),
+            (rights, new) => rights.is_none() && new.is_none(),
+        };
+        if is_equal {
             return false;
         }
         let has_permits = permissions

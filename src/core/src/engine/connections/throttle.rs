@@ -69,8 +69,9 @@ impl Connections {
         }
     }
 
-    /// Charges an operation of `len` bytes to the credit of a publisher whose subscriber lags, and
-    /// pauses it when the credit is used up. `reader` is that subscriber if it is on this shard.
+    /// Charges a message to the credit of a publisher whose subscriber lags, and pauses it when the
+    /// credit is used up. The subject and the body have `len` bytes. `reader` is the subscriber if
+    /// it is on this shard.
     pub(crate) fn throttle(
         &mut self,
         cx: &mut Context,
@@ -84,7 +85,8 @@ impl Connections {
         if reader.is_none() && !publisher.is_throttled(cx.now) {
             return;
         }
-        let len = u32::try_from(len).unwrap_or(u32::MAX);
+        // The protocol line counts, too. Otherwise empty messages would never use up the credit.
+        let len = u32::try_from(len + b"PUB  9\r\n\r\n".len()).unwrap_or(u32::MAX);
         publisher.throttle_credit_bytes = publisher.throttle_credit_bytes.saturating_sub(len);
         if publisher.throttle_credit_bytes == 0 {
             let waiting = reader.map_or(0, |reader| self[reader].waiting_publishers.len());

@@ -23,6 +23,9 @@ const TIMERS_MIN: usize = 1024;
 /// other data.
 const FINAL_READ_MAX: Duration = Duration::from_secs(1);
 
+/// Age of a connection at which its round-trip time is first measured. Source: nats-server 2.15.
+const FIRST_PING_AGE: Duration = Duration::from_secs(2);
+
 /// Timer that has expired.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Due {
@@ -43,6 +46,16 @@ impl Connection {
     #[cfg(test)]
     pub(crate) fn has_final_read(&self) -> bool {
         matches!(self.final_read, FinalRead::Done { .. })
+    }
+
+    /// Returns whether a PING should measure the round-trip time now. Client libraries fail if it
+    /// precedes their first PONG, and scripts with protocol 0 may expect no line that they have not
+    /// caused.
+    fn lacks_rtt(&self) -> bool {
+        self.is_client()
+            && self.is_open()
+            && self.client.accepts_async_info()
+            && self.ping.rtt().is_none()
     }
 
     /// Returns whether the socket was read again after a timeout. If not, queues it for reading,
@@ -81,6 +94,23 @@ impl Connections {
         if at < connection.timer_at {
             connection.timer_at = at;
             self.timers.push(at, connection.id);
+        }
+    }
+
+    /// Measures the round-trip time of a client at [`FIRST_PING_AGE`].
+    pub(super) fn plan_first_ping(&mut self, cx: &mut Context, key: ConnKey) {
+        match self[key].start + FIRST_PING_AGE {
+            _ if !self[key].lacks_rtt() => {}
+            due if due > cx.now => self.schedule_timer(key, due),
+            _ => self.measure_rtt(cx, key),
+        }
+    }
+
+    /// Sends a PING to a client whose round-trip time is unknown. It does not count towards
+    /// `ping_max`.
+    pub(crate) fn measure_rtt(&mut self, cx: &mut Context, key: ConnKey) {
+        if self[key].lacks_rtt() && self[key].ping.start_measurement(cx.now) {
+            self.send(cx, key, encode::PING);
         }
     }
 
@@ -123,6 +153,7 @@ impl Connections {
             ConnectionState::Open => {
                 self.check_throttle(cx, key);
                 self.check_login_deadline(cx, key);
+                self.plan_first_ping(cx, key);
                 return self[key].is_open().then_some(Due::Deadline(key));
             }
             ConnectionState::Lingering { until, .. } | ConnectionState::Flushing { until, .. }

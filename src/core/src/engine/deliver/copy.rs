@@ -6,7 +6,6 @@
 use super::Reach;
 use super::groups::{Among, Member, choose_member};
 use crate::client::ChunkPool;
-use crate::engine::Mutant;
 use crate::engine::connections::{Connection, Connections};
 use crate::engine::context::Context;
 use crate::engine::peers::{Envelope, GroupList, Requests};
@@ -88,7 +87,7 @@ pub(super) struct Progress {
     pub(super) is_received: bool,
     /// Subscriber that lags, so that the publisher should wait for it.
     pub(super) lagging: Option<ConnRef>,
-    /// Connection that needs the current options before the delivery can go on.
+    /// Connection that needs the current options before the delivery can continue.
     pub(super) outdated: Option<ConnKey>,
 }
 
@@ -125,6 +124,8 @@ pub(crate) struct Fanout<'a> {
     pub(super) progress: Progress,
     /// Publisher that must not receive its own messages, or [`NOBODY`].
     excluded: ConnKey,
+    /// Whether the publisher is on this shard.
+    is_from_here: bool,
     /// Whether the prefix and the tail are all that each receiver gets.
     is_verbatim: bool,
     /// Whether the receivers accept runs. `None` until that is checked.
@@ -147,11 +148,11 @@ impl<'a> Fanout<'a> {
     ) -> Self {
         // A forwarded message can return to the shard of its publisher.
         let publisher = message.origin.conn;
-        let is_no_echo = message.is_no_echo
-            && message.origin.shard == cx.shard
-            && connections.find(publisher).is_some();
+        let is_from_here = message.origin.shard == cx.shard;
+        let is_no_echo =
+            message.is_no_echo && is_from_here && connections.find(publisher).is_some();
         // While options change, only a held delivery checks its receivers.
-        let is_careful = connections.is_reloading() && !cx.is_mutant(Mutant::OutdatedReceivers);
+        let is_careful = connections.is_reloading();
         Fanout {
             meter: Meter::default(),
             stop_at: if is_careful {
@@ -171,6 +172,7 @@ impl<'a> Fanout<'a> {
             },
             excluded: if is_no_echo { publisher.key() } else { NOBODY },
             is_verbatim: message.is_verbatim() && !set.has_short_prefixes(),
+            is_from_here,
             accepts_runs: None,
             pending_bytes_max: cx.config.limits.pending_bytes_max,
             early_flush_bytes: early_flush_bytes(&cx.config.limits),
@@ -300,8 +302,8 @@ impl<'a> Fanout<'a> {
         is_done && (self.set.groups.is_empty() || self.copy_to_groups(message, is_verbatim, guard))
     }
 
-    /// Calls `copy` for each remaining receiver outside of queue groups, with the one after it.
-    /// Returns `false` if the step has stopped before the last one.
+    /// Calls `copy` for each remaining receiver outside of queue groups, and also passes the next
+    /// receiver. Returns `false` if the step has stopped before the last one.
     #[inline(always)]
     pub(super) fn visit_plain(
         &mut self,
@@ -367,8 +369,7 @@ impl<'a> Fanout<'a> {
     fn admits(&mut self, guard: &StillReceives<'_>, target: &Target) -> bool {
         if !guard.contains(self.subs, target.sub) {
             self.meter.charge(SKIP_WORK);
-            return self.cx.is_mutant(Mutant::ServesRemoved)
-                && self.connections.get(target.conn).is_some();
+            return false;
         }
         let connection = &self.connections[target.conn];
         if self.connections.is_outdated(connection) {
@@ -441,8 +442,7 @@ impl<'a> Fanout<'a> {
     ) -> bool {
         let (connection, output) = self.connections.with_output(target.conn);
         let before = connection.outbox.pending_bytes();
-        let is_overfull =
-            before > self.pending_bytes_max && !self.cx.is_mutant(Mutant::UncheckedCopies);
+        let is_overfull = before > self.pending_bytes_max;
         if !connection.is_open() || self.excluded == target.conn || is_overfull {
             if is_overfull {
                 output.mark_overfull(connection.id());
@@ -498,11 +498,7 @@ impl<'a> Fanout<'a> {
     fn handle_large_outbox(&mut self, key: ConnKey, pending: usize) {
         // The limit is lower for a publisher on another shard, because more of its messages arrive
         // before it slows down.
-        let quarters = if self.progress.reach == Reach::ThisShard {
-            2
-        } else {
-            3
-        };
+        let quarters = if self.is_from_here { 3 } else { 2 };
         let lags = self.cx.config.limits.slow_fast_publishers
             && pending
                 > self
@@ -557,12 +553,7 @@ impl<'a> Fanout<'a> {
     pub(super) fn finish(self) -> Progress {
         self.cx.stats.out_msgs += self.copies;
         self.cx.stats.out_bytes += self.payload_bytes;
-        self.cx
-            .quota
-            .charge(match self.cx.is_mutant(Mutant::FreeVisits) {
-                true => self.payload_bytes as usize,
-                false => self.meter.work(),
-            });
+        self.cx.quota.charge(self.meter.work());
         self.progress
     }
 }

@@ -10,9 +10,103 @@ use crate::engine::schedule::policy::early_flush_bytes;
 use crate::interest::{Receivers, Sub};
 use crate::meter::DELIVERY_WORK;
 use crate::proto::route::write::LineStart;
+use crate::shard_set::ShardSet;
 
-/// Delivers a message and its series for as long as they have exactly one receiver, and their
-/// copies have no consequence. Returns `false` if it has stopped in front of `message`.
+/// Returns whether a message needs nothing but a copy if it has one ordinary receiver.
+///
+/// This and the next two conditions name every field of [`Envelope`], so that a new field does not
+/// compile until each has decided about it.
+#[inline(always)]
+fn is_only_copied(message: &Envelope<'_>) -> bool {
+    let Envelope {
+        to_plain,
+        groups,
+        shared_body,
+        is_from_stream,
+        is_special,
+        // These are copied, or have selected the receiver.
+        account: _,
+        subject: _,
+        tail: _,
+        body_len: _,
+        headers_len: _,
+        is_imported: _,
+        // These only matter if the receiver is the publisher or is watched, or if there is none.
+        origin: _,
+        is_no_echo: _,
+        permit: _,
+        request: _,
+        forwarded: _,
+        wants_no_responders: _,
+        // This sets `is_special`, too.
+        wants_ok: _,
+    } = *message;
+    to_plain && groups.is_empty() && shared_body.is_none() && !is_from_stream && !is_special
+}
+
+/// Returns whether another server needs to know nothing but the content of a message.
+#[inline(always)]
+fn is_only_content(message: &Envelope<'_>) -> bool {
+    let Envelope {
+        request,
+        forwarded,
+        is_imported,
+        // These are the content.
+        account: _,
+        subject: _,
+        tail: _,
+        body_len: _,
+        headers_len: _,
+        // `is_only_copied` has excluded these.
+        to_plain: _,
+        groups: _,
+        shared_body: _,
+        is_from_stream: _,
+        is_special: _,
+        wants_ok: _,
+        // Routes do not carry these.
+        origin: _,
+        is_no_echo: _,
+        permit: _,
+        wants_no_responders: _,
+    } = *message;
+    request.is_none() && forwarded.is_none() && !is_imported
+}
+
+/// Returns whether this shard is done with a message once it has sent it to `shards`.
+#[inline(always)]
+fn is_only_sent(message: &Envelope<'_>, shards: ShardSet) -> bool {
+    let Envelope {
+        to_plain,
+        is_special,
+        permit,
+        wants_no_responders,
+        // The records in the lanes carry these.
+        account: _,
+        origin: _,
+        subject: _,
+        tail: _,
+        body_len: _,
+        headers_len: _,
+        shared_body: _,
+        is_from_stream: _,
+        is_imported: _,
+        groups: _,
+        is_no_echo: _,
+        request: _,
+        forwarded: _,
+        // This sets `is_special`, too.
+        wants_ok: _,
+    } = *message;
+    to_plain
+        && !is_special
+        && permit != Permit::Unchecked
+        && (!wants_no_responders || shards.iter().count() == 1)
+}
+
+/// Fast path for a message and its [series](Feed) that have exactly one receiver. It ends at the
+/// first message whose copy needs further handling. Returns `false` if `message` has not been
+/// delivered.
 #[inline(always)]
 pub(super) fn copy_to_only_receiver<'a, F: Feed<'a>>(
     parts: &mut Parts,
@@ -22,13 +116,8 @@ pub(super) fn copy_to_only_receiver<'a, F: Feed<'a>>(
     has_series: bool,
 ) -> bool {
     let (cx, connections, interest) = (&mut parts.cx, &mut parts.connections, &mut parts.interest);
-    let is_simple = F::REACH != Reach::OtherShards
-        && message.to_plain
-        && message.groups.is_empty()
-        && message.shared_body.is_none()
-        && !message.is_from_stream
-        && !message.is_special
-        && !connections.is_reloading();
+    let is_simple =
+        F::REACH != Reach::OtherShards && is_only_copied(message) && !connections.is_reloading();
     let Some(sub) = interest.only_receiver(receivers).filter(|_| is_simple) else {
         return false;
     };
@@ -96,7 +185,7 @@ fn line_parts<'a, 'b>(
         None if message.headers_len == 0 => Some((b"MSG ", sub.sid())),
         None if connection.client.headers => Some((b"HMSG ", sub.sid())),
         Some(_) if connection.is_traced() => None,
-        Some(wire) if message.request.is_none() && message.forwarded.is_none() => {
+        Some(wire) if is_only_content(message) => {
             let has_headers = message.headers_len > 0;
             Some((
                 wire.start_of_line(sub.conn(), message.account, has_headers, buffer)?,
@@ -132,12 +221,7 @@ pub(super) fn send_to_shards_only<'a, F: Feed<'a>>(
         Receivers::One(_) => !has_here,
         Receivers::Shards(_) => true,
     };
-    let is_simple = F::REACH != Reach::ThisShard
-        && is_elsewhere
-        && message.to_plain
-        && !message.is_special
-        && message.permit != Permit::Unchecked
-        && (!message.wants_no_responders || shards.iter().count() == 1);
+    let is_simple = F::REACH != Reach::ThisShard && is_elsewhere && is_only_sent(message, shards);
     if !is_simple {
         return false;
     }

@@ -19,9 +19,9 @@ pub(crate) enum Reach {
     OtherShards,
 }
 
-/// Input that stands at a message. The messages after it that have the same publisher and subject
-/// are a *series*, which shares one match and one pass through the pipeline. The defaults are for a
-/// single message.
+/// Source of messages for the pipeline, positioned at the current message. A *series* consists of
+/// consecutive messages with the same publisher and subject. They share one match and one pass
+/// through the pipeline. The default methods describe a single message.
 pub(crate) trait Feed<'a> {
     const REACH: Reach;
 

@@ -24,10 +24,10 @@
 use super::Reach;
 use super::copy::Ending;
 use super::groups::{Among, Member, choose_member};
+use crate::engine::Edge;
 use crate::engine::parts::{Parts, apply_interest, send_batches};
 use crate::engine::peers::{Envelope, FORWARDS_MAX, GroupList};
-use crate::engine::{Edge, Mutant};
-use crate::interest::{MatchRef, Target};
+use crate::interest::{MatchRef, Receivers, Target};
 use crate::meter::{CHOICE_WORK, Meter};
 use crate::rng::Rng;
 use crate::shard_set::ShardSet;
@@ -51,13 +51,8 @@ pub(super) fn forward(
     ending: Ending,
 ) -> bool {
     let (own, mut way) = (parts.cx.shard, message.forwarded.unwrap_or_default());
-    let mutant = if reach == Reach::OtherShards {
-        Mutant::DroppedQueueMessage
-    } else {
-        Mutant::NoRechoice
-    };
-    if way.forwards >= FORWARDS_MAX || parts.cx.is_mutant(mutant) {
-        return parts.cx.is_mutant(mutant);
+    if way.forwards >= FORWARDS_MAX {
+        return false;
     }
     way.forwards += u16::from(reach != Reach::OtherShards);
     let mut groups = GroupList::default();
@@ -67,12 +62,8 @@ pub(super) fn forward(
         None
     } else {
         // The publisher's shard may have known interest changes that this one has not applied yet.
-        if !parts.cx.is_mutant(Mutant::StaleRechoice) {
-            apply_interest(parts, edge);
-        }
-        if parts.cx.is_mutant(Mutant::EndlessRechoice) {
-            way.tried = ShardSet::NONE;
-        } else if !announce_absence(parts, edge, &message) {
+        apply_interest(parts, edge);
+        if !announce_absence(parts, edge, &message) {
             way.tried.insert(own);
         }
         match find_members(parts, &message) {
@@ -101,9 +92,12 @@ pub(super) fn forward(
 
 /// Finds the receivers of a message. Returns `None` if this takes too long.
 fn find_members(parts: &mut Parts, message: &Envelope<'_>) -> Option<MatchRef> {
-    let found = parts
-        .interest
-        .try_match(message.account, message.subject, SEARCH_WORK_MAX);
+    let (interest, account, subject) = (&mut parts.interest, message.account, message.subject);
+    let mut found = interest.try_match(account, subject, SEARCH_WORK_MAX);
+    if let Some(found) = found.as_mut().filter(|_| message.is_imported) {
+        let own = interest.without_importers(Receivers::Set(*found), account, subject);
+        *found = interest.complete(own, account, subject);
+    }
     parts.cx.charge_interest(&mut parts.interest);
     found
 }

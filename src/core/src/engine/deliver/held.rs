@@ -20,6 +20,7 @@ use bytes::Bytes;
 use super::copy::{Ending, Progress, Scratch};
 use super::settle::{check_permit, settle};
 use super::{Blocked, Fanout};
+use crate::engine::Edge;
 use crate::engine::connections::{HeldInput, Wait};
 use crate::engine::output::{flush_large, flush_log};
 use crate::engine::parts::{Parts, send_batches};
@@ -27,8 +28,7 @@ use crate::engine::peers::{Envelope, GroupList, Groups};
 use crate::engine::refs::{ConnRef, Source};
 use crate::engine::schedule::policy::early_flush_bytes;
 use crate::engine::schedule::{Class, Job, Step};
-use crate::engine::{Edge, Mutant};
-use crate::interest::{HeldMatch, MatchRef, Receivers, SearchId};
+use crate::interest::{HeldMatch, MatchRef, SearchId};
 use crate::proto::{Run, RunShape};
 
 /// Most runs and searches of connections that are under way at once.
@@ -92,7 +92,6 @@ fn set_waiting(parts: &mut Parts, source: Source, waits: bool) {
     match source {
         Source::Lane(from) => parts.peers.set_blocked(from, waits),
         Source::Conn(conn) => match parts.connections.find_open(conn) {
-            Some(_) if parts.cx.is_mutant(Mutant::HastyPublisher) => {}
             Some(connection) if waits => connection.wait(Wait::Delivery),
             Some(connection) => connection.wake(&mut parts.cx, Wait::Delivery, Class::Busy),
             None => {}
@@ -104,10 +103,16 @@ impl HeldDeliveries {
     /// Returns how many more runs or searches may begin.
     #[inline]
     fn free_places(&self) -> usize {
-        match self.receiver_bytes > RECEIVER_BYTES_MAX {
-            true => 0,
-            false => PLACES_MAX.saturating_sub(self.places),
+        match self.has_memory() {
+            true => PLACES_MAX.saturating_sub(self.places),
+            false => 0,
         }
+    }
+
+    /// Returns whether another large match result may be held.
+    #[inline]
+    pub(super) fn has_memory(&self) -> bool {
+        self.receiver_bytes <= RECEIVER_BYTES_MAX
     }
 
     #[inline]
@@ -116,17 +121,13 @@ impl HeldDeliveries {
     }
 
     /// Checks that the match result `found` could be held.
-    #[inline(always)]
     pub(super) fn reserve(
         &mut self,
         parts: &mut Parts,
         source: Source,
-        found: Receivers,
+        found: MatchRef,
     ) -> Result<(), Blocked> {
-        if self.receiver_bytes > RECEIVER_BYTES_MAX
-            && let Receivers::Set(found) = found
-            && parts.interest.matched(found).0.bytes() > LARGE_RESULT_BYTES
-        {
+        if !self.has_memory() && parts.interest.matched(found).0.bytes() > LARGE_RESULT_BYTES {
             self.wait_for_place(parts, source);
             return Err(Blocked::Waiting);
         }
@@ -235,8 +236,8 @@ impl HeldDeliveries {
         Step::Done
     }
 
-    /// Moves a delivery that has stopped to the heap, and settles its first step. It
-    /// goes on at once if the share has not ended, and as a job otherwise.
+    /// Stores an interrupted delivery on the heap, and settles its first step. The delivery
+    /// continues at once if budget is left, and otherwise as a job.
     #[cold]
     #[inline(never)]
     pub(super) fn hold(
@@ -254,15 +255,10 @@ impl HeldDeliveries {
             progress,
         } = stopped;
         check_permit(&parts.connections, &mut message);
-        if message.request.is_none() && !parts.cx.is_mutant(Mutant::PermitForEachStep) {
+        if message.request.is_none() {
             message.request = scratch.requests.next_id(0);
         }
         let mut held = Held::new(parts, found, &message, run.as_ref(), progress);
-        if parts.cx.is_mutant(Mutant::SkipsReceiver) {
-            held.progress.next_plain = progress.next_plain.saturating_add(1);
-        } else if parts.cx.is_mutant(Mutant::ServesTwice) {
-            held.progress.next_plain = progress.next_plain.saturating_sub(1);
-        }
         scratch.swap_lists(&mut held.lists);
         settle(
             scratch,

@@ -1,11 +1,11 @@
-//! Adds a delivery to the sample of who sends to whom.
+//! Adds a delivery to the [traffic sample](crate::engine::flow_sample).
 
 use crate::engine::Flow;
 use crate::engine::parts::Parts;
 use crate::engine::refs::Origin;
 use crate::interest::Receivers;
 
-/// Most subscribers that one pick names.
+/// Maximum number of subscribers that are recorded for one sampled delivery.
 const RECEIVERS_MAX: usize = 8;
 
 /// Picks the message of `origin` if the shard has done enough work since the last pick.

@@ -22,7 +22,7 @@ use crate::shard_set::ShardSet;
 /// Why an operation cannot be handled now. It has had no effect, and is tried again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Blocked {
-    /// The connection must take a ticket for this lane.
+    /// The connection must wait for room in this lane.
     Room(FullLane),
     /// The source already has its reason to wait.
     Waiting,
@@ -60,19 +60,28 @@ impl Deliveries {
             Source::Conn(conn) => &mut parts.connections[conn.key()].hint,
             Source::Lane(from) => parts.peers.hint(from),
         };
-        #[cfg(feature = "mutants")]
-        let account = match parts.cx.is_mutant(Mutant::AccountlessCache) {
-            true => parts
-                .interest
-                .hinted_account(*hint, subject)
-                .unwrap_or(account),
-            false => account,
-        };
         let result =
             parts
                 .interest
                 .match_within(account, subject, hint, parts.cx.quota.search_work());
         result.map_err(|search| self.held.suspend_search(parts, source, search))
+    }
+
+    /// Like [`find_receivers`](Self::find_receivers), for a message that has passed a service
+    /// import. The importers of streams do not get it.
+    #[inline(never)]
+    pub(crate) fn find_own_receivers(
+        &mut self,
+        parts: &mut Parts,
+        source: Source,
+        account: AccountId,
+        subject: &[u8],
+    ) -> Result<Receivers, Blocked> {
+        let found = self.find_receivers(parts, source, account, subject)?;
+        Ok(match parts.cx.is_mutant(Mutant::PublicRequests) {
+            true => found,
+            false => parts.interest.without_importers(found, account, subject),
+        })
     }
 
     /// Reserves what the message of a connection needs: room in its lanes (rule K1), and memory in
@@ -95,13 +104,34 @@ impl Deliveries {
         parts
             .peers
             .reserve(&parts.cx, &mut parts.interest, edge, needs)?;
+        match self.held.has_memory() & parts.peers.has_own_room() {
+            true => Ok(()),
+            false => self.reserve_scarce(parts, source, found),
+        }
+    }
+
+    /// Decides about a message while the held deliveries or the own lane are at their limit.
+    #[cold]
+    fn reserve_scarce(
+        &mut self,
+        parts: &mut Parts,
+        source: Source,
+        found: Receivers,
+    ) -> Result<(), Blocked> {
+        let Receivers::Set(found) = found else {
+            return Ok(());
+        };
+        // A message for a queue group may have to be forwarded.
+        if !parts.interest.matched(found).0.groups.is_empty() {
+            parts.peers.reserve_own(&parts.cx)?;
+        }
         self.held.reserve(parts, source, found)
     }
 
-    /// Delivers `message` to the receivers in `found`, and as much of its series as needs no more
-    /// than copies.
+    /// Delivers `message` to the receivers in `found`, and the following messages of its
+    /// [series](Feed) that only need to be copied.
     ///
-    /// A client waits in front of a long run if too many of these are under way.
+    /// A long run does not start while too many others are unfinished. Its publisher then waits.
     ///
     /// A caller passes a message that it has built by value, so that it can stay in registers.
     #[inline(always)]
@@ -214,8 +244,9 @@ enum Stop<'a> {
     BeforeLongRun,
 }
 
-/// Sends `message` and its series to the other shards and copies them on this one, until one has a
-/// consequence or the allowance is used up. `message` is then the last one that was begun.
+/// Sends `message` and its [series](Feed) to the other shards, and copies them to the local
+/// subscribers. Stops when a message needs settling or the budget is spent. `message` is then the
+/// last message whose delivery has begun.
 ///
 /// # Cost
 /// `fanout` counts the work of each message, and the caller charges it.
@@ -231,7 +262,7 @@ fn copy_series<'a, F: Feed<'a>>(
     let is_local = F::REACH == Reach::ThisShard
         || F::REACH == Reach::AllShards && fanout.set.shards().is_empty();
     let (mut may_run, mut is_repeat) = (fanout.may_run(message, is_local), false);
-    // Nothing cheap announces a mixed run, so a series is only examined until that fails once.
+    // Looking for a run with mixed sizes is costly, so it ends at the first failure.
     let mut may_mix = has_series;
     loop {
         fanout.begin(message, F::REACH);
@@ -278,7 +309,7 @@ fn copy_series<'a, F: Feed<'a>>(
 /// at most once. The queue groups whose chosen member is on this shard are left in `fanout`.
 ///
 /// Returns whether the batches now end with this publisher and subject. `is_repeat` is that result
-/// for the previous message of the series.
+/// for the previous message of the [series](Feed).
 #[inline(always)]
 fn spread(
     fanout: &mut Fanout<'_>,

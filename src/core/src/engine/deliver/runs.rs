@@ -1,6 +1,6 @@
 //! Delivers a run of messages to each receiver at once.
 //!
-//! A [*run*](Run) is a series of publishes that lie one after the other in a buffer. Finding the
+//! A [*run*](Run) is a sequence of publishes that lie one after the other in a buffer. Finding the
 //! connection, counting and choosing the memory are done once for each run and receiver. The lines
 //! of several receivers often start with the same text, because similar clients use the same sids.
 //! The bytes are then written to memory once for all of them, and a large run is sent to their
@@ -82,8 +82,9 @@ impl<'a> Plan<'a> {
 }
 
 impl Fanout<'_> {
-    /// Returns whether the series that begins with `message` can contain runs. Each message for a
-    /// queue group needs its own choice, and a run in a batch has no headers.
+    /// Returns whether the [series](crate::engine::deliver::Feed) that begins with `message` can
+    /// contain runs. Each message for a queue group needs its own choice, and a run in a batch has
+    /// no headers.
     #[inline(always)]
     pub(super) fn may_run(&self, message: &Envelope<'_>, is_local: bool) -> bool {
         (self.set.groups.is_empty() || self.progress.reach == Reach::ThisShard)

@@ -10,18 +10,19 @@ use crate::engine::connections::Connections;
 use crate::engine::parts::Parts;
 use crate::engine::peers::{Envelope, Permit, Requests, Unanswered};
 use crate::engine::schedule::prices::{PERMIT_WORK, QUOTED_BYTE_WORK, TRACE_WORK};
-use crate::engine::{Edge, Level, Mutant};
+use crate::engine::{Edge, Level};
 use crate::permissions::ReplySubject;
 use crate::proto::encode;
 use crate::proto::route::split_stream_reply;
 use crate::quote::Printable;
+use crate::subject::is_jetstream_api;
 
 /// Most work for the search of a requester's own subscriptions, which is not divided. This is
 /// enough for about 300 000 ordinary ones.
 const OWN_SEARCH_WORK_MAX: usize = 32 * 1024 * 1024;
 
-/// Settles a step of the delivery of `message`. In a series, this is the last message of the step,
-/// because the first consequence ends it.
+/// Settles a step of the delivery of `message`. In a [series](crate::engine::deliver::Feed),
+/// `message` is the last one that was delivered, because only that one can need settling.
 #[inline(never)]
 pub(super) fn settle(
     scratch: &mut Scratch,
@@ -59,7 +60,6 @@ pub(super) fn settle(
     };
     if message.wants_no_responders
         && !is_forwarded
-        && !(parts.cx.is_mutant(Mutant::UnreportedRequest) && progress.reach == Reach::ThisShard)
         && let Some(reply) = message.line().reply
     {
         let (request, subject) = (message.request, message.subject);
@@ -91,16 +91,19 @@ fn throttle(parts: &mut Parts, message: &Envelope<'_>, progress: &Progress) {
         .lagging
         .and_then(|reader| connections.find_open(reader));
     match (progress.reach, reader) {
-        (Reach::AllShards, reader) => {
-            // The protocol line counts, too. Otherwise empty messages would never use up the
-            // credit.
-            let len = b"PUB  9\r\n\r\n".len() + message.subject.len() + message.body_len;
+        (Reach::AllShards, reader) if origin.shard == cx.shard => {
             let reader = reader.map(|reader| reader.id().key());
+            let len = message.subject.len() + message.body_len;
             connections.throttle(cx, origin.conn, len, reader);
         }
-        (Reach::ThisShard, Some(reader)) if message.forwarded.is_none() => {
+        // A reply through an import passes the requester's shard, and may return to that of its
+        // publisher.
+        (Reach::AllShards | Reach::ThisShard, Some(reader)) if message.forwarded.is_none() => {
             reader.add_waiting_publisher(origin);
-            peers.notify_publisher(origin, true);
+            match origin.shard == cx.shard {
+                true => connections.handle_lag_notice(cx, origin.conn, true),
+                false => peers.notify_publisher(origin, true),
+            }
         }
         _ => {}
     }
@@ -137,7 +140,10 @@ fn handle_watched(scratch: &mut Scratch, parts: &mut Parts, message: &Envelope<'
     scratch.duplicate_check += 1;
     let (line, check) = (message.line(), scratch.duplicate_check);
     let shown = |reply| split_stream_reply(reply).map_or(reply, |(reply, _)| reply);
-    let permitted = line.reply.filter(|_| message.permit == Permit::Granted);
+    // A response to the JetStream API would be a request in the name of the responder.
+    let is_permitted =
+        |reply: &&[u8]| message.permit == Permit::Granted && !is_jetstream_api(reply);
+    let permitted = line.reply.filter(is_permitted);
     let mut permitted = permitted.map(shown).map(ReplySubject::new);
     let reply_len = line.reply.map_or(0, <[u8]>::len);
     for id in scratch.watched.drain(..) {

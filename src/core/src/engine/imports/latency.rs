@@ -1,17 +1,19 @@
 //! Reports about the response times of an exported service, in the form of nats-server.
 //!
-//! The requester's shard measures from the import of a request to its first reply.
+//! The requester's shard measures from the import of a request to its first reply. The responder's
+//! shard adds what it knows about that client (`measurements.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::publish_report;
 use super::request_info::{RequestInfo, lines};
-use crate::accounts::{AccountId, Sampling, ServiceImport};
+use crate::accounts::{AccountId, ResponseType, Sampling, ServiceImport};
 use crate::engine::Edge;
 use crate::engine::parts::Parts;
 use crate::engine::schedule::prices::IMPORT_WORK;
@@ -46,8 +48,36 @@ pub(super) struct Tracking {
     exporter: AccountId,
     subject: Arc<str>,
     start: Time,
+    /// Time of the first reply. It is `start` until then.
+    end: Time,
     requester: Box<RawValue>,
+    /// Round-trip time of the requester in nanoseconds, or 0 if it is unknown.
+    requester_rtt: u64,
     headers: Option<Box<RawValue>>,
+    /// Whether the reply subject asks for a measurement of the responder.
+    is_measured: bool,
+    responder: Option<Responder>,
+}
+
+/// What the responder's shard or server has measured. Times are in nanoseconds.
+#[derive(Debug)]
+pub(super) struct Responder {
+    info: Box<RawValue>,
+    /// Round-trip time, or 0 if it is unknown.
+    rtt: u64,
+    /// Time that the responder has taken, if it is on another server.
+    service: Option<u64>,
+}
+
+impl Responder {
+    pub(super) fn new(info: Box<RawValue>, service: Option<u64>) -> Self {
+        #[derive(Deserialize)]
+        struct Times {
+            rtt: u64,
+        }
+        let rtt = serde_json::from_str(info.get()).map_or(0, |it: Times| it.rtt);
+        Responder { info, rtt, service }
+    }
 }
 
 /// Returns the tracing headers of a request, if they ask for a sample.
@@ -98,15 +128,51 @@ impl Tracking {
             exporter: import.exporter,
             subject: Arc::clone(&latency.subject),
             start: now,
+            end: now,
             requester: to_raw_value(requester).ok()?,
+            requester_rtt: requester.rtt.unwrap_or(0),
             headers,
+            // Each part of a streamed response would cause a measurement.
+            is_measured: import.response == ResponseType::Singleton,
+            responder: None,
         }))
+    }
+
+    pub(super) fn exporter(&self) -> AccountId {
+        self.exporter
+    }
+
+    /// Returns whether the report needs a measurement of the responder that it does not have.
+    pub(super) fn lacks_responder(&self) -> bool {
+        self.is_measured && self.responder.is_none()
+    }
+
+    pub(super) fn add_responder(&mut self, responder: Responder) {
+        self.responder = Some(responder);
+    }
+
+    pub(super) fn record_reply(&mut self, now: Time) {
+        self.end = now;
+    }
+
+    /// Returns the times of the service, of the servers and of the whole request, in nanoseconds.
+    fn times(&self) -> [u64; 3] {
+        let measured = self.end.since(self.start).as_nanos() as u64;
+        let responder = self.responder.as_ref();
+        let rest = measured.saturating_sub(responder.map_or(0, |it| it.rtt));
+        let service = responder.and_then(|it| it.service).unwrap_or(rest);
+        [
+            service,
+            rest.saturating_sub(service),
+            measured + self.requester_rtt,
+        ]
     }
 
     pub(super) fn bytes(&self) -> usize {
         size_of::<Self>()
             + self.requester.get().len()
             + self.headers.as_ref().map_or(0, |it| it.get().len())
+            + self.responder.as_ref().map_or(0, |it| it.info.get().len())
     }
 
     /// Publishes the report in the exporter's account.
@@ -129,25 +195,25 @@ impl Tracking {
         let id: String = (0..22)
             .map(|_| char::from(DIGITS[rng.below(DIGITS.len())]))
             .collect();
-        let nanos = if is_answered {
-            cx.now.0.saturating_sub(self.start.0)
-        } else {
-            0
-        };
+        let [service, system, total] = if is_answered { self.times() } else { [0; 3] };
+        let age = cx.now.since(self.start) + Duration::from_nanos(self.requester_rtt);
         let mut report = json!({
             "type": "io.nats.server.metric.v1.service_latency",
             "id": id,
             "timestamp": edge.timestamp(Duration::ZERO),
             "status": code,
             "requestor": self.requester,
-            "start": edge.timestamp(cx.now.since(self.start)),
-            "service": nanos,
-            "system": 0,
-            "total": nanos,
+            "start": edge.timestamp(age),
+            "service": service,
+            "system": system,
+            "total": total,
         });
         match cx.config.accounts.get(self.exporter) {
             Some(exporter) if is_answered => {
-                report["responder"] = json!({"acc": **exporter.name()})
+                report["responder"] = match &self.responder {
+                    Some(responder) => json!(responder.info),
+                    None => json!({"acc": **exporter.name()}),
+                }
             }
             Some(_) => report["description"] = description.into(),
             None => return,

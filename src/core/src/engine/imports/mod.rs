@@ -7,11 +7,13 @@
 //!   PUB _R_.….<shard>.… ──> that shard ──> inbox                   in the importer's account
 //! ```
 //!
-//! Each new message passes through the delivery pipeline like any other. A PUB that causes several
-//! is a *journey* (`journey.rs`), which may have to wait between two of them.
+//! Each new message passes through the delivery pipeline like any other, but reaches no importer of
+//! a stream. An [`ImportPlan`] lets the publisher wait between two of these messages.
 
-mod journey;
+mod answer;
 mod latency;
+mod measurements;
+mod plan;
 mod replies;
 mod request_info;
 
@@ -22,26 +24,37 @@ use super::connections::Connection;
 use super::context::Context;
 use super::deliver::{Blocked, Deliveries, Feed, Reach};
 use super::parts::Parts;
-use super::peers::{Detour, Envelope, Permit, Unanswered};
+use super::peers::{Detour, Envelope};
 use super::refs::{ConnRef, Origin, Source};
 use super::schedule::prices::IMPORT_WORK;
-use crate::accounts::{AccountId, ResponseType};
+use crate::accounts::AccountId;
 use crate::interest::{ConnKey, Receivers};
 use crate::rng::Rng;
 use crate::time::Time;
-pub(crate) use journey::Journey;
+use answer::Hop;
 use latency::Status;
+use measurements::Measurements;
+pub(crate) use measurements::{measured_shard, measurement_subject};
+pub(crate) use plan::ImportPlan;
 use replies::{Replies, ReplyId};
+
+/// Largest capacity in bytes of a buffer that is kept for the next message.
+const BUFFER_BYTES_KEPT: usize = 256 * 1024;
 
 /// Owner of the imported requests of a shard.
 #[derive(Debug)]
 pub(crate) struct Imports {
     replies: Replies,
-    /// Journeys of the connections that wait.
-    unfinished: BTreeMap<ConnKey, Journey>,
-    /// Buffers for the next journey.
-    spare: Journey,
-    /// Buffers for the headers and the tail of a request.
+    measurements: Measurements,
+    /// Earliest deadline of `replies` and `measurements`, which each turn reads.
+    deadline: Time,
+    /// Plans of the connections that wait.
+    unfinished: BTreeMap<ConnKey, ImportPlan>,
+    /// Buffers for the next plan.
+    spare: ImportPlan,
+    /// Buffer for the imports that a reply passes.
+    hops: Vec<Hop>,
+    /// Buffers for the headers and the tail of a new message.
     headers: Vec<u8>,
     tail: Vec<u8>,
     rng: Rng,
@@ -59,19 +72,27 @@ impl Feed<'_> for Single {
 }
 
 /// Returns whether a message can need [`Imports`] although its account has neither mappings nor
-/// imports: built-in imports begin with `$`, and any account can export a service.
+/// imports: it may use a built-in import, answer a request, or have a reserved subject.
 #[inline(always)]
 pub(crate) fn is_special(subject: &[u8]) -> bool {
-    matches!(subject, [b'$', ..] | [b'_', b'R', b'_', ..])
+    matches!(
+        subject,
+        [b'$', ..] | [b'_', b'R', b'_', ..] | [b'_', b'G', b'R', ..]
+    )
 }
 
 /// Returns the shard that waits for a reply on `subject`, if that is a reply subject of this
 /// server.
 #[inline]
 pub(crate) fn reply_shard(parts: &Parts, subject: &[u8]) -> Option<u16> {
-    let rest = subject.strip_prefix(parts.cx.config.accounts.reply_prefix())?;
-    let (shard, _) = ReplyId::parse(rest)?;
+    let (shard, _) = parse_reply(&parts.cx, subject)?;
     (shard == parts.cx.shard || parts.peers.others().contains(shard)).then_some(shard)
+}
+
+/// Returns the shard and the request that a reply subject of this server names.
+fn parse_reply(cx: &Context, subject: &[u8]) -> Option<(u16, ReplyId)> {
+    let rest = subject.strip_prefix(cx.config.accounts.reply_prefix())?;
+    ReplyId::parse(measurements::without_mark(rest))
 }
 
 /// Returns the origin of a message that no connection of this shard has published.
@@ -90,8 +111,11 @@ impl Imports {
     pub(crate) fn new(seed: u64) -> Self {
         Imports {
             replies: Replies::new(seed),
+            measurements: Measurements::new(seed),
+            hops: Vec::new(),
+            deadline: Time::NEVER,
             unfinished: BTreeMap::new(),
-            spare: Journey::default(),
+            spare: ImportPlan::default(),
             headers: Vec::new(),
             tail: Vec::new(),
             rng: Rng::new(!seed),
@@ -111,90 +135,58 @@ impl Imports {
         (detour, message): (Detour, &Envelope<'_>),
     ) -> Result<(), Blocked> {
         let source = Source::Lane(from);
-        if detour != Detour::Reply {
-            return publish(deliveries, parts, edge, source, *message, detour).map(drop);
-        }
-        if !self.answer(deliveries, parts, edge, source, message)?
-            && let Some(reply) = message.line().reply.filter(|_| message.wants_no_responders)
-        {
-            let report = Unanswered {
-                origin: message.origin,
-                request: None,
-                subject: message.subject,
-                reply,
-            };
-            deliveries.handle_unanswered(parts, edge, &report);
+        match detour {
+            Detour::Reply => self.answer(deliveries, parts, edge, source, message)?,
+            Detour::Measurement => self.add_measurement(parts, edge, message),
+            Detour::Publish | Detour::Report => {
+                let (account, subject) = (message.account, message.subject);
+                let found = match message.is_imported {
+                    true => deliveries.find_own_receivers(parts, source, account, subject)?,
+                    false => deliveries.find_receivers(parts, source, account, subject)?,
+                };
+                publish(deliveries, parts, edge, (source, detour), found, *message);
+            }
         }
         Ok(())
-    }
-
-    /// Passes the reply to a request of this shard to the requester. Returns `false` if no such
-    /// request is open.
-    fn answer(
-        &mut self,
-        deliveries: &mut Deliveries,
-        parts: &mut Parts,
-        edge: &mut impl Edge,
-        source: Source,
-        message: &Envelope<'_>,
-    ) -> Result<bool, Blocked> {
-        parts.cx.quota.charge(IMPORT_WORK);
-        let rest = message
-            .subject
-            .strip_prefix(parts.cx.config.accounts.reply_prefix());
-        let Some((_, id)) = rest.and_then(ReplyId::parse) else {
-            return Ok(false);
-        };
-        let Some(request) = self.replies.find(id, message.account, parts.cx.now) else {
-            return Ok(false);
-        };
-        let origin = match source {
-            Source::Conn(_) => message.origin,
-            Source::Lane(_) => no_publisher(&parts.cx),
-        };
-        let reply = Envelope {
-            headers_len: message.headers_len,
-            shared_body: message.shared_body,
-            is_from_stream: message.is_from_stream,
-            // The responder must not open subjects of another account.
-            permit: Permit::Denied,
-            ..Envelope::plain(
-                id.importer,
-                origin,
-                &request.reply,
-                message.tail,
-                message.body_len,
-            )
-        };
-        let is_received = publish(deliveries, parts, edge, source, reply, Detour::Reply)?;
-        let is_last = request.import.response == ResponseType::Singleton || message.body_len == 0;
-        if let Some(tracking) = self.replies.count_reply(id, is_last) {
-            let status = if is_received {
-                Status::Answered
-            } else {
-                Status::RequesterGone
-            };
-            tracking.report(parts, edge, &mut self.rng, status);
-        }
-        Ok(true)
     }
 
     /// Returns when [`expire`](Self::expire) has work.
     #[inline]
     pub(crate) fn next_deadline(&self) -> Time {
-        self.replies.next_sweep()
+        self.deadline
+    }
+
+    /// Must follow each addition of a request or an unfinished report.
+    fn update_deadline(&mut self) {
+        self.deadline = self
+            .replies
+            .next_sweep()
+            .min(self.measurements.next_deadline());
     }
 
     /// Ends the requests that have not got their reply in time, until the share ends.
     #[cold]
     pub(crate) fn expire(&mut self, parts: &mut Parts, edge: &mut impl Edge) {
+        self.report_overdue(parts, edge);
         while self.replies.next_sweep() <= parts.cx.now {
             parts.cx.quota.charge(IMPORT_WORK);
-            if let Some(tracking) = self.replies.sweep_one(parts.cx.now) {
+            if !parts.peers.has_own_room() {
+                self.replies.pause_sweep(parts.cx.now);
+            } else if let Some(tracking) = self.replies.sweep_one(parts.cx.now) {
                 tracking.report(parts, edge, &mut self.rng, Status::Late);
             }
             if parts.cx.quota.is_spent(edge) {
                 break;
+            }
+        }
+        self.update_deadline();
+    }
+
+    /// Frees the buffers if a large message has made them grow.
+    fn trim_buffers(&mut self) {
+        for buffer in [&mut self.headers, &mut self.tail] {
+            if buffer.capacity() > BUFFER_BYTES_KEPT {
+                *buffer = Vec::new();
             }
         }
     }
@@ -206,38 +198,25 @@ impl Imports {
     }
 }
 
-/// Delivers a reply or a report on all shards. Returns whether it has receivers.
+/// Delivers a reply or a report to the receivers in `found`, on all shards.
 ///
-/// A connection waits for room in its lanes. A lane must never do that, so its message is
-/// postponed. `taken` tells which kind of record it has come from.
+/// A connection must have reserved room. A lane must never wait for that, so its message is
+/// postponed if there is none. `taken` tells which kind of record it has come from.
 fn publish(
     deliveries: &mut Deliveries,
     parts: &mut Parts,
     edge: &mut impl Edge,
-    source: Source,
+    (source, taken): (Source, Detour),
+    found: Receivers,
     message: Envelope<'_>,
-    taken: Detour,
-) -> Result<bool, Blocked> {
-    let found = deliveries.find_receivers(parts, source, message.account, message.subject)?;
-    let (shards, is_received) = (parts.interest.shards(found), has_receivers(parts, found));
+) {
+    let shards = parts.interest.shards(found);
     parts.cx.charge_interest(&mut parts.interest);
-    // In a chain of imports, the reply subject is that of the request before.
-    let goes_on = reply_shard(parts, message.subject) == Some(parts.cx.shard);
-    if let Source::Conn(_) = source {
-        deliveries.reserve(parts, edge, source, found)?;
-    } else if parts
-        .peers
-        .postpone_if_blocked(&mut parts.cx, edge, shards, (taken, &message))
-    {
-        return Ok(true);
-    }
-    if is_received {
+    let is_postponed = matches!(source, Source::Lane(_))
+        && (parts.peers).postpone_if_blocked(&mut parts.cx, edge, shards, (taken, &message));
+    if !is_postponed && has_receivers(parts, found) {
         deliveries.deliver(parts, edge, found, message, &mut Single(source));
     }
-    if goes_on {
-        parts.peers.postpone(&mut parts.cx, Detour::Reply, &message);
-    }
-    Ok(is_received || goes_on)
 }
 
 /// Returns whether a subscription is known on any shard.
@@ -249,11 +228,22 @@ pub(crate) fn has_receivers(parts: &mut Parts, found: Receivers) -> bool {
     }
 }
 
+/// Returns a message of the server. Its tail is encoded in `buffer`.
+fn server_message<'a>(
+    cx: &Context,
+    (account, subject): (AccountId, &'a [u8]),
+    body: &[u8],
+    buffer: &'a mut Vec<u8>,
+) -> Envelope<'a> {
+    let size = body.len().to_string();
+    let tail = Envelope::write_tail(buffer, [None, None], size.as_bytes(), Some(body));
+    Envelope::plain(account, no_publisher(cx), subject, tail, body.len())
+}
+
 /// Publishes a message of the server in `account` later in the turn.
 fn publish_report(parts: &mut Parts, account: AccountId, subject: &[u8], body: &[u8]) {
-    let (mut tail, size, origin) = (Vec::new(), body.len().to_string(), no_publisher(&parts.cx));
-    let tail = Envelope::write_tail(&mut tail, [None, None], size.as_bytes(), Some(body));
-    let message = Envelope::plain(account, origin, subject, tail, body.len());
+    let mut buffer = Vec::new();
+    let message = server_message(&parts.cx, (account, subject), body, &mut buffer);
     parts
         .peers
         .postpone(&mut parts.cx, Detour::Report, &message);

@@ -1,35 +1,38 @@
 //! Imported requests that wait for their reply, and the reply subjects that name them.
 //!
 //! A reply subject is `_R_.<server>.<shard>.<importer>-<deadline>-<secret>`, with hexadecimal
-//! numbers. Its last token is the key of the request. Nobody can guess the secret, and only the
-//! exporter's account can use it.
+//! numbers. The fourth token is the key of the request. Nobody can guess the secret, and only the
+//! account that has got the request can use it. `.<server>.T` follows if the latency is measured.
+//!
+//! A reply that has a reply subject counts as a request in the other direction.
 //!
 //! The memory is limited for each importing account, and for the shard. A new request beyond a
 //! limit replaces those of its own account that would expire first.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ahash::RandomState;
 
 use super::latency::Tracking;
-use crate::accounts::{AccountId, ServiceImport};
+use crate::accounts::{AccountId, ResponseType, ServiceImport};
 use crate::interest::ConnKey;
 use crate::time::Time;
 
-/// Most memory for the requests of one account on one shard, in bytes. This is about 50 000.
+/// Most memory for the requests of one account on one shard, in bytes. This is about 45 000.
 const ACCOUNT_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Most memory for all requests on one shard, in bytes. Beyond it, an account keeps only its share.
 const SHARD_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Memory of a request without its texts, in bytes.
-const REQUEST_BYTES: usize = 128;
+const REQUEST_BYTES: usize = 160;
 /// Most requests that are visited to find those of one connection.
 const SEARCHED_REQUESTS_MAX: usize = 1024;
 /// Time between two searches for expired requests. A late reply is refused even before that.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Key of a request. The order is by account, and then by time.
+/// Name of a request in its reply subject. The order is by account, and then by time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ReplyId {
     pub(super) importer: AccountId,
@@ -65,7 +68,7 @@ impl ReplyId {
         }
     }
 
-    /// Reads what [`write`](Self::write) has appended.
+    /// Reads what [`write`](Self::write) has appended, and returns it with the shard.
     pub(super) fn parse(text: &[u8]) -> Option<(u16, Self)> {
         let mut words = text.split(|byte| matches!(byte, b'.' | b'-'));
         let mut number = || {
@@ -90,10 +93,14 @@ impl ReplyId {
 #[derive(Debug)]
 pub(super) struct Request {
     pub(super) import: Arc<ServiceImport>,
-    /// Connection that has published the request.
-    pub(super) requester: ConnKey,
-    /// Reply subject in the importer's account.
-    pub(super) reply: Box<[u8]>,
+    /// Account whose clients may reply.
+    pub(super) responder: AccountId,
+    /// Connection that has published the request. `None` if the request is itself a reply.
+    pub(super) requester: Option<ConnKey>,
+    /// Reply subject in the requester's account.
+    pub(super) reply: Rc<[u8]>,
+    /// Time from which a reply is refused. Each part of a streamed response postpones it.
+    pub(super) expires: Time,
     pub(super) tracking: Option<Box<Tracking>>,
 }
 
@@ -105,14 +112,18 @@ impl Request {
 
 #[derive(Debug)]
 pub(super) struct Replies {
+    /// Requests by account and deadline. The deadline in a key can be earlier than
+    /// [`Request::expires`], and is corrected when the request is the first of its account.
     requests: BTreeMap<ReplyId, Request>,
+    /// Deadlines in the keys that have been corrected, by their secrets.
+    postponed: BTreeMap<u64, Time>,
     /// Memory of the requests of each importer that has had some since the last search.
     account_bytes: BTreeMap<AccountId, usize>,
     bytes: usize,
     secrets: RandomState,
     count: u64,
     next_sweep: Time,
-    /// Account at which the search for expired requests goes on.
+    /// Account at which the search for expired requests continues.
     swept: AccountId,
 }
 
@@ -120,6 +131,7 @@ impl Replies {
     pub(super) fn new(seed: u64) -> Self {
         Replies {
             requests: BTreeMap::new(),
+            postponed: BTreeMap::new(),
             account_bytes: BTreeMap::new(),
             bytes: 0,
             secrets: RandomState::with_seeds(
@@ -141,13 +153,13 @@ impl Replies {
     pub(super) fn may_have(&self, account: AccountId, key: ConnKey) -> bool {
         let all = self.requests.range(ReplyId::first_of(account)..);
         let mut own = all.take_while(|(id, _)| id.importer == account).enumerate();
-        own.any(|(at, (_, request))| at >= SEARCHED_REQUESTS_MAX || request.requester == key)
+        own.any(|(at, (_, request))| at >= SEARCHED_REQUESTS_MAX || request.requester == Some(key))
     }
 
     /// Adds a request of `importer`. Also returns the number of older ones that have made room.
     ///
     /// # Cost
-    /// Logarithmic. Each request is removed once.
+    /// Logarithmic. Each request is removed once, and moved at most once for each reply.
     pub(super) fn add(
         &mut self,
         importer: AccountId,
@@ -165,14 +177,16 @@ impl Replies {
         // An account far above its share shrinks in small steps.
         let mut surplus = used.saturating_sub(bytes_max).min(2 * bytes);
         while surplus > 0
-            && let Some(oldest) = self.first(importer).and_then(|id| self.remove(id))
+            && let Some(key) = self.first(importer)
         {
-            (surplus, dropped) = (surplus.saturating_sub(oldest.bytes()), dropped + 1);
+            if let Some(oldest) = self.remove_unless_postponed(key) {
+                (surplus, dropped) = (surplus.saturating_sub(oldest.bytes()), dropped + 1);
+            }
         }
         self.count += 1;
         let id = ReplyId {
             importer,
-            deadline: now + request.import.threshold,
+            deadline: request.expires,
             secret: self.secrets.hash_one(self.count),
         };
         self.requests.insert(id, request);
@@ -180,24 +194,58 @@ impl Replies {
         (id, dropped)
     }
 
-    /// Returns the request that a message in the account `exporter` answers.
-    pub(super) fn find(&self, id: ReplyId, exporter: AccountId, now: Time) -> Option<&Request> {
-        let request = self.requests.get(&id);
-        request.filter(|request| request.import.exporter == exporter && now < id.deadline)
+    /// Returns the request that a message in the account `responder` answers.
+    pub(super) fn find(&self, id: ReplyId, responder: AccountId, now: Time) -> Option<&Request> {
+        let request = self.requests.get(&self.key_of(id));
+        request.filter(|request| request.responder == responder && now < request.expires)
     }
 
-    /// Records a reply. Returns what must be reported about it, which only the first one has.
-    pub(super) fn count_reply(&mut self, id: ReplyId, is_last: bool) -> Option<Box<Tracking>> {
-        if is_last {
-            return self.remove(id)?.tracking;
-        }
-        let tracking = self.requests.get_mut(&id)?.tracking.take()?;
+    /// Takes the measurement out of a request.
+    pub(super) fn take_tracking(&mut self, id: ReplyId) -> Option<Box<Tracking>> {
+        let tracking = self.requests.get_mut(&self.key_of(id))?.tracking.take()?;
         self.release(id.importer, tracking.bytes());
         Some(tracking)
     }
 
+    /// Lets `change` update the measurement of a request, if it has one.
+    pub(super) fn update_tracking(&mut self, id: ReplyId, change: impl FnOnce(&mut Tracking)) {
+        let request = self.requests.get_mut(&self.key_of(id));
+        if let Some(tracking) = request.and_then(|it| it.tracking.as_deref_mut()) {
+            let before = tracking.bytes();
+            change(tracking);
+            let after = tracking.bytes();
+            *self.account_bytes.entry(id.importer).or_default() += after;
+            self.bytes += after;
+            self.release(id.importer, before);
+        }
+    }
+
+    /// Records a reply. The request ends if it has a single response, or if the reply `is_empty`.
+    /// Otherwise a reply that `is_received` restarts the threshold.
+    pub(super) fn count_reply(
+        &mut self,
+        id: ReplyId,
+        is_empty: bool,
+        is_received: bool,
+        now: Time,
+    ) {
+        let key = self.key_of(id);
+        match self.requests.get_mut(&key) {
+            Some(request) if is_empty || request.import.response == ResponseType::Singleton => {
+                self.remove(key);
+            }
+            Some(request) if is_received => request.expires = now + request.import.threshold,
+            _ => {}
+        }
+    }
+
     pub(super) fn next_sweep(&self) -> Time {
         self.next_sweep
+    }
+
+    /// Interrupts the search for expired requests.
+    pub(super) fn pause_sweep(&mut self, now: Time) {
+        self.next_sweep = now + SWEEP_INTERVAL;
     }
 
     /// Removes one expired request, or passes one account. Returns what must be reported.
@@ -212,7 +260,7 @@ impl Replies {
             return None;
         };
         match self.first(account) {
-            Some(id) if id.deadline <= now => return self.remove(id)?.tracking,
+            Some(key) if key.deadline <= now => return self.remove_unless_postponed(key)?.tracking,
             Some(_) => {}
             None => drop(self.account_bytes.remove(&account)),
         }
@@ -231,10 +279,29 @@ impl Replies {
         (id.importer == importer).then_some(id)
     }
 
-    fn remove(&mut self, id: ReplyId) -> Option<Request> {
-        let request = self.requests.remove(&id)?;
-        self.release(id.importer, request.bytes());
+    /// Returns the present key of the request that a reply subject names.
+    fn key_of(&self, id: ReplyId) -> ReplyId {
+        let deadline = self.postponed.get(&id.secret).map_or(id.deadline, |at| *at);
+        ReplyId { deadline, ..id }
+    }
+
+    fn remove(&mut self, key: ReplyId) -> Option<Request> {
+        let request = self.requests.remove(&key)?;
+        self.postponed.remove(&key.secret);
+        self.release(key.importer, request.bytes());
         Some(request)
+    }
+
+    /// Removes a request. If its key has an outdated deadline, this corrects the key instead.
+    fn remove_unless_postponed(&mut self, key: ReplyId) -> Option<Request> {
+        let deadline = self.requests.get(&key)?.expires;
+        if deadline == key.deadline {
+            return self.remove(key);
+        }
+        let request = self.requests.remove(&key)?;
+        self.requests.insert(ReplyId { deadline, ..key }, request);
+        self.postponed.insert(key.secret, deadline);
+        None
     }
 
     fn release(&mut self, importer: AccountId, bytes: usize) {

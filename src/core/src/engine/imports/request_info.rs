@@ -17,13 +17,13 @@ const FIRST_LINE: &[u8] = b"NATS/1.0";
 #[derive(Debug, Serialize)]
 pub(super) struct RequestInfo<'a> {
     /// Account of the client.
-    acc: &'a str,
+    pub(super) acc: &'a str,
     /// Account that has imported the service, if the request has passed other imports before.
     #[serde(skip_serializing_if = "Option::is_none")]
     svc: Option<&'a str>,
     /// Round-trip time of the client in nanoseconds, once it has answered a PING.
     #[serde(skip_serializing_if = "Option::is_none")]
-    rtt: Option<u64>,
+    pub(super) rtt: Option<u64>,
     #[serde(skip_serializing_if = "str::is_empty")]
     server: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -95,33 +95,90 @@ pub(super) fn lines(headers: &[u8]) -> impl Iterator<Item = &[u8]> {
     lines.filter(|line| !line.is_empty())
 }
 
-/// Appends a header block with the client's `headers`, followed by `info`. The block is well-formed
+/// Returns whether a line has the name of the header anywhere, and in any case.
+///
+/// # Cost
+/// Linear in the length of the line.
+fn mentions_name(line: &[u8]) -> bool {
+    line.windows(NAME.len())
+        .any(|it| it.eq_ignore_ascii_case(NAME))
+}
+
+/// Returns whether a reader could take a line for the header itself. Some readers also end a line
+/// at a CR, or ignore blanks around a name.
+///
+/// # Cost
+/// Linear in the length of the line.
+fn is_forged(line: &[u8]) -> bool {
+    line.split(|&byte| byte == b'\r').any(|part| {
+        let name = part.split(|&byte| byte == b':').next().unwrap_or_default();
+        name.trim_ascii().eq_ignore_ascii_case(NAME)
+    })
+}
+
+/// Appends a header block with the client's `headers` and with `info`. The block is well-formed
 /// even if that of the client is not.
+///
+/// `info` usually comes last. But nats-server 2.9 reads the header where it first finds the name,
+/// so `info` precedes every line that mentions the name.
 ///
 /// # Cost
 /// Linear in the length of `headers`, which the caller charges.
 pub(super) fn write_headers(out: &mut Vec<u8>, headers: &[u8], info: &impl Serialize) {
-    // Some readers find the name anywhere in a line, and in any case.
-    let is_forged = |line: &&[u8]| {
-        line.windows(NAME.len())
-            .any(|it| it.eq_ignore_ascii_case(NAME))
+    let push_line = |out: &mut Vec<u8>, line: &[u8]| {
+        out.extend_from_slice(line);
+        out.extend_from_slice(b"\r\n");
     };
     let mut lines = lines(headers).filter(|line| !is_forged(line)).peekable();
     let first = lines.next_if(|line| line.starts_with(FIRST_LINE));
-    for line in [first.unwrap_or(FIRST_LINE)].into_iter().chain(lines) {
-        out.extend_from_slice(line);
-        out.extend_from_slice(b"\r\n");
+    push_line(
+        out,
+        first
+            .filter(|line| !mentions_name(line))
+            .unwrap_or(FIRST_LINE),
+    );
+    while let Some(line) = lines.next_if(|line| !mentions_name(line)) {
+        push_line(out, line);
     }
     out.extend_from_slice(NAME);
     out.extend_from_slice(b": ");
     // Texts and numbers can always be written, and JSON has no line breaks in them.
     let _ = serde_json::to_writer(&mut *out, info);
-    out.extend_from_slice(b"\r\n\r\n");
+    out.extend_from_slice(b"\r\n");
+    // A line that begins with a blank would continue the value.
+    for line in lines.skip_while(|line| line[0].is_ascii_whitespace()) {
+        push_line(out, line);
+    }
+    out.extend_from_slice(b"\r\n");
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn line_that_mentions_the_header_stays_behind_it() {
+        for (lines, behind) in [
+            (
+                "X-Nats-Request-Info: 1\r\nB: 2\r\n",
+                "X-Nats-Request-Info: 1\r\nB: 2\r\n",
+            ),
+            (
+                "B: see nats-request-info\r\n",
+                "B: see nats-request-info\r\n",
+            ),
+            (" x Nats-Request-Info: 1\r\nB: 2\r\n", "B: 2\r\n"),
+        ] {
+            let mut block = Vec::new();
+            write_headers(
+                &mut block,
+                format!("NATS/1.0\r\nA: 1\r\n{lines}\r\n").as_bytes(),
+                &7,
+            );
+            let expected = format!("NATS/1.0\r\nA: 1\r\nNats-Request-Info: 7\r\n{behind}\r\n");
+            assert_eq!(String::from_utf8_lossy(&block), expected);
+        }
+    }
 
     #[test]
     fn client_cannot_forge_or_hide_the_header() {

@@ -10,7 +10,7 @@ use crate::engine::peers::{Envelope, Notice, Reader, Record};
 use crate::engine::refs::Source;
 use crate::engine::routes::Routes;
 use crate::engine::schedule::policy::{BATCHES_PER_TURN, QUIET_BYTES_MAX};
-use crate::engine::schedule::{Class, Share};
+use crate::engine::schedule::{Class, Mode, Share};
 use crate::engine::{Edge, Engine, Lane, Mutant, TurnPart};
 use crate::interest::{ConnKey, PRELOADED_SUBJECTS};
 use crate::proto::{Op, Run};
@@ -77,26 +77,25 @@ impl<'a> Feed<'a> for Records<'a, '_> {
 impl Engine {
     /// Delivers messages from the lanes. Each has a share of its own.
     #[inline]
-    pub(in crate::engine) fn receive_batches(&mut self, edge: &mut impl Edge) {
+    pub(in crate::engine) fn receive_batches(&mut self, edge: &mut impl Edge, mode: Mode) {
         apply_interest(&mut self.parts, edge);
         if !self.parts.peers.senders().is_empty() || self.parts.peers.has_checkpoints() {
-            self.receive_from_each(edge);
+            self.receive_from_each(edge, mode);
         }
     }
 
     #[inline(never)]
-    fn receive_from_each(&mut self, edge: &mut impl Edge) {
+    fn receive_from_each(&mut self, edge: &mut impl Edge, mode: Mode) {
         let (senders, start) = (self.parts.peers.senders(), self.parts.cx.quota.spent());
         for from in senders.iter() {
-            self.parts
-                .cx
-                .quota
-                .begin(Share::Lane(senders.iter().count()));
-            // Each delayed record is a batch.
-            let count = if from == self.parts.cx.shard {
-                usize::MAX
-            } else {
-                BATCHES_PER_TURN
+            let share = mode.share(Share::Lane(senders.iter().count()));
+            self.parts.cx.quota.begin(share);
+            let count = match mode {
+                // Each delayed record is a batch.
+                _ if from == self.parts.cx.shard => usize::MAX,
+                Mode::CatchingUp => self.visible_batches_max(edge, from),
+
+                _ => BATCHES_PER_TURN,
             };
             self.receive_from(edge, from, count);
         }
@@ -107,7 +106,7 @@ impl Engine {
             ..
         } = &mut self.parts;
         cx.quota.attribute(TurnPart::OtherShards, start);
-        while let Some(passed) = peers.pass_checkpoint(cx) {
+        while let Some(passed) = peers.pass_checkpoint() {
             for (conn, then) in passed {
                 if let Some(connection) = connections.find_open(conn) {
                     connection.catch_up = then;
@@ -181,18 +180,11 @@ impl Engine {
         let mut preloaded = if needs_preload { 0 } else { u64::MAX };
         let mut message = feed.reader.placeholder();
         loop {
-            let before = (message.origin, message.account);
             if !feed.reader.read(&mut message) {
                 match handle_other((imports, deliveries), parts, edge, from, feed.reader) {
                     true => continue,
                     false => break,
                 }
-            }
-            if parts.cx.is_mutant(Mutant::AccountlessLane)
-                && feed.messages > 0
-                && before.0 == message.origin
-            {
-                message.account = before.1;
             }
             if feed.messages >= preloaded {
                 preloaded = feed.messages + PRELOADED_SUBJECTS as u64;
@@ -206,9 +198,14 @@ impl Engine {
             if let Some(routes) = &mut feed.routes {
                 routes.announce_changes(parts);
             }
-            let Ok(found) =
-                deliveries.find_receivers(parts, feed.source(), message.account, message.subject)
-            else {
+            let (source, account, subject) = (feed.source(), message.account, message.subject);
+            let found = if message.is_imported {
+                imports.note_request(parts, &{ message });
+                deliveries.find_own_receivers(parts, source, account, subject)
+            } else {
+                deliveries.find_receivers(parts, source, account, subject)
+            };
+            let Ok(found) = found else {
                 feed.reader.unread();
                 break;
             };
@@ -232,12 +229,16 @@ impl Engine {
     ///
     /// # Cost
     /// Each lane stops at the end of the share.
-    pub(in crate::engine) fn receive_visible(&mut self, edge: &mut impl Edge) -> bool {
-        let count = edge.entries(Lane::Data);
+    fn receive_visible(&mut self, edge: &mut impl Edge) -> bool {
         self.parts.peers.unread().iter().all(|from| {
-            let count = count + usize::from(self.parts.peers.is_parked(from));
+            let count = self.visible_batches_max(edge, from);
             self.receive_from(edge, from, count)
         })
+    }
+
+    /// Returns the largest number of undelivered batches that shard `from` can have sent.
+    fn visible_batches_max(&self, edge: &impl Edge, from: u16) -> usize {
+        edge.entries(Lane::Data) + usize::from(self.parts.peers.is_parked(from))
     }
 
     /// Like [`receive_visible`](Self::receive_visible), for the operation of a connection.
@@ -271,11 +272,7 @@ impl Engine {
             peers,
             ..
         } = &mut self.parts;
-        let is_concerned = match op {
-            Op::Ping | Op::Subscribe { .. } => true,
-            Op::Unsubscribe { .. } => !cx.is_mutant(Mutant::UnsubBeforeData),
-            _ => false,
-        };
+        let is_concerned = matches!(op, Op::Ping | Op::Subscribe { .. } | Op::Unsubscribe { .. });
         if !is_concerned || peers.others().is_empty() || cx.is_mutant(Mutant::UnseenData) {
             return true;
         }
@@ -294,11 +291,12 @@ impl Engine {
         self.catch_up(edge, key, CatchUp::Done)
     }
 
-    /// Delivers the messages that other shards sent before the last read from a connection, which
-    /// then has the state `then`.
+    /// Delivers the messages that other shards sent before the last read from a connection.
+    /// Afterwards the connection has the state `then`.
     ///
-    /// Returns whether the connection can go on. If the share ends first, it waits for a
-    /// checkpoint. The messages can also have closed it, or have applied new options to it.
+    /// Returns whether the connection can continue. If the budget is spent first, the connection
+    /// waits for a checkpoint. The messages can also have closed it, or have applied new options to
+    /// it.
     pub(super) fn catch_up(&mut self, edge: &mut impl Edge, key: ConnKey, then: CatchUp) -> bool {
         if self.parts.peers.others().is_empty()
             || self.parts.connections[key].catch_up == CatchUp::Done
@@ -365,7 +363,7 @@ fn handle_notice(parts: &mut Parts, from: u16, notice: Notice) {
     match notice {
         Notice::Lag(conn, lags) => connections.handle_lag_notice(cx, conn, lags),
         Notice::BatchSize(bytes) => peers.set_batch_bytes(from, bytes),
-        Notice::Congestion(is_congested) => peers.set_congested(from, is_congested),
+        Notice::Congestion(changes) => peers.set_congestion(from, changes),
         Notice::Round(report) => peers.record_report(from, report),
     }
 }

@@ -11,9 +11,9 @@ use super::deliver::Blocked;
 /// Result of handling the operation at the start of some input.
 #[derive(Clone, Copy, Debug)]
 enum Handled {
-    /// This many bytes are handled, and the connection can go on.
+    /// Number of handled bytes. The connection can continue.
     Plain(usize),
-    /// This many bytes are handled. The connection may have ended, or may have to wait.
+    /// Number of handled bytes. The connection may have ended, or may have to wait.
     Done(usize),
     /// The operation is incomplete, and needs this many bytes in all. 0 means an unknown number.
     Incomplete(usize),

@@ -8,7 +8,7 @@ use crate::engine::context::Context;
 use crate::engine::parts::Parts;
 use crate::engine::peers::{FullLane, Needs};
 use crate::engine::schedule::prices::SUBSCRIPTION_WORK;
-use crate::engine::{Edge, Level, Limits, Mutant};
+use crate::engine::{Edge, Level, Limits};
 use crate::interest::{ConnKey, Inserted};
 use crate::proto::{Op, ProtocolError, connect};
 use crate::quote::Printable;
@@ -192,8 +192,7 @@ fn unsubscribe(
     let id = interest.find(key, sid);
     let ended = id.filter(|&id| max <= interest.sub(id).delivered);
     // The other shards must know the end of this shard's interest before it is confirmed.
-    let is_late = cx.is_mutant(Mutant::LateUnsub);
-    let announcement = !is_late && ended.is_some_and(|id| interest.needs_end_announcement(id));
+    let announcement = ended.is_some_and(|id| interest.needs_end_announcement(id));
     peers.reserve(
         cx,
         interest,
@@ -211,10 +210,7 @@ fn unsubscribe(
     }
     if let Some(id) = ended {
         trace(cx, connection, format_args!("<-> [DELSUB {sid}]"));
-        match is_late {
-            true => interest.remove(&mut connection.subs, id),
-            false => interest.unsubscribe(&mut connection.subs, id),
-        }
+        interest.unsubscribe(&mut connection.subs, id);
     } else if let Some(id) = id {
         let sub = interest.sub_mut(id);
         sub.max = max;

@@ -4,12 +4,12 @@ use super::Handled;
 use crate::bytes::bytes_equal;
 use crate::engine::connections::Connection;
 use crate::engine::context::Context;
-use crate::engine::deliver::{Blocked, Deliveries, Feed, Outcome, Reach};
+use crate::engine::deliver::{Deliveries, Feed, Outcome, Reach};
 use crate::engine::parts::Parts;
 use crate::engine::peers::{Envelope, Permit};
 use crate::engine::refs::{ConnRef, Origin, Source};
 use crate::engine::schedule::prices::{QUOTED_BYTE_WORK, TRACE_WORK};
-use crate::engine::{Edge, Level, Mutant};
+use crate::engine::{Edge, Level};
 use crate::interest::{ConnKey, Receivers};
 use crate::proto::{
     self, Headers, ParseLimits, Parsed, ProtocolError, Publish, Run, RunLens, RunShape,
@@ -36,7 +36,7 @@ pub(super) struct Operation<'a> {
     pub(super) limits: &'a ParseLimits,
 }
 
-/// Handles a publish and its series.
+/// Handles a publish and its [series](Feed).
 #[inline(always)]
 pub(super) fn handle_publish(
     deliveries: &mut Deliveries,
@@ -71,9 +71,6 @@ pub(super) fn handle_publish(
         Err(blocked) => return Handled::Blocked(blocked),
     };
     if let Err(blocked) = deliveries.reserve(parts, edge, source, found) {
-        if parts.cx.is_mutant(Mutant::NotAllOrNothing) && blocked != Blocked::Waiting {
-            handle_special(deliveries, parts, edge, key, found, op);
-        }
         parts.cx.charge_interest(&mut parts.interest);
         return Handled::Blocked(blocked);
     }
@@ -191,7 +188,7 @@ impl<'a> Publishes<'a> {
     }
 
     /// Moves to the next message if it has the subject of `message`. Either all messages of a
-    /// series have headers, or none.
+    /// [series](Feed) have headers, or none.
     #[inline(always)]
     fn next_repeat(&mut self, message: &mut Envelope<'a>, has_headers: bool) -> bool {
         let next = parse_repeat(self.input, message.subject, has_headers, self.limits);
@@ -233,16 +230,28 @@ impl<'a> Publishes<'a> {
         is_equal
     }
 
-    /// Counts the operations at the start of `input` whose line is that of the current one.
+    /// Counts the operations at the start of `input` whose line is that of the current one, up to a
+    /// trace-only message.
     #[inline]
     fn count_equal(&self, message: &Envelope<'a>, input: &[u8], count_max: usize) -> usize {
-        count_repeats(
-            self.op,
-            self.op.len() - message.body_len - 2,
-            input,
-            count_max,
-        )
+        let (op_len, headers_len) = (self.op.len(), message.headers_len);
+        let line_len = op_len - message.body_len - 2;
+        let count = count_repeats(self.op, line_len, input, count_max);
+        match proto::may_be_trace_only(headers_len) {
+            true => count_delivered(&input[..count * op_len], [op_len, line_len, headers_len]),
+            false => count,
+        }
     }
+}
+
+/// Counts the operations in `ops` before the first trace-only message. All have the given lengths.
+///
+/// # Cost
+/// Linear in the size of the headers, which are charged as received bytes.
+#[inline(never)]
+fn count_delivered(ops: &[u8], [op_len, line_len, headers_len]: [usize; 3]) -> usize {
+    let is_delivered = |op: &&[u8]| !proto::is_trace_only(&op[line_len..], headers_len);
+    ops.chunks_exact(op_len).take_while(is_delivered).count()
 }
 
 impl<'a> Feed<'a> for Publishes<'a> {
@@ -420,8 +429,7 @@ fn confirm_early(parts: &mut Parts, key: ConnKey, found: Receivers) -> bool {
     let publisher = &parts.connections[key];
     let is_receiver = publisher.client.echo
         && !publisher.subs.is_empty()
-        && parts.interest.is_receiver(found, key)
-        && !parts.cx.is_mutant(Mutant::LateOk);
+        && parts.interest.is_receiver(found, key);
     if is_receiver {
         parts.connections.confirm(&mut parts.cx, key);
     }

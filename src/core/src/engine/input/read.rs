@@ -255,7 +255,7 @@ impl Engine {
             Handled::Incomplete(needed) => (needed, false),
             _ => (0, at < input.len()),
         };
-        if at > 0 && !cx.is_mutant(Mutant::KeptTicket) {
+        if at > 0 {
             // The connection has been served, so its next wait starts at the end of the queue.
             connection.ticket = 0;
         }
@@ -281,9 +281,7 @@ impl Engine {
             interest,
             ..
         } = &mut self.parts;
-        if !cx.is_mutant(Mutant::OutdatedInput) {
-            connections.update_client(cx, interest, edge, key);
-        }
+        connections.update_client(cx, interest, edge, key);
         connections[key].is_active()
     }
 
@@ -388,8 +386,9 @@ impl Engine {
                     limits,
                 };
                 let owners = (&mut self.imports, &mut self.deliveries);
-                let may_be_translated =
-                    parts.connections[key].is_translated() || imports::is_special(publish.subject);
+                let may_be_translated = parts.connections[key].is_translated()
+                    || imports::is_special(publish.subject)
+                    || publish.is_trace_only();
                 match may_be_translated.then(|| handle_translated(owners, parts, edge, key, op)) {
                     Some(Some(handled)) => handled,
                     _ => handle_publish(&mut self.deliveries, parts, edge, key, op),

@@ -1,18 +1,19 @@
-//! Admits a PUB that is mapped, goes to another account, or answers a request from there.
+//! Admits a PUB that is mapped, goes to another account or answers a request from there, or that
+//! must reach nobody.
 
 use super::Handled;
 use super::publish::{Operation, deliver_special, inspect, refuse};
 use crate::engine::Edge;
 use crate::engine::deliver::{Blocked, Deliveries};
-use crate::engine::imports::{Imports, Journey, has_receivers};
+use crate::engine::imports::{ImportPlan, Imports, has_receivers};
 use crate::engine::output::flush_large;
 use crate::engine::parts::Parts;
 use crate::engine::refs::Source;
 use crate::interest::ConnKey;
 use crate::proto::Publish;
-use crate::subject::is_reserved_reply;
+use crate::subject::{is_reserved_reply, is_reserved_subject};
 
-/// Handles a publish, or goes on with it. Returns `None` if it is an ordinary one.
+/// Starts or resumes a publish that needs an [`ImportPlan`]. Returns `None` if it needs none.
 #[inline(never)]
 pub(super) fn handle_translated(
     (imports, deliveries): (&mut Imports, &mut Deliveries),
@@ -21,21 +22,21 @@ pub(super) fn handle_translated(
     key: ConnKey,
     op: Operation<'_>,
 ) -> Option<Handled> {
-    let mut journey = match imports.resume(parts, key) {
-        Some(journey) => journey,
+    let mut plan = match imports.resume(parts, key) {
+        Some(plan) => plan,
         None => {
-            let journey = imports.begin(parts, key, &op.publish)?;
-            if !admit(parts, key, &op.publish, journey.subject()) {
-                imports.finish(journey);
+            let plan = imports.begin(parts, key, &op.publish)?;
+            if !admit(parts, key, &op.publish, plan.subject()) {
+                imports.finish(plan);
                 return Some(Handled::Done(op.len));
             }
-            journey
+            plan
         }
     };
-    let result = travel((imports, deliveries), parts, edge, key, op, &mut journey);
+    let result = run_plan((imports, deliveries), parts, edge, key, op, &mut plan);
     match result {
-        Ok(true) => imports.finish(journey),
-        _ => imports.interrupt(parts, key, journey),
+        Ok(true) => imports.finish(plan),
+        _ => imports.interrupt(parts, key, plan),
     }
     Some(match result {
         Ok(is_finished) => Handled::Done(if is_finished { op.len } else { 0 }),
@@ -51,7 +52,9 @@ fn admit(parts: &mut Parts, key: ConnKey, publish: &Publish<'_>, subject: &[u8])
     } else {
         subject
     };
+    let system = parts.cx.config.accounts.system().map(|it| it.id());
     let is_allowed = !publish.reply.is_some_and(is_reserved_reply)
+        && !is_reserved_subject(subject, system == Some(parts.connections[key].account()))
         && parts.connections[key].may_publish(subject, parts.cx.now);
     match is_allowed {
         true => inspect(parts, key, publish),
@@ -67,35 +70,38 @@ fn admit(parts: &mut Parts, key: ConnKey, publish: &Publish<'_>, subject: &[u8])
     is_allowed
 }
 
-/// Makes the legs of a journey, and then delivers the message in its own account. Returns `false`
-/// if the connection or its share cannot go on before that.
-fn travel(
+/// Runs the steps of a plan, and then delivers the message in its own account. Returns `false` if
+/// the connection must wait, or if the budget is spent first.
+fn run_plan(
     (imports, deliveries): (&mut Imports, &mut Deliveries),
     parts: &mut Parts,
     edge: &mut impl Edge,
     key: ConnKey,
     op: Operation<'_>,
-    journey: &mut Journey,
+    plan: &mut ImportPlan,
 ) -> Result<bool, Blocked> {
     while parts.connections[key].is_active()
-        && imports.make_leg(deliveries, parts, edge, (key, &op.publish), journey)?
+        && imports.run_step(deliveries, parts, edge, (key, &op.publish), plan)?
     {
         flush_large(parts, edge);
         if parts.cx.quota.is_spent(edge) {
             return Ok(false);
         }
     }
-    let (publisher, subject) = (&parts.connections[key], journey.subject());
+    let (publisher, subject) = (&parts.connections[key], plan.subject());
     if !publisher.is_active() {
         return Ok(false);
     }
-    let source = Source::Conn(publisher.id());
+    let conn = publisher.id();
+    let source = Source::Conn(conn);
     let found = deliveries.find_receivers(parts, source, publisher.account(), subject)?;
     deliveries.reserve(parts, edge, source, found)?;
-    if subject.is_empty() || journey.is_received() && !has_receivers(parts, found) {
+    if subject.is_empty() || plan.is_received() && !has_receivers(parts, found) {
         let bytes = op.publish.body.len() as u64;
         parts.connections[key].count_received(&mut parts.cx, op.publish.subject, 1, bytes);
         parts.connections.confirm(&mut parts.cx, key);
+        let len = subject.len() + op.publish.body.len();
+        parts.connections.throttle(&mut parts.cx, conn, len, None);
     } else {
         let publish = Publish {
             subject,
@@ -107,7 +113,7 @@ fn travel(
             edge,
             key,
             found,
-            (Operation { publish, ..op }, !journey.is_received()),
+            (Operation { publish, ..op }, !plan.is_received()),
         );
     }
     Ok(true)

@@ -38,7 +38,7 @@ pub struct EngineConfig {
     pub traced_bytes_max: usize,
     /// Whether the shards estimate their busiest subjects.
     pub samples_subjects: bool,
-    /// Whether the shards take samples of who sends to whom, and let connections move.
+    /// Whether the shards sample the traffic between connections, and let connections move.
     pub moves_connections: bool,
 }
 

@@ -171,6 +171,12 @@ pub trait Edge: Lanes {
         let _ = key;
         0
     }
+    /// Returns whether the peer has closed or reset a connection, even if its input has not been
+    /// read.
+    fn has_hung_up(&self, key: ConnKey) -> bool {
+        let _ = key;
+        false
+    }
     /// Shuts down the write side of a connection. Data already written is still delivered.
     fn shutdown_write(&mut self, key: ConnKey);
     /// Closes both sides of a connection immediately.

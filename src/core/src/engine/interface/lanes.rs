@@ -1,7 +1,7 @@
 //! Interface through which the engine exchanges batches with other shards.
 //!
 //! Each shard has two lanes to every other shard. A lane is a FIFO queue for a fixed number of
-//! batches. The server implements the lanes with lock-free rings, and the simulator with queues.
+//! entries. The server implements the lanes with lock-free rings, and the simulator with queues.
 //! The rules K1 to K5 are defined in `engine/peers/mod.rs`.
 
 use bytes::Bytes;
@@ -13,9 +13,27 @@ pub struct Batch {
     pub bytes: Vec<u8>,
     /// Bodies of large messages, to which records refer by their index.
     pub bodies: Vec<Bytes>,
+    /// Entries of its lane that the batch takes in addition to its own.
+    pub extra_entries: u8,
+    /// In an interest lane, the number of times that the sender's congestion has begun or ended. 0
+    /// if the batch says nothing about it.
+    pub congestion_changes: u64,
 }
 
 impl Batch {
+    /// Returns how many entries of its lane the batch takes. A lane is thereby limited in bytes and
+    /// in work.
+    #[inline]
+    pub fn weight(&self) -> usize {
+        1 + usize::from(self.extra_entries)
+    }
+
+    /// Sets the [weight](Self::weight), within the capacity of a lane of `entries`.
+    #[inline]
+    pub(crate) fn set_weight(&mut self, weight: usize, entries: usize) {
+        self.extra_entries = u8::try_from(weight.min(entries).saturating_sub(1)).unwrap_or(u8::MAX);
+    }
+
     /// Returns whether the batch has no records. It then has no bodies either.
     #[inline]
     pub fn is_empty(&self) -> bool {
@@ -41,13 +59,16 @@ impl Batch {
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.bodies.clear();
+        (self.extra_entries, self.congestion_changes) = (0, 0);
     }
 }
 
 impl From<Vec<u8>> for Batch {
     fn from(bytes: Vec<u8>) -> Self {
-        let bodies = Vec::new();
-        Batch { bytes, bodies }
+        Batch {
+            bytes,
+            ..Batch::default()
+        }
     }
 }
 
@@ -82,21 +103,20 @@ impl Lane {
 ///
 /// The default implementations suit a single-shard server, which has no lanes.
 pub trait Lanes {
-    /// Returns the capacity of the lanes of one kind, in batches.
+    /// Returns the capacity of the lanes of one kind, in entries.
     ///
     /// There is deliberately no default implementation. If a wrapper failed to forward this method,
     /// the shard would act on input before receiving earlier messages (breaking ordering rule K3).
     fn entries(&self, lane: Lane) -> usize;
 
-    /// Returns how many batches can be pushed to shard `to`. Only [`Self::push`] lowers this
-    /// number.
+    /// Returns the number of free entries in a lane to shard `to`. Only [`Self::push`] lowers it.
     fn room(&mut self, to: u16, lane: Lane) -> usize {
         let _ = (to, lane);
         0
     }
 
     /// Queues `batch` for shard `to`, leaving an empty buffer in its place. The receiver sees it
-    /// after the next [`Self::publish`]. Empty batches are allowed.
+    /// after the next [`Self::publish`]. One free entry is enough for any [`Batch::weight`].
     ///
     /// # Panics
     /// May panic if the lane is full. Operations must check for room before they have any effect

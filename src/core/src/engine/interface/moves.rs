@@ -1,4 +1,4 @@
-//! Samples of who sends to whom, and orders to move connections to other shards.
+//! Samples of the traffic between connections, and orders to move connections to other shards.
 
 /// Connection on any shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -6,7 +6,7 @@
 //! connection waits for a *checkpoint* while the messages are delivered over several turns.
 //!
 //! A lane does not tell how many batches are visible. A checkpoint is therefore passed when each
-//! lane has been empty once, or has delivered as many batches as it can hold.
+//! lane has been empty once, or has delivered as many entries as it can hold.
 
 use std::collections::VecDeque;
 
@@ -36,7 +36,8 @@ struct Checkpoint {
 /// Tracks the connections that are waiting for in-flight messages from other shards.
 #[derive(Debug)]
 pub(super) struct Checkpoints {
-    /// Number of fully delivered batches, including empty ones, indexed by sending shard.
+    /// Weight of the batches that were taken, indexed by sending shard. A batch that is not fully
+    /// delivered counts one less.
     delivered: Vec<u64>,
     /// Checkpoints that have not been passed, oldest first.
     open: VecDeque<Checkpoint>,
@@ -53,6 +54,12 @@ impl Checkpoints {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.open.is_empty()
+    }
+
+    /// Records that a batch of this weight has been taken from the lane of shard `from`.
+    #[inline]
+    pub(super) fn begin_batch(&mut self, from: u16, weight: usize) {
+        self.delivered[usize::from(from)] += weight as u64 - 1;
     }
 
     /// Records that a batch from shard `from` has been delivered completely.
@@ -82,7 +89,7 @@ impl Checkpoints {
     }
 
     /// Makes a connection wait for delivery of all messages sent so far by the shards in `unread`.
-    /// `entries` is the capacity of an inter-shard queue, in batches.
+    /// `entries` is the capacity of a lane.
     ///
     /// # Cost
     /// Linear in the number of shards.
@@ -117,12 +124,9 @@ impl Checkpoints {
 
     /// Removes the oldest checkpoint if it has been passed, and returns the connections that waited
     /// for it.
-    pub(super) fn take_passed(&mut self, is_hasty: bool) -> Option<Vec<Waiter>> {
-        let oldest = self.open.front()?;
-        if !oldest.missing.is_empty() && !is_hasty {
-            return None;
-        }
-        self.open.pop_front().map(|passed| passed.waiting)
+    pub(super) fn take_passed(&mut self) -> Option<Vec<Waiter>> {
+        let passed = self.open.pop_front_if(|oldest| oldest.missing.is_empty());
+        passed.map(|passed| passed.waiting)
     }
 }
 
@@ -137,7 +141,7 @@ mod tests {
     }
 
     fn passed(checkpoints: &mut Checkpoints) -> Vec<u64> {
-        let passed = checkpoints.take_passed(false).unwrap_or_default();
+        let passed = checkpoints.take_passed().unwrap_or_default();
         passed.iter().map(|(conn, _)| conn.bits()).collect()
     }
 
@@ -163,6 +167,18 @@ mod tests {
         assert!(passed(&mut checkpoints).is_empty());
         checkpoints.record_empty(1);
         assert_eq!(passed(&mut checkpoints), [9]);
+    }
+
+    #[test]
+    fn heavy_batches_pass_a_checkpoint_only_when_they_are_delivered() {
+        let mut checkpoints = Checkpoints::new(2);
+        checkpoints.begin_batch(1, ENTRIES);
+        checkpoints.add(waiting(7), ShardSet::one(1), ENTRIES);
+        checkpoints.count_batch(1);
+        checkpoints.begin_batch(1, ENTRIES);
+        assert!(passed(&mut checkpoints).is_empty());
+        checkpoints.count_batch(1);
+        assert_eq!(passed(&mut checkpoints), [7]);
     }
 
     /// A steady stream of new waiters must not starve older ones.

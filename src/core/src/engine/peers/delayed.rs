@@ -1,26 +1,39 @@
 //! Records that wait until a lane has room.
 //!
-//! A shard always receives what the others send, even if it has no room to pass a message on. Three
-//! kinds of records can therefore be left over: forwarded messages for queue groups, replies for
-//! another account, and reports about requests that nobody received. They wait here and are never
-//! dropped. When their lane has room, the shard receives them from itself and decides again,
-//! because members may have moved.
+//! A shard always receives what the others send, even if it has no room to pass a message on. Some
+//! records can therefore be left over: forwarded messages for queue groups, replies for another
+//! account, latency reports, and reports about requests that nobody received. They wait here and
+//! are never dropped. When their lane has room, the shard receives them from itself and decides
+//! again, because members may have moved. The records are thus the shard's *own lane*.
 //!
 //! A reply can need several lanes, and must not overtake the other parts of its response. All
 //! replies therefore wait in one queue.
 //!
-//! Their memory is limited on the side of the publishers. If too much is waiting, the shard tells
-//! the others that it is *congested*. Clients that publish to it then wait as if its lane were
-//! full. Forwarded messages are still sent to it, so two congested shards cannot wait for each
-//! other.
+//! # Admission
+//!
+//! Rule K1 applies to the own lane, too: an operation that can leave a record starts only if there
+//! is room. For the connections of this shard, these are imported messages and those for queue
+//! groups, and they wait above [`OWN_BYTES_MAX`].
+//!
+//! Other shards cannot know which messages leave a record here. Above [`DELAYED_BYTES_MAX`], the
+//! shard tells them that it is *congested*, and all clients that publish to it wait as if its lane
+//! were full. Forwarded messages are still sent to it, so two congested shards cannot wait for each
+//! other. The first limit is lower, so that the clients of this shard stop before they hinder those
+//! of others.
+//!
+//! The notice of a congestion could wait behind a long delivery, while further messages arrive. Its
+//! start is therefore also sent in the interest lane, which a shard reads before any input.
 
 use std::collections::VecDeque;
 
 use crate::engine::Batch;
 use crate::shard_set::ShardSet;
 
-/// Memory in bytes above which a shard is congested. It stays so until half of that is left.
+/// Memory in bytes above which a shard is congested.
 const DELAYED_BYTES_MAX: usize = 1024 * 1024;
+/// Memory in bytes up to which the connections of this shard may add records. A congestion ends
+/// there, too.
+const OWN_BYTES_MAX: usize = DELAYED_BYTES_MAX / 2;
 
 /// Where a new record waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +89,12 @@ impl DelayedRecords {
         self.bytes
     }
 
+    /// Returns whether the connections of this shard may cause further records.
+    #[inline]
+    pub(super) fn has_room(&self) -> bool {
+        self.bytes <= OWN_BYTES_MAX
+    }
+
     pub(super) fn has_replies(&self) -> bool {
         !self.replies.is_empty()
     }
@@ -111,7 +130,7 @@ impl DelayedRecords {
             *queue = VecDeque::new();
             shards.remove(to);
         }
-        let ends = self.is_congested && self.bytes <= DELAYED_BYTES_MAX / 2;
+        let ends = self.is_congested && self.has_room();
         self.is_congested &= !ends;
         Some((record, ends))
     }

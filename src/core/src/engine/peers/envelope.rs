@@ -33,6 +33,9 @@ pub(crate) struct Envelope<'a> {
     pub(crate) shared_body: Option<&'a Bytes>,
     /// Whether a stream has sent the message. Its reply subject then contains the subject to show.
     pub(crate) is_from_stream: bool,
+    /// Whether the message has passed a service import, as a request or a reply. It then reaches no
+    /// importer of a stream, and `origin` can be on a third shard.
+    pub(crate) is_imported: bool,
     /// Whether the subscriptions outside of queue groups get the message.
     pub(crate) to_plain: bool,
     /// Queue groups that get the message. That of a client is for all groups, and names none.
@@ -100,6 +103,7 @@ impl<'a> Envelope<'a> {
             headers_len: 0,
             shared_body: None,
             is_from_stream: false,
+            is_imported: false,
             to_plain: true,
             groups: Groups::default(),
             is_no_echo: false,
@@ -142,6 +146,7 @@ impl<'a> Envelope<'a> {
     #[inline(always)]
     pub(crate) fn is_plain(&self) -> bool {
         self.is_verbatim()
+            && !self.is_imported
             && self.to_plain
             && self.groups.is_empty()
             && !self.wants_no_responders

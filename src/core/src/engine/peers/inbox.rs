@@ -12,7 +12,7 @@ use super::{Peers, Reader};
 use crate::client::ChunkPool;
 use crate::engine::context::Context;
 use crate::engine::schedule::policy::{batch_bytes_max, batch_work};
-use crate::engine::{Batch, Edge, Lane, Mutant};
+use crate::engine::{Batch, Edge, Lane};
 use crate::interest::{Interest, MatchHint};
 use crate::shard_set::ShardSet;
 
@@ -53,6 +53,8 @@ struct InboundLane {
     hint: MatchHint,
     /// Size of the batches that was last requested, in bytes.
     requested_bytes: usize,
+    /// Number of times that the congestion of the sending shard is known to have begun or ended.
+    congestion_changes: u64,
 }
 
 /// Receiving ends of all lanes.
@@ -75,6 +77,7 @@ impl Inbox {
             parked: None,
             hint: MatchHint::default(),
             requested_bytes: BATCH_BYTES_INITIAL,
+            congestion_changes: 0,
         };
         Inbox {
             lanes: (0..shards).map(lane).collect(),
@@ -120,12 +123,15 @@ impl Peers {
     ) {
         // Changes that arrive during this loop are left for the next call. Otherwise a sender that
         // is faster than this shard could keep the loop running.
-        let (entries, batch) = (edge.entries(Lane::Interest), &mut self.interest_buffer);
+        let entries = edge.entries(Lane::Interest);
         for from in self.others.iter() {
-            for _ in 0..entries + 1 {
-                if !edge.take(from, Lane::Interest, batch) {
-                    break;
+            let mut taken = 0;
+            while taken <= entries && edge.take(from, Lane::Interest, &mut self.interest_buffer) {
+                if self.interest_buffer.congestion_changes > 0 {
+                    self.set_congestion(from, self.interest_buffer.congestion_changes);
                 }
+                let batch = &mut self.interest_buffer;
+                taken += batch.weight();
                 self.outbound.record_lane_change();
                 interest.apply(from, &batch.bytes);
                 batch.clear();
@@ -196,9 +202,6 @@ impl Peers {
 
     /// Returns the parked or the next batch from shard `from`. Returns `None` if there is none, or
     /// if the lane waits for a job. The caller must pass the batch to [`put_back`](Self::put_back).
-    ///
-    /// # Cost
-    /// Skips the empty batches, of which there are fewer than a lane holds.
     #[inline]
     pub(crate) fn take_batch(&mut self, edge: &mut impl Edge, from: u16) -> Option<InboundBatch> {
         let inbox = &mut self.inbox;
@@ -209,17 +212,13 @@ impl Peers {
         let content = if from == self.own {
             self.take_delayed(edge)?
         } else {
-            while inbox.spare.is_empty() {
-                if !edge.take(from, Lane::Data, &mut inbox.spare) {
-                    inbox.unread.remove(from);
-                    inbox.checkpoints.record_empty(from);
-                    return None;
-                }
-                self.outbound.record_lane_change();
-                if inbox.spare.is_empty() {
-                    inbox.checkpoints.count_batch(from);
-                }
+            if !edge.take(from, Lane::Data, &mut inbox.spare) {
+                inbox.unread.remove(from);
+                inbox.checkpoints.record_empty(from);
+                return None;
             }
+            self.outbound.record_lane_change();
+            inbox.checkpoints.begin_batch(from, inbox.spare.weight());
             mem::take(&mut inbox.spare)
         };
         let position = Position::start(from);
@@ -268,6 +267,7 @@ impl Peers {
         self.inbox.checkpoints.count_batch(from);
         self.request_batch_size(cx, from, len, batch.work);
         batch.content.bytes.clear();
+        batch.content.extra_entries = 0;
         self.inbox.spare = batch.content;
     }
 
@@ -291,9 +291,12 @@ impl Peers {
         self.outbound.set_full_bytes(from, bytes);
     }
 
-    /// Handles the notice that shard `from` is congested, or no longer.
-    pub(crate) fn set_congested(&mut self, from: u16, is_congested: bool) {
-        match is_congested {
+    /// Handles a notice about the congestion of shard `from`. The other lane may have brought a
+    /// newer one.
+    pub(crate) fn set_congestion(&mut self, from: u16, changes: u64) {
+        let known = &mut self.inbox.lanes[usize::from(from)].congestion_changes;
+        *known = changes.max(*known);
+        match *known % 2 == 1 {
             true => self.congested.insert(from),
             false => self.congested.remove(from),
         }
@@ -314,10 +317,8 @@ impl Peers {
     }
 
     /// Returns the connections of the oldest checkpoint, if it has been passed.
-    pub(crate) fn pass_checkpoint(&mut self, cx: &Context) -> Option<Vec<Waiter>> {
-        self.inbox
-            .checkpoints
-            .take_passed(cx.is_mutant(Mutant::HastyCheckpoint))
+    pub(crate) fn pass_checkpoint(&mut self) -> Option<Vec<Waiter>> {
+        self.inbox.checkpoints.take_passed()
     }
 
     /// Returns the memory of the delayed records in bytes.

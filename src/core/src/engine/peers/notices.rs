@@ -8,13 +8,14 @@ use std::mem;
 
 use super::{Notice, Report};
 use crate::engine::refs::{ConnRef, Origin};
+use crate::engine::{Batch, Edge, Lane};
 use crate::shard_set::ShardSet;
 
 /// Unsent notices for one shard.
 #[derive(Debug, Default)]
 struct Unsent {
     batch_bytes: Option<usize>,
-    congestion: Option<bool>,
+    congestion: Option<u64>,
     /// Report of the present round.
     report: Option<Report>,
     /// Whether a subscriber lags, for each publisher.
@@ -26,6 +27,10 @@ struct Unsent {
 pub(super) struct Notices {
     unsent: Vec<Unsent>,
     shards: ShardSet,
+    /// Number of times that this shard's congestion has begun or ended.
+    congestion_changes: u64,
+    /// Shards whose interest lane has not yet carried the start of the present congestion.
+    unwarned: ShardSet,
 }
 
 impl Notices {
@@ -33,6 +38,8 @@ impl Notices {
         Notices {
             unsent: (0..shards).map(|_| Unsent::default()).collect(),
             shards: ShardSet::NONE,
+            congestion_changes: 0,
+            unwarned: ShardSet::NONE,
         }
     }
 
@@ -52,9 +59,32 @@ impl Notices {
     }
 
     pub(super) fn set_congestion(&mut self, others: ShardSet, is_congested: bool) {
+        self.congestion_changes += 1;
+        self.unwarned = if is_congested { others } else { ShardSet::NONE };
         for shard in others.iter() {
-            self.of(shard).congestion = Some(is_congested);
+            self.of(shard).congestion = Some(self.congestion_changes);
         }
+    }
+
+    /// Pushes the start of a congestion into the interest lanes that have room. Returns whether it
+    /// has pushed anything.
+    ///
+    /// # Cost
+    /// Linear in the number of shards.
+    #[inline]
+    pub(super) fn push_warnings(&mut self, edge: &mut impl Edge) -> bool {
+        let before = self.unwarned;
+        for shard in before.iter() {
+            if edge.room(shard, Lane::Interest) > 0 {
+                let mut warning = Batch {
+                    congestion_changes: self.congestion_changes,
+                    ..Batch::default()
+                };
+                edge.push(shard, Lane::Interest, &mut warning);
+                self.unwarned.remove(shard);
+            }
+        }
+        self.unwarned != before
     }
 
     /// # Cost

@@ -32,40 +32,24 @@ struct OpenBatch {
     subject_len: usize,
     /// Size in bytes at which the batch is sent at once.
     full_bytes: usize,
-    /// Number of empty batches that must still follow the earlier ones, to take further slots.
-    padding: usize,
 }
 
 impl OpenBatch {
-    /// Returns how many slots of the lane this batch takes in addition to its own.
+    /// Returns how many slots of the lane this batch takes.
     ///
     /// The receiver requests tiny batches if their delivery is expensive, but a batch has at least
     /// one message. Such a batch takes a slot for each multiple of the requested size, which limits
     /// the work that a PING waits for.
     #[inline]
-    fn extra_entries(&self) -> usize {
+    fn weight(&self) -> usize {
         let len = self.content.len();
-        let for_size = len.saturating_sub(1) / ENTRY_BYTES;
+        let for_size = len.div_ceil(ENTRY_BYTES);
         if self.full_bytes < BATCH_BYTES_INITIAL && self.subject_at > 0 {
             let for_work = len / self.full_bytes.max(1);
-            for_size.max(for_work.clamp(1, EXPENSIVE_ENTRIES_MAX) - 1)
+            for_size.max(for_work.min(EXPENSIVE_ENTRIES_MAX))
         } else {
             for_size
         }
-    }
-
-    /// Pushes the missing empty batches while there is room. Returns whether it has pushed any.
-    ///
-    /// # Cost
-    /// Limited by the capacity of the lane.
-    #[cold]
-    fn push_padding(&mut self, edge: &mut impl Edge, to: u16) -> bool {
-        let before = self.padding;
-        while self.padding > 0 && edge.room(to, Lane::Data) > 0 {
-            edge.push(to, Lane::Data, &mut Batch::default());
-            self.padding -= 1;
-        }
-        self.padding < before
     }
 
     #[inline(always)]
@@ -232,13 +216,13 @@ impl Outbound {
         })
     }
 
-    /// Appends the reply to an imported request, and returns the number of new bytes.
-    pub(super) fn push_reply(&mut self, to: u16, message: &Envelope<'_>) -> usize {
+    /// Appends a message that takes a detour, and returns the number of new bytes.
+    pub(super) fn push_detour(&mut self, to: u16, detour: Detour, message: &Envelope<'_>) -> usize {
         if message.shared_body.is_some() {
             self.full.insert(to);
         }
         self.append(to, |batch| {
-            records::push_detour(&mut batch.content, Detour::Reply, message)
+            records::push_detour(&mut batch.content, detour, message)
         })
     }
 
@@ -263,17 +247,6 @@ impl Outbound {
         self.open.contains(to) || edge.room(to, Lane::Data) > 0
     }
 
-    /// Like [`has_room`](Self::has_room), but free slots first go to the padding of earlier
-    /// batches.
-    #[inline]
-    pub(super) fn has_room_for_client(&mut self, edge: &mut impl Edge, to: u16) -> bool {
-        let batch = &mut self.batches[usize::from(to)];
-        if batch.padding > 0 && !self.open.contains(to) {
-            self.has_lane_changes |= batch.push_padding(edge, to);
-        }
-        self.has_room(edge, to)
-    }
-
     /// Records that a batch was pushed or taken, so that [`send`](Self::send) wakes the other
     /// shards.
     #[inline]
@@ -293,13 +266,12 @@ impl Outbound {
         for shard in self.open.iter() {
             let batch = &mut self.batches[usize::from(shard)];
             if has_credits || edge.room(shard, Lane::Data) > 0 {
-                let extra = batch.extra_entries();
+                let weight = batch.weight();
+                if weight > 1 {
+                    batch.content.set_weight(weight, edge.entries(Lane::Data));
+                }
                 edge.push(shard, Lane::Data, &mut batch.content);
                 self.has_lane_changes = true;
-                if extra > 0 {
-                    batch.padding = (batch.padding + extra).min(edge.entries(Lane::Data) - 1);
-                    batch.push_padding(edge, shard);
-                }
             }
             if batch.content.bytes.capacity() > BUFFER_BYTES_MAX {
                 batch.content.bytes = Vec::new();

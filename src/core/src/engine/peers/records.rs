@@ -13,11 +13,12 @@
 //! run          4 | shape | tails                               several messages like the last one
 //!                  shape: kind | count u32 | gap u32 | tail u32 | body u32, see `RunShape`
 //! shared       5 | index u32 | message                         the body is beside the records
-//! unanswered   6 | origin | request u64 | lengths | subject | reply       nobody received it
-//! notice       7 | kind | value u64                            see `Notice`
-//! detour       8 | kind | message or shared                    see `Detour`; always as forwarded
+//! imported     6 | shard u16 | message or shared               it has passed a service import
+//! unanswered   7 | origin | request u64 | lengths | subject | reply       nobody received it
+//! notice       8 | kind | value u64                            see `Notice`
 //! started      9 | cid u64 | lengths | sid | subject | queue | account u32     a new subscription
 //! ended       10 | cid u64 | lengths | sid                     a subscription has ended
+//! detour      11 | kind | message, shared or imported          see `Detour`; always as forwarded
 //! ```
 //!
 //! All numbers are little-endian. In a message, `subject`, `tail` and `body` are lengths in bytes.
@@ -44,9 +45,10 @@ const MESSAGE: u8 = 2;
 const REPEAT: u8 = 3;
 const RUN: u8 = 4;
 const SHARED: u8 = 5;
-const UNANSWERED: u8 = 6;
-const NOTICE: u8 = 7;
-const DETOUR: u8 = 8;
+const IMPORTED: u8 = 6;
+const UNANSWERED: u8 = 7;
+const NOTICE: u8 = 8;
+const DETOUR: u8 = 11;
 
 /// Length of the part of a message record that is always there, in bytes.
 const MESSAGE_HEAD_BYTES: usize = 14;
@@ -81,6 +83,8 @@ pub(crate) enum Detour {
     Publish,
     /// The shard must publish a report of the server for all shards.
     Report,
+    /// The message describes the responder of a request whose latency this shard measures.
+    Measurement,
 }
 
 /// What one shard tells another about its state.
@@ -90,8 +94,9 @@ pub(crate) enum Notice {
     Lag(ConnRef, bool),
     /// Size of the batches that the shard wants to receive, in bytes.
     BatchSize(usize),
-    /// Whether the shard is congested, so that clients must not publish to it.
-    Congestion(bool),
+    /// Number of times that the shard's congestion has begun or ended. While it is odd, clients
+    /// must not publish to the shard.
+    Congestion(u64),
     /// The shard's report in a round of a stop or a halt.
     Round(super::Report),
 }
@@ -110,7 +115,7 @@ impl Notice {
         let (kind, value) = match self {
             Notice::Lag(conn, lags) => (lags.into(), conn.bits()),
             Notice::BatchSize(bytes) => (2, bytes as u64),
-            Notice::Congestion(is_congested) => (3, is_congested.into()),
+            Notice::Congestion(changes) => (3, changes),
             Notice::Round(it) => (4, u64::from(it.is_active) | u64::from(it.objects) << 1),
         };
         out.extend_from_slice(&[NOTICE, kind]);
@@ -122,7 +127,7 @@ impl Notice {
         Some(match kind {
             0 | 1 => Notice::Lag(ConnRef::from_bits(value), kind == 1),
             2 => Notice::BatchSize(value as usize),
-            3 => Notice::Congestion(value != 0),
+            3 => Notice::Congestion(value),
             _ => Notice::Round(super::Report {
                 is_active: value & 1 != 0,
                 objects: value & 2 != 0,
@@ -205,6 +210,10 @@ pub(super) fn push_message(batch: &mut Batch, message: &Envelope<'_>, is_same_su
         "only this shard can check it"
     );
     let out = &mut batch.bytes;
+    if message.is_imported {
+        let [low, high] = message.origin.shard.to_le_bytes();
+        out.extend_from_slice(&[IMPORTED, low, high]);
+    }
     if let Some(body) = message.shared_body {
         out.push(SHARED);
         push_len(out, batch.bodies.len());
@@ -360,7 +369,7 @@ impl<'a> Reader<'a> {
         self.before = self.rest;
         match self.rest.first().filter(|_| self.run.is_none()) {
             Some(&MESSAGE) => self.read_message(message).expect("a valid message"),
-            Some(&SHARED) => self.read_shared(message).expect("a valid message"),
+            Some(&(SHARED | IMPORTED)) => self.read_any(message).expect("a valid message"),
             _ => {
                 let Some((tail, body_len)) = self.read_repeat() else {
                     return false;
@@ -567,13 +576,21 @@ impl<'a> Reader<'a> {
         Some(())
     }
 
+    /// Reads a message that may be imported or have a shared body.
     #[inline(never)]
-    fn read_shared(&mut self, message: &mut Envelope<'a>) -> Option<()> {
-        take(&mut self.rest, 1)?;
-        let body = self.batch.bodies.get(take_len(&mut self.rest)?)?;
+    fn read_any(&mut self, message: &mut Envelope<'a>) -> Option<()> {
+        let (mut shard, mut body) = (None, None);
+        if let [IMPORTED, low, high, rest @ ..] = self.rest {
+            (shard, self.rest) = (Some(u16::from_le_bytes([*low, *high])), rest);
+        }
+        if let [SHARED, rest @ ..] = self.rest {
+            self.rest = rest;
+            body = Some(self.batch.bodies.get(take_len(&mut self.rest)?)?);
+        }
         self.read_message(message)?;
+        message.origin.shard = shard.unwrap_or(message.origin.shard);
         // Like a forwarded message, it has no series.
-        (message.shared_body, self.flags) = (Some(body), FORWARDED);
+        (message.is_imported, message.shared_body, self.flags) = (shard.is_some(), body, FORWARDED);
         Some(())
     }
 
@@ -587,12 +604,14 @@ impl<'a> Reader<'a> {
             DETOUR => {
                 let [kind] = take_array(&mut self.rest)?;
                 let (subject, mut message) = (self.subject, self.placeholder());
-                match *self.rest.first()? {
-                    SHARED => self.read_shared(&mut message)?,
-                    _ => self.read_message(&mut message)?,
-                }
+                self.read_any(&mut message)?;
                 (self.subject, message.forwarded) = (subject, None);
-                let detours = [Detour::Reply, Detour::Publish, Detour::Report];
+                let detours = [
+                    Detour::Reply,
+                    Detour::Publish,
+                    Detour::Report,
+                    Detour::Measurement,
+                ];
                 let detour = detours.get(usize::from(kind))?;
                 Some(Record::Detour(*detour, message))
             }
@@ -667,6 +686,7 @@ mod tests {
             headers_len: 2,
             shared_body: Some(&body),
             is_from_stream: true,
+            is_imported: true,
             to_plain: false,
             groups: list.groups(),
             is_no_echo: true,
@@ -799,7 +819,7 @@ mod tests {
             Notice::Lag(report.origin.conn, true),
             Notice::Lag(report.origin.conn, false),
             Notice::BatchSize(4096),
-            Notice::Congestion(true),
+            Notice::Congestion(3),
             Notice::Round(crate::engine::peers::Report {
                 is_active: false,
                 objects: true,

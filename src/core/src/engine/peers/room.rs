@@ -56,6 +56,25 @@ impl Peers {
         }
     }
 
+    /// Returns whether the [own lane](super::delayed) has room.
+    #[inline]
+    pub(crate) fn has_own_room(&self) -> bool {
+        self.delayed.has_room()
+    }
+
+    /// Admits an operation that can leave records in the [own lane](super::delayed).
+    ///
+    /// # Errors
+    /// Returns that lane if it is full, or if other connections wait for it.
+    pub(crate) fn reserve_own(&self, cx: &Context) -> Result<(), FullLane> {
+        let (shard, lane) = (self.own, Lane::Data);
+        let is_free = self.has_own_room() && !self.tickets.contended(lane).contains(shard);
+        match is_free || cx.is_mutant(Mutant::UnlimitedOwnLane) {
+            true => Ok(()),
+            false => Err(FullLane { shard, lane }),
+        }
+    }
+
     #[inline(never)]
     fn check_lanes(
         &mut self,
@@ -66,18 +85,12 @@ impl Peers {
     ) -> Result<(), FullLane> {
         // Sending uses up room in all lanes, so no check may precede it.
         let has_removals = needs.subscription && !self.add_client_changes(interest, edge);
-        let is_late = has_removals && cx.is_mutant(Mutant::EarlyRoomCheck);
-        if has_removals && !is_late
-            || needs.announcement && interest.outgoing_size() >= INTEREST_BATCH_BYTES
-        {
+        if has_removals || needs.announcement && interest.outgoing_size() >= INTEREST_BATCH_BYTES {
             self.send(cx, interest, edge);
         }
         let is_checked = !cx.is_mutant(Mutant::NoCredits);
         if needs.announcement && is_checked {
             self.check_each(interest, edge, self.others, Lane::Interest)?;
-        }
-        if is_late {
-            self.send(cx, interest, edge);
         }
         if let Some(shard) = self.cluster_shard.filter(|_| needs.subscription) {
             if !self.add_client_changes(interest, edge) {
@@ -115,15 +128,14 @@ impl Peers {
     /// Returns whether a lane has room for the operation of a client.
     #[inline]
     pub(super) fn has_room_for_client(
-        &mut self,
+        &self,
         interest: &Interest,
         edge: &mut impl Edge,
         FullLane { shard, lane }: FullLane,
     ) -> bool {
         match lane {
-            Lane::Data => {
-                !self.congested.contains(shard) && self.outbound.has_room_for_client(edge, shard)
-            }
+            Lane::Data if shard == self.own => self.has_own_room(),
+            Lane::Data => !self.congested.contains(shard) && self.outbound.has_room(edge, shard),
             Lane::Interest => interest.outgoing_len() > 0 || edge.room(shard, lane) > 0,
         }
     }
@@ -141,14 +153,15 @@ impl Peers {
         edge: &mut impl Edge,
         serves_input: bool,
     ) -> bool {
-        !self.others.is_empty()
-            && !cx.is_mutant(Mutant::NoRoomWake)
-            && self.request_each(cx, interest, edge, serves_input)
+        let waits_for_own = self.tickets.contended(Lane::Data).contains(self.own);
+        waits_for_own && serves_input && self.has_own_room()
+            || !self.others.is_empty()
+                && !cx.is_mutant(Mutant::NoRoomWake)
+                && self.request_each(interest, edge, serves_input)
     }
 
     fn request_each(
         &mut self,
-        cx: &Context,
         interest: &mut Interest,
         edge: &mut impl Edge,
         serves_input: bool,
@@ -158,10 +171,8 @@ impl Peers {
             false => ShardSet::NONE,
         };
         // A congested shard sends a notice when it is ready.
-        let mut data = contended(Lane::Data).without(self.congested);
-        if !cx.is_mutant(Mutant::NoForwardWake) {
-            data |= self.delayed.shards() | self.notices.shards();
-        }
+        let mut data = (contended(Lane::Data) & self.others).without(self.congested);
+        data |= self.delayed.shards() | self.notices.shards();
         if let Some(shard) = self.cluster_shard
             && interest
                 .client_changes()
@@ -186,7 +197,7 @@ impl Peers {
                 }
             }
         }
-        if interest.pending_changes() > 0 && !cx.is_mutant(Mutant::NoRemovalWake) {
+        if interest.pending_changes() > 0 {
             // Removals are always sent to all shards at once.
             let (lane, mut can_tell) = (Lane::Interest, true);
             for shard in self.others.iter() {

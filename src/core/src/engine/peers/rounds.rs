@@ -17,7 +17,8 @@ use crate::shard_set::ShardSet;
 pub(crate) struct Report {
     /// Whether the shard may have sent something since its previous report.
     pub(crate) is_active: bool,
-    /// Whether the shard does not take part in moves, for example because it stops.
+    /// Whether the shard does not take part in moves, for example because it stops or has
+    /// given up waiting.
     pub(crate) objects: bool,
 }
 
@@ -66,6 +67,11 @@ impl Peers {
     /// Returns whether this shard has made its report of the present round.
     pub(crate) fn has_reported(&self) -> bool {
         self.rounds.present.reported.contains(self.own)
+    }
+
+    /// Returns whether a shard has objected in the present round.
+    pub(crate) fn has_objection(&self) -> bool {
+        self.rounds.present.all.objects
     }
 
     /// Makes the report of the present round. It leaves with the next batches.

@@ -75,10 +75,17 @@ impl Peers {
         cx.stats.crossed_out += 1;
     }
 
-    /// Sends the reply to an imported request to the shard `to` of the requester. The caller must
+    /// Sends a reply or a measurement to the shard `to` of its imported request. The caller must
     /// have [reserved](Self::reserve) room.
-    pub(crate) fn push_reply(&mut self, cx: &mut Context, to: u16, message: &Envelope<'_>) {
-        cx.quota.charge(self.outbound.push_reply(to, message));
+    pub(crate) fn push_detour(
+        &mut self,
+        cx: &mut Context,
+        to: u16,
+        detour: Detour,
+        message: &Envelope<'_>,
+    ) {
+        cx.quota
+            .charge(self.outbound.push_detour(to, detour, message));
         cx.stats.crossed_out += 1;
     }
 
@@ -97,7 +104,7 @@ impl Peers {
         let (place, detour) = match taken {
             Detour::Reply => (Place::LastReply, Detour::Publish),
             Detour::Publish => (Place::FirstReply, Detour::Publish),
-            Detour::Report => (Place::ByLane, Detour::Report),
+            Detour::Report | Detour::Measurement => (Place::ByLane, taken),
         };
         // A parked record may be a reply whose delivery is not finished.
         let is_behind =
@@ -110,9 +117,13 @@ impl Peers {
             .is_some()
     }
 
-    /// Lets this shard receive a message from itself soon.
+    /// Lets this shard receive a report, or a reply to publish, from itself soon.
     pub(crate) fn postpone(&mut self, cx: &mut Context, detour: Detour, message: &Envelope<'_>) {
-        self.delay_detour(cx, (self.own, Place::ByLane), detour, message);
+        let place = match detour {
+            Detour::Publish => Place::LastReply,
+            _ => Place::ByLane,
+        };
+        self.delay_detour(cx, (self.own, place), detour, message);
     }
 
     fn delay_detour(
@@ -193,10 +204,12 @@ impl Peers {
 
     #[inline(never)]
     fn send_batches(&mut self, cx: &Context, interest: &mut Interest, edge: &mut impl Edge) {
-        let has_credits =
-            !cx.is_mutant(Mutant::NoCredits) && !cx.is_mutant(Mutant::NotAllOrNothing);
+        let has_credits = !cx.is_mutant(Mutant::NoCredits);
         if interest.outgoing_len() > 0 || self.may_send_removals(cx, interest, edge) {
             self.push_interest(interest, edge, has_credits);
+        }
+        if self.notices.push_warnings(edge) {
+            self.outbound.record_lane_change();
         }
         self.add_client_changes(interest, edge);
         for shard in self.notices.shards().iter() {
@@ -244,20 +257,14 @@ impl Peers {
         let Some(outgoing) = interest.outgoing().filter(|outgoing| !outgoing.is_empty()) else {
             return;
         };
-        let entries_if_full = edge.entries(Lane::Interest) / FULL_INTEREST_BATCHES;
-        let entries = (size * entries_if_full).div_ceil(INTEREST_BATCH_BYTES);
+        let entries = edge.entries(Lane::Interest);
+        let weight = (size * (entries / FULL_INTEREST_BATCHES)).div_ceil(INTEREST_BATCH_BYTES);
         let buffer = &mut self.interest_buffer;
         for shard in self.others.iter() {
             if !has_credits && edge.room(shard, Lane::Interest) == 0 {
                 continue;
             }
-            // Empty batches give this one a share of the lane that matches its size. They come
-            // first, so that the receiver frees all of its slots at the same time.
-            for _ in 1..entries {
-                if edge.room(shard, Lane::Interest) > 1 {
-                    edge.push(shard, Lane::Interest, &mut Batch::default());
-                }
-            }
+            buffer.set_weight(weight, entries);
             buffer.bytes.extend_from_slice(outgoing);
             edge.push(shard, Lane::Interest, buffer);
             buffer.clear();
@@ -310,9 +317,7 @@ impl Peers {
         interest: &mut Interest,
         edge: &mut impl Edge,
     ) {
-        if let Some(shard) = self.cluster_shard
-            && !(cx.is_mutant(Mutant::OvertakenInbox) && self.outbound.full().contains(shard))
-        {
+        if let Some(shard) = self.cluster_shard {
             // Its shadows can need further records.
             while let Some(records) = interest.client_changes().and_then(ClientChanges::take) {
                 self.outbound

@@ -7,9 +7,8 @@
 use std::collections::BTreeMap;
 
 use super::{FullLane, Peers};
-use crate::engine::context::Context;
 use crate::engine::refs::ConnRef;
-use crate::engine::{Edge, Lane, Mutant};
+use crate::engine::{Edge, Lane};
 use crate::interest::Interest;
 use crate::shard_set::ShardSet;
 
@@ -23,7 +22,7 @@ pub(super) struct Tickets {
     contended: [ShardSet; 2],
     /// Shard whose queue was served first in the previous turn.
     first: u16,
-    /// Whether a connection with a ticket is being served, which has the right to all lanes.
+    /// Whether a connection with a ticket is being served. That connection may use all lanes.
     is_serving: bool,
 }
 
@@ -79,14 +78,9 @@ impl Peers {
 
     /// Returns the lanes for which connections wait, in the order in which this turn serves them.
     /// It starts with another shard each time, so that no shard always comes last.
-    pub(crate) fn contended_lanes(
-        &mut self,
-        cx: &Context,
-    ) -> impl Iterator<Item = FullLane> + use<> {
+    pub(crate) fn contended_lanes(&mut self) -> impl Iterator<Item = FullLane> + use<> {
         let tickets = &mut self.tickets;
-        if !cx.is_mutant(Mutant::FixedLaneOrder) {
-            tickets.first = (tickets.first + 1) % tickets.waiting.len() as u16;
-        }
+        tickets.first = (tickets.first + 1) % tickets.waiting.len() as u16;
         let (first, contended) = (tickets.first, tickets.contended);
         Lane::ALL.into_iter().flat_map(move |lane| {
             let (before, from) = contended[lane.index()].split_at(first);

@@ -9,10 +9,11 @@ use super::session::{Stage, shown};
 use super::unknown::Wanted;
 use super::{Routes, log};
 use crate::accounts::{AccountId, Accounts};
+use crate::engine::imports::measurement_subject;
 use crate::engine::parts::Parts;
 use crate::engine::peers::FullLane;
 use crate::engine::{Edge, EngineConfig, Level};
-use crate::interest::{ConnKey, Progress};
+use crate::interest::ConnKey;
 use crate::proto::route::{Dialect, GLOBAL_ACCOUNT, write};
 use crate::route::{Carried, MeshConfig};
 
@@ -22,12 +23,14 @@ const RECALLS_PER_TURN: usize = 1024;
 const RECALL_PAUSE: Duration = Duration::from_millis(1);
 
 /// Interest of this server in the replies to the requests that its clients send through imports.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq)]
 pub(super) struct Replies {
     /// Subject with a wildcard that matches all these replies.
     pattern: Vec<u8>,
     /// Sorted accounts in which the pattern is announced.
     accounts: Vec<AccountId>,
+    /// System account and subject of the measurements for latency reports, if there can be any.
+    measurements: Option<(AccountId, Vec<u8>)>,
 }
 
 impl Replies {
@@ -39,7 +42,32 @@ impl Replies {
         let exporters = config.accounts.iter().filter(|a| a.answers_imports());
         let mut accounts: Vec<_> = exporters.filter(|_| is_allowed).map(|a| a.id()).collect();
         accounts.sort();
-        Replies { pattern, accounts }
+        let subject = measurement_subject(&config.accounts);
+        let is_wanted = config.accounts.iter().any(|a| a.measures_latency())
+            && import.is_none_or(|import| import.may_receive(&subject));
+        let system = config.accounts.system().filter(|_| is_wanted);
+        let measurements = system.map(|account| (account.id(), subject));
+        Replies {
+            pattern,
+            accounts,
+            measurements,
+        }
+    }
+
+    /// Returns the account and the subject of each announcement.
+    fn all(&self) -> impl Iterator<Item = (AccountId, &[u8])> {
+        let replies = self.accounts.iter().map(|&id| (id, &self.pattern[..]));
+        replies.chain(
+            self.measurements
+                .iter()
+                .map(|(id, subject)| (*id, &subject[..])),
+        )
+    }
+
+    fn has(&self, account: AccountId, subject: &[u8]) -> bool {
+        let measurements = self.measurements.as_ref();
+        subject == self.pattern && self.has_account(account)
+            || measurements.is_some_and(|it| (it.0, &it.1[..]) == (account, subject))
     }
 
     fn has_account(&self, account: AccountId) -> bool {
@@ -218,7 +246,7 @@ impl Routes {
             }
         }
         let old = std::mem::replace(&mut self.replies, Replies::new(new));
-        if old.accounts != self.replies.accounts {
+        if old != self.replies {
             for (&key, session) in &self.sessions {
                 let lines = self.reply_lines((&old, &session.carried), key);
                 send(parts, ConnKey(key), &lines);
@@ -234,18 +262,14 @@ impl Routes {
     fn reply_lines(&self, old: (&Replies, &Carried), key: u32) -> Vec<u8> {
         let (session, mut lines) = (&self.sessions[&key], Vec::new());
         let new = (&self.replies, &session.carried);
-        let word = |(replies, carried): (&Replies, &Carried), id| {
-            carried.word(self.names.name(id).filter(|_| replies.has_account(id))?)
-        };
+        let word = |carried: &Carried, id| carried.word(self.names.name(id)?);
         if session.progress.dialect() == Dialect::Two {
             for (has, lacks, weight) in [(old, new, 0), (new, old, 1)] {
-                let ids = has
-                    .0
-                    .accounts
-                    .iter()
-                    .filter(|&&id| word(lacks, id).is_none());
-                for account in ids.filter_map(|&id| word(has, id)) {
-                    write::interest(&mut lines, account, &has.0.pattern, b"", weight);
+                for (id, subject) in has.0.all() {
+                    let stays = lacks.0.has(id, subject) && word(lacks.1, id).is_some();
+                    if let Some(account) = word(has.1, id).filter(|_| !stays) {
+                        write::interest(&mut lines, account, subject, b"", weight);
+                    }
                 }
             }
         }
@@ -282,7 +306,7 @@ impl Routes {
                     .iter()
                     .any(|name| new.word(name).is_some() && old.word(name).is_none())
                 {
-                    session.repetition = Some(Progress::new(session.progress.dialect()));
+                    session.repetition = Some(session.progress.restarted());
                     self.has_more_to_announce = true;
                 }
             }

@@ -5,18 +5,20 @@ use super::Routes;
 use crate::accounts::AccountId;
 use crate::engine::context::Context;
 use crate::engine::deliver::{Blocked, Deliveries, Feed, Outcome, Reach};
-use crate::engine::imports::reply_shard;
+use crate::engine::imports::{is_special, measured_shard, reply_shard};
 use crate::engine::parts::{Parts, send_batches};
-use crate::engine::peers::{Envelope, FullLane, GroupList, Groups, Needs, RequestId};
+use crate::engine::peers::{Detour, Envelope, FullLane, GroupList, Groups, Needs, RequestId};
 use crate::engine::refs::{Origin, Source};
 use crate::engine::schedule::prices::QUOTED_BYTE_WORK;
 use crate::engine::{Edge, Level};
 use crate::interest::{ConnKey, MatchRef, Receivers};
 use crate::meter::CHOICE_WORK;
 use crate::proto::encode::push_decimal;
+use crate::proto::is_trace_only;
 use crate::proto::route::{Recipients, RoutedMessage, split_stream_reply};
 use crate::quote::Quoted;
 use crate::shard_set::ShardSet;
+use crate::subject::is_service_reply;
 
 /// Prefix of queue subscription ids in the gnatsd 1.x route protocol.
 const QUEUE_SID_PREFIX: &[u8] = b"QRSID:";
@@ -24,7 +26,8 @@ const QUEUE_SID_PREFIX: &[u8] = b"QRSID:";
 /// Largest capacity in bytes of the buffer for a tail that is kept for the next message.
 const LINE_BYTES_KEPT: usize = 256 * 1024;
 
-/// Message of a route. It has no series, because each line names its own receivers.
+/// Message of a route. It is never part of a [series](Feed), because each line names its own
+/// receivers.
 struct Routed(Source);
 
 impl<'a> Feed<'a> for Routed {
@@ -48,20 +51,25 @@ impl Routes {
         routed: &RoutedMessage<'_>,
         op: &[u8],
     ) -> Result<Outcome, Blocked> {
-        let conn = parts.connections[key].id();
-        let found =
-            deliveries.find_receivers(parts, Source::Conn(conn), account, routed.subject)?;
-        let requester = match routed.subject.starts_with(b"_R_") {
-            true => reserve_for_reply(parts, edge, routed.subject)?,
+        let (shard, conn) = (parts.cx.shard, parts.connections[key].id());
+        let (is_imported, source) = (is_imported(routed), Source::Conn(conn));
+        let found = match is_imported {
+            true => deliveries.find_own_receivers(parts, source, account, routed.subject)?,
+            false => deliveries.find_receivers(parts, source, account, routed.subject)?,
+        };
+        let requester = match is_special(routed.subject) {
+            true => reserve_for_requester(parts, edge, account, routed)?,
             false => None,
         };
-        deliveries.reserve(parts, edge, Source::Conn(conn), found)?;
+        deliveries.reserve(parts, edge, source, found)?;
         if !self.names.is_system(account) {
             let (route, bytes) = (&mut parts.connections[key], routed.body.len() as u64);
             route.count_received_in(&mut parts.cx, |_| account, routed.subject, 1, bytes);
         }
         parts.cx.charge_interest(&mut parts.interest);
-        if !may_import(&parts.cx, routed) && !self.replies.matches(account, routed.subject) {
+        if !may_import(&parts.cx, routed) && !self.replies.matches(account, routed.subject)
+            || is_trace_only(routed.body, routed.headers_len.unwrap_or(0))
+        {
             return Ok(Outcome::Plain);
         }
         let Some(to_plain) = find_groups(parts, found, routed, &mut self.groups) else {
@@ -77,55 +85,73 @@ impl Routes {
             Some(tail) => tail,
             None => encode_tail(&mut self.line, routed, is_shared),
         };
-        let shard = parts.cx.shard;
         let origin = Origin { shard, conn };
         let mut message = Envelope {
             headers_len: routed.headers_len.unwrap_or(0),
             shared_body: shared_body.as_ref(),
             is_from_stream: routed.reply.and_then(split_stream_reply).is_some(),
+            is_imported,
             to_plain,
             groups: self.groups.groups(),
             ..Envelope::plain(account, origin, routed.subject, tail, routed.body.len())
         };
-        if let Some(shard) = requester.filter(|_| to_plain) {
+        if let Some((shard, detour)) = requester.filter(|_| to_plain) {
             let groups = Groups::default();
-            parts
-                .peers
-                .push_reply(&mut parts.cx, shard, &Envelope { groups, ..message });
+            let copy = Envelope { groups, ..message };
+            parts.peers.push_detour(&mut parts.cx, shard, detour, &copy);
         }
         if let Some(via) = routed.via {
             message.request = RequestId::decode(via.request);
             self.passing.restore(&mut message, via);
         }
-        let outcome =
-            deliveries.deliver(parts, edge, found, message, &mut Routed(Source::Conn(conn)));
+        let outcome = deliveries.deliver(parts, edge, found, message, &mut Routed(source));
         if requester.is_some() && parts.peers.has_full_batch() {
             send_batches(parts, edge);
         }
+        self.trim_line();
+        Ok(outcome)
+    }
+
+    #[inline]
+    fn trim_line(&mut self) {
         if self.line.capacity() > LINE_BYTES_KEPT {
             self.line = Vec::new();
         }
-        Ok(outcome)
     }
 }
 
-/// Returns the shard that waits for a message on `subject` as the reply to an imported request, and
-/// reserves room in its lane.
+/// Returns whether a message has passed a service import. A Go server marks nothing, but only an
+/// import makes such a reply subject.
+#[inline]
+fn is_imported(routed: &RoutedMessage<'_>) -> bool {
+    routed.via.is_some_and(|via| via.is_imported) || routed.reply.is_some_and(is_service_reply)
+}
+
+/// Returns the shard that waits for a message as the reply to an imported request or as its
+/// measurement, and reserves room in its lane.
 #[inline(never)]
-fn reserve_for_reply(
+fn reserve_for_requester(
     parts: &mut Parts,
     edge: &mut impl Edge,
-    subject: &[u8],
-) -> Result<Option<u16>, FullLane> {
-    let shard = reply_shard(parts, subject).filter(|&shard| shard != parts.cx.shard);
+    account: AccountId,
+    routed: &RoutedMessage<'_>,
+) -> Result<Option<(u16, Detour)>, FullLane> {
+    let payload = &routed.body[routed.headers_len.unwrap_or(0)..];
+    let requester = match reply_shard(parts, routed.subject) {
+        Some(shard) => Some((shard, Detour::Reply)),
+        None => {
+            measured_shard(parts, (account, routed.subject), payload).zip(Some(Detour::Measurement))
+        }
+    };
+    let requester = requester.filter(|&(shard, _)| shard != parts.cx.shard);
     let needs = Needs {
-        message: shard.map_or(ShardSet::NONE, ShardSet::one),
+        message: requester.map_or(ShardSet::NONE, |(shard, _)| ShardSet::one(shard)),
         ..Needs::default()
     };
     parts
         .peers
         .reserve(&parts.cx, &mut parts.interest, edge, needs)?;
-    Ok(shard)
+    Ok(requester)
 }
 
 /// Encodes the tail of a message whose line has more than that. The body is left out if it is

@@ -196,7 +196,7 @@ impl Routes {
         let is_apart = || {
             self.mesh
                 .info(key)
-                .is_some_and(|info| info.lnocu || info.ln)
+                .is_some_and(|info| info.lnocu || info.ln || info.imports)
         };
         let ([origin, account, subject, queue], weight): ([&[u8]; 4], _) = match *op {
             RouteOp::Subscribe {

@@ -9,7 +9,7 @@ use crate::engine::peers::{FullLane, Needs};
 use crate::engine::schedule::prices::{QUOTED_BYTE_WORK, SUBSCRIPTION_WORK};
 use crate::engine::{Edge, Level};
 use crate::interest::ConnKey;
-use crate::proto::route::write;
+use crate::proto::route::{IMPORTERS_ORIGIN, write};
 use crate::quote::Quoted;
 
 /// Most members that are stored for one queue group on a route.
@@ -106,6 +106,10 @@ pub(super) fn set_weight(
         queue,
         weight,
     } = wanted;
+    let id = match origin {
+        IMPORTERS_ORIGIN => id.for_importers(),
+        _ => id,
+    };
     let group = (!queue.is_empty()).then_some(queue);
     if weight > 0 && may_export(&parts.cx, subject, group).is_none() {
         return Ok(());

@@ -14,10 +14,10 @@
 
 use crate::engine::peers::{Envelope, FORWARDS_MAX, Forwarded, Permit, Recent, RequestId};
 use crate::engine::refs::Origin;
-use crate::proto::route::Via;
+use crate::proto::route::{RouteInfo, Via};
 use crate::shard_set::ShardSet;
 
-/// Number of forwards between shards that one forward to another server counts as. A message ends
+/// Amount that a forward to another server adds to the count of forwards. A message is thus dropped
 /// after a few servers if all members of its group are denied the subject.
 const ROUTE_FORWARDS: u16 = FORWARDS_MAX / 10;
 
@@ -82,12 +82,19 @@ impl Passing {
 }
 
 /// Returns what a server of this implementation must know about a message besides its content, or
-/// `None` if there is nothing.
+/// `None` if there is nothing. `info` returns the INFO of the receiving server.
 #[inline]
-pub(super) fn via_of(message: &Envelope<'_>) -> Option<Via> {
+pub(super) fn via_of<'a>(
+    message: &Envelope<'_>,
+    info: impl FnOnce() -> Option<&'a RouteInfo>,
+) -> Option<Via> {
     let forwards = message.forwarded.map(|way| way.forwards);
-    (message.request.is_some() || forwards.is_some()).then(|| Via {
+    let has_history = message.request.is_some() || forwards.is_some();
+    let info = (has_history || message.is_imported).then(info)??;
+    let is_imported = message.is_imported && info.imports;
+    (info.via && (has_history || is_imported)).then(|| Via {
         request: RequestId::encode(message.request),
         forwards: forwards.map_or(0, |forwards| forwards.saturating_add(ROUTE_FORWARDS)),
+        is_imported,
     })
 }

@@ -2,13 +2,15 @@
 //!
 //! A second connection from a server often means that the first one is dead. The new connection is
 //! *held*: it is not read until the old one has shown a sign of life or has been closed. If it were
-//! closed at once, nats-server would dial again and again until the old one times out.
+//! closed at once, nats-server would dial again and again until the old one times out. If its
+//! server closes it meanwhile, the probe ends, because nothing could replace the old connection.
 
 use std::time::Duration;
 
-use super::Routes;
-use super::session::Stage;
+use super::session::{Session, Stage};
+use super::{Routes, end};
 use crate::client::CloseReason;
+use crate::engine::Edge;
 use crate::engine::connections::Farewell;
 use crate::engine::parts::Parts;
 use crate::interest::ConnKey;
@@ -85,6 +87,33 @@ impl Routes {
             Err(again) => connections.schedule_timer(key, again),
         }
         false
+    }
+
+    /// Ends the held connections that their servers have closed, and the probes that no other one
+    /// waits for.
+    ///
+    /// # Cost
+    /// Linear in the number of connections to other servers, for each held one.
+    pub(super) fn drop_closed_duplicates(&mut self, parts: &mut Parts, edge: &impl Edge) {
+        let is_closed = |key: u32, session: &Session| {
+            session.held.is_some()
+                && parts.connections[ConnKey(key)].is_open()
+                && edge.has_hung_up(ConnKey(key))
+        };
+        let closed = self
+            .sessions
+            .iter()
+            .filter(|(key, it)| is_closed(**key, it));
+        for key in closed.map(|(&key, _)| ConnKey(key)).collect::<Vec<_>>() {
+            let older = self.session(key).held.take().map(|held| held.older);
+            end(parts, key, CloseReason::DuplicateRoute);
+            let mut held = self.sessions.values().filter_map(|it| it.held.as_ref());
+            if !held.any(|it| Some(it.older) == older)
+                && let Some(session) = older.and_then(|older| self.sessions.get_mut(&older.0))
+            {
+                session.probed_at = None;
+            }
+        }
     }
 
     /// Checks all held connections again, because a route has ended.

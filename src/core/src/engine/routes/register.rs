@@ -9,10 +9,10 @@ use super::probe::schedule_first_ping;
 use super::session::{Held, Stage, shown};
 use super::{Routes, end, log};
 use crate::client::CloseReason;
-use crate::engine::Level;
 use crate::engine::connections::{Peer, Wait};
 use crate::engine::parts::Parts;
 use crate::engine::schedule::Class;
+use crate::engine::{Edge, Level};
 use crate::interest::{ConnKey, Progress};
 use crate::proto::route::RouteInfo;
 use crate::route::{InfoSubject, Registration, Rejection, Slot};
@@ -42,7 +42,7 @@ impl Routes {
             let text = "Attempted to connect to a client port";
             log(parts, Level::Error, key, format_args!("{text}"));
             self.session(key).error = Some((parts.cx.now, text.to_owned()));
-            // The own port for clients is refused below, and so is not dialled again.
+            // This server's own client port is refused below, so it is not dialled again.
             if info.server_id != self.info.server_id {
                 return end(parts, key, CloseReason::ProtocolViolation);
             }
@@ -96,12 +96,16 @@ impl Routes {
             .filter(|_| accepts_more)
         {
             let session = self.session(key);
-            session.repetition = Some(Progress::new(session.progress.dialect()));
+            session.repetition = Some(session.progress.restarted());
         }
     }
 
     /// Handles the timer of a route.
-    pub(crate) fn check_deadline(&mut self, parts: &mut Parts, key: ConnKey) {
+    pub(crate) fn check_deadline(&mut self, parts: &mut Parts, edge: &impl Edge, key: ConnKey) {
+        self.drop_closed_duplicates(parts, edge);
+        if !parts.connections[key].is_open() {
+            return;
+        }
         let session = self.session(key);
         if let Stage::Opening { until } = session.stage {
             self.check_opening(parts, key, until);
@@ -134,7 +138,7 @@ impl Routes {
         (session.is_main, session.is_pinned) = (is_main, is_pinned);
         session.has_headers = has_headers;
         session.accepts_updates = info.proto >= PROTO_WITH_UPDATES;
-        session.progress = Progress::new(info.dialect());
+        session.progress = Progress::of(info);
         // INFO may have changed since it was sent.
         self.is_info_changed |= session.greeted.is_some_and(|greeted| greeted < revision);
         (self.are_urls_changed, self.has_more_to_announce) = (true, true);
@@ -194,6 +198,7 @@ impl Routes {
             let until = if info.bilingual { now } else { now + HOLD_MIN };
             Box::new(Held {
                 info: info.clone(),
+                older: of,
                 until,
             })
         });

@@ -101,6 +101,8 @@ pub(super) struct Session {
 pub(super) struct Held {
     /// INFO that the peer has sent on the connection.
     pub(super) info: RouteInfo,
+    /// Older connection, which is being probed.
+    pub(super) older: ConnKey,
     /// Time before which the connection is not closed.
     pub(super) until: Time,
 }

@@ -177,9 +177,7 @@ impl Routes {
                 continue;
             }
             line.clear();
-            if let Some(via) = via_of(message)
-                && self.mesh.info(first.conn).is_some_and(|info| info.via)
-            {
+            if let Some(via) = via_of(message, || self.mesh.info(first.conn)) {
                 write::via(line, via);
             }
             let has_headers = message.headers_len > 0 && session.has_headers;

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 
+use super::Mode;
 use crate::engine::refs::{ConnRef, Source};
 use crate::interest::SearchId;
 
@@ -36,9 +37,13 @@ impl Job {
         }
     }
 
-    /// Returns whether messages can wait for this job, so that it goes on while connections move.
-    pub(crate) fn runs_in_halt(&self) -> bool {
-        matches!(self, Job::Deliver(..) | Job::Search(..) | Job::Admit)
+    /// Returns whether the job makes steps in `mode`.
+    pub(crate) fn runs_in(&self, mode: Mode) -> bool {
+        match mode {
+            Mode::Serving | Mode::Stopping => true,
+            Mode::Halted => matches!(self, Job::Deliver(..) | Job::Search(..) | Job::Admit),
+            Mode::CatchingUp => matches!(self.source(), Some(Source::Lane(_))),
+        }
     }
 }
 
@@ -70,10 +75,6 @@ impl Jobs {
         self.queue.push_back(job);
     }
 
-    pub(crate) fn pop(&mut self) -> Option<Job> {
-        self.queue.pop_front()
-    }
-
     /// Queues what a step has left of its job.
     pub(crate) fn put_back(&mut self, step: Step) {
         match step {
@@ -95,8 +96,7 @@ impl Jobs {
     /// Removes and returns the first job that `is_wanted` accepts.
     ///
     /// # Cost
-    /// Linear in the number of jobs. It is only needed for reloads, halts and a second change of
-    /// permissions.
+    /// Linear in the number of jobs before it. Only reloads and halts skip any.
     pub(crate) fn take(&mut self, is_wanted: impl Fn(&Job) -> bool) -> Option<Job> {
         let at = self.queue.iter().position(is_wanted)?;
         self.queue.remove(at)

@@ -1,5 +1,5 @@
-//! The scheduling policy: who gets which share of a turn, and how much is read and written at once.
-//! No other file divides the budget.
+//! The scheduling policy: the share of a turn for each class of work, and how much is read and
+//! written at once. No other file divides the budget.
 
 use std::time::Duration;
 

@@ -62,7 +62,8 @@ pub(crate) struct Quota {
     end: usize,
     /// Value of `spent` at which the edge is asked next whether the turn is late.
     time_check_at: usize,
-    /// Value of `spent` from which a delivery is added to the sample of who sends to whom.
+    /// Value of `spent` from which a delivery is added to the [traffic
+    /// sample](crate::engine::flow_sample).
     pick_at: isize,
     /// Work after which a search is suspended.
     search_work: usize,

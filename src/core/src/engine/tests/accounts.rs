@@ -3,7 +3,9 @@
 //! Each test runs with all clients on one shard, and with each client on a shard of its own. The
 //! simulator tests how the steps of several shards interleave.
 
+mod latency;
 mod moves;
+mod privacy;
 mod services;
 mod streams;
 
@@ -260,5 +262,14 @@ fn may_only(publish: &[&str], subscribe: &[&str]) -> Permissions {
         publish: lists(publish),
         subscribe: lists(subscribe),
         ..Rules::default()
+    })
+}
+
+/// Returns permissions that allow one reply to each request, and these subjects.
+fn may_answer(publish: &[&str]) -> Permissions {
+    use crate::permissions::{Responses, Rules};
+    Permissions::new(Rules {
+        responses: Some(Responses::default()),
+        ..super::rights::only(publish, &[">"])
     })
 }

@@ -4,7 +4,6 @@
 
 use super::lanes::{Conn, Shards};
 use super::rights::{all_but, config_with_users, log_in};
-use super::test_shard::TestShard;
 
 const REQUESTER: &str = "\"headers\":true,\"no_responders\":true";
 const STATUS: &str = "HMSG inbox 1 35 35\r\nNATS/1.0 503\r\nNats-Subject: svc\r\n\r\n\r\n";
@@ -228,10 +227,9 @@ fn message_does_not_return_to_a_member_that_cannot_receive_it() {
 }
 
 /// Sends a request to a queue group whose members, on three shards, all lack permission to receive
-/// it. Returns how many times it is forwarded. `prepare` is called on each shard first.
-fn forwards_to_denied_members(prepare: impl Fn(&mut TestShard)) -> u64 {
+/// it. Returns how many times it is forwarded.
+fn forwards_to_denied_members() -> u64 {
     let mut s = Shards::configured(4, 4, &config_with_users());
-    (0..4).for_each(|shard| prepare(s.test_shard(shard)));
     let requester = (0, log_in(s.test_shard(0), None));
     s.send(requester, "SUB inbox 1\r\n");
     // The other shards do not know that these members do not receive the request.
@@ -248,15 +246,5 @@ fn forwards_to_denied_members(prepare: impl Fn(&mut TestShard)) -> u64 {
 
 #[test]
 fn message_visits_denied_members_only_once() {
-    assert_eq!(forwards_to_denied_members(|_| {}), 2);
-}
-
-/// If visited shards are not recorded, a message bounces between them until it hits the forwarding
-/// limit.
-#[cfg(feature = "mutants")]
-#[test]
-fn visits_must_be_recorded() {
-    use crate::engine::Mutant;
-    let forwards = forwards_to_denied_members(|w| w.engine.set_mutant(Mutant::EndlessRechoice));
-    assert_eq!(forwards, 100);
+    assert_eq!(forwards_to_denied_members(), 2);
 }

@@ -85,7 +85,7 @@ impl Shards {
         let mut members = self.0[conn.0].engine.members().into_iter();
         let member = members.find(|it| it.key == conn.1.0).expect("open");
         for shard in &mut self.0 {
-            shard.engine.begin_moves(&[Move { member, to }], shard.now);
+            shard.engine.begin_moves(&[Move { member, to }]);
         }
         self.run_until_idle();
         assert!(self.0.iter().all(|shard| !shard.engine.is_moving()));

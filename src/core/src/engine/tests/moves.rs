@@ -3,7 +3,7 @@
 
 use super::lanes::{Conn, Shards};
 use super::test_shard::{config, millis};
-use crate::engine::EngineConfig;
+use crate::engine::{EngineConfig, Move};
 
 fn server(shards: u16) -> Shards {
     let config = EngineConfig {
@@ -105,10 +105,51 @@ fn shard_that_hangs_halts_nobody() {
     let mut s = server(2);
     let client = s.connect(0, "");
     let shard = s.test_shard(0);
-    shard.engine.begin_moves(&[], shard.now);
+    shard.engine.begin_moves(&[]);
     shard.send(client.1, "PING\r\n");
     assert!(shard.engine.is_moving());
     assert_eq!(s.received(client), "PONG\r\n");
+}
+
+#[test]
+fn halt_is_given_up_if_another_shard_does_not_finish_its_deliveries() {
+    let mut s = server(2);
+    let client = s.connect(0, "");
+    for shard in [1, 0] {
+        s.test_shard(shard).engine.begin_moves(&[]);
+        s.test_shard(shard).run_until_idle();
+    }
+    let shard = s.test_shard(0);
+    shard.send(client.1, "PING\r\n");
+    shard.advance(millis(1));
+    assert!(shard.engine.is_halted() && shard.received(client.1).is_empty());
+    shard.advance(millis(1));
+    assert_eq!(shard.received(client.1), "PONG\r\n");
+    s.run_until_idle();
+    assert!(s.move_to(client, 1).is_some(), "the next halt works");
+}
+
+#[test]
+fn long_turn_before_a_halt_does_not_count_as_draining() {
+    let mut s = server(2);
+    let client = s.connect(0, "");
+    let member = s.test_shard(0).engine.members()[0];
+    for shard in [1, 0] {
+        s.test_shard(shard)
+            .engine
+            .begin_moves(&[Move { member, to: 1 }]);
+        s.test_shard(shard).turn();
+    }
+    assert!(
+        s.test_shard(0).engine.is_halted(),
+        "the last to answer stops at once"
+    );
+    s.test_shard(0).now = s.test_shard(0).now + millis(10);
+    s.run_until_idle();
+    assert!(
+        s.test_shard(1).sockets.arrived.is_some(),
+        "{client:?} has stayed"
+    );
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! request is delivered in a series, in steps or on several shards.
 
 use super::lanes::{Conn, Shards};
-use super::rights::{all_but, config_with_users, log_in, only};
+use super::rights::{all_but, config_with_users, log_in, only, user};
 use crate::engine::Limits;
 use crate::permissions::{Responses, Rules};
 
@@ -125,5 +125,22 @@ fn request_gets_a_status_if_the_subscriptions_on_all_shards_are_denied() {
         client(&mut s, 3, None, "SUB work 1\r\n");
         s.send(requester, requests(20));
         assert_eq!(s.received(requester), "", "{subs}");
+    }
+}
+
+#[test]
+fn permits_survive_a_reload_unless_the_rules_change() {
+    let other_rules = worker_rules().map(|rules| Rules {
+        responses: rules.responses,
+        ..only(&["more"], &["work"])
+    });
+    for (rules, accepted) in [(worker_rules(), 1), (other_rules, 0)] {
+        let mut s = server(1);
+        let requester = client(&mut s, 0, None, "");
+        let worker = client(&mut s, 0, worker_rules(), "SUB work 1\r\n");
+        s.send(requester, requests(1));
+        s.test_shard(0).sockets.login = user(rules.expect("rules"));
+        s.test_shard(0).reconfigure(|_| {});
+        assert_eq!(accepted_replies(&mut s, worker, "in.0"), accepted);
     }
 }

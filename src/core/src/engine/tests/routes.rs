@@ -173,6 +173,7 @@ fn server_with(at: usize, seeds: &[usize], config: EngineConfig) -> Shards {
             bilingual: true,
             route_pool_size: 3,
             via: true,
+            imports: true,
             ip: format!("nats-route://{host}:{port}/"),
             connect_urls: vec![format!("{host}:4222")],
             host,

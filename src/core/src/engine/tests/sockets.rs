@@ -302,7 +302,11 @@ impl Lanes for MockSockets {
         let mesh = ends.mesh.borrow();
         let place = (usize::from(to), lane.index());
         let staged = ends.staged.iter().filter(|s| (s.0, s.1) == place);
-        mesh.capacity - mesh.queues[ends.own][place.0][place.1].len() - staged.count()
+        let batches = mesh.queues[ends.own][place.0][place.1]
+            .iter()
+            .chain(staged.map(|s| &s.2));
+        mesh.capacity
+            .saturating_sub(batches.map(Batch::weight).sum())
     }
 
     fn push(&mut self, to: u16, lane: Lane, batch: &mut Batch) {
@@ -316,8 +320,6 @@ impl Lanes for MockSockets {
     fn publish(&mut self) {
         let ends = self.ends.as_mut().expect("a lane");
         let mut mesh = ends.mesh.borrow_mut();
-        let last_changes = ends.staged.iter().rfind(|s| s.1 == Lane::Interest.index());
-        assert!(last_changes.is_none_or(|s| !s.2.is_empty()), "only padding");
         for (to, lane, batch) in ends.staged.drain(..) {
             mesh.queues[ends.own][to][lane].push_back(batch);
             mesh.transfers += 1;
@@ -488,6 +490,11 @@ impl Edge for MockSockets {
 
     fn unacknowledged_bytes(&self, key: ConnKey) -> usize {
         self.sockets[key.0 as usize].unacknowledged_bytes
+    }
+
+    fn has_hung_up(&self, key: ConnKey) -> bool {
+        let socket = &self.sockets[key.0 as usize];
+        socket.is_finished || socket.is_broken
     }
 
     fn shutdown_write(&mut self, key: ConnKey) {

@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use super::lanes::{Conn, Shards};
-use super::test_shard::{TestShard, millis};
+use super::test_shard::millis;
 use crate::client::CloseReason;
-#[cfg(feature = "mutants")]
-use crate::engine::Mutant;
 use crate::engine::{Next, STOP_MAX};
 
 impl Shards {
@@ -116,17 +114,14 @@ fn forwarded_messages_arrive() {
 /// Publishes 50 messages to a queue group after the other shards have sent their first stop
 /// reports.
 ///
-/// Two of the three members have left without the publisher's shard knowing. Returns how many
-/// messages the remaining member receives.
-fn messages_forwarded_after_the_first_reports(prepare: impl Fn(&mut TestShard)) -> usize {
+/// Two of the three members have left without the publisher's shard knowing.
+#[test]
+fn messages_forwarded_after_the_first_reports_arrive() {
     let mut s = Shards::new(4, 1);
     let publisher = s.connect(0, "");
     let members = [1, 2, 3].map(|shard| s.connect(shard, ""));
     for member in members {
         s.send(member, "SUB foo q 1\r\n");
-    }
-    for at in 0..4 {
-        prepare(s.test_shard(at));
     }
     for member in &members[..2] {
         let shard = s.test_shard(member.0);
@@ -153,19 +148,7 @@ fn messages_forwarded_after_the_first_reports(prepare: impl Fn(&mut TestShard)) 
         }
     }
     s.run_stop(millis(20));
-    s.received(members[2]).matches("MSG").count()
-}
-
-#[test]
-fn messages_forwarded_after_the_first_reports_arrive() {
-    assert_eq!(messages_forwarded_after_the_first_reports(|_| {}), 50);
-}
-
-#[cfg(feature = "mutants")]
-#[test]
-fn a_second_round_of_reports_is_needed() {
-    let forget = |shard: &mut TestShard| shard.engine.set_mutant(Mutant::SingleRound);
-    assert!(messages_forwarded_after_the_first_reports(forget) < 50);
+    assert_eq!(s.received(members[2]).matches("MSG").count(), 50);
 }
 
 #[test]

@@ -296,7 +296,7 @@ fn ping_waits_for_few_expensive_messages_of_another_shard() {
     assert_eq!(got.matches("MSG").count(), 20);
 }
 
-/// The sender refills each slot as soon as it is free, so padding never fits behind its batch.
+/// The sender refills each slot as soon as it is free.
 #[test]
 fn lane_that_stays_full_holds_few_expensive_messages() {
     let mut s = Shards::with(2, 8, small_turns());

@@ -5,7 +5,7 @@
 
 use super::{MatchSet, Receiver, Target};
 use crate::interest::hash::spread;
-use crate::interest::subs::{Holder, SubId};
+use crate::interest::subs::{Owner, SubId};
 use crate::meter::{Meter, MeteredVec, RECEIVER_WORK, VISIT_WORK};
 
 impl MatchSet {
@@ -41,7 +41,7 @@ impl MatchSet {
     pub(in crate::interest) fn remove(&mut self, receiver: &Receiver<'_>, meter: &mut Meter) {
         if let Some(at) = self.position_of(receiver, meter) {
             self.remove_at(receiver, at, meter);
-            if let Holder::Shard { .. } = receiver.holder {
+            if let Owner::Shard { .. } = receiver.owner {
                 self.update_shards(meter);
             }
         }
@@ -49,7 +49,7 @@ impl MatchSet {
 
     fn position_of(&self, receiver: &Receiver<'_>, meter: &mut Meter) -> Option<usize> {
         let is_it = |target: &Target| target.sub == receiver.sub;
-        let is_local = matches!(receiver.holder, Holder::Conn(_));
+        let is_local = matches!(receiver.owner, Owner::Conn(_));
         if receiver.queue.is_empty() {
             if is_local {
                 return self.plain.position(meter, is_it);
@@ -83,7 +83,7 @@ impl MatchSet {
         meter: &mut Meter,
     ) -> Option<SubId> {
         meter.charge(RECEIVER_WORK + receiver.queue.len());
-        let is_local = matches!(receiver.holder, Holder::Conn(_));
+        let is_local = matches!(receiver.owner, Owner::Conn(_));
         let group_at = (!receiver.queue.is_empty())
             .then(|| self.find_group_of(receiver))
             .flatten();

@@ -89,6 +89,11 @@ pub struct RouteInfo {
     /// sends the field.
     #[serde(skip_serializing_if = "is_false")]
     pub via: bool,
+    /// Whether the server keeps imported requests and replies from the importers of streams. It
+    /// then understands [`IMPORTERS_ORIGIN`](super::IMPORTERS_ORIGIN) and the mark in a
+    /// [`Via`](super::Via). Only this implementation sends the field.
+    #[serde(skip_serializing_if = "is_false")]
+    pub imports: bool,
     /// Whether the server understands `LS+`, `LS-` and `LMSG`.
     #[serde(skip_serializing_if = "is_false")]
     pub lnoc: bool,

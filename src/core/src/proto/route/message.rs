@@ -40,8 +40,8 @@ impl<'a> RoutedMessage<'a> {
     }
 }
 
-/// Start of the operation `VIA <request> <forwards> RMSG …` or `… HMSG …`, which only a server with
-/// `via` in its INFO receives.
+/// Start of the operation `VIA <request> <forwards> [I] RMSG …` or `… HMSG …`, which only a server
+/// with `via` in its INFO receives.
 ///
 /// A server uses `VIA` to pass a message on if its members of a queue group have left. With `RMSG`
 /// alone, the next server would deliver it a second time to subscriptions outside of the group.
@@ -52,6 +52,9 @@ pub struct Via {
     /// Measure of how often the message was passed on. If it is not 0, the message is only for the
     /// queue groups that it names.
     pub forwards: u16,
+    /// Whether the message has passed a service import, which the word `I` marks. Only a server
+    /// with `imports` in its INFO gets that word.
+    pub is_imported: bool,
 }
 
 /// Start of the reply subject of a message that a JetStream consumer delivers.
@@ -118,7 +121,7 @@ pub(super) enum Form {
     Headers,
     /// `LMSG <origin> <account> <subject> [receivers] <header size or 0> <total size>`
     Leaf,
-    /// `VIA <request> <forwards>`, followed by `RMSG` or `HMSG` with its arguments.
+    /// `VIA <request> <forwards> [I]`, followed by `RMSG` or `HMSG` with its arguments.
     Via,
 }
 
@@ -277,11 +280,15 @@ impl<'a> Header<'a> {
         let mut words = Words::new(arguments);
         let mut via = None;
         if form == Form::Via {
+            let (request, forwards) = (number(words.next()?)?, number(words.next()?)?);
+            let word = words.next()?;
+            let is_imported = word == b"I";
             via = Some(Via {
-                request: number(words.next()?)? as u64,
-                forwards: u16::try_from(number(words.next()?)?).ok()?,
+                request: request as u64,
+                forwards: u16::try_from(forwards).ok()?,
+                is_imported,
             });
-            form = match words.next()? {
+            form = match if is_imported { words.next()? } else { word } {
                 b"RMSG" => Form::Plain,
                 b"HMSG" => Form::Headers,
                 _ => return None,

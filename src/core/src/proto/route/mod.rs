@@ -35,6 +35,10 @@ use words::{Words, is_blank};
 /// Name of the default account, which is the only one in [`Dialect::One`].
 pub const GLOBAL_ACCOUNT: &[u8] = b"$G";
 
+/// Origin in the `LS+` and `LS-` for subscribers that import a stream from the named account. Only
+/// a server with `imports` in its INFO gets such lines.
+pub const IMPORTERS_ORIGIN: &[u8] = b"$IMPORT";
+
 /// Limits that the parser enforces for a route.
 #[derive(Clone, Copy, Debug)]
 pub struct RouteLimits {

@@ -8,8 +8,19 @@ use crate::proto::encode::push_decimal;
 /// `weight` is the queue group's member count, or 1 for non-queue subscriptions. A weight of 0
 /// produces `RS-`, meaning that no subscribers remain. `account` is empty on a pinned connection.
 pub fn interest(out: &mut Vec<u8>, account: &[u8], subject: &[u8], queue: &[u8], weight: u32) {
-    out.extend_from_slice(if weight == 0 { b"RS-" } else { b"RS+" });
-    push_account(out, account);
+    interest_from(out, [b"", account], subject, queue, weight);
+}
+
+/// Like [`interest`], with an origin and an account. If the origin is not empty, the line is an
+/// `LS+` or `LS-`.
+pub fn interest_from(
+    out: &mut Vec<u8>,
+    place: [&[u8]; 2],
+    subject: &[u8],
+    queue: &[u8],
+    weight: u32,
+) {
+    push_interest_start(out, if weight == 0 { b'-' } else { b'+' }, place);
     push_word(out, subject);
     if !queue.is_empty() {
         push_word(out, queue);
@@ -21,12 +32,22 @@ pub fn interest(out: &mut Vec<u8>, account: &[u8], subject: &[u8], queue: &[u8],
     out.extend_from_slice(b"\r\n");
 }
 
-/// Appends `line`, which [`interest`] has written without an account, and names `account` in it.
-pub fn interest_in(out: &mut Vec<u8>, account: &[u8], line: &[u8]) {
+/// Appends `line`, which [`interest`] has written without an account, and names an origin and an
+/// account in it.
+pub fn interest_in(out: &mut Vec<u8>, place: [&[u8]; 2], line: &[u8]) {
     let (verb, rest) = line.split_at(b"RS+".len());
-    out.extend_from_slice(verb);
-    push_account(out, account);
+    push_interest_start(out, verb[2], place);
     out.extend_from_slice(rest);
+}
+
+fn push_interest_start(out: &mut Vec<u8>, sign: u8, [origin, account]: [&[u8]; 2]) {
+    out.extend_from_slice(&[if origin.is_empty() { b'R' } else { b'L' }, b'S', sign]);
+    for word in [origin, account]
+        .into_iter()
+        .filter(|word| !word.is_empty())
+    {
+        push_word(out, word);
+    }
 }
 
 /// Size in bytes of the text in a [`LineStart`]. It has room for an nkey as the name of an account.
@@ -79,7 +100,7 @@ pub fn via(out: &mut Vec<u8>, via: Via) {
     push_decimal(out, via.request as usize);
     out.push(b' ');
     push_decimal(out, usize::from(via.forwards));
-    out.push(b' ');
+    out.extend_from_slice(if via.is_imported { b" I " } else { b" " });
 }
 
 /// Appends a `SUB` line announcing client `cid`'s subscription to a
@@ -106,12 +127,6 @@ fn push_identifier(out: &mut Vec<u8>, is_queue: bool, cid: u64, sid: &[u8]) {
     out.push(b':');
     out.extend_from_slice(sid);
     out.extend_from_slice(b"\r\n");
-}
-
-fn push_account(out: &mut Vec<u8>, account: &[u8]) {
-    if !account.is_empty() {
-        push_word(out, account);
-    }
 }
 
 fn push_word(out: &mut Vec<u8>, word: &[u8]) {

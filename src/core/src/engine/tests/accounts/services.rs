@@ -1,9 +1,9 @@
 //! Tests of service imports. `P` exports `svc`, and `A` imports it as `ask`.
 
 use super::*;
-use crate::accounts::{Latency, ResponseType, Sampling};
+use crate::accounts::ResponseType;
 
-fn accounts(export: ExportSpec) -> [AccountSpec; 3] {
+pub(super) fn accounts(export: ExportSpec) -> [AccountSpec; 3] {
     let import = || ImportSpec::service("P", "svc").to("ask");
     let shared = ImportSpec {
         share: true,
@@ -16,11 +16,11 @@ fn accounts(export: ExportSpec) -> [AccountSpec; 3] {
     ]
 }
 
-fn service() -> ExportSpec {
+pub(super) fn service() -> ExportSpec {
     ExportSpec::service("svc")
 }
 
-fn streamed() -> ExportSpec {
+pub(super) fn streamed() -> ExportSpec {
     ExportSpec {
         response: ResponseType::Streamed,
         ..service()
@@ -28,7 +28,7 @@ fn streamed() -> ExportSpec {
 }
 
 /// Returns the reply subjects of the imported requests in `received`.
-fn reply_subjects(received: &str) -> Vec<String> {
+pub(super) fn reply_subjects(received: &str) -> Vec<String> {
     let words = received.split([' ', '\r']);
     words
         .filter(|word| word.starts_with("_R_."))
@@ -60,7 +60,7 @@ fn request_gets_one_reply_and_only_from_the_exporter() {
         assert_eq!(s.received(requester), "HMSG inbox 1 1 2\r\nh1\r\n");
         assert_eq!((s.received(responder), reply_bytes(s)), (String::new(), 0));
         s.send(responder, &format!("SUB re 2\r\nPUB {reply} re 0\r\n\r\n"));
-        assert!(s.received(responder).contains("NATS/1.0 503"));
+        assert_eq!(s.received(responder), "", "a late reply gets no status");
     });
 }
 
@@ -96,7 +96,7 @@ fn details_of_the_client_need_share() {
     });
 }
 
-/// Full lanes and short turns interrupt the journeys, and the inbox is on a third shard.
+/// Full lanes and short turns interrupt the plans, and the inbox is on a third shard.
 #[test]
 fn requests_and_streamed_replies_keep_their_order() {
     const COUNT: usize = 300;
@@ -163,15 +163,17 @@ fn reply_that_waits_for_two_lanes_is_not_overtaken() {
 
 #[test]
 fn client_without_echo_does_not_get_its_own_request() {
-    let [p, a, _] = accounts(service());
-    let p = p.exporting(ExportSpec::stream("svc"));
-    on_each_server(&[p, a.importing(ImportSpec::stream("P", "svc"))], |s| {
-        let other = s.connect("A", "SUB svc 1\r\n");
-        let connect = "CONNECT {\"verbose\":false,\"echo\":false}\r\n";
-        let requester = s.connect("A", &format!("{connect}SUB svc 1\r\nPUB ask 0\r\n\r\n"));
-        let counts = [other, requester].map(|client| s.received(client).matches("MSG").count());
-        assert_eq!(counts, [1, 0]);
-    });
+    let account = AccountSpec::named("A").exporting(service());
+    on_each_server(
+        &[account.importing(ImportSpec::service("A", "svc").to("ask"))],
+        |s| {
+            let other = s.connect("A", "SUB svc 1\r\n");
+            let connect = "CONNECT {\"verbose\":false,\"echo\":false}\r\n";
+            let requester = s.connect("A", &format!("{connect}SUB svc 1\r\nPUB ask 0\r\n\r\n"));
+            let counts = [other, requester].map(|client| s.received(client).matches("MSG").count());
+            assert_eq!(counts, [1, 0]);
+        },
+    );
 }
 
 #[test]
@@ -238,40 +240,39 @@ fn open_requests_are_limited_in_memory_and_time() {
 }
 
 #[test]
-fn latency_reports_tell_how_a_request_has_ended() {
+fn threshold_limits_the_pause_between_streamed_replies() {
     let export = ExportSpec {
         threshold: Some(millis(300)),
-        latency: Some(Latency {
-            sampling: Sampling::Percent(100),
-            subject: "times".into(),
-        }),
-        ..service()
+        ..streamed()
     };
     on_each_server(&accounts(export), |s| {
-        let watcher = s.connect("P", "SUB times 1\r\n");
-        let requester = s.connect("A", "SUB inbox 1\r\nPUB ask inbox 0\r\n\r\n");
         let responder = s.connect("P", "SUB svc 1\r\n");
-        s.send(
-            requester,
-            "PUB ask 0\r\n\r\nPUB ask inbox 0\r\n\r\nPUB ask gone 0\r\n\r\nPUB ask inbox 0\r\n\r\n",
-        );
-        let replies = reply_subjects(&s.received(responder));
-        for (reply, milliseconds) in replies.iter().zip([20, 0, 300]) {
-            s.advance(milliseconds);
-            s.send(responder, &format!("PUB {reply} 0\r\n\r\n"));
+        let requester = s.connect("A", "SUB inbox 1\r\nPUB ask inbox 0\r\n\r\n");
+        let reply = reply_subjects(&s.received(responder)).remove(0);
+        for (pause, count) in [(200, 1), (200, 1), (200, 1), (301, 0)] {
+            s.advance(pause);
+            s.send(responder, &format!("PUB {reply} 1\r\nx\r\n"));
+            assert_eq!(s.received(requester).matches("MSG").count(), count);
         }
-        s.advance(1000);
-        let received = s.received(watcher);
-        let reports = received
-            .lines()
-            .filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
-        let seen: Vec<_> = reports
-            .map(|it| (it["status"].as_u64(), it["total"].as_u64()))
-            .collect();
-        let expected = [(503, 0), (400, 0), (200, 20_000_000), (408, 0), (504, 0)];
-        assert_eq!(
-            seen,
-            expected.map(|(status, total)| (Some(status), Some(total)))
-        );
     });
+}
+
+#[test]
+fn reply_with_a_reply_subject_can_be_answered() {
+    let [p, a, _] = accounts(service());
+    let middle = a.exporting(ExportSpec::service("ask"));
+    let first = AccountSpec::named("O").importing(ImportSpec::service("A", "ask"));
+    for account in ["A", "O"] {
+        on_each_server(&[p.clone(), middle.clone(), first.clone()], |s| {
+            let responder = s.connect("P", "SUB svc 1\r\nSUB thanks 2\r\n");
+            let text = "SUB inbox 1\r\nPUB ask inbox 0\r\n\r\n";
+            let requester = s.connect_as(account, Some(may_answer(&["ask"])), text);
+            let reply = reply_subjects(&s.received(responder)).remove(0);
+            s.send(responder, &format!("PUB {reply} thanks 0\r\n\r\n"));
+            let back = reply_subjects(&s.received(requester)).remove(0);
+            s.send(requester, &format!("PUB {back} 2\r\nok\r\n"));
+            assert_eq!(s.received(responder), "MSG thanks 2 2\r\nok\r\n");
+            assert_eq!((s.received(requester), reply_bytes(s)), (String::new(), 0));
+        });
+    }
 }

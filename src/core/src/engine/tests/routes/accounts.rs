@@ -12,12 +12,16 @@ use crate::interest::ConnKey;
 /// Accounts that use the indices 0, 1 and 2 of a pool of three.
 const POOLED: [&str; 3] = ["A", "C", "orders"];
 
-/// Compiles the accounts `names` and `$SYS`. `A` imports a service of `P` if both exist.
+/// Compiles the accounts `names` and `$SYS`. `A` imports a service of `P` if both exist, and `T`
+/// a stream with the same subject.
 fn compile(names: &[&str], previous: &Accounts) -> Arc<Accounts> {
     let specs = names
         .iter()
         .map(|&name| match (name, AccountSpec::named(name)) {
-            ("P", spec) => spec.exporting(ExportSpec::service("svc")),
+            ("P", spec) => spec
+                .exporting(ExportSpec::service("svc"))
+                .exporting(ExportSpec::stream("svc")),
+            ("T", spec) => spec.importing(ImportSpec::stream("P", "svc")),
             ("A", spec) if names.contains(&"P") => spec.importing(ImportSpec::service("P", "svc")),
             (_, spec) => spec,
         });
@@ -337,12 +341,12 @@ fn reply_prefix_follows_the_imports_and_the_permissions() {
     let route = join(&mut cluster, "GO", 2);
     assert!(cluster.on_route(route).ends_with(" \r\nRS+ $SYS _R_.>\r\n"));
     cluster.reload_accounts(0, &["A", "P"]);
-    assert_eq!(cluster.on_route(route), "RS+ P _R_.>\r\n");
+    assert_eq!(cluster.on_route(route), "RS+ A _R_.>\r\nRS+ P _R_.>\r\n");
     // The member may have got the account only now.
     cluster.send_on_route(route, "RS+ P svc\r\nRS+ P other\r\n");
     assert_eq!(cluster.on_route(route), "RS+ P _R_.>\r\n");
     cluster.reload_accounts(0, &["A"]);
-    assert_eq!(cluster.on_route(route), "RS- P _R_.>\r\n");
+    assert_eq!(cluster.on_route(route), "RS- A _R_.>\r\nRS- P _R_.>\r\n");
     cluster.reconfigure(0, |config| config.import = subscriptions(&["a"], &[]));
     assert_eq!(cluster.on_route(route), "RS- $SYS _R_.>\r\n");
     cluster.reconfigure(0, |config| config.import = subscriptions(&["_R_.*.*"], &[]));
@@ -380,4 +384,21 @@ fn reply_that_names_no_shard_with_clients_is_dropped() {
         cluster.send_on_route(route, &format!("RMSG P {subject} 0\r\n\r\n"));
         assert_eq!(cluster.received(client).is_empty(), shard != 0, "{subject}");
     }
+}
+
+#[test]
+fn imported_request_reaches_no_importer_of_a_stream_on_another_server() {
+    let mut cluster = Cluster::with_accounts(&[&["A", "P", "T"], &["A", "P", "T"]]);
+    let third = cluster.log_in(1, "T");
+    cluster.send(third, "SUB svc 1\r\nSUB svc q 2\r\n");
+    let requester = cluster.log_in(0, "A");
+    let options = r#"{"verbose":false,"headers":true,"no_responders":true}"#;
+    cluster.send(requester, &format!("CONNECT {options}\r\nSUB inbox 1\r\n"));
+    cluster.send(requester, "PUB svc inbox 0\r\n\r\n");
+    assert!(cluster.received(requester).contains("NATS/1.0 503"));
+    let responder = cluster.log_in(1, "P");
+    cluster.send(responder, "SUB svc q 1\r\n");
+    cluster.send(requester, &"PUB svc inbox 0\r\n\r\n".repeat(20));
+    assert_eq!(cluster.received(responder).matches("MSG").count(), 20);
+    assert_eq!(cluster.received(third), "");
 }

@@ -105,6 +105,20 @@ fn duplicate_of_a_silent_route_is_held_until_the_probe_ends() {
 }
 
 #[test]
+fn closed_duplicate_does_not_replace_a_silent_route() {
+    let mut cluster = Cluster::alone();
+    let first = join(&mut cluster, "TWO", 2);
+    ping_times(&mut cluster, first, 1, "PONG\r\n");
+    cluster.advance_in_steps(2 * SECOND, SECOND);
+    let second = join(&mut cluster, "TWO", 2);
+    cluster.advance_in_steps(SECOND, millis(100));
+    cluster.cluster_shard(0).socket(second).is_finished = true;
+    cluster.advance_in_steps(4 * SECOND, millis(100));
+    let ends = [first, second].map(|key| cluster.cluster_shard(0).ended(key));
+    assert_eq!(ends, [None, Some(DuplicateRoute)]);
+}
+
+#[test]
 fn duplicate_replaces_a_route_that_its_peer_closes() {
     let mut cluster = Cluster::alone();
     let [first, second] = [(); 2].map(|()| join(&mut cluster, "TWO", 2));

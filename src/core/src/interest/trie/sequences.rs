@@ -1,11 +1,11 @@
-//! Nodes of the trie that hold a series of tokens.
+//! Nodes of the trie that hold a *sequence*: several consecutive tokens of a pattern.
 //!
 //! A pattern can have 2000 tokens. With a node for each, it would take 30 times its size on every
 //! shard, and each shard would need 0.3 ms to add or remove it. Behind the first
 //! [`SINGLE_TOKENS`] tokens, a path without branches is therefore one node. Its parent finds it by
 //! the first token.
 //!
-//! The id of a node stands for the end of its series. When nodes are split or merged, the deeper
+//! The id of a node stands for the end of its sequence. When nodes are split or merged, the deeper
 //! one keeps its id. Its children, its subscriptions and suspended searches are then not affected.
 
 use std::ops::Range;
@@ -20,7 +20,7 @@ impl Trie {
     /// Finds or creates the trie node where `pattern` ends, ignoring a trailing `>`. `at` is the
     /// node reached after the first [`SINGLE_TOKENS`] tokens.
     #[cold]
-    pub(super) fn find_or_add_series(
+    pub(super) fn find_or_add_sequence(
         &mut self,
         hashes: &Hashes,
         mut at: u32,
@@ -35,14 +35,14 @@ impl Trie {
             meter.charge(NODE_WORK);
             let child = match subject::tokens(rest).next().unwrap_or_default() {
                 b"*" => self.nodes[at].star_child,
-                first => self.series_child(hashes, at, first),
+                first => self.sequence_child(hashes, at, first),
             };
             if child == NIL {
-                return self.add_series(hashes, at, rest);
+                return self.add_sequence(hashes, at, rest);
             }
-            let series = self.nodes[child].token.all();
-            let common = common_len(series, rest);
-            at = if common < series.len() {
+            let sequence = self.nodes[child].token.all();
+            let common = common_len(sequence, rest);
+            at = if common < sequence.len() {
                 self.split(hashes, child, common)
             } else {
                 child
@@ -53,7 +53,7 @@ impl Trie {
     }
 
     /// Returns the child of `parent` whose first token is the literal `token`, or [`NIL`].
-    fn series_child(&self, hashes: &Hashes, parent: u32, token: &[u8]) -> u32 {
+    fn sequence_child(&self, hashes: &Hashes, parent: u32, token: &[u8]) -> u32 {
         let child = self.literal_child(
             hashes,
             (parent, &self.nodes[parent]),
@@ -62,11 +62,11 @@ impl Trie {
         child.map_or(NIL, |(id, _)| id)
     }
 
-    fn add_series(&mut self, hashes: &Hashes, parent: u32, series: &[u8]) -> u32 {
-        let token = Token::series(series);
+    fn add_sequence(&mut self, hashes: &Hashes, parent: u32, sequence: &[u8]) -> u32 {
+        let token = Token::sequence(sequence);
         let hash = hashes.child(parent, TokenKey::first(token.text()));
         let node = self.nodes.insert(Node {
-            is_series: true,
+            is_sequence: true,
             ..Node::new(NIL, 0, Token::new(b""))
         });
         self.link(node, parent, hash, token);
@@ -89,9 +89,9 @@ impl Trie {
     /// node.
     fn split(&mut self, hashes: &Hashes, at: u32, len: usize) -> u32 {
         let parent = self.unlink(at);
-        let series = self.nodes[at].token.all().to_vec();
-        let upper = self.add_series(hashes, parent, &series[..len]);
-        let token = Token::series(&series[len + 1..]);
+        let sequence = self.nodes[at].token.all().to_vec();
+        let upper = self.add_sequence(hashes, parent, &sequence[..len]);
+        let token = Token::sequence(&sequence[len + 1..]);
         self.link(
             at,
             upper,
@@ -115,17 +115,17 @@ impl Trie {
         if self.searches > 0 || !node.exact.is_none() || !node.full_wildcard.is_none() {
             return;
         }
-        let series = [node.token.all(), self.nodes[child].token.all()].join(&TOKEN_SEPARATOR);
+        let sequence = [node.token.all(), self.nodes[child].token.all()].join(&TOKEN_SEPARATOR);
         let hash = node.hash;
         self.unlink(child);
         let parent = self.remove_node(at);
-        self.link(child, parent, hash, Token::series(&series));
+        self.link(child, parent, hash, Token::sequence(&sequence));
     }
 
     /// Queues each child of the visited node whose tokens all match the next ones of `subject`. The
     /// subject must have a next token.
     #[cold]
-    pub(super) fn push_matching_series(
+    pub(super) fn push_matching_sequence(
         &self,
         Visit {
             node: at, depth, ..
@@ -146,7 +146,7 @@ impl Trie {
         let text = |span: &Range<usize>| &subject[span.clone()];
         let spans = &walk.spans[depth as usize..];
         meter.charge(text(&spans[0]).len());
-        let literal = self.series_child(hashes, at, text(&spans[0]));
+        let literal = self.sequence_child(hashes, at, text(&spans[0]));
         for child in [self.nodes[at].star_child, literal] {
             if child == NIL {
                 continue;
@@ -202,7 +202,7 @@ mod tests {
         assert_eq!(
             interest.trie.nodes.len(),
             10,
-            "the root, 8 tokens and one series"
+            "the root, 8 tokens and one sequence"
         );
         for tokens in 1..100 {
             for end in ["b.*", "*.b", ">"] {

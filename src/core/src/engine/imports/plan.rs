@@ -1,20 +1,21 @@
 //! The deliveries that one PUB causes in other accounts.
 //!
-//! Each of them is a *leg*, which is made completely or not at all. If one must wait, the PUB stays
-//! in the input of its connection, and the journey goes on from that leg.
+//! An [`ImportPlan`] lists them as steps. A step runs completely or not at all. If it must wait,
+//! the PUB stays in the input of its connection, and the plan later continues at that step.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use super::latency::{Status, Tracking};
+use super::measurements::{asks_for_measurement, push_mark};
 use super::replies::Request;
 use super::request_info::{RequestInfo, write_headers};
-use super::{Imports, Single, has_receivers, reply_shard};
+use super::{BUFFER_BYTES_KEPT, Imports, Single, has_receivers, reply_shard};
 use crate::accounts::{Account, AccountId, SERVICE_CHAIN_MAX, ServiceImport};
 use crate::engine::Edge;
 use crate::engine::deliver::{Blocked, Deliveries};
 use crate::engine::parts::{Parts, send_batches};
-use crate::engine::peers::Envelope;
+use crate::engine::peers::{Detour, Envelope};
 use crate::engine::refs::{Origin, Source};
 use crate::engine::schedule::prices::IMPORT_WORK;
 use crate::interest::{ConnKey, Receivers};
@@ -22,26 +23,30 @@ use crate::meter::PATTERN_BYTE_WORK;
 use crate::proto::Publish;
 use crate::proto::encode::push_decimal;
 use crate::shard_set::ShardSet;
+use crate::subject::{is_jetstream_command, is_reserved_subject, is_service_reply};
+use crate::time::Time;
 
-/// Largest capacity in bytes of a buffer that is kept for the next message.
-const BUFFER_BYTES_KEPT: usize = 256 * 1024;
-
-/// State of a PUB that is mapped, imported, or answers an imported request.
+/// State of a PUB that needs more than a delivery in its own account: it is mapped or imported,
+/// answers an imported request, or must reach nobody. Each further step is a [`Step`].
 #[derive(Debug, Default)]
-pub(crate) struct Journey {
-    /// Subjects of the legs. The first one is that in the publisher's own account.
+pub(crate) struct ImportPlan {
+    /// Subjects of the steps. The first is the subject in the publisher's own account.
     text: Vec<u8>,
     subject_len: usize,
-    /// Legs that are left. The last one comes first.
-    legs: Vec<Leg>,
+    /// Steps that are left. The last one comes first.
+    steps: Vec<Step>,
     is_received: bool,
 }
 
+/// Step of an [`ImportPlan`], which runs completely or not at all.
 #[derive(Clone, Debug)]
-enum Leg {
+enum Step {
     Request(Hop),
-    /// The message answers an imported request of this shard.
+    /// The message answers an imported request that waits on the shard with this number.
     Reply(u16),
+    /// The message answers a request of another server that has arrived at this time, and whose
+    /// latency is measured.
+    Measurement(Time),
 }
 
 /// Request that passes one import.
@@ -49,7 +54,7 @@ enum Leg {
 struct Hop {
     import: Arc<ServiceImport>,
     importer: Arc<Account>,
-    /// Subject and reply subject in the importer's account, as parts of [`Journey::text`].
+    /// Subject and reply subject in the importer's account, as parts of [`ImportPlan::text`].
     subject: Range<usize>,
     reply: Range<usize>,
     /// Number of imports before this one.
@@ -58,9 +63,9 @@ struct Hop {
     shares: bool,
 }
 
-impl Journey {
+impl ImportPlan {
     /// Returns the subject in the publisher's own account. It is empty if a mapping drops the
-    /// message.
+    /// message, or if that is only traced.
     pub(crate) fn subject(&self) -> &[u8] {
         &self.text[..self.subject_len]
     }
@@ -70,10 +75,10 @@ impl Journey {
         self.is_received
     }
 
-    /// Adds a leg for each import that matches the subject of `hop` in the account `importer`.
+    /// Adds a step for each import that matches the subject of `hop` in the account `importer`.
     ///
     /// # Cost
-    /// Each leg is charged when it is made.
+    /// Each step is charged when it runs.
     fn add_requests(
         &mut self,
         parts: &Parts,
@@ -81,14 +86,14 @@ impl Journey {
         texts: [Range<usize>; 2],
         (depth, shares): (usize, bool),
     ) {
-        let ([subject, reply], before) = (texts, self.legs.len());
+        let ([subject, reply], before) = (texts, self.steps.len());
         for import in parts
             .cx
             .config
             .accounts
             .services(importer, &self.text[subject.clone()])
         {
-            self.legs.push(Leg::Request(Hop {
+            self.steps.push(Step::Request(Hop {
                 import: Arc::clone(import),
                 importer: Arc::clone(importer),
                 subject: subject.clone(),
@@ -97,7 +102,7 @@ impl Journey {
                 shares: shares && import.share,
             }));
         }
-        self.legs[before..].reverse();
+        self.steps[before..].reverse();
     }
 
     fn push_text(&mut self, text: &[u8]) -> Range<usize> {
@@ -107,13 +112,13 @@ impl Journey {
 }
 
 impl Imports {
-    /// Plans the journey of a message. Returns `None` if it is an ordinary one.
+    /// Creates the plan for a message. Returns `None` if the message needs none.
     pub(crate) fn begin(
         &mut self,
         parts: &mut Parts,
         key: ConnKey,
         publish: &Publish<'_>,
-    ) -> Option<Journey> {
+    ) -> Option<ImportPlan> {
         parts
             .cx
             .quota
@@ -123,88 +128,98 @@ impl Imports {
             .config
             .accounts
             .get(parts.connections[key].account())?;
-        let (journey, rng) = (&mut self.spare, &mut self.rng);
-        journey.text.clear();
-        let is_mapped = account.map(publish.subject, |n| rng.below(n), &mut journey.text);
+        let (plan, rng) = (&mut self.spare, &mut self.rng);
+        plan.text.clear();
+        let is_mapped = publish.is_trace_only()
+            || account.map(publish.subject, |n| rng.below(n), &mut plan.text);
         if !is_mapped {
-            journey.text.extend_from_slice(publish.subject);
+            plan.text.extend_from_slice(publish.subject);
         }
-        (journey.subject_len, journey.is_received) = (journey.text.len(), false);
-        if journey.subject_len > 0 {
-            let reply = journey.push_text(publish.reply.unwrap_or_default());
-            journey.add_requests(parts, account, [0..reply.start, reply], (0, true));
-            let shard = reply_shard(parts, journey.subject());
-            journey.legs.extend(shard.map(Leg::Reply));
+        (plan.subject_len, plan.is_received) = (plan.text.len(), false);
+        if plan.subject_len > 0 {
+            let reply = plan.push_text(publish.reply.unwrap_or_default());
+            plan.add_requests(parts, account, [0..reply.start, reply], (0, true));
+            let shard = reply_shard(parts, plan.subject());
+            let arrival = || self.measurements.arrival(account.id(), plan.subject());
+            let step = shard
+                .map(Step::Reply)
+                .or_else(|| arrival().map(Step::Measurement));
+            plan.steps.extend(step);
         }
-        (is_mapped || !journey.legs.is_empty()).then(|| std::mem::take(journey))
+        let may_be_refused = is_reserved_subject(plan.subject(), false);
+        (is_mapped || may_be_refused || !plan.steps.is_empty()).then(|| std::mem::take(plan))
     }
 
-    /// Returns the journey that a connection has [interrupted](Self::interrupt).
-    pub(crate) fn resume(&mut self, parts: &mut Parts, key: ConnKey) -> Option<Journey> {
-        std::mem::take(&mut parts.connections[key].has_journey)
+    /// Returns the plan that a connection has [interrupted](Self::interrupt).
+    pub(crate) fn resume(&mut self, parts: &mut Parts, key: ConnKey) -> Option<ImportPlan> {
+        std::mem::take(&mut parts.connections[key].has_import_plan)
             .then(|| self.unfinished.remove(&key))?
     }
 
-    /// Keeps the journey of a connection that must wait.
-    pub(crate) fn interrupt(&mut self, parts: &mut Parts, key: ConnKey, journey: Journey) {
+    /// Keeps the plan of a connection that must wait.
+    pub(crate) fn interrupt(&mut self, parts: &mut Parts, key: ConnKey, plan: ImportPlan) {
         if parts.connections[key].is_open() {
-            parts.connections[key].has_journey = true;
-            self.unfinished.insert(key, journey);
+            parts.connections[key].has_import_plan = true;
+            self.unfinished.insert(key, plan);
         }
     }
 
-    /// Ends a journey, and keeps its buffers.
-    pub(crate) fn finish(&mut self, mut journey: Journey) {
-        journey.legs.clear();
-        if journey.text.capacity() <= BUFFER_BYTES_KEPT {
-            self.spare = journey;
+    /// Ends a plan, and keeps its buffers.
+    pub(crate) fn finish(&mut self, mut plan: ImportPlan) {
+        plan.steps.clear();
+        if plan.text.capacity() <= BUFFER_BYTES_KEPT {
+            self.spare = plan;
         }
     }
 
-    /// Makes the next leg of the journey of `publish`. Returns `false` if none was left.
+    /// Runs the next step of the plan of `publish`. Returns `false` if none was left.
     ///
     /// # Errors
-    /// Returns what the leg must wait for.
-    pub(crate) fn make_leg(
+    /// Returns what the step must wait for.
+    pub(crate) fn run_step(
         &mut self,
         deliveries: &mut Deliveries,
         parts: &mut Parts,
         edge: &mut impl Edge,
         (key, publish): (ConnKey, &Publish<'_>),
-        journey: &mut Journey,
+        plan: &mut ImportPlan,
     ) -> Result<bool, Blocked> {
-        let (Some(leg), text_len) = (journey.legs.pop(), journey.text.len()) else {
+        if !plan.steps.is_empty() {
+            // Any step can cause a latency report.
+            parts.peers.reserve_own(&parts.cx)?;
+        }
+        let (Some(step), text_len) = (plan.steps.pop(), plan.text.len()) else {
             return Ok(false);
         };
-        let result = match &leg {
-            Leg::Request(hop) => {
-                self.send_request(deliveries, parts, edge, (key, publish), journey, hop)
+        let result = match &step {
+            Step::Request(hop) => {
+                self.send_request(deliveries, parts, edge, (key, publish), plan, hop)
             }
-            Leg::Reply(shard) => self.send_reply(
+            Step::Reply(shard) => self.send_reply(
                 deliveries,
                 parts,
                 edge,
                 (key, publish),
-                journey.subject(),
+                plan.subject(),
                 *shard,
             ),
+            Step::Measurement(arrival) => {
+                self.measure_for_server(parts, edge, (key, plan.subject()), *arrival);
+                Ok(false)
+            }
         };
         parts.cx.charge_interest(&mut parts.interest);
-        for buffer in [&mut self.headers, &mut self.tail] {
-            if buffer.capacity() > BUFFER_BYTES_KEPT {
-                *buffer = Vec::new();
-            }
-        }
+        self.trim_buffers();
         if result.is_err() {
-            journey.legs.push(leg);
-            journey.text.truncate(text_len);
+            plan.steps.push(step);
+            plan.text.truncate(text_len);
         }
-        journey.is_received |= result?;
+        plan.is_received |= result?;
         Ok(true)
     }
 
-    /// Sends a reply to the shard of its request. Returns whether that is open, or will report if
-    /// it is not.
+    /// Sends a reply to the shard of its request. Returns whether it counts as received. As in
+    /// nats-server, it does even if it is late.
     fn send_reply(
         &mut self,
         deliveries: &mut Deliveries,
@@ -237,7 +252,6 @@ impl Imports {
         };
         let message = Envelope {
             headers_len,
-            wants_no_responders: publisher.client.no_responders && publish.reply.is_some(),
             ..Envelope::plain(
                 publisher.account(),
                 origin,
@@ -246,15 +260,22 @@ impl Imports {
                 publish.body.len(),
             )
         };
-        if shard == parts.cx.shard {
-            return self.answer(deliveries, parts, edge, source, &message);
+        let others = ShardSet::one(shard) & parts.peers.others();
+        deliveries.reserve(parts, edge, source, Receivers::Shards(others))?;
+        if asks_for_measurement(subject) {
+            self.measure_for_shard(parts, edge, (key, subject), shard);
         }
-        deliveries.reserve(parts, edge, source, Receivers::Shards(ShardSet::one(shard)))?;
-        parts.peers.push_reply(&mut parts.cx, shard, &message);
+        match others.is_empty() {
+            true => self.answer(deliveries, parts, edge, source, &message)?,
+            false => parts
+                .peers
+                .push_detour(&mut parts.cx, shard, Detour::Reply, &message),
+        }
         if parts.peers.has_full_batch() {
             send_batches(parts, edge);
         }
-        Ok(true)
+        let account = parts.cx.config.accounts.get(message.account);
+        Ok(account.is_some_and(|it| it.answers_imports()))
     }
 
     /// Delivers a request in the account of its exporter. Returns whether it has receivers there.
@@ -264,7 +285,7 @@ impl Imports {
         parts: &mut Parts,
         edge: &mut impl Edge,
         (key, publish): (ConnKey, &Publish<'_>),
-        journey: &mut Journey,
+        plan: &mut ImportPlan,
         hop: &Hop,
     ) -> Result<bool, Blocked> {
         parts
@@ -272,19 +293,22 @@ impl Imports {
             .quota
             .charge(IMPORT_WORK + hop.subject.len() * PATTERN_BYTE_WORK);
         let accounts = &parts.cx.config.accounts;
-        // A reload can have removed the exporter since the journey began.
+        // A reload can have removed the exporter since the plan began.
         let Some(exporter) = accounts.get(hop.import.exporter).cloned() else {
             return Ok(false);
         };
-        let Some(subject) = self.translate(journey, hop, &exporter) else {
+        let Some(subject) = self.translate(plan, hop, &exporter) else {
             return Ok(false);
         };
         let (conn, account, text) = (
             parts.connections[key].id(),
             exporter.id(),
-            &journey.text[subject.clone()],
+            &plan.text[subject.clone()],
         );
-        let found = deliveries.find_receivers(parts, Source::Conn(conn), account, text)?;
+        if is_jetstream_command(text) && is_response_on_alias(parts, key, plan, hop) {
+            return Ok(false);
+        }
+        let found = deliveries.find_own_receivers(parts, Source::Conn(conn), account, text)?;
         deliveries.reserve(parts, edge, Source::Conn(conn), found)?;
         let is_received = has_receivers(parts, found);
         let accounts = &parts.cx.config.accounts;
@@ -298,14 +322,17 @@ impl Imports {
         let tracking = Tracking::sample(&hop.import, &info, headers, &mut self.rng, parts.cx.now);
         self.headers.clear();
         write_headers(&mut self.headers, headers, &info);
+        if tracking.is_some() {
+            parts.connections.measure_rtt(&mut parts.cx, key);
+        }
         let may_be_answered = is_received || goes_on;
-        let reply = self.remember(parts, edge, journey, (key, hop), tracking, may_be_answered);
+        let reply = self.remember(parts, edge, plan, (key, hop), tracking, may_be_answered);
         if goes_on {
             let subjects = [subject.clone(), reply.clone()];
-            journey.add_requests(parts, &exporter, subjects, (hop.depth + 1, hop.shares));
+            plan.add_requests(parts, &exporter, subjects, (hop.depth + 1, hop.shares));
         }
         if is_received {
-            let subjects = [&journey.text[subject], &journey.text[reply]];
+            let subjects = [&plan.text[subject], &plan.text[reply]];
             let message = self.request(parts, (key, account), subjects, payload);
             parts
                 .cx
@@ -334,46 +361,46 @@ impl Imports {
         Envelope {
             headers_len,
             is_no_echo: !requester.client.echo,
-            is_special: requester.is_throttled(parts.cx.now),
+            is_imported: true,
             ..Envelope::plain(account, Origin { shard, conn }, subject, tail, body_len)
         }
     }
 
-    /// Adds the subject of a request in the exporter's account to the text of the journey. Returns
+    /// Adds the subject of a request in the exporter's account to the text of the plan. Returns
     /// `None` if it would be invalid, or if a mapping drops the request.
     fn translate(
         &mut self,
-        journey: &mut Journey,
+        plan: &mut ImportPlan,
         hop: &Hop,
         exporter: &Account,
     ) -> Option<Range<usize>> {
-        let (subject, start) = (&mut self.tail, journey.text.len());
+        let (subject, start) = (&mut self.tail, plan.text.len());
         subject.clear();
         if !hop.import.translate(
-            &journey.text[hop.subject.clone()],
+            &plan.text[hop.subject.clone()],
             hop.importer.name(),
             subject,
         ) {
             return None;
         }
-        if !exporter.map(subject, |n| self.rng.below(n), &mut journey.text) {
-            journey.text.extend_from_slice(subject);
+        if !exporter.map(subject, |n| self.rng.below(n), &mut plan.text) {
+            plan.text.extend_from_slice(subject);
         }
-        Some(start..journey.text.len()).filter(|range| !range.is_empty())
+        Some(start..plan.text.len()).filter(|range| !range.is_empty())
     }
 
     /// Remembers a request that `may_be_answered`, and adds its new reply subject to the text of
-    /// the journey. The result is empty if no reply can come.
+    /// the plan. The result is empty if no reply can come.
     fn remember(
         &mut self,
         parts: &mut Parts,
         edge: &impl Edge,
-        journey: &mut Journey,
+        plan: &mut ImportPlan,
         (requester, hop): (ConnKey, &Hop),
         tracking: Option<Box<Tracking>>,
         may_be_answered: bool,
     ) -> Range<usize> {
-        let start = journey.text.len();
+        let start = plan.text.len();
         if hop.reply.is_empty() || !may_be_answered {
             let status = if hop.reply.is_empty() {
                 Status::NoReplySubject
@@ -385,18 +412,32 @@ impl Imports {
             }
             return start..start;
         }
+        let is_measured = tracking.as_ref().is_some_and(|it| it.lacks_responder());
         let request = Request {
             import: Arc::clone(&hop.import),
-            requester,
-            reply: journey.text[hop.reply.clone()].into(),
+            responder: hop.import.exporter,
+            requester: Some(requester),
+            reply: plan.text[hop.reply.clone()].into(),
+            expires: parts.cx.now + hop.import.threshold,
             tracking,
         };
-        let (id, dropped) = self.replies.add(hop.importer.id(), request, parts.cx.now);
-        parts.cx.stats.dropped_requests += dropped;
-        journey.push_text(parts.cx.config.accounts.reply_prefix());
-        id.write(parts.cx.shard, &mut journey.text);
-        start..journey.text.len()
+        self.add_request(parts, hop.importer.id(), request, &mut plan.text);
+        if is_measured {
+            push_mark(&parts.cx.config.accounts, &mut plan.text);
+        }
+        start..plan.text.len()
     }
+}
+
+/// Returns whether the client `key` only responds to a request, on a subject that `hop` imports
+/// under a name outside of JetStream.
+///
+/// The requester has chosen that subject. If the import led to JetStream, the requester could make
+/// the responder change streams that neither may change by itself. Source: nats-server 2.15.
+fn is_response_on_alias(parts: &Parts, key: ConnKey, plan: &ImportPlan, hop: &Hop) -> bool {
+    let subject = plan.subject();
+    !is_jetstream_command(&plan.text[hop.subject.clone()])
+        && (is_service_reply(subject) || !parts.connections[key].may_always_publish(subject))
 }
 
 /// Encodes the tail of a message whose body has two parts. `reply` may be empty.
