@@ -291,7 +291,7 @@ impl<T: Default + Send> Lanes<T> {
 
     /// Like [`push`](Self::push), for an entry that counts as `weight` entries until it is taken.
     ///
-    /// It needs only one free slot. The weight counts as at least 1, and at most as the capacity of
+    /// One free slot is enough. The weight counts as at least 1, and at most as the capacity of
     /// the lane.
     #[inline]
     pub fn push_weighted(&mut self, to: ShardId, lane: usize, weight: usize, item: &mut T) {

@@ -14,7 +14,7 @@
 //! therefore returns to the sender after the receiver has emptied it.
 //!
 //! An entry of *weight* `n` advances the positions by `n`, and uses only the first of its slots.
-//! It needs one free slot, so the last entry can end beyond the capacity.
+//! One free slot is enough for any weight, so the last entry can end beyond the capacity.
 //!
 //! Each side keeps its own position and the last known position of the other side. It reads the
 //! other side's cache line only if the known position shows no room or no entry.

@@ -16,7 +16,7 @@ pub(super) struct Findings {
     pub(super) errors: Vec<ConfigError>,
     /// Warnings to log, one line each. They contain no secrets.
     pub(super) warnings: Vec<String>,
-    /// Those of the warnings that report a setting without any effect.
+    /// Warnings that report a setting without any effect.
     pub(super) ignored: Vec<String>,
     /// Lines to print to standard output before the log is started, as gnatsd does.
     pub(super) stdout_notes: Vec<String>,

@@ -38,11 +38,11 @@ type Weights = [u32; 2];
 /// Servers that get a line about a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Audience {
-    /// All of them, because the subject has no importers.
+    /// All servers, because the subject has no importers.
     All,
-    /// Those that do not tell importers from other subscribers.
+    /// Servers that do not distinguish importers from other subscribers.
     Joined,
-    /// The others. The line is about the importers if the flag is set.
+    /// Servers that distinguish importers. The line is about the importers if the flag is set.
     Apart(bool),
 }
 

@@ -92,7 +92,7 @@ impl Identity {
 pub struct MemberStatus {
     /// The server.
     pub identity: Identity,
-    /// Its state.
+    /// State of the route to the server.
     pub state: MemberState,
     /// Time at which its route was opened or has ended. `None` for an unreachable server.
     pub since: Option<Time>,

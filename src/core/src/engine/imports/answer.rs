@@ -1,4 +1,4 @@
-//! Takes a reply back through the service imports of its request.
+//! Delivers a reply to its requester, through the service imports that the request has passed.
 //!
 //! In a chain of imports, the reply subject of one request names the request before it. All of them
 //! are in the table of the requester's shard, so one loop finds the requester.

@@ -83,7 +83,7 @@ impl Measurements {
         self.waiting.front().map_or(Time::NEVER, |it| it.1)
     }
 
-    /// Takes the oldest report if it must not wait any longer.
+    /// Removes and returns the oldest latency report if it is overdue, or if too many wait.
     fn take_overdue(&mut self, now: Time) -> Option<Box<Tracking>> {
         let is_overdue = self.next_deadline() <= now || self.waiting_bytes > WAITING_BYTES_MAX;
         is_overdue.then(|| self.take_waiting(0))?

@@ -23,7 +23,7 @@ fn importers_of_streams_get_no_imported_request_and_no_reply() {
         s.send(responder, &format!("PUB {} 0\r\n\r\n", replies[0]));
         assert_eq!(s.received(requester), "MSG inbox 1 0\r\n\r\n");
         assert_eq!(s.received(third), "");
-        // The same subject is still a stream.
+        // An ordinary message on the same subject still reaches the importer of the stream.
         s.send(responder, "PUB svc 0\r\n\r\n");
         assert!(s.received(third).contains("MSG svc 1 0"));
     });
