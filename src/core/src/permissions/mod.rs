@@ -37,7 +37,7 @@ use std::fmt;
 use std::sync::Arc;
 
 pub use filter::DeliveryFilter;
-pub use permits::{PermitMemory, ReplySubject};
+pub use permits::{PermitMemory, ReplyCopy, ReplySubject};
 pub use publish_checker::PublishChecker;
 pub use rules::{AccessLists, Entry, Responses, Rules};
 

@@ -60,9 +60,14 @@ impl PermitMemory {
 #[derive(Debug)]
 pub struct ReplySubject<'a> {
     text: &'a [u8],
-    /// Reference-counted copy of the reply subject, allocated on first use.
-    shared: Option<Rc<SharedReply>>,
+    copy: &'a mut ReplyCopy,
 }
+
+/// Reference-counted copy of one message's reply subject, allocated for the first permit.
+///
+/// A delivery keeps it between its steps. The permits of all receivers expire together.
+#[derive(Debug, Default)]
+pub struct ReplyCopy(Option<Rc<SharedReply>>);
 
 /// The part of a reply permit that all receivers of a message share.
 #[derive(Debug)]
@@ -86,9 +91,11 @@ impl Drop for SharedReply {
 }
 
 impl<'a> ReplySubject<'a> {
-    /// Wraps a message's reply subject without allocating.
-    pub fn new(text: &'a [u8]) -> Self {
-        ReplySubject { text, shared: None }
+    /// Wraps a message's reply subject without allocating. `copy` must be new, or belong to the
+    /// same message.
+    pub fn new(text: &'a [u8], copy: &'a mut ReplyCopy) -> Self {
+        debug_assert!(copy.0.as_ref().is_none_or(|copy| *copy.text == *text));
+        ReplySubject { text, copy }
     }
 
     pub(super) fn text(&self) -> &'a [u8] {
@@ -96,7 +103,7 @@ impl<'a> ReplySubject<'a> {
     }
 
     fn share(&mut self, hash: u64, now: Time, memory: &PermitMemory) -> Rc<SharedReply> {
-        let shared = self.shared.get_or_insert_with(|| {
+        let shared = self.copy.0.get_or_insert_with(|| {
             let shared = SharedReply {
                 hash,
                 granted: now,
@@ -349,7 +356,8 @@ mod tests {
 
     impl Permits {
         fn grant_text(&mut self, hash: u64, reply: &[u8], now: Time) {
-            self.grant(hash, &mut ReplySubject::new(reply), now);
+            let mut copy = ReplyCopy::default();
+            self.grant(hash, &mut ReplySubject::new(reply, &mut copy), now);
         }
 
         fn check_invariants(&self) {
@@ -431,7 +439,8 @@ mod tests {
         let mut all: Vec<Permits> = (0..100)
             .map(|_| Permits::new(responses, memory.clone()))
             .collect();
-        let mut reply = ReplySubject::new(b"reply");
+        let mut copy = ReplyCopy::default();
+        let mut reply = ReplySubject::new(b"reply", &mut copy);
         for permits in &mut all {
             permits.grant(1, &mut reply, at(0));
         }
@@ -443,7 +452,7 @@ mod tests {
         assert_eq!(Rc::strong_count(&shared), 2);
         let own: usize = all.iter().map(Permits::own_bytes).sum();
         assert_eq!(memory.bytes(), own + shared.memory_bytes());
-        drop((all, reply, shared));
+        drop((all, copy, shared));
         assert_eq!(memory.bytes(), 0);
     }
 

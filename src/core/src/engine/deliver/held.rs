@@ -29,6 +29,7 @@ use crate::engine::refs::{ConnRef, Source};
 use crate::engine::schedule::policy::early_flush_bytes;
 use crate::engine::schedule::{Class, Job, Step};
 use crate::interest::{HeldMatch, MatchRef, SearchId};
+use crate::permissions::ReplyCopy;
 use crate::proto::{Run, RunShape};
 
 /// Most runs and searches of connections that are under way at once.
@@ -55,6 +56,8 @@ struct Held {
     progress: Progress,
     /// The delivery's own [`Scratch::groups`] and [`Scratch::unserved`].
     lists: (Vec<usize>, GroupList),
+    /// Reply subject for the permits that the steps grant.
+    reply_copy: ReplyCopy,
     /// Revision of the options at the start.
     revision: u32,
     /// Number of the turn until which the delivery waits for the writes of its shared body.
@@ -265,6 +268,7 @@ impl HeldDeliveries {
             parts,
             edge,
             &mut message,
+            &mut held.reply_copy,
             &progress,
             Ending::Unfinished,
         );
@@ -409,6 +413,7 @@ impl Held {
             receivers,
             progress,
             lists: Default::default(),
+            reply_copy: ReplyCopy::default(),
             revision: connections.revision(),
             next_turn: 0,
         })
@@ -460,7 +465,8 @@ impl Held {
             true => Ending::Finished,
             false => Ending::Unfinished,
         };
-        settle(scratch, parts, edge, &mut message, &self.progress, ending);
+        let (reply, progress) = (&mut self.reply_copy, &self.progress);
+        settle(scratch, parts, edge, &mut message, reply, progress, ending);
         scratch.swap_lists(&mut self.lists);
         if let Some(key) = self.progress.outdated.take() {
             parts

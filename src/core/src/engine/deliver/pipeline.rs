@@ -16,6 +16,7 @@ use crate::engine::refs::Source;
 use crate::engine::{Edge, Mutant};
 use crate::interest::{AccountId, Receivers};
 use crate::meter::CHOICE_WORK;
+use crate::permissions::ReplyCopy;
 use crate::proto::Run;
 use crate::shard_set::ShardSet;
 
@@ -211,7 +212,8 @@ impl Deliveries {
         match stop {
             Stop::AfterMessage if is_plain => {}
             Stop::AfterMessage => {
-                settle(scratch, parts, edge, message, &progress, Ending::Finished)
+                let (reply, ending) = (&mut ReplyCopy::default(), Ending::Finished);
+                settle(scratch, parts, edge, message, reply, &progress, ending)
             }
             Stop::InMessage(run) => {
                 let stopped = Stopped {

@@ -11,7 +11,7 @@ use crate::engine::parts::Parts;
 use crate::engine::peers::{Envelope, Permit, Requests, Unanswered};
 use crate::engine::schedule::prices::{PERMIT_WORK, QUOTED_BYTE_WORK, TRACE_WORK};
 use crate::engine::{Edge, Level};
-use crate::permissions::ReplySubject;
+use crate::permissions::{ReplyCopy, ReplySubject};
 use crate::proto::encode;
 use crate::proto::route::split_stream_reply;
 use crate::quote::Printable;
@@ -22,13 +22,15 @@ use crate::subject::is_jetstream_api;
 const OWN_SEARCH_WORK_MAX: usize = 32 * 1024 * 1024;
 
 /// Settles a step of the delivery of `message`. In a [series](crate::engine::deliver::Feed),
-/// `message` is the last one that was delivered, because only that one can need settling.
+/// `message` is the last one that was delivered, because only that one can need settling. All
+/// steps of one message pass the same `reply_copy`.
 #[inline(never)]
 pub(super) fn settle(
     scratch: &mut Scratch,
     parts: &mut Parts,
     edge: &mut impl Edge,
     message: &mut Envelope<'_>,
+    reply_copy: &mut ReplyCopy,
     progress: &Progress,
     ending: Ending,
 ) {
@@ -40,7 +42,7 @@ pub(super) fn settle(
     }
     if !scratch.watched.is_empty() {
         check_permit(&parts.connections, message);
-        handle_watched(scratch, parts, message);
+        handle_watched(scratch, parts, message, reply_copy);
     }
     remove_expired(scratch, parts, message);
     parts.connections.close_overfull(&mut parts.cx);
@@ -129,7 +131,12 @@ pub(super) fn check_permit(connections: &Connections, message: &mut Envelope<'_>
 ///
 /// The publisher gains no permit from its own message, because it could then publish to any
 /// subject.
-fn handle_watched(scratch: &mut Scratch, parts: &mut Parts, message: &Envelope<'_>) {
+fn handle_watched(
+    scratch: &mut Scratch,
+    parts: &mut Parts,
+    message: &Envelope<'_>,
+    reply_copy: &mut ReplyCopy,
+) {
     let Parts {
         cx,
         connections,
@@ -144,7 +151,7 @@ fn handle_watched(scratch: &mut Scratch, parts: &mut Parts, message: &Envelope<'
     let is_permitted =
         |reply: &&[u8]| message.permit == Permit::Granted && !is_jetstream_api(reply);
     let permitted = line.reply.filter(is_permitted);
-    let mut permitted = permitted.map(shown).map(ReplySubject::new);
+    let mut permitted = permitted.map(|reply| ReplySubject::new(shown(reply), reply_copy));
     let reply_len = line.reply.map_or(0, <[u8]>::len);
     for id in scratch.watched.drain(..) {
         let sub = interest.sub(id);

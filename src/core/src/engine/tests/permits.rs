@@ -81,6 +81,24 @@ fn delivery_in_steps_grants_one_permit() {
 }
 
 #[test]
+fn delivery_in_steps_stores_the_reply_subject_once() {
+    let mut config = config_with_users();
+    config.limits.turn_work = 500;
+    let mut s = Shards::configured(1, 8, &config);
+    let worker = |_| client(&mut s, 0, worker_rules(), "SUB work 1\r\n");
+    let workers: Vec<Conn> = (0..20).map(worker).collect();
+    let reply = "r".repeat(900);
+    client(&mut s, 0, None, &format!("PUB work {reply} 0\r\n\r\n"));
+    // Each worker also has a small table.
+    let bytes = s.test_shard(0).engine.parts.connections.permit_bytes();
+    assert!(bytes < 2 * reply.len() + 200 * workers.len(), "{bytes}");
+    for worker in workers {
+        assert_eq!(accepted_replies(&mut s, worker, &reply), 1);
+    }
+    assert!(s.test_shard(0).engine.parts.connections.permit_bytes() < bytes - reply.len());
+}
+
+#[test]
 fn forwarded_copy_grants_no_second_permit() {
     for (worker_shard, other) in [(0, "SUB work 2"), (2, "SUB work 2"), (2, "SUB work r 2")] {
         let mut s = server(3);

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::{pattern, side};
 use crate::permissions::permits::PERMITS_MAX;
-use crate::permissions::{Permissions, PublishChecker, ReplySubject, Responses, Rules};
+use crate::permissions::{Permissions, PublishChecker, ReplyCopy, ReplySubject, Responses, Rules};
 use crate::time::Time;
 
 fn checker(allow: Option<&[&str]>, deny: &[&str], responses: Option<Responses>) -> PublishChecker {
@@ -18,6 +18,11 @@ fn checker(allow: Option<&[&str]>, deny: &[&str], responses: Option<Responses>) 
         ..Rules::default()
     };
     PublishChecker::new(Arc::new(Permissions::new(rules)), 1)
+}
+
+fn allow_reply(checker: &mut PublishChecker, reply: &[u8], now: Time) {
+    let mut copy = ReplyCopy::default();
+    checker.allow_reply(&mut ReplySubject::new(reply, &mut copy), now);
 }
 
 fn at(seconds: u64) -> Time {
@@ -50,9 +55,9 @@ fn last_subject_is_compared_in_full() {
 fn reply_is_allowed_once() {
     let mut checker = checker(Some(&["foo"]), &["no"], Some(Responses::default()));
     assert!(!checker.allows(b"_INBOX.1", at(0)));
-    checker.allow_reply(&mut ReplySubject::new(b"_INBOX.1"), at(0));
-    checker.allow_reply(&mut ReplySubject::new(b"no"), at(0));
-    checker.allow_reply(&mut ReplySubject::new(b""), at(0));
+    allow_reply(&mut checker, b"_INBOX.1", at(0));
+    allow_reply(&mut checker, b"no", at(0));
+    allow_reply(&mut checker, b"", at(0));
     assert!(checker.allows(b"foo", at(1)));
     assert!(checker.allows(b"_INBOX.1", at(1)));
     assert!(!checker.allows(b"_INBOX.1", at(1)));
@@ -63,7 +68,7 @@ fn reply_is_allowed_once() {
     );
     assert!(!checker.allows(b"no", at(1)));
     assert!(!checker.allows(b"", at(1)));
-    checker.allow_reply(&mut ReplySubject::new(b"_INBOX.3"), at(1));
+    allow_reply(&mut checker, b"_INBOX.3", at(1));
     assert!(!checker.allows(b"_INBOX.3", at(122)), "expired");
 }
 
@@ -74,7 +79,7 @@ fn allowed_subjects_use_up_no_reply_permit() {
         expires: None,
     };
     let mut checker = checker(Some(&["_INBOX.>"]), &[], Some(responses));
-    checker.allow_reply(&mut ReplySubject::new(b"_INBOX.1"), at(0));
+    allow_reply(&mut checker, b"_INBOX.1", at(0));
     for _ in 0..3 {
         assert!(checker.allows(b"_INBOX.1", at(0)));
     }
@@ -83,12 +88,9 @@ fn allowed_subjects_use_up_no_reply_permit() {
 #[test]
 fn allowed_subjects_evict_no_reply_permit() {
     let mut checker = checker(Some(&["_INBOX.>"]), &[], Some(Responses::default()));
-    checker.allow_reply(&mut ReplySubject::new(b"due"), at(0));
+    allow_reply(&mut checker, b"due", at(0));
     for n in 0..2 * PERMITS_MAX {
-        checker.allow_reply(
-            &mut ReplySubject::new(format!("_INBOX.{n}").as_bytes()),
-            at(0),
-        );
+        allow_reply(&mut checker, format!("_INBOX.{n}").as_bytes(), at(0));
     }
     assert!(checker.allows(b"due", at(0)));
 }
@@ -96,7 +98,7 @@ fn allowed_subjects_evict_no_reply_permit() {
 #[test]
 fn replies_are_refused_without_allow_responses() {
     let mut checker = checker(Some(&[]), &[], None);
-    checker.allow_reply(&mut ReplySubject::new(b"_INBOX.1"), at(0));
+    allow_reply(&mut checker, b"_INBOX.1", at(0));
     assert!(!checker.allows(b"_INBOX.1", at(0)));
 }
 
@@ -120,7 +122,7 @@ proptest! {
             due.retain(|&(_, left, since)| left > 0 && now - since <= 5);
             let place = due.iter().position(|(name, ..)| *name == subject);
             if is_note {
-                checker.allow_reply(&mut ReplySubject::new(subject.as_bytes()), at(now));
+                allow_reply(&mut checker, subject.as_bytes(), at(now));
                 match place {
                     _ if may_anyway => {}
                     Some(place) => due[place] = (subject, due[place].1 + max, now),
