@@ -4,8 +4,8 @@
 //! full, the oldest connections first lose the list of their subjects. Then they are removed.
 
 use std::collections::VecDeque;
+use std::mem;
 
-use crate::allocation::allocated_bytes;
 use crate::client::CloseReason;
 use crate::engine::connections::Connection;
 use crate::engine::context::Context;
@@ -28,31 +28,79 @@ const ALL_SUBJECT_BYTES_MAX: usize = 512 * 1024;
 const GROWTH_MAX: usize = 1024;
 /// Delimiter between the stored subjects of a closed connection. It cannot occur in a subject.
 const SEPARATOR: u8 = b' ';
+/// Delimiter between the stored strings of a closed connection. It cannot occur in UTF-8.
+const TEXT_SEPARATOR: u8 = 0xff;
 
 /// Record of a closed connection, kept for the `/connz` endpoint.
 #[derive(Debug)]
 struct ClosedConnection {
-    /// Final state of the connection, excluding its subject list.
+    /// Final state of the connection, without its strings and its subjects.
     snapshot: ConnSnapshot,
-    /// Subjects the connection was subscribed to, each terminated by [`SEPARATOR`].
-    subjects: Box<[u8]>,
+    /// Strings from [`texts_of`], each terminated by [`TEXT_SEPARATOR`].
+    texts: Span,
+    /// Subjects, each terminated by [`SEPARATOR`]. The span is empty after they were dropped.
+    subjects: Span,
 }
 
-impl ClosedConnection {
-    /// Returns the memory used by the strings of this closed connection, in bytes.
-    fn text_bytes(&self) -> usize {
-        let ConnSnapshot {
-            name,
-            lang,
-            version,
-            user,
-            ..
-        } = &self.snapshot;
-        let mut bytes = allocated_bytes(self.subjects.len());
-        for text in [name, lang, version, user] {
-            bytes += allocated_bytes(text.len());
+fn texts_of(snapshot: &mut ConnSnapshot) -> [&mut Box<str>; 4] {
+    let ConnSnapshot {
+        name,
+        lang,
+        version,
+        user,
+        ..
+    } = snapshot;
+    [name, lang, version, user]
+}
+
+/// Position and length in bytes of an item in a [`ByteQueue`].
+#[derive(Clone, Copy, Debug, Default)]
+struct Span {
+    /// Number of bytes that were added before the item. It wraps around.
+    at: u32,
+    len: u32,
+}
+
+/// Queue of byte strings in one block of memory.
+///
+/// Small blocks that outlive their connections would leave gaps in the heap. These would add up to
+/// 40 % to the memory of the list.
+#[derive(Debug, Default)]
+struct ByteQueue {
+    bytes: VecDeque<u8>,
+    /// Number of bytes that were ever removed. It wraps around.
+    removed: u32,
+}
+
+impl ByteQueue {
+    fn push(&mut self, item: &[u8]) -> Span {
+        let len = self.bytes.len();
+        let capacity = (len + item.len()).next_power_of_two();
+        self.bytes.reserve_exact(capacity - len);
+        self.bytes.extend(item);
+        Span {
+            at: self.removed.wrapping_add(len as u32),
+            len: item.len() as u32,
         }
-        bytes
+    }
+
+    /// Removes an item, which must be the oldest or empty.
+    fn remove(&mut self, span: Span) {
+        self.bytes.drain(..span.len as usize);
+        self.removed = self.removed.wrapping_add(span.len);
+    }
+
+    /// Returns the bytes of an item.
+    ///
+    /// # Cost
+    /// Linear in the length of the item.
+    fn copy(&self, span: Span) -> Vec<u8> {
+        if span.len == 0 {
+            return Vec::new();
+        }
+        let start = span.at.wrapping_sub(self.removed) as usize;
+        let range = self.bytes.range(start..start + span.len as usize);
+        range.copied().collect()
     }
 }
 
@@ -62,10 +110,8 @@ pub(crate) struct ClosedConnections {
     entries: VecDeque<ClosedConnection>,
     /// Maximum number of entries.
     len_max: usize,
-    /// Total memory used by the strings in all entries, in bytes.
-    text_bytes: usize,
-    /// Part of `text_bytes` that stores subjects.
-    subject_bytes: usize,
+    texts: ByteQueue,
+    subjects: ByteQueue,
     /// Number of entries at the start of the list whose subjects were dropped to free memory.
     trimmed: usize,
     /// Number of connections that were ever added, for each reason in [`CloseReason::ALL`].
@@ -77,8 +123,8 @@ impl ClosedConnections {
         ClosedConnections {
             entries: VecDeque::new(),
             len_max,
-            text_bytes: 0,
-            subject_bytes: 0,
+            texts: ByteQueue::default(),
+            subjects: ByteQueue::default(),
             trimmed: 0,
             counts: [0; _],
         }
@@ -107,24 +153,40 @@ impl ClosedConnections {
     pub(super) fn newest(&self, count: usize, slow_count: usize) -> Vec<ConnSnapshot> {
         let mut counts = CloseReason::ALL.iter().zip(self.counts);
         let has_slow = counts.any(|(reason, count)| reason.is_slow_consumer() && count > 0);
-        let entries = self.entries.iter().rev().map(|entry| &entry.snapshot);
-        let is_slow =
-            |conn: &&ConnSnapshot| conn.stop.is_some_and(|(_, why)| why.is_slow_consumer());
+        let entries = self.entries.iter().rev();
+        let is_slow = |entry: &&ClosedConnection| {
+            let stop = entry.snapshot.stop;
+            stop.is_some_and(|(_, why)| why.is_slow_consumer())
+        };
         let slow = entries.clone().skip(count).filter(is_slow);
         let slow = slow.take(if has_slow { slow_count } else { 0 });
-        entries.take(count).chain(slow).cloned().collect()
+        let entries = entries.take(count).chain(slow);
+        entries.map(|entry| self.with_texts(entry)).collect()
+    }
+
+    /// Returns the snapshot of an entry with its strings.
+    ///
+    /// # Cost
+    /// Copies the four strings.
+    fn with_texts(&self, entry: &ClosedConnection) -> ConnSnapshot {
+        let (mut snapshot, bytes) = (entry.snapshot.clone(), self.texts.copy(entry.texts));
+        let texts = bytes.split(|&byte| byte == TEXT_SEPARATOR);
+        for (field, text) in texts_of(&mut snapshot).into_iter().zip(texts) {
+            *field = String::from_utf8_lossy(text).into();
+        }
+        snapshot
     }
 
     /// Records a closed connection with an empty subject list.
     pub(crate) fn push(&mut self, snapshot: ConnSnapshot) {
-        self.push_with_subjects(snapshot, Box::default());
+        self.push_with_subjects(snapshot, &[]);
     }
 
     /// Records a closed connection, trimming or evicting the oldest entries to make room.
     ///
     /// # Cost
     /// Frees only as much memory as the new entry needs.
-    fn push_with_subjects(&mut self, snapshot: ConnSnapshot, subjects: Box<[u8]>) {
+    fn push_with_subjects(&mut self, mut snapshot: ConnSnapshot, subjects: &[u8]) {
         if let Some((_, reason)) = snapshot.stop {
             self.counts[reason as usize] += 1;
         }
@@ -141,19 +203,30 @@ impl ClosedConnections {
             let more = len.clamp(16, GROWTH_MAX).min(self.len_max - len);
             self.entries.reserve_exact(more);
         }
-        let entry = ClosedConnection { snapshot, subjects };
-        self.text_bytes += entry.text_bytes();
-        self.subject_bytes += allocated_bytes(entry.subjects.len());
-        self.entries.push_back(entry);
+        while self.subjects.bytes.len() + subjects.len() > ALL_SUBJECT_BYTES_MAX {
+            self.free_some();
+        }
+        let mut texts = Vec::new();
+        for text in texts_of(&mut snapshot) {
+            texts.extend_from_slice(mem::take(text).as_bytes());
+            texts.push(TEXT_SEPARATOR);
+        }
+        self.entries.push_back(ClosedConnection {
+            snapshot,
+            texts: self.texts.push(&texts),
+            subjects: self.subjects.push(subjects),
+        });
         let bytes_max = CLOSED_BYTES_MAX.saturating_mul(self.len_max.div_ceil(USUAL_LEN));
-        while self.bytes() > bytes_max || self.subject_bytes > ALL_SUBJECT_BYTES_MAX {
+        // A span has only 32 bits for its position.
+        while self.bytes() > bytes_max.min(i32::MAX as usize) {
             self.free_some();
         }
     }
 
     /// Returns the memory of the list in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.entries.len() * size_of::<ClosedConnection>() + self.text_bytes
+        let queued = self.texts.bytes.len() + self.subjects.bytes.len();
+        self.entries.len() * size_of::<ClosedConnection>() + queued
     }
 
     /// Frees memory by dropping the subjects of one closed connection. If all subjects have already
@@ -161,9 +234,7 @@ impl ClosedConnections {
     fn free_some(&mut self) {
         match self.entries.get_mut(self.trimmed) {
             Some(entry) => {
-                self.text_bytes -= allocated_bytes(entry.subjects.len());
-                self.subject_bytes -= allocated_bytes(entry.subjects.len());
-                entry.subjects = Box::default();
+                self.subjects.remove(mem::take(&mut entry.subjects));
                 self.trimmed += 1;
             }
             None => self.remove_oldest(),
@@ -172,8 +243,8 @@ impl ClosedConnections {
 
     fn remove_oldest(&mut self) {
         if let Some(entry) = self.entries.pop_front() {
-            self.text_bytes -= entry.text_bytes();
-            self.subject_bytes -= allocated_bytes(entry.subjects.len());
+            self.texts.remove(entry.texts);
+            self.subjects.remove(entry.subjects);
             self.trimmed = self.trimmed.saturating_sub(1);
         }
     }
@@ -182,7 +253,8 @@ impl ClosedConnections {
         self.entries.len()
     }
 
-    /// Returns a copy of the entry at index `at` if it satisfies `is_wanted`.
+    /// Returns a copy of the entry at index `at` if it satisfies `is_wanted`. That function gets
+    /// the snapshot without its strings.
     ///
     /// # Cost
     /// Copies at most [`SUBJECT_BYTES_MAX`] bytes of subjects.
@@ -196,13 +268,16 @@ impl ClosedConnections {
             .entries
             .get(at)
             .filter(|entry| is_wanted(&entry.snapshot))?;
-        let subjects: &[u8] = if with_subjects { &entry.subjects } else { &[] };
+        let subjects = match with_subjects {
+            true => self.subjects.copy(entry.subjects),
+            false => Vec::new(),
+        };
         Some(ConnSnapshot {
             subjects: subjects
                 .split_inclusive(|&byte| byte == SEPARATOR)
                 .map(|subject| subject[..subject.len() - 1].into())
                 .collect(),
-            ..entry.snapshot.clone()
+            ..self.with_texts(entry)
         })
     }
 }
@@ -231,9 +306,7 @@ impl ClosedConnections {
             pending_bytes: pending_bytes as u64,
             ..super::snapshot(connection, interest, 0)
         };
-        // A copy of the exact size can reuse the memory of an older entry. Shrinking the buffer
-        // would leave gaps.
-        self.push_with_subjects(snapshot, subjects[..].into());
+        self.push_with_subjects(snapshot, &subjects);
     }
 }
 
@@ -277,11 +350,33 @@ mod tests {
     }
 
     #[test]
+    fn connections_keep_their_names_and_subjects_when_positions_wrap_around() {
+        let mut closed = ClosedConnections::new(5);
+        (closed.subjects.removed, closed.texts.removed) = (u32::MAX - 100, u32::MAX - 100);
+        for cid in 0..200 {
+            let subjects = format!("s{cid} ").repeat(cid % 4);
+            let snapshot = snapshot(cid as u64, &format!("ÿ{cid}"));
+            closed.push_with_subjects(snapshot, subjects.as_bytes());
+            for ConnSnapshot {
+                cid,
+                name,
+                subjects,
+                ..
+            } in all(&closed)
+            {
+                assert_eq!(*name, format!("ÿ{cid}"));
+                let subject: Box<[u8]> = format!("s{cid}").as_bytes().into();
+                assert_eq!(subjects, vec![subject; cid as usize % 4]);
+            }
+        }
+    }
+
+    #[test]
     fn oldest_connections_lose_their_subjects_first() {
         let mut closed = ClosedConnections::new(1000);
         for cid in 0..1000 {
             let subjects = b"a ".repeat(SUBJECT_BYTES_MAX / 2);
-            closed.push_with_subjects(snapshot(cid, "n"), subjects.into());
+            closed.push_with_subjects(snapshot(cid, "n"), &subjects);
             assert!(closed.bytes() <= CLOSED_BYTES_MAX);
         }
         let page = all(&closed);
@@ -289,7 +384,7 @@ mod tests {
         let counts: Vec<usize> = page.iter().map(|entry| entry.subjects.len()).collect();
         let with_subjects = counts.iter().position(|&count| count > 0).unwrap();
         assert!(counts[with_subjects..].iter().all(|&n| n == 8192));
-        assert_eq!(page.len() - with_subjects, 31, "31 lists fit into 512 KiB");
+        assert_eq!(page.len() - with_subjects, 32, "32 lists fit into 512 KiB");
         // Long names cannot be dropped, so connections are removed.
         for cid in 1000..3000 {
             closed.push(snapshot(cid, &"n".repeat(4000)));
