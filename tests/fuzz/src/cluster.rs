@@ -6,7 +6,7 @@
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{ClusterConfig, EngineConfig};
 use gnatsd_core::proto::info::ServerInfo;
-use gnatsd_core::proto::route::RouteInfo;
+use gnatsd_core::proto::route::{ParsedRoute, RouteInfo, RouteLimits, RouteOp, parse_route};
 
 use crate::cut;
 use crate::server::Server;
@@ -44,8 +44,7 @@ pub fn check(input: &[u8], proto: u8) {
 /// The output that each connection received during a fuzz run.
 struct Effect {
     client: Vec<u8>,
-    /// Output sent to the fuzzed route. Subscription lines are excluded, because multiple INFO
-    /// messages can cause them to be resent a varying number of times.
+    /// Output sent to the fuzzed route, as [`stable_output`] returns it.
     route: Vec<u8>,
     ended: Option<CloseReason>,
 }
@@ -71,6 +70,35 @@ fn config() -> EngineConfig {
     }
 }
 
+/// Returns the output to a route without the operations that depend on the timing of its input.
+///
+/// - Several INFO messages can make the server send its subscriptions again.
+/// - A message for a queue group without a local member is passed back at the end of the turn. By
+///   then, the route may have sent a PING, removed its member or ended.
+///
+/// # Panics
+/// Panics if the output is malformed.
+fn stable_output(mut output: &[u8]) -> Vec<u8> {
+    let limits = RouteLimits {
+        line_bytes_max: 1 << 20,
+        message_bytes_max: 1 << 20,
+    };
+    let mut stable = Vec::new();
+    // The output of a route that has ended can stop in the middle of an operation.
+    while let ParsedRoute::Op(op, len) = parse_route(output, &limits).expect("valid output") {
+        let (bytes, rest) = output.split_at(len);
+        if !matches!(
+            op,
+            RouteOp::Message(_) | RouteOp::AddInterest { .. } | RouteOp::Subscribe { .. }
+        ) {
+            stable.extend_from_slice(bytes);
+        }
+        output = rest;
+    }
+    stable.extend_from_slice(output);
+    stable
+}
+
 fn exchange(pieces: &[&[u8]], room: usize, proto: u8) -> Effect {
     let mut server = Server::new(config(), room);
     let client = server.open(0);
@@ -87,18 +115,11 @@ fn exchange(pieces: &[&[u8]], room: usize, proto: u8) -> Effect {
         server.send(route, piece);
     }
     server.check_invariants();
-    let mut effect = Effect {
+    let effect = Effect {
         client: server.take_output(client),
-        route: Vec::new(),
+        route: stable_output(&server.take_output(route)),
         ended: server.ended(route),
     };
-    let output = server.take_output(route);
-    let is_subscription = |line: &&[u8]| line.starts_with(b"RS+ ") || line.starts_with(b"SUB ");
-    for line in output.split_inclusive(|&b| b == b'\n') {
-        if !is_subscription(&line) {
-            effect.route.extend_from_slice(line);
-        }
-    }
     server.send(healthy, b"RMSG $G ok 2\r\nhi\r\n");
     server.send(client, b"PING\r\n");
     let answer = server.take_output(client);
