@@ -265,7 +265,10 @@ fn r2_dead_links_are_replaced() {
                  open again after {healed:.1?}, {dials} connections",
                 driver.name()
             );
-            assert!(dials < 10, "{dials} connections");
+            // If only `there` is dead, each new route lives for 0.6 s, and the delays between them
+            // double from 25 ms to 1 s. So 9 routes can begin in 10 s, and one more after that.
+            // Without the backoff, there would be 16.
+            assert!(dials <= 10, "{dials} connections");
             wait_delivery(&pair.servers[0], &pair.servers[1]);
         }
     });
