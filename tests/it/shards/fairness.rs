@@ -30,7 +30,8 @@ const CLIENT_THREADS: usize = 64;
 /// Number of bursts between two counts of the server's descriptors. A count takes milliseconds.
 const BURSTS_PER_COUNT: usize = 50;
 
-/// Limit for the 99th percentile of the time from a PING to its PONG.
+/// Limit for the 99th percentile of the time from a PING to its PONG, if each shard has its own
+/// CPU.
 const PING_P99_MAX: Duration = Duration::from_millis(3);
 
 /// Publishers that send messages of 128 bytes at full speed to all subscriptions of the readers.
@@ -184,8 +185,11 @@ fn run_pings(code: &str, driver: Driver, cores: usize, load: Load) {
     }
     if is_soak_run() {
         assert_eq!(varz["slow_consumers"], 0, "the load has lost readers");
+        // A PING also waits for the turns of the other shards on the same CPU.
+        let cpus = thread::available_parallelism().expect("the number of CPUs");
+        let p99_max = PING_P99_MAX * cores.div_ceil(cpus.get()) as u32;
         for times in &times[..cores] {
-            assert!(times.quantile(0.99) <= PING_P99_MAX, "{times}");
+            assert!(times.quantile(0.99) <= p99_max, "{times}");
         }
     }
 }
