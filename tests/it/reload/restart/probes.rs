@@ -15,7 +15,7 @@ const VOLATILE: &str = "server_id id server_name client_id client_ip port http_p
     uptime mem cores cpu connections total_connections slow_consumers slow_consumer_stats in_msgs out_msgs \
     in_bytes out_bytes in_client_msgs in_client_bytes out_client_msgs out_client_bytes subscriptions \
     config_load_time http_req_stats nonce shards stalled_clients stale_connections stale_connection_stats \
-    cluster_port tls_cert_not_after connect_urls ip \
+    cluster_port tls_cert_not_after connect_urls ip crossing_share \
     routes down_routes members remotes num_routes client_memory closed_for_memory refused_subscriptions \
     failed_reloads last_reload_failed config_digest msgs_without_subscribers refused_logins \
     refused_http_logins refused_origins denied_operations closed_connections";
@@ -285,6 +285,10 @@ fn add_fields(name: &str, mut fields: Value, answers: &mut Answers) {
     for (field, value) in fields.iter_mut().filter(|(field, _)| !is_volatile(field)) {
         if let Some(inner) = value.as_object_mut() {
             inner.retain(|field, _| !is_volatile(field));
+        }
+        if field == "ws_connect_urls" {
+            // The ports in these URLs are random.
+            *value = json!(value.as_array().map(Vec::len));
         }
         answers.insert(format!("{name} {field}"), value.to_string());
     }
