@@ -1,0 +1,83 @@
+//! Access to files, and the jobs that use it on other threads.
+
+use std::any::Any;
+use std::io;
+
+/// Files below the store directory.
+///
+/// A path is relative to that directory, with `/` between its parts. The empty path is the
+/// directory itself. All calls may block, except [`read_if_cached`](Self::read_if_cached). A full
+/// disk or quota gives [`io::ErrorKind::StorageFull`].
+///
+/// The content and length of a file survive a power failure only after [`sync`](Self::sync).
+/// A new, renamed or removed name survives only after [`sync_directory`](Self::sync_directory).
+pub trait Disk: Send + Sync {
+    /// Returns the names in a directory, in any order.
+    fn list(&self, directory: &str) -> io::Result<Vec<String>>;
+
+    /// Creates a directory. It is no error if the directory exists.
+    fn create_directory(&self, directory: &str) -> io::Result<()>;
+
+    /// Removes a directory with all that it contains.
+    fn remove_directory(&self, directory: &str) -> io::Result<()>;
+
+    /// Makes the names in a directory durable.
+    fn sync_directory(&self, directory: &str) -> io::Result<()>;
+
+    /// Creates an empty file, or empties an existing one.
+    fn create(&self, path: &str) -> io::Result<()>;
+
+    /// Returns the length of a file in bytes.
+    fn length(&self, path: &str) -> io::Result<u64>;
+
+    /// Fills `buffer` from `offset` on. The returned count is smaller only at the end of the file.
+    /// Reading needs no right to write.
+    fn read(&self, path: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
+
+    /// Reads as many bytes from `offset` on as it can without a wait, and returns their count.
+    fn read_if_cached(&self, path: &str, offset: u64, buffer: &mut [u8]) -> usize;
+
+    /// Writes all of `data` to an existing file. After an error, a part may have been written.
+    fn write(&self, path: &str, offset: u64, data: &[u8]) -> io::Result<()>;
+
+    /// Shortens a file to `length` bytes.
+    fn truncate(&self, path: &str, length: u64) -> io::Result<()>;
+
+    /// Makes the content and length of a file durable. After an error, the unsynced data may be
+    /// lost although reads still return it, and a later success says nothing about it.
+    fn sync(&self, path: &str) -> io::Result<()>;
+
+    /// Drops the cached pages of a synced file, so that reads return what the disk really has.
+    fn drop_cache(&self, path: &str) -> io::Result<()>;
+
+    /// Renames a file or a directory within its directory. It replaces a file atomically.
+    fn rename(&self, from: &str, to: &str) -> io::Result<()>;
+
+    /// Removes a file.
+    fn remove(&self, path: &str) -> io::Result<()>;
+}
+
+/// Blocking calls of a job, with a result of any type.
+type Work = Box<dyn FnOnce(&dyn Disk) -> Box<dyn Any + Send> + Send>;
+
+/// Sequence of blocking file operations.
+pub struct DiskJob {
+    pub(crate) id: u64,
+    pub(crate) work: Work,
+}
+
+impl DiskJob {
+    /// Runs the job. The result must go back to the streams as [`Input::Disk`](super::Input::Disk).
+    pub fn run(self, disk: &dyn Disk) -> DiskResult {
+        DiskResult {
+            id: self.id,
+            value: (self.work)(disk),
+        }
+    }
+}
+
+/// Result of a [`DiskJob`].
+pub struct DiskResult {
+    pub(crate) id: u64,
+    pub(crate) value: Box<dyn Any + Send>,
+}

@@ -1,0 +1,86 @@
+//! Commands and events of links.
+//!
+//! A *link* is an internal client of one account, which speaks the client protocol without a
+//! socket. It sends PUB, HPUB, SUB, UNSUB and PING, and receives MSG, HMSG and PONG. It sends no
+//! CONNECT, gets no PING, and receives its own messages and the status 503. Permissions, mappings
+//! of its answers and the limits for clients do not apply to it.
+//!
+//! A link may use reserved reply subjects. With the reply subject `$JS.ACK.…@subject`, a message is
+//! routed by its published subject, but its receivers see `subject`.
+
+/// Number of taken bytes of all links from which [`LinkEvent::Taken`] must be handed over at once.
+/// Smaller amounts may wait for the next hand-over.
+pub const TAKEN_BYTES_UNREPORTED_MAX: usize = 64 << 10;
+
+/// Identifier of a link. It is never used again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct LinkId(pub u64);
+
+/// Command for the shard that owns the links. A command for a closed link is ignored.
+#[derive(Debug)]
+pub enum LinkCommand {
+    /// Opens a link.
+    Open {
+        /// The new link.
+        link: LinkId,
+        /// Name of its account.
+        account: String,
+        /// Whether the link is paused while a subscriber of its messages lags.
+        is_throttled: bool,
+    },
+    /// Appends whole operations to the input of a link.
+    Send(LinkId, Vec<u8>),
+    /// Stops (`true`) or resumes the reading of a link. Its publishers are slowed down meanwhile.
+    Pause(LinkId, bool),
+    /// Closes a link after its input has been handled.
+    Close(LinkId),
+    /// Asks whether a subject has receivers. Each question gets one [`LinkEvent::Answer`].
+    Ask(Question),
+    /// Asks for one hand-over, even an empty one, as soon as the interest version differs from this
+    /// value.
+    AwaitInterestChange(u64),
+}
+
+/// Question whether a message of a link would reach anybody.
+#[derive(Debug)]
+pub struct Question {
+    /// Number that the answer repeats.
+    pub id: u64,
+    /// An open link of the account. The answer for a closed link is "no".
+    pub link: LinkId,
+    /// Subject without wildcards.
+    pub subject: Box<[u8]>,
+    /// The subscriptions that count.
+    pub receivers: Receivers,
+}
+
+/// Subscriptions that count for a [`Question`], also if they come through an import.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Receivers {
+    /// Any matching subscription, or an open request of a service import.
+    Any,
+    /// A subscription on exactly the subject, outside of queue groups.
+    Literal,
+    /// A member of this queue group on exactly the subject.
+    Group(Box<[u8]>),
+}
+
+/// Event from the shard that owns the links.
+#[derive(Debug)]
+pub enum LinkEvent {
+    /// Output of the server for a link. It may end within an operation.
+    Received {
+        /// The receiving link.
+        link: LinkId,
+        /// The next bytes.
+        bytes: Vec<u8>,
+        /// Whether a paused link is read only because its backlog has reached the limit.
+        is_overflow: bool,
+    },
+    /// The server has taken this many more bytes of the input of a link.
+    Taken(LinkId, usize),
+    /// Answer to the [`Question`] with this id.
+    Answer(u64, bool),
+    /// The server has closed a link or could not open it, because its account does not exist.
+    Closed(LinkId),
+}

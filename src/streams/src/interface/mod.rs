@@ -1,0 +1,63 @@
+//! Types that the streams exchange with their caller, which is the server or a simulator.
+
+mod disk;
+mod links;
+mod options;
+mod report;
+
+pub use disk::{Disk, DiskJob, DiskResult};
+pub use links::{LinkCommand, LinkEvent, LinkId, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX};
+pub use options::{AccountLimits, Durability, Mutant, Options, ServerLimits, Setup};
+pub use report::{AccountReport, Report, ReportRequest, StreamReport, Usage};
+
+/// Nanoseconds since 1970 in UTC, or a duration in nanoseconds.
+pub type Nanos = i64;
+
+/// Something that has happened since the last step.
+pub enum Input {
+    /// One hand-over from the shard that owns the links.
+    Links {
+        /// The events in their order.
+        events: Vec<LinkEvent>,
+        /// Counter of all changes of subscriptions, read after the bytes in `events` were
+        /// delivered. The answers in `events` hold for this value.
+        interest_version: u64,
+    },
+    /// A [`DiskJob`] has ended.
+    Disk(DiskResult),
+    /// A reload has changed the options. It never deletes stored data.
+    Options(Box<Options>),
+    /// The server is about to stop. Consumers and pull requests end, but messages are still stored.
+    /// [`Phase::Drained`] follows when the last answers have been sent.
+    Drain,
+    /// The links are gone. [`Phase::Stopped`] follows when everything is written and synced.
+    Stop,
+}
+
+/// What the caller must do after a step. The caller empties the lists.
+#[derive(Default)]
+pub struct Output {
+    /// Commands for the shard that owns the links, in their order.
+    pub links: Vec<LinkCommand>,
+    /// Jobs for the disk threads. They may run in any order and at the same time.
+    pub jobs: Vec<DiskJob>,
+    /// Time of the next step if no input arrives. It is not after the present if work is left.
+    pub wake_at: Option<Nanos>,
+}
+
+/// State of the streams as a whole, in the order of time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Phase {
+    /// The streams are being read from the disk, or their subscriptions are not confirmed yet.
+    Loading,
+    /// Clients are served.
+    Running,
+    /// [`Input::Drain`] has arrived, and answers still wait for the disk.
+    Draining,
+    /// The last answers have been passed to the links.
+    Drained,
+    /// [`Input::Stop`] has arrived.
+    Stopping,
+    /// Everything is on the disk.
+    Stopped,
+}

@@ -1,0 +1,100 @@
+//! Settings of the streams.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{Disk, Nanos};
+
+/// Settings that are fixed while the server runs.
+pub struct Setup {
+    /// The files. A step only calls [`Disk::read_if_cached`].
+    pub disk: Arc<dyn Disk>,
+    /// Random bytes for identifiers and the salts of checksums. Each start needs new ones.
+    pub seed: [u64; 4],
+    /// Name of the server in advisories.
+    pub server_name: String,
+    /// Divisor of the sizes of segments, journals and caches. The server uses 1. Simulations use up
+    /// to 16 384, so that a few messages fill many files.
+    pub size_divisor: usize,
+    /// The rule that a simulation leaves out. It has no effect without the feature `mutants`.
+    pub mutant: Option<Mutant>,
+}
+
+/// Fault that a simulation plants, to show that it finds it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mutant {
+    /// Answers leave when their commit starts.
+    EarlyAcknowledgement,
+    /// The directory is not synced after a new segment.
+    NoDirectorySync,
+    /// Segments are rewritten and removed before the journal has the removals.
+    RewriteBeforeJournal,
+    /// A failed sync is repeated, and its success is believed.
+    RepeatedSync,
+    /// Deliveries and the positions of consumers do not wait for the commit of their messages.
+    ConsumerAhead,
+}
+
+/// Settings that a reload may change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Options {
+    /// Account that receives all requests to `$JS.API.>`, with the header `Nats-Request-Info`.
+    pub system_account: String,
+    /// The accounts that have JetStream, by name.
+    pub accounts: BTreeMap<String, AccountLimits>,
+    /// Limit for all streams in memory, in bytes.
+    pub max_memory: u64,
+    /// Limit for all streams in files, in bytes.
+    pub max_storage: u64,
+    /// What an answer waits for.
+    pub durability: Durability,
+    /// Whether unknown fields of requests are refused.
+    pub is_strict: bool,
+    /// The JetStream domain, or an empty string.
+    pub domain: String,
+    /// Limits for each stream and consumer.
+    pub limits: ServerLimits,
+}
+
+/// What an answer waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Durability {
+    /// An answer waits for the sync.
+    Always,
+    /// An answer waits for the write, and the sync follows within this time.
+    Interval(Nanos),
+}
+
+/// The block `jetstream.limits`. `None` means no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ServerLimits {
+    /// Largest `max_ack_pending` of a consumer.
+    pub max_ack_pending: Option<u64>,
+    /// Largest `max_batch` of a consumer.
+    pub max_request_batch: Option<u64>,
+    /// Longest `duplicate_window` of a stream.
+    pub duplicate_window: Option<Nanos>,
+    /// Number of consumers of a stream that has no other limit for them.
+    pub default_max_consumers: Option<u64>,
+}
+
+/// Limits of an account. `None` means no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AccountLimits {
+    /// Bytes of all streams in memory.
+    pub max_memory: Option<u64>,
+    /// Bytes of all streams in files.
+    pub max_storage: Option<u64>,
+    /// Number of streams.
+    pub max_streams: Option<u64>,
+    /// Number of consumers of each stream.
+    pub max_consumers: Option<u64>,
+    /// Largest `max_ack_pending` of a consumer.
+    pub max_ack_pending: Option<u64>,
+    /// Largest `max_bytes` of a stream in memory.
+    pub memory_max_stream_bytes: Option<u64>,
+    /// Largest `max_bytes` of a stream in files.
+    pub storage_max_stream_bytes: Option<u64>,
+    /// Whether each stream must have `max_bytes`.
+    pub max_bytes_required: bool,
+}
