@@ -6,5 +6,7 @@
 
 pub mod interface;
 mod server;
+#[cfg(any(test, feature = "simulated"))]
+pub mod simulated;
 
 pub use server::Streams;
