@@ -4,6 +4,7 @@
 //! [`Output`](interface::Output). The README of this crate explains the design.
 #![forbid(unsafe_code)]
 
+pub mod api;
 pub mod interface;
 mod server;
 #[cfg(any(test, feature = "simulated"))]

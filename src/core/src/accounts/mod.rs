@@ -44,3 +44,4 @@ pub use spec::{
     ExportSpec, ImportSpec, Kind, Latency, LocalSubject, MappingSpec, ResponseType, Sampling,
 };
 pub use table::Accounts;
+pub use transform::SubjectTransform;

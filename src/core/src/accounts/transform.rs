@@ -2,7 +2,8 @@
 
 use super::function::Function;
 use super::pattern::is_clean;
-use crate::subject::{TOKEN_SEPARATOR, tokens};
+use crate::rng::Rng;
+use crate::subject::{TOKEN_SEPARATOR, matches, tokens};
 
 /// Rule that rewrites the subjects that match a pattern, which is called its *source*.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,6 +18,44 @@ pub(super) struct Renaming {
     pub(super) to_local: Transform,
     /// Rewrites a subject of the importer to that of the exporter.
     pub(super) to_exporter: Transform,
+}
+
+/// Source and destination in the syntax of mappings, for the subjects of streams.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SubjectTransform {
+    source: Box<str>,
+    transform: Transform,
+}
+
+impl SubjectTransform {
+    /// Parses a rule. An empty source matches every subject, and an empty destination keeps it.
+    pub fn new(source: &str, destination: &str) -> Result<Self, String> {
+        let source = if source.is_empty() { ">" } else { source };
+        if !is_clean(source.as_bytes()) {
+            return Err("invalid subject".into());
+        }
+        let transform = match destination {
+            "" => Transform::identity(),
+            _ => Transform::parse(source, destination)?,
+        };
+        let source = source.into();
+        Ok(SubjectTransform { source, transform })
+    }
+
+    /// Returns the pattern of the subjects that the rule rewrites.
+    pub fn source(&self) -> &str {
+        &self.source
+    }
+
+    /// Appends the new subject. `seed` decides the results of the function `random`.
+    ///
+    /// Returns `false` and appends nothing if `subject` does not match the source, or if the result
+    /// has an empty token, a blank or a control character.
+    pub fn apply(&self, subject: &[u8], seed: u64, out: &mut Vec<u8>) -> bool {
+        let mut rng = Rng::new(seed);
+        matches(self.source.as_bytes(), subject)
+            && self.transform.apply(subject, |bound| rng.below(bound), out)
+    }
 }
 
 impl Transform {

@@ -1,0 +1,231 @@
+//! Pulls, gets, acknowledgements and the values of headers.
+//!
+//! An error of a pull or direct get is a status with its text, like `408 Bad Request`.
+
+use std::borrow::Cow;
+
+use serde::de::DeserializeOwned;
+
+use super::consumer::{ConsumerConfig, PriorityPolicy};
+use super::error::{ApiError, refuse};
+use super::json::{REQUEST_BYTES_MAX, objects, parse};
+use super::time::{GoDuration, SECOND, Time, parse_duration};
+use crate::interface::Nanos;
+
+objects! {
+    /// Request for the next messages of a consumer. 0 means that a field is not set.
+    #[serde(deny_unknown_fields)]
+    pub struct PullRequest {
+        /// It is at least 1.
+        batch: i64,
+        expires: Nanos,
+        max_bytes: i64,
+        no_wait: bool,
+        idle_heartbeat: Nanos,
+        group: String,
+        min_pending: i64,
+        min_ack_pending: i64,
+        id: String,
+        /// It is refused.
+        priority: i64,
+    };
+
+    /// Request for stored messages. Its subjects are not checked, and may match nothing.
+    #[serde(deny_unknown_fields)]
+    pub struct GetRequest {
+        seq: u64,
+        last_by_subj: String,
+        next_by_subj: String,
+        batch: i64,
+        max_bytes: i64,
+        start_time: Option<Time>,
+        multi_last: Vec<String>,
+        up_to_seq: u64,
+        up_to_time: Option<Time>,
+        no_hdr: bool,
+    };
+
+    #[serde(deny_unknown_fields)]
+    struct Nak {
+        delay: Nanos,
+    };
+}
+
+/// Works like a lenient [`parse`], but builds no tree for the usual bodies. `T` must deny unknown
+/// fields, so that keys in another case take the slow way.
+fn parse_quickly<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+    if body.starts_with(b"{")
+        && body.len() <= REQUEST_BYTES_MAX
+        && let Ok(value) = serde_json::from_slice(body)
+    {
+        return Ok(value);
+    }
+    parse(body, false)
+}
+
+fn number(text: &[u8]) -> Option<i64> {
+    str::from_utf8(text).ok()?.parse().ok()
+}
+
+impl PullRequest {
+    /// Parses a pull, and checks it against the configuration of its consumer.
+    pub fn parse(body: &[u8], config: &ConsumerConfig) -> Result<Self, String> {
+        let bad = |reason: &str| {
+            format!(
+                "400 Bad Request - {}",
+                reason.replace(char::is_control, " ")
+            )
+        };
+        refuse!(config.is_push() => "409 Consumer is push based".into());
+        let body = body.trim_ascii();
+        let is_json = body.starts_with(b"{");
+        let mut pull = PullRequest::default();
+        if is_json {
+            pull = parse_quickly(body).map_err(|error| bad(&error.description))?;
+        } else {
+            pull.batch = number(body).unwrap_or(1);
+        }
+        pull.batch = pull.batch.max(1);
+        pull.max_bytes = pull.max_bytes.max(0);
+        pull.idle_heartbeat = pull.idle_heartbeat.max(0);
+        if pull.expires < 0 {
+            pull.expires = 1;
+        }
+        let policy = config.priority_policy;
+        let needs_group = is_json && policy != PriorityPolicy::None;
+        refuse! {
+            pull.idle_heartbeat > pull.expires / 2 => bad("heartbeat value too large"),
+            (1..pull.batch).contains(&config.max_batch) =>
+                format!("409 Exceeded MaxRequestBatch of {}", config.max_batch),
+            (1..pull.expires).contains(&config.max_expires) =>
+                format!("409 Exceeded MaxRequestExpires of {}", GoDuration(config.max_expires)),
+            (1..pull.max_bytes).contains(&config.max_bytes) =>
+                format!("409 Exceeded MaxRequestMaxBytes of {}", config.max_bytes),
+            (pull.min_pending, pull.min_ack_pending) != (0, 0)
+                && policy != PriorityPolicy::Overflow => bad("Not a Overflow Priority consumer"),
+            !pull.id.is_empty() && policy != PriorityPolicy::PinnedClient =>
+                bad("Not a Pinned Client Priority consumer"),
+            pull.priority != 0 => bad("priority is not supported"),
+            needs_group && pull.group.is_empty() => bad("Priority Group missing"),
+            needs_group && !config.priority_groups.contains(&pull.group) =>
+                bad("Invalid Priority Group"),
+        }
+        Ok(pull)
+    }
+}
+
+impl GetRequest {
+    /// Parses a direct get. If the subject goes on after the name of the stream (`has_subject`),
+    /// the body selects nothing, and the caller takes that rest for `last_by_subj`.
+    pub fn parse_direct(body: &[u8], has_subject: bool) -> Result<Self, &'static str> {
+        let get: Self = match body {
+            b"" => Self::default(),
+            _ => parse_quickly(body).map_err(|_| "408 Malformed Request")?,
+        };
+        let is_multiple = !get.multi_last.is_empty();
+        let is_empty = !get.has_selection() && !is_multiple;
+        let is_bad = if has_subject {
+            !is_empty || get.batch != 0 || get.up_to_seq != 0 || get.up_to_time.is_some()
+        } else {
+            refuse!(is_empty => "408 Empty Request");
+            get.has_conflict()
+                || !get.last_by_subj.is_empty() && (get.batch > 0 || is_multiple)
+                || !get.next_by_subj.is_empty() && is_multiple
+                || get.up_to_seq > 0 && get.up_to_time.is_some()
+        };
+        refuse!(is_bad => "408 Bad Request");
+        Ok(get)
+    }
+
+    /// Parses the body of `STREAM.MSG.GET`.
+    pub(super) fn parse(body: &[u8], is_strict: bool) -> Result<Self, ApiError> {
+        let get: Self = parse(body, is_strict)?;
+        let is_batch = get.batch > 0 || get.max_bytes > 0;
+        refuse!(is_batch || !get.has_selection() || get.has_conflict() => ApiError::BAD_REQUEST);
+        Ok(get)
+    }
+
+    fn looks_forward(&self) -> bool {
+        self.seq > 0 || self.start_time.is_some() || !self.next_by_subj.is_empty()
+    }
+
+    fn has_selection(&self) -> bool {
+        self.looks_forward() || !self.last_by_subj.is_empty()
+    }
+
+    fn has_conflict(&self) -> bool {
+        self.seq > 0 && self.start_time.is_some()
+            || self.looks_forward() && !self.last_by_subj.is_empty()
+    }
+}
+
+/// Payload of a message to `$JS.ACK.…`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Ack<'a> {
+    /// The message is done.
+    Done,
+    /// The message is wanted again after this delay, which is 0 if it is missing or malformed.
+    Nak(Nanos),
+    /// The work on the message goes on.
+    Progress,
+    /// The message is given up for this reason.
+    Term(Cow<'a, str>),
+    /// The message is done, and this is the body of a pull.
+    Next(&'a [u8]),
+    /// Anything else. It is confirmed, but has no effect.
+    Unknown,
+}
+
+impl<'a> Ack<'a> {
+    /// Parses a payload.
+    #[inline]
+    pub fn parse(payload: &'a [u8]) -> Self {
+        match payload {
+            b"" | b"+ACK" | b"+OK" => Ack::Done,
+            b"+WPI" => Ack::Progress,
+            [b'+', b'N', b'X', b'T', pull @ ..] => Ack::Next(pull),
+            [b'+', b'T', b'E', b'R', b'M', reason @ ..] => {
+                Ack::Term(String::from_utf8_lossy(reason.trim_ascii()))
+            }
+            [b'-', b'N', b'A', b'K', delay @ ..] => Ack::Nak(match delay.trim_ascii() {
+                b"" => 0,
+                json @ [b'{', ..] => parse_quickly(json).map_or(0, |nak: Nak| nak.delay.max(0)),
+                text => parse_duration(text).unwrap_or(0),
+            }),
+            _ => Ack::Unknown,
+        }
+    }
+}
+
+/// Value of the header `Nats-TTL` or `Nats-Schedule-TTL`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ttl {
+    /// The value is empty, so only `max_age` applies.
+    Unset,
+    /// Not even `max_age` removes the message.
+    Never,
+    /// The lifetime, which is a positive number of whole seconds.
+    After(Nanos),
+}
+
+impl Ttl {
+    /// Parses `never`, a duration or a number of seconds.
+    pub fn parse(value: &[u8]) -> Result<Ttl, ApiError> {
+        if value.is_empty() {
+            return Ok(Ttl::Unset);
+        } else if value.eq_ignore_ascii_case(b"never") {
+            return Ok(Ttl::Never);
+        }
+        match number(value).or_else(|| Some(parse_duration(value)? / SECOND)) {
+            Some(seconds @ 1..) => Ok(Ttl::After(seconds.saturating_mul(SECOND))),
+            _ => Err(ApiError::TTL_INVALID),
+        }
+    }
+}
+
+/// Returns the time in a value of the header `Nats-Schedule`, which must be `@at <time>`.
+pub fn parse_schedule(value: &[u8]) -> Result<Nanos, ApiError> {
+    let text = str::from_utf8(value).unwrap_or_default();
+    let time = text.strip_prefix("@at ").and_then(Time::parse);
+    Ok(time.ok_or(ApiError::SCHEDULE_PATTERN_INVALID)?.0)
+}

@@ -1,0 +1,37 @@
+//! The level of the API, and the metadata that tells clients about it.
+
+use std::collections::BTreeMap;
+
+/// Level of the API that the server has completely.
+pub const API_LEVEL: i64 = 1;
+/// The version of nats-server that introduced [`API_LEVEL`].
+pub const VERSION: &str = "2.11.0";
+
+pub(super) const METADATA_BYTES_MAX: usize = 128 << 10;
+
+/// The field `metadata` of a configuration.
+pub type Metadata = BTreeMap<String, String>;
+
+/// Returns whether the server satisfies a value of the header `Nats-Required-Api-Level`.
+pub fn is_level_supported(value: &[u8]) -> bool {
+    let level = String::from_utf8_lossy(value).parse::<i64>();
+    value.is_empty() || level.is_ok_and(|level| level <= API_LEVEL)
+}
+
+/// Gives metadata the form in which it is stored and compared.
+pub(super) fn make_stored(metadata: &mut Metadata, required_level: u8) {
+    metadata.remove("_nats.ver");
+    metadata.remove("_nats.level");
+    metadata.insert("_nats.req.level".into(), required_level.to_string());
+}
+
+/// Gives stored metadata the form for responses.
+pub(super) fn make_shown(metadata: &mut Metadata) {
+    metadata.insert("_nats.ver".into(), VERSION.into());
+    metadata.insert("_nats.level".into(), API_LEVEL.to_string());
+}
+
+pub(super) fn is_too_large(metadata: &Metadata) -> bool {
+    let sizes = metadata.iter().map(|(key, value)| key.len() + value.len());
+    sizes.sum::<usize>() > METADATA_BYTES_MAX
+}

@@ -1,0 +1,52 @@
+//! Data of the JetStream API, and the checks that need no state.
+//!
+//! Codes, texts and the order of checks follow nats-server 2.15.3. A duration or time from a client
+//! can be as large as `i64::MAX`, so sums with it must saturate.
+//!
+//! | file | content |
+//! |---|---|
+//! | `error.rs`, `json.rs`, `time.rs`, `names.rs`, `level.rs` | basic values |
+//! | `stream.rs`, `stream_checks.rs`, `source_checks.rs` | configuration of a stream |
+//! | `consumer.rs`, `consumer_checks.rs` | configuration of a consumer |
+//! | `request.rs`, `bodies.rs` | what clients send |
+//! | `response.rs`, `advisory.rs` | what the server sends |
+
+mod advisory;
+mod bodies;
+mod consumer;
+mod consumer_checks;
+mod error;
+mod json;
+mod level;
+mod names;
+mod request;
+mod response;
+mod source_checks;
+mod stream;
+mod stream_checks;
+mod time;
+
+pub use advisory::{Advisory, ConsumerEvent, Delivery, StreamEvent};
+pub use bodies::{Ack, GetRequest, PullRequest, Ttl, parse_schedule};
+pub use consumer::{AckPolicy, ConsumerConfig, DeliverPolicy, PriorityPolicy, ReplayPolicy};
+pub use error::ApiError;
+pub use gnatsd_core::accounts::SubjectTransform;
+pub use json::{REQUEST_BYTES_MAX, parse};
+pub use level::{API_LEVEL, Metadata, VERSION, is_level_supported};
+pub use names::{
+    covers, is_reserved_destination, is_valid_literal, is_valid_name, is_valid_pattern, overlaps,
+};
+pub use request::{
+    Action, ConsumerCall, CreateConsumer, DeleteRequest, InfoRequest, ListRequest, PurgeRequest,
+    Request, RestoreRequest, SnapshotRequest, StreamCall, StreamRequest,
+};
+pub use response::{
+    AccountInfo, ConsumerInfo, LIST_PAGE, Lost, NAMES_PAGE, Page, PauseInfo, PriorityGroupInfo,
+    SUBJECTS_PAGE, SequenceInfo, SourceInfo, StoredMessage, StreamInfo, StreamState,
+    error_response, response,
+};
+pub use stream::{
+    Compression, ConsumerLimits, Discard, External, PersistMode, Placement, Republish, Retention,
+    Source, Storage, StreamConfig, TransformConfig,
+};
+pub use time::{GoDuration, MILLISECOND, SECOND, Time, parse_duration};

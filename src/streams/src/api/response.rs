@@ -1,0 +1,220 @@
+//! Bodies of responses.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use data_encoding::BASE64;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::consumer::ConsumerConfig;
+use super::error::ApiError;
+use super::json::objects;
+use super::level::API_LEVEL;
+use super::stream::{External, StreamConfig, TransformConfig};
+use super::time::Time;
+use crate::interface::{AccountLimits, Nanos, Usage};
+
+/// Number of names in a page.
+pub const NAMES_PAGE: usize = 1024;
+/// Number of streams or consumers in a page.
+pub const LIST_PAGE: usize = 256;
+/// Number of subjects in a page.
+pub const SUBJECTS_PAGE: usize = 100_000;
+
+/// Returns the JSON of `body`, which must be an object, with the `type` for `kind`.
+pub fn response(kind: &str, body: &impl Serialize) -> Vec<u8> {
+    let mut out = format!(r#"{{"type":"io.nats.jetstream.api.v1.{kind}_response""#).into_bytes();
+    let start = out.len();
+    serde_json::to_writer(&mut out, body).expect("the keys of responses are strings");
+    if out[start..].starts_with(b"{\"") {
+        out[start] = b',';
+    } else {
+        out.splice(start.., *b"}");
+    }
+    out
+}
+
+/// Returns the JSON of a response with an error.
+pub fn error_response(kind: &str, error: &ApiError) -> Vec<u8> {
+    response(kind, &BTreeMap::from([("error", error)]))
+}
+
+objects! {
+    /// Answer to `STREAM.INFO`, `STREAM.CREATE` and `STREAM.UPDATE`.
+    pub struct StreamInfo {
+        /// Only `STREAM.INFO` has it, for the subjects.
+        #[serde(flatten, skip_deserializing)]
+        page: Option<Page>,
+        /// It comes from [`StreamConfig::for_response`].
+        config: StreamConfig,
+        created: Time,
+        state: StreamState,
+        ts: Time,
+    } if_set {
+        domain: String,
+        mirror: Option<SourceInfo>,
+        sources: Vec<SourceInfo>,
+        did_create: bool,
+    };
+
+    /// What a stream holds.
+    pub struct StreamState {
+        messages: u64,
+        bytes: u64,
+        first_seq: u64,
+        first_ts: Time,
+        last_seq: u64,
+        last_ts: Time,
+        consumer_count: u64,
+    } if_set {
+        num_subjects: u64,
+        subjects: BTreeMap<String, u64>,
+        num_deleted: u64,
+        deleted: Vec<u64>,
+        lost: Option<Lost>,
+    };
+
+    /// Messages that were found damaged.
+    pub struct Lost { msgs: Vec<u64>, bytes: u64, };
+
+    /// Progress of a mirror or source.
+    pub struct SourceInfo {
+        name: String,
+        lag: u64,
+        /// It is the time since the last contact, or -1.
+        active: Nanos,
+    } if_set {
+        external: Option<External>,
+        error: Option<ApiError>,
+        filter_subject: String,
+        subject_transforms: Vec<TransformConfig>,
+    };
+
+    /// Answer to `CONSUMER.INFO` and `CONSUMER.CREATE`.
+    pub struct ConsumerInfo {
+        stream_name: String,
+        name: String,
+        created: Time,
+        /// It comes from [`ConsumerConfig::for_response`].
+        config: ConsumerConfig,
+        delivered: SequenceInfo,
+        ack_floor: SequenceInfo,
+        num_ack_pending: u64,
+        num_redelivered: u64,
+        num_waiting: u64,
+        num_pending: u64,
+        ts: Time,
+    } if_set {
+        push_bound: bool,
+        paused: bool,
+        pause_remaining: Nanos,
+        priority_groups: Vec<PriorityGroupInfo>,
+    };
+
+    /// A position of a consumer.
+    pub struct SequenceInfo { consumer_seq: u64, stream_seq: u64, } if_set { last_active: Time, };
+
+    /// State of a priority group.
+    pub struct PriorityGroupInfo {
+        group: String,
+        pinned_ts: Time,
+    } if_set {
+        pinned_client_id: String,
+    };
+
+    /// Answer to `CONSUMER.PAUSE`.
+    pub struct PauseInfo { paused: bool, pause_until: Time, } if_set { pause_remaining: Nanos, };
+
+    /// The field `message` of the answer to `STREAM.MSG.GET`.
+    pub struct StoredMessage {
+        subject: String,
+        seq: u64,
+        time: Time,
+    } if_set {
+        hdrs: String,
+        data: String,
+    };
+
+    /// Answer to `INFO`.
+    pub struct AccountInfo {
+        memory: u64,
+        storage: u64,
+        reserved_memory: u64,
+        reserved_storage: u64,
+        streams: u64,
+        consumers: u64,
+        limits: Value,
+        api: Value,
+    } if_set {
+        domain: String,
+    };
+
+    /// The part of a list that a response has.
+    #[derive(Copy)]
+    pub struct Page { total: usize, offset: usize, limit: usize, };
+}
+
+impl Page {
+    /// Returns the page of a list with `total` items that starts at the requested offset.
+    pub fn new(total: usize, offset: i64, limit: usize) -> Self {
+        let offset = usize::try_from(offset).unwrap_or(0).min(total);
+        Page {
+            total,
+            offset,
+            limit,
+        }
+    }
+
+    /// Returns the positions of the items in the page.
+    pub fn range(self) -> Range<usize> {
+        self.offset..self.total.min(self.offset + self.limit)
+    }
+
+    /// Returns the body of a response that has the items of the page in `field`.
+    pub fn with(self, field: &str, items: impl Serialize) -> Value {
+        json!({ "total": self.total, "offset": self.offset, "limit": self.limit, field: items })
+    }
+}
+
+impl StoredMessage {
+    /// Encodes a message.
+    pub fn new(seq: u64, time: Nanos, subject: &[u8], headers: &[u8], payload: &[u8]) -> Self {
+        StoredMessage {
+            subject: String::from_utf8_lossy(subject).into(),
+            seq,
+            time: Time(time),
+            hdrs: BASE64.encode(headers),
+            data: BASE64.encode(payload),
+        }
+    }
+}
+
+impl AccountInfo {
+    /// Describes an account.
+    pub fn new(usage: &Usage, limits: &AccountLimits, domain: &str) -> Self {
+        let shown = |limit: Option<u64>| limit.map_or(json!(-1), Value::from);
+        AccountInfo {
+            memory: usage.memory,
+            storage: usage.storage,
+            reserved_memory: usage.reserved_memory,
+            reserved_storage: usage.reserved_storage,
+            streams: usage.streams,
+            consumers: usage.consumers,
+            limits: json!({
+                "max_memory": shown(limits.max_memory),
+                "max_storage": shown(limits.max_storage),
+                "max_streams": shown(limits.max_streams),
+                "max_consumers": shown(limits.max_consumers),
+                "max_ack_pending": shown(limits.max_ack_pending),
+                "memory_max_stream_bytes": shown(limits.memory_max_stream_bytes),
+                "storage_max_stream_bytes": shown(limits.storage_max_stream_bytes),
+                "max_bytes_required": limits.max_bytes_required,
+            }),
+            api: json!({
+                "level": API_LEVEL, "total": usage.api_requests, "errors": usage.api_errors,
+            }),
+            domain: domain.into(),
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! Checks for the mirror and the sources of a stream.
+
+use std::collections::BTreeSet;
+
+use super::error::{ApiError, refuse};
+use super::names::{
+    NAME_BYTES_MAX, are_nested, covers, find_overlap, is_reserved_destination, is_valid_literal,
+    is_valid_name, is_valid_pattern, overlaps,
+};
+use super::stream::{Source, StreamConfig, TransformConfig};
+
+/// Finds a stream of the account by its name.
+type Lookup<'f, 'a> = &'f dyn Fn(&str) -> Option<&'a StreamConfig>;
+type MakeError = fn(String) -> ApiError;
+
+pub(super) fn check_transform(
+    rule: &TransformConfig,
+    bad_source: MakeError,
+    bad_destination: MakeError,
+) -> Result<(), ApiError> {
+    check_filter(&rule.src, bad_source)?;
+    let reason = match rule.compile() {
+        Err(reason) => reason,
+        Ok(_) if rule.dest.contains(char::is_control) => "invalid transform".into(),
+        Ok(_) => return Ok(()),
+    };
+    Err(bad_destination(format!(
+        "invalid mapping destination: {reason}"
+    )))
+}
+
+fn check_filter(filter: &str, error: MakeError) -> Result<(), ApiError> {
+    refuse! {
+        !filter.is_empty() && !is_valid_pattern(filter) =>
+            error(format!("invalid subject {filter}")),
+    }
+    Ok(())
+}
+
+impl Source {
+    fn has_valid_name(&self) -> bool {
+        is_valid_name(&self.name) && self.name.len() <= NAME_BYTES_MAX
+    }
+
+    fn has_both_filters(&self) -> bool {
+        !self.filter_subject.is_empty() && !self.subject_transforms.is_empty()
+    }
+
+    fn check(&self, bad_filter: MakeError, bad_destination: MakeError) -> Result<(), ApiError> {
+        refuse! {
+            self.consumer.values().any(|value| !value.is_empty()) =>
+                ApiError::invalid_config("consumer of a mirror or source is not supported"),
+        }
+        check_filter(&self.filter_subject, bad_filter)?;
+        let mut rules = self.subject_transforms.iter();
+        rules.try_for_each(|rule| check_transform(rule, bad_filter, bad_destination))
+    }
+
+    /// Returns the copied stream, if it exists in the same account.
+    fn find<'a>(&self, lookup: Lookup<'_, 'a>) -> Option<&'a StreamConfig> {
+        lookup(&self.name).filter(|_| self.external.is_none())
+    }
+}
+
+impl StreamConfig {
+    pub(super) fn check_origins(
+        &mut self,
+        is_pedantic: bool,
+        lookup: Lookup,
+    ) -> Result<(), ApiError> {
+        self.check_mirror(is_pedantic, lookup)?;
+        let mut identities = BTreeSet::new();
+        for source in &self.sources {
+            refuse! {
+                self.allow_msg_schedules => ApiError::SOURCE_WITH_SCHEDULES,
+                !source.has_valid_name() => ApiError::SOURCE_NAME_INVALID,
+                !identities.insert(source.identity()) => ApiError::SOURCE_DUPLICATE,
+                source.has_both_filters() => ApiError::SOURCE_BOTH_FILTERS,
+            }
+            source.check(ApiError::source_filter, ApiError::source_transform)?;
+            let filters = source.filters();
+            refuse! {
+                find_overlap(&filters, |a, b| are_nested(filters[a], filters[b]))?.is_some() =>
+                    ApiError::SOURCE_FILTERS_OVERLAP,
+                source.find(lookup).is_some_and(|origin| self.has_smaller_messages(origin)) =>
+                    ApiError::SOURCE_MESSAGE_SIZE,
+            }
+        }
+        self.check_prefixes(lookup)?;
+        refuse!(self.has_cycle(lookup) => ApiError::invalid_config("detected cycle"));
+        Ok(())
+    }
+
+    fn has_smaller_messages(&self, origin: &StreamConfig) -> bool {
+        (1..origin.max_msg_size).contains(&self.max_msg_size)
+    }
+
+    fn check_mirror(&mut self, is_pedantic: bool, lookup: Lookup) -> Result<(), ApiError> {
+        let Some(mirror) = &self.mirror else {
+            return Ok(());
+        };
+        refuse! {
+            self.first_seq > 0 => ApiError::MIRROR_WITH_FIRST_SEQ,
+            !self.subjects.is_empty() => ApiError::MIRROR_WITH_SUBJECTS,
+            !self.sources.is_empty() => ApiError::MIRROR_WITH_SOURCES,
+            self.allow_msg_schedules => ApiError::MIRROR_WITH_SCHEDULES,
+            mirror.has_both_filters() => ApiError::MIRROR_BOTH_FILTERS,
+            self.subject_delete_marker_ttl > 0 =>
+                ApiError::invalid_config("subject delete markers forbidden on mirrors"),
+        }
+        mirror.check(ApiError::mirror_filter, ApiError::mirror_transform)?;
+        refuse! {
+            find_overlap(&mirror.filters(), |_, _| true)?.is_some() =>
+                ApiError::MIRROR_FILTERS_OVERLAP,
+            !mirror.has_valid_name() => ApiError::MIRROR_NAME_INVALID,
+        }
+        if let Some(origin) = mirror.find(lookup) {
+            refuse! {
+                self.has_smaller_messages(origin) => ApiError::MIRROR_MESSAGE_SIZE,
+                is_pedantic && self.mirror_direct != origin.allow_direct =>
+                    ApiError::pedantic("origin stream has direct get set, mirror has it disabled"),
+            }
+            self.mirror_direct = origin.allow_direct;
+        }
+        Ok(())
+    }
+
+    fn check_prefixes(&self, lookup: Lookup) -> Result<(), ApiError> {
+        let externals = || self.origins().filter_map(|source| source.external.as_ref());
+        // Only a pattern that ends with `>` can overlap with itself behind a prefix.
+        let locals = self.origins().filter_map(|source| source.find(lookup));
+        let subjects = locals.flat_map(|origin| &origin.subjects);
+        let open: BTreeSet<_> = subjects.filter(|subject| subject.ends_with('>')).collect();
+        for prefix in externals().map(|e| &e.deliver).filter(|p| !p.is_empty()) {
+            refuse! {
+                !is_valid_literal(prefix) => ApiError::external_delivery_invalid(prefix),
+                is_reserved_destination(format!("{prefix}.")) =>
+                    ApiError::invalid_config("stream external delivery prefix is reserved"),
+            }
+            if let Some(subject) = open.iter().find(|s| overlaps(s, format!("{prefix}.{s}"))) {
+                return Err(ApiError::external_delivery_overlap(prefix, subject));
+            }
+        }
+        for prefix in externals().map(|e| &e.api).filter(|p| !p.is_empty()) {
+            refuse! {
+                !is_valid_literal(prefix) => ApiError::invalid_config(format!(
+                    "stream external api prefix {prefix:?} must be a valid subject without \
+                     wildcards")),
+                prefix == "$JS.API" || prefix.starts_with("$JS.API.") =>
+                    ApiError::external_api_overlap(prefix, "$JS.API"),
+                is_reserved_destination(format!("{prefix}.")) && !covers("$JS.*.API", prefix) =>
+                    ApiError::invalid_config("stream external api prefix is reserved"),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether this stream copies from one that copies its own subjects back.
+    fn has_cycle(&self, lookup: Lookup) -> bool {
+        let (mut waiting, mut seen) = (vec![self], BTreeSet::new());
+        while let Some(config) = waiting.pop() {
+            for source in config.origins().filter(|source| source.external.is_none()) {
+                let filter = &source.filter_subject;
+                if source.name != self.name {
+                    waiting.extend(lookup(&source.name).filter(|_| seen.insert(&source.name)));
+                } else if config.mirror.is_some()
+                    || filter.is_empty()
+                    || config.subjects.iter().any(|own| overlaps(own, filter))
+                {
+                    return true;
+                }
+            }
+        }
+        false
+    }
+}

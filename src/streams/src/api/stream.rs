@@ -1,0 +1,164 @@
+//! Configuration of a stream.
+
+use gnatsd_core::accounts::SubjectTransform;
+
+use super::json::{choices, objects};
+use super::level::{self, Metadata};
+use super::time::Time;
+use crate::interface::Nanos;
+
+choices! {
+    /// What removes messages, besides the limits.
+    enum Retention { Limits = "limits", Interest = "interest", WorkQueue = "workqueue" }
+    /// Which message a full stream gives up.
+    enum Discard { Old = "old", New = "new" }
+    /// Where the messages are.
+    enum Storage { File = "file", Memory = "memory" }
+    /// Whether stored messages are compressed.
+    enum Compression { None = "none", S2 = "s2" }
+    /// Whether answers may leave before the sync.
+    enum PersistMode { Default = "default", Async = "async" }
+}
+
+objects! {
+    /// Configuration of a stream. After [`check`](Self::check), a limit is positive or -1.
+    pub struct StreamConfig {
+        name: String,
+        retention: Retention,
+        max_consumers: i64,
+        max_msgs: i64,
+        max_bytes: i64,
+        max_age: Nanos,
+        max_msgs_per_subject: i64,
+        max_msg_size: i64,
+        discard: Discard,
+        storage: Storage,
+        num_replicas: i64,
+        compression: Compression,
+        allow_direct: bool,
+        mirror_direct: bool,
+        sealed: bool,
+        deny_delete: bool,
+        deny_purge: bool,
+        allow_rollup_hdrs: bool,
+        consumer_limits: ConsumerLimits,
+        allow_msg_ttl: bool,
+    } if_set {
+        description: String,
+        subjects: Vec<String>,
+        no_ack: bool,
+        duplicate_window: Nanos,
+        placement: Placement,
+        mirror: Option<Source>,
+        sources: Vec<Source>,
+        first_seq: u64,
+        subject_transform: Option<TransformConfig>,
+        republish: Option<Republish>,
+        discard_new_per_subject: bool,
+        subject_delete_marker_ttl: Nanos,
+        allow_msg_schedules: bool,
+        persist_mode: PersistMode,
+        metadata: Metadata,
+        /// It is refused, as are the fields below.
+        allow_msg_counter: bool,
+        allow_atomic: bool,
+        allow_batched: bool,
+        template_owner: String,
+    };
+
+    /// Defaults and limits for the consumers of a stream.
+    pub struct ConsumerLimits {} if_set {
+        inactive_threshold: Nanos,
+        max_ack_pending: i64,
+    };
+
+    /// Choice of servers, which has no effect on a single one.
+    pub struct Placement {} if_set {
+        cluster: String,
+        tags: Vec<String>,
+        preferred: String,
+    };
+
+    /// A stream whose messages are copied.
+    pub struct Source {
+        name: String,
+    } if_set {
+        opt_start_seq: u64,
+        opt_start_time: Option<Time>,
+        filter_subject: String,
+        subject_transforms: Vec<TransformConfig>,
+        external: Option<External>,
+        /// It is refused.
+        consumer: Metadata,
+    };
+
+    /// Prefixes of the subjects that lead to another account or domain.
+    pub struct External {
+        api: String,
+        deliver: String,
+    };
+
+    /// Rule that rewrites subjects.
+    pub struct TransformConfig {
+        src: String,
+        dest: String,
+    };
+
+    /// Rule that publishes stored messages again.
+    pub struct Republish {
+        dest: String,
+    } if_set {
+        src: String,
+        headers_only: bool,
+    };
+}
+
+impl StreamConfig {
+    /// Returns the mirrored stream or the sources.
+    pub fn origins(&self) -> impl Iterator<Item = &Source> {
+        self.mirror.iter().chain(&self.sources)
+    }
+
+    /// Returns a copy with the metadata that responses have.
+    pub fn for_response(&self) -> Self {
+        let mut config = self.clone();
+        level::make_shown(&mut config.metadata);
+        config
+    }
+}
+
+impl Source {
+    /// Returns the patterns that select messages. None means all messages.
+    pub fn filters(&self) -> Vec<&str> {
+        let single = Some(&*self.filter_subject).filter(|filter| !filter.is_empty());
+        let rules = self.subject_transforms.iter();
+        rules.map(|rule| or_all(&rule.src)).chain(single).collect()
+    }
+
+    /// Returns a text that tells the sources of a stream apart. It may have any character.
+    pub fn identity(&self) -> String {
+        let api = self.external.as_ref().map_or("", |external| &external.api);
+        let rules = self.subject_transforms.iter();
+        let destinations: Vec<_> = rules.map(|rule| or_all(&rule.dest)).collect();
+        let (from, to) = (self.filters().join("\x0c"), destinations.join("\x0c"));
+        format!("{} {api} {} {}", self.name, or_all(&from), or_all(&to))
+    }
+}
+
+fn or_all(pattern: &str) -> &str {
+    if pattern.is_empty() { ">" } else { pattern }
+}
+
+impl TransformConfig {
+    /// Returns the transform. This succeeds for a checked configuration.
+    pub fn compile(&self) -> Result<SubjectTransform, String> {
+        SubjectTransform::new(&self.src, &self.dest)
+    }
+}
+
+impl Republish {
+    /// Returns the transform. This succeeds for a checked configuration.
+    pub fn compile(&self) -> Result<SubjectTransform, String> {
+        SubjectTransform::new(&self.src, &self.dest)
+    }
+}
