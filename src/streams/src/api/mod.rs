@@ -24,6 +24,8 @@ mod response;
 mod source_checks;
 mod stream;
 mod stream_checks;
+#[cfg(test)]
+mod tests;
 mod time;
 
 pub use advisory::{Advisory, ConsumerEvent, Delivery, StreamEvent};
