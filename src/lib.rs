@@ -9,6 +9,7 @@
 //!   [`websocket`] has the handshake and the frames of WebSocket clients, and [`proxy`] parses the
 //!   header of a load balancer.
 //! - [`system`] answers the requests of the system account, and sends its events.
+//! - [`jetstream`] gives the streams of `gnatsd-streams` their threads and files.
 //! - [`monitor`] serves the monitoring port, and [`logging`] writes the log. [`http`] parses
 //!   requests and encodes responses.
 //! - [`files`] reads and writes the files that an operator names. [`scheduling`] finds out whether
@@ -19,8 +20,9 @@
 //! A module imports only modules that stand to its right in the following list of layers:
 //!
 //! ```text
-//!   main > run > system > monitor > shard > config, listen, logging > auth, websocket > tls >
-//!   files, http, proxy, scheduling, system_memory > build_info, text, published
+//!   main > run > system > monitor > jetstream > shard > config, listen, logging >
+//!   auth, websocket > tls > files, http, proxy, scheduling, system_memory >
+//!   build_info, text, published
 //! ```
 //!
 //! The protocol, the interest table and message delivery are in the package `gnatsd-core`, which
@@ -34,6 +36,7 @@ pub mod build_info;
 pub mod config;
 pub mod files;
 pub mod http;
+pub mod jetstream;
 pub mod listen;
 pub mod logging;
 pub mod monitor;

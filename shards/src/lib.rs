@@ -108,7 +108,9 @@ pub use error::{ShardFailure, StartError};
 #[cfg(not(loom))]
 pub use handle::{Handle, ShardEnded};
 pub use lanes::Lanes;
-pub use memory::{avoid_allocator_pauses, release_free_memory, set_mmap_threshold};
+pub use memory::{
+    avoid_allocator_pauses, release_free_memory, set_mmap_threshold, set_trim_threshold,
+};
 #[cfg(not(loom))]
 pub use runtime::{Runtime, start};
 #[cfg(not(loom))]

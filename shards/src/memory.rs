@@ -45,6 +45,21 @@ pub fn avoid_allocator_pauses() {
     }
 }
 
+/// Lets the allocator keep up to `bytes` of free memory at the end of each heap.
+///
+/// Buffers that one thread fills and another one frees would otherwise shrink and grow the heap all
+/// the time, with a page fault for each page. It is a no-op with other C libraries than glibc.
+pub fn set_trim_threshold(bytes: usize) {
+    #[cfg(target_env = "gnu")]
+    if let Ok(bytes) = libc::c_int::try_from(bytes) {
+        // SAFETY: `mallopt` sets a number in the allocator. It takes no pointer, and the parameter
+        // is valid.
+        unsafe { libc::mallopt(libc::M_TRIM_THRESHOLD, bytes) };
+    }
+    #[cfg(not(target_env = "gnu"))]
+    let _ = bytes;
+}
+
 /// Returns the allocator's unused memory to the operating system.
 ///
 /// glibc otherwise holds on to memory freed in small blocks. Releasing a large amount takes a few

@@ -70,6 +70,14 @@ impl<D: Driver> Io for ShardIo<D> {
         self.driver.attach(stream)
     }
 
+    fn lend_token(&mut self) -> Token {
+        self.driver.lend_token()
+    }
+
+    fn return_token(&mut self, token: Token) {
+        self.driver.return_token(token);
+    }
+
     fn detach(&mut self, token: Token) {
         self.driver.detach(token);
     }

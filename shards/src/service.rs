@@ -135,6 +135,13 @@ pub trait Io {
     /// the kernel has processed its cancellation, so the peer would otherwise see the close late.
     fn detach(&mut self, token: Token);
 
+    /// Lends a token that no socket has, for a connection within the process. It gets no
+    /// notifications.
+    fn lend_token(&mut self) -> Token;
+
+    /// Takes back a token of [`lend_token`](Self::lend_token). Call this only once for each.
+    fn return_token(&mut self, token: Token);
+
     /// Requests a one-shot notification when the socket becomes readable.
     ///
     /// Further calls have no effect until the notification arrives.

@@ -10,7 +10,8 @@ use gnatsd_core::accounts::AccountsSpec;
 use gnatsd_core::engine::Limits;
 
 use super::settings::{
-    Advertise, Authorization, ClusterOptions, MonitoringOptions, Options, TlsOptions,
+    Advertise, Authorization, ClusterOptions, JetStreamOptions, MonitoringOptions, Options,
+    TlsOptions,
 };
 use super::url::Url;
 use crate::text::{duration_text, host_port};
@@ -80,6 +81,7 @@ impl Changes {
             authorization,
             accounts,
             cluster,
+            jetstream,
             // These are compared by `compare_monitoring_port` and `compare_transports`.
             http_host: _,
             http_port: _,
@@ -104,6 +106,7 @@ impl Changes {
         self.compare_monitoring_port(old, new);
         self.compare_monitoring(&old.monitoring, monitoring);
         self.compare_clusters(old.cluster.as_ref(), cluster.as_ref());
+        self.compare_streams(old.jetstream.as_ref(), jetstream.as_ref());
         self.compare_files(old, new);
         self.compare_lame_duck(old, new);
         self.compare_logs(old, new);
@@ -227,6 +230,17 @@ impl Changes {
         self.secret("accounts", &old.accounts, &new.accounts);
         let domain = |accounts: &AccountsSpec| set(&accounts.jetstream_domain);
         self.value("jetstream domain", &domain(old), &domain(new));
+    }
+
+    fn compare_streams(&mut self, old: Option<&JetStreamOptions>, new: Option<&JetStreamOptions>) {
+        let (Some(old), Some(new)) = (old, new) else {
+            return self.refuse("jetstream", &old.is_some(), &new.is_some());
+        };
+        if old.directory() != new.directory() {
+            let [old, new] = [old, new].map(|it| it.directory().display().to_string());
+            self.refuse("store_dir", &old, &new);
+        }
+        self.secret("jetstream", old, new);
     }
 
     fn compare_limits(&mut self, old: &Options, new: &Options) {

@@ -2,6 +2,7 @@
 
 pub(super) mod accounts;
 pub(super) mod cluster;
+pub(super) mod jetstream;
 pub(super) mod logins;
 pub(super) mod permissions;
 mod tls_flags;
@@ -14,6 +15,7 @@ use super::findings::Positions;
 use super::settings::Options;
 use accounts::AccountsDraft;
 use cluster::ClusterDraft;
+use jetstream::JetStreamDraft;
 use logins::Logins;
 use tls_flags::TlsFlags;
 
@@ -34,6 +36,7 @@ pub(super) struct Draft {
     pub(super) accounts: AccountsDraft,
     pub(super) tls_flags: TlsFlags,
     pub(super) cluster: ClusterDraft,
+    pub(super) jetstream: JetStreamDraft,
     /// Digest of the file. Empty without a file.
     pub(super) digest: String,
     /// Source position of the `websocket` block, if it has a port.

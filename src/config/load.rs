@@ -266,7 +266,7 @@ pub(super) fn finish(
     options.http_host = draft.http_host.unwrap_or_else(|| options.host.clone());
     let has_login = draft.logins_position.is_some() || !of_logins.is_empty();
     accounts::admit_anonymous(&mut options, has_login, &mut findings);
-    accounts::jetstream::warn_without_cluster(&options, &mut findings);
+    draft.jetstream.finish(&mut options, &mut findings);
     findings
         .warnings
         .extend(limits::lame_duck_warning(&options));

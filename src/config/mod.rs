@@ -52,8 +52,8 @@ pub use ports::{PortSettings, PortTls};
 pub use prepare::Prepared;
 pub use settings::{
     Advertise, Authorization, CONNECTIONS_MAX_DEFAULT, ClusterOptions, HOST_DEFAULT,
-    HandshakeFirst, MonitoringOptions, Options, PORT_DEFAULT, PORT_RANDOM, Pin, PortAddress,
-    TlsOptions, UserEntry, VERSION, WebSocketOptions,
+    HandshakeFirst, JETSTREAM_API_LEVEL, JetStreamOptions, MonitoringOptions, Options,
+    PORT_DEFAULT, PORT_RANDOM, Pin, PortAddress, TlsOptions, UserEntry, VERSION, WebSocketOptions,
 };
 pub use url::Url;
 

@@ -6,6 +6,7 @@
 pub(super) mod accounts;
 pub(super) mod cluster;
 pub(super) mod commands;
+pub(super) mod jetstream;
 pub(super) mod limits;
 pub(super) mod listen;
 pub(super) mod logging;

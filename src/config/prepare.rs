@@ -89,6 +89,7 @@ fn compile_accounts(options: &Options, previous: &Accounts) -> Result<Arc<Accoun
     let cluster = options.cluster.as_ref();
     let spec = AccountsSpec {
         cluster: cluster.map(|cluster| cluster.name.clone().unwrap_or_default()),
+        stores_streams: options.jetstream.is_some(),
         ..(*options.accounts).clone()
     };
     let accounts = Accounts::compile(spec, previous).map(Arc::new);

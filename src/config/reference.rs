@@ -14,8 +14,8 @@ use super::changes::changes;
 use super::flag::Flag;
 use super::flags;
 use super::options::{
-    accounts, cluster, commands, limits, listen, logging, logins, monitor, permissions, runtime,
-    services, tls, websocket,
+    accounts, cluster, commands, jetstream, limits, listen, logging, logins, monitor, permissions,
+    runtime, services, tls, websocket,
 };
 use super::settings::Options;
 use super::test_support::{Expected, Test, errors, read_options, resolve, resolve_line, warnings};
@@ -111,13 +111,14 @@ fn tables() -> Vec<Table> {
         table("Commands", "", commands::OPTIONS),
     ];
     tables.extend(account_tables());
+    tables.extend(stream_tables());
     tables
 }
 
 /// Returns the tables of the page about the options for accounts. `NAME` in a path stands for the
 /// name of an account, and `SOURCE` for a subject.
-fn account_tables() -> [Table; 9] {
-    use accounts::{ACCOUNT, LIMITS, exports, imports, jetstream, mappings};
+fn account_tables() -> [Table; 8] {
+    use accounts::{ACCOUNT, LIMITS, exports, imports, mappings};
     let (latency, source) = (
         "accounts.NAME.exports.latency",
         "accounts.NAME.imports.stream",
@@ -138,12 +139,21 @@ fn account_tables() -> [Table; 9] {
             imports::IMPORT,
         ),
         table("Exports and imports", source, imports::SOURCE),
+        table("Mappings", "mappings.SOURCE", mappings::DESTINATION),
+    ]
+}
+
+/// Returns the tables of the page about the options for streams.
+fn stream_tables() -> [Table; 4] {
+    [
+        table("JetStream", "", jetstream::OPTIONS),
+        table("JetStream", "jetstream", jetstream::BLOCK),
+        table("JetStream", "jetstream.limits", jetstream::LIMITS),
         table(
-            "Mappings and JetStream",
-            "mappings.SOURCE",
-            mappings::DESTINATION,
+            "Limits of an account",
+            "accounts.NAME.jetstream",
+            accounts::jetstream::LIMITS,
         ),
-        table("Mappings and JetStream", "jetstream", jetstream::BLOCK),
     ]
 }
 
@@ -267,8 +277,9 @@ fn reloadable_options() -> String {
     let is_whole = |table: &Table| whole.iter().any(|block| table.path.starts_with(block));
     for table in tables.iter().filter(|table| !is_whole(table)) {
         let rows = table.rows.iter().filter(|row| !row.keys.is_empty());
-        for row in rows.filter(|row| row.support == Support::Works && row.change != Change::Restart)
-        {
+        // A reload cannot switch JetStream on or off, but it applies the content of its block.
+        let is_live = |row: &Row| row.change != Change::Restart || row.keys == ["jetstream"];
+        for row in rows.filter(|row| row.support == Support::Works && is_live(row)) {
             let _ = write!(text, "{}: {}", table.path, row.keys.join(" "));
             text += &match row.default {
                 "" => "\n".to_owned(),
@@ -439,6 +450,7 @@ fn a_reload_is_refused_only_for_options_that_need_a_restart() {
     for table in tables() {
         let default = match table.path {
             "cluster" => read_options("cluster { port: 1 }"),
+            "jetstream" | "jetstream.limits" => read_options("jetstream {}"),
             _ => Options::default(),
         };
         let rows = table
@@ -471,7 +483,7 @@ fn a_reload_is_refused_only_for_options_that_need_a_restart() {
 fn defaults_are_those_of_the_options() {
     for table in tables() {
         let wrap = |text: &str| match table.path {
-            "tls" | "authorization" => format!("{} {{ {text} }}", table.path),
+            "tls" | "authorization" | "jetstream" => format!("{} {{ {text} }}", table.path),
             "websocket" => format!("websocket {{ port: 1, no_tls: true, {text} }}"),
             path if path.starts_with("accounts") => mistakes::file(path, text),
             _ => text.to_owned(),

@@ -5,6 +5,7 @@
 mod address;
 mod advertise;
 mod cluster;
+mod jetstream;
 pub(super) mod monitoring;
 mod websocket;
 
@@ -22,6 +23,7 @@ pub use crate::tls::{HandshakeFirst, TlsOptions};
 pub use address::PortAddress;
 pub use advertise::Advertise;
 pub use cluster::ClusterOptions;
+pub use jetstream::{JETSTREAM_API_LEVEL, JetStreamOptions};
 pub use monitoring::MonitoringOptions;
 pub use websocket::WebSocketOptions;
 
@@ -166,6 +168,8 @@ with_defaults! {
         pub websocket: Option<WebSocketOptions>,
         /// Cluster settings, or `None` for a standalone server.
         pub cluster: Option<ClusterOptions>,
+        /// Options of the streams, or `None` if this server stores none.
+        pub jetstream: Option<JetStreamOptions>,
     }
 }
 

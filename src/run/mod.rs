@@ -21,6 +21,7 @@ mod shards;
 pub mod signal_command;
 mod signals;
 mod stop;
+mod streams;
 mod surplus;
 
 use std::net::SocketAddr;
@@ -36,6 +37,7 @@ use gnatsd_shards::{Handle, Runtime};
 use crate::auth::nkey::new_server_id;
 use crate::build_info;
 use crate::config::{self, ConfigSource, Options, Prepared};
+use crate::jetstream::JetStream;
 use crate::listen::OpenCounts;
 use crate::logging::{Destination, FATAL, Log, LogOptions};
 use crate::shard::ShardConfig;
@@ -59,6 +61,7 @@ use reload::Reloads;
 use shards::{ShardCounts, start_shards};
 pub use signals::EarlySignals;
 use signals::Signal;
+use streams::Load;
 
 /// Runs the server until a signal or an error stops it, and returns the process exit code.
 ///
@@ -86,8 +89,8 @@ pub fn run(prepared: &Prepared, source: Arc<ConfigSource>, early_signals: &Early
     let server = signals::listen(early_signals)
         .map_err(|e| format!("cannot listen for signals: {e}"))
         .and_then(|signals| Server::start(prepared, signals, reloads));
-    let code = match server {
-        Ok(server) => server.serve(&log),
+    let code = match server.and_then(|server| server.run(prepared, &log)) {
+        Ok(code) => code,
         Err(text) => {
             error!(target: FATAL, "{text}");
             1
@@ -131,6 +134,8 @@ struct Server {
     config: Arc<ShardConfig>,
     monitor: Monitor,
     system: System,
+    /// `None` if the server stores no streams.
+    jetstream: Option<JetStream>,
     /// Number of open client connections, and their limit.
     counts: Arc<OpenCounts>,
     shards: ShardCounts,
@@ -149,7 +154,7 @@ struct Server {
 }
 
 impl Server {
-    /// Starts all server components, in the order in which gnatsd logs them.
+    /// Starts the shards and the services, in the order in which gnatsd logs them.
     ///
     /// # Errors
     /// Returns a fatal error message for the caller to log.
@@ -160,7 +165,7 @@ impl Server {
     ) -> Result<Server, String> {
         let (options, clock) = (&prepared.options, Clock::start());
         log_start(prepared);
-        let mut listeners = Listeners::open(prepared)?;
+        let listeners = Listeners::open(prepared)?;
         let (bound, shards) = (listeners.addresses(), ShardCounts::new(options));
         let config = Arc::new(shard_config(prepared, &new_server_id(), &bound, shards));
         let info = &config.engine.info;
@@ -172,20 +177,9 @@ impl Server {
         log_shards(&runtime, shards.total());
         let active = active_config(prepared, &config.engine, &bound, Time::ZERO);
         let monitor = Monitor::new(active, &clock, runtime.handles());
-        let mut acceptors = Acceptors::new(&counts, runtime.handles(), &monitor.pages);
-        let ports = &prepared.ports;
+        let acceptors = Acceptors::new(&counts, runtime.handles(), &monitor.pages);
         let system = start_system(&monitor, runtime.handles())?;
-        log_server_id(&info.server_id);
-        listeners.listen_for_clients()?;
-        // Until here, a request for `/healthz` waits in the backlog.
-        listeners.serve(|kind| kind == PortKind::Monitor, &mut acceptors, ports)?;
-        write_process_id(options)?;
-        listeners.serve(PortKind::has_clients, &mut acceptors, ports)?;
-        let ports_file = PortsFile::write(prepared, &bound);
-        info!("Server is ready");
-        listeners.serve(|_| true, &mut acceptors, ports)?;
-        let route_shard = runtime.handles().get(shards.clients);
-        let other_servers = OtherServers::start(route_shard, acceptors.ids(), &info.cluster);
+        let other_servers = OtherServers::start(None, acceptors.ids(), &info.cluster);
         Ok(Server {
             reloads,
             options: Arc::clone(options),
@@ -196,23 +190,61 @@ impl Server {
             shards,
             clock,
             other_servers,
-            certificates: watch_certificates(prepared, runtime.handles()),
+            certificates: None,
             placement,
             runtime,
             signals,
             listeners,
             acceptors,
-            ports_file,
+            ports_file: None,
+            jetstream: None,
             lame_duck: LameDuck::new(),
             service_manager: ServiceManager::from_env(),
         })
     }
 
-    /// Handles signals until the server shuts down, and returns the process exit code.
-    fn serve(mut self, log: &Log) -> u8 {
+    /// Loads the streams, opens the ports and serves. Returns the process exit code.
+    fn run(mut self, prepared: &Prepared, log: &Log) -> Result<u8, String> {
+        let Load::Done { wants_reload } = self.load_streams(prepared, log)? else {
+            // No client has been served, and a recovery may end at any point.
+            info!("Server Exiting..");
+            return Ok(0);
+        };
+        self.open_ports(prepared)?;
         self.service_manager
             .notify("READY=1\nSTATUS=Serving clients");
         self.service_manager.start_watchdog(self.runtime.handles());
+        if wants_reload {
+            self.request_reload(None);
+        }
+        Ok(self.serve(log))
+    }
+
+    /// Begins to accept connections, and to connect to other servers.
+    fn open_ports(&mut self, prepared: &Prepared) -> Result<(), String> {
+        let (listeners, acceptors) = (&mut self.listeners, &mut self.acceptors);
+        let (info, ports) = (&self.config.engine.info, &prepared.ports);
+        log_server_id(&info.server_id);
+        listeners.listen_for_clients()?;
+        if let Some(jetstream) = &self.jetstream {
+            jetstream.handle().end_loading();
+        }
+        // Until here, a request for `/healthz` waits in the backlog, except during a long load.
+        listeners.serve(|kind| kind == PortKind::Monitor, acceptors, ports)?;
+        write_process_id(&self.options)?;
+        listeners.serve(PortKind::has_clients, acceptors, ports)?;
+        self.ports_file = PortsFile::write(prepared, &listeners.addresses());
+        info!("Server is ready");
+        listeners.serve(|_| true, acceptors, ports)?;
+        let route_shard = self.runtime.handles().get(self.shards.clients);
+        self.other_servers = OtherServers::start(route_shard, acceptors.ids(), &info.cluster);
+        self.certificates = watch_certificates(prepared, self.runtime.handles());
+        Ok(())
+    }
+
+    /// Handles signals until the server shuts down, and returns the process exit code.
+    fn serve(mut self, log: &Log) -> u8 {
+        let stream_phases = self.stream_phases();
         loop {
             let (changes, announced) = self.other_servers.channels();
             select! {
@@ -256,6 +288,12 @@ impl Server {
                 recv(changes) -> change => {
                     if let Ok(change) = change {
                         self.announce(change);
+                    }
+                }
+                recv(stream_phases) -> phase => {
+                    if phase.is_err() {
+                        error!(target: FATAL, "{}", streams::FAILED);
+                        return 1;
                     }
                 }
                 recv(self.runtime.failures()) -> failure => {

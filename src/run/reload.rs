@@ -49,6 +49,8 @@ pub(super) struct Reloads {
     pub(super) timeout: Receiver<Instant>,
     /// Channel that disconnects once all shards have applied the new configuration.
     pub(super) applied: Receiver<Infallible>,
+    /// New options of the streams, which wait until the shards have the new accounts.
+    stream_options: Option<gnatsd_streams::interface::Options>,
 }
 
 /// The server's current options and listeners, which a reload may replace.
@@ -79,6 +81,7 @@ impl Reloads {
             prepared: never(),
             timeout: never(),
             applied: never(),
+            stream_options: None,
         }
     }
 
@@ -230,6 +233,7 @@ impl Server {
         // Monitoring has its new login already, and must not wait for a shard that hangs.
         self.serve_new_ports(|kind| kind == PortKind::Monitor);
         self.ports_file = PortsFile::rewrite(self.ports_file.take(), prepared, &bound);
+        self.reloads.stream_options = self.jetstream.as_ref().map(|it| it.options(prepared));
         let shards = self.runtime.handles();
         let rollout = roll_out(shards, &self.config);
         self.reloads.applied = match usize::try_from(self.options.max_connections) {
@@ -253,6 +257,11 @@ impl Server {
         // A more public address may come with stricter logins, so its clients must never be served
         // with the old options.
         self.serve_new_ports(|_| true);
+        if let (Some(jetstream), Some(options)) =
+            (&self.jetstream, self.reloads.stream_options.take())
+        {
+            jetstream.reconfigure(options);
+        }
         info!("Reloaded server configuration");
         self.system.reconfigure();
         self.reloads.answer(&Ok(()));

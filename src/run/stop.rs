@@ -8,6 +8,7 @@ use gnatsd_core::port::PortKind;
 use log::info;
 
 use super::{Server, remove_pid_file};
+use crate::jetstream::JetStream;
 use crate::shard::control::Control;
 
 /// How long to wait for the shards to stop during shutdown. A healthy shard takes at most
@@ -20,22 +21,27 @@ impl Server {
         info!("Server Exiting..");
         self.service_manager.notify("STOPPING=1\nSTATUS=Stopping");
         let options = Arc::clone(&self.options);
-        self.stop();
+        let is_complete = self.stop();
         if let Some(path) = &options.pid_file {
             remove_pid_file(path);
         }
-        0
+        u8::from(!is_complete)
     }
 
     /// Stops accepting connections, then stops the shards and waits for them to exit.
     ///
     /// Pending messages are still delivered, except to clients that read too slowly. See
     /// [`Engine::stop`](gnatsd_core::engine::Engine::stop).
-    fn stop(mut self) {
+    ///
+    /// Returns `false` if the streams could not finish their writes.
+    fn stop(mut self) -> bool {
         self.monitor.pages.announce_stop();
         drop(self.ports_file);
         self.listeners.close(PortKind::has_clients);
         drop(self.placement);
+        if let Some(jetstream) = &self.jetstream {
+            jetstream.drain();
+        }
         self.system.announce_shutdown();
         for shard in self.runtime.handles() {
             let _ = shard.send(Control::Stop);
@@ -43,5 +49,6 @@ impl Server {
         if self.runtime.wait_for_stop(STOP_TIMEOUT) {
             let _ = self.runtime.join();
         }
+        self.jetstream.is_none_or(JetStream::stop)
     }
 }

@@ -140,6 +140,11 @@ fn server_info(options: &Options, server_id: &str) -> ServerInfo {
         headers: !options.no_header_support,
         max_payload: options.limits.payload_bytes_max,
         cluster: cluster.and_then(|c| c.name.clone()).unwrap_or_default(),
+        jetstream: options.jetstream.is_some(),
+        api_lvl: options
+            .jetstream
+            .as_ref()
+            .map(|_| config::JETSTREAM_API_LEVEL),
         domain: options
             .accounts
             .jetstream_domain

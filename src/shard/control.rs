@@ -20,6 +20,7 @@ use gnatsd_shards::{Handle, LoopStats};
 
 use super::config::ShardConfig;
 use super::handshake::SlowStep;
+use super::links::LinkControl;
 use super::summary::Summary;
 use super::system::SystemControl;
 use crate::listen::{Accepted, ConnectionIds};
@@ -65,6 +66,8 @@ pub enum Control {
     Members(Sender<Vec<gnatsd_core::engine::Member>>),
     /// Passes on a request of the system account.
     System(SystemControl),
+    /// Passes on a message of the stream thread. Sent only to shard 0.
+    Links(LinkControl),
     /// Changes the number of closed connections that the shard keeps for monitoring.
     KeepClosed(usize),
     /// Requests the ids of all open client connections.

@@ -243,6 +243,8 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
     fn ended(&mut self, key: ConnKey, _reason: CloseReason) {
         if let Some(socket) = self.sockets.find(key) {
             self.sockets.ended(socket);
+        } else if let Some(links) = &mut self.sockets.links {
+            links.end(key);
         }
     }
 
@@ -348,6 +350,8 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
     fn release(&mut self, key: ConnKey) {
         if let Some(socket) = self.sockets.remove(key) {
             self.io.detach(socket.token);
+        } else if let Some(links) = &mut self.sockets.links {
+            links.release(self.io, key);
         }
     }
 }

@@ -8,6 +8,7 @@ mod edge;
 mod handshake;
 mod handshakes;
 pub mod lanes;
+pub mod links;
 pub mod logins;
 mod long_turns;
 pub mod memory;
@@ -48,6 +49,7 @@ use handshake::{Ending, Part};
 pub use handshakes::HandshakeHelpers;
 use handshakes::{Finished, Handshakes};
 use lanes::ShardLanes;
+use links::{LinkControl, Links};
 use logins::LoginService;
 use long_turns::LongTurns;
 use memory::ClientMemory;
@@ -303,6 +305,41 @@ impl ShardService {
         }
     }
 
+    /// Handles a message of the stream thread.
+    fn serve_links(&mut self, io: &mut impl Io, message: LinkControl) {
+        let (config, now) = (
+            &*self.services.config.current().engine,
+            self.clock.time_at(io.now()),
+        );
+        match (message, &mut self.sockets.links) {
+            (LinkControl::Start(port), links) => *links = Some(Box::new(Links::new(port))),
+            (LinkControl::Commands(commands), Some(links)) => {
+                for command in commands {
+                    links.execute(io, (&mut self.engine, config), command, now);
+                }
+            }
+            (LinkControl::Flush(flushed), Some(links)) => links.await_flush(flushed),
+            (_, None) => {}
+        }
+    }
+
+    /// Hands the output of the links to the stream thread. Returns whether another turn is needed.
+    #[inline(never)]
+    fn hand_over(&mut self, io: &mut impl Io) -> bool {
+        let (engine, mut edge, now) = self.parts(io);
+        // A message can arrive before a change of interest that its publisher has seen confirmed.
+        let is_outdated = edge.sockets.links.as_ref().is_some_and(|it| it.has_news())
+            && engine::Lanes::has_news(&edge);
+        if is_outdated {
+            engine.update_interest(&mut edge);
+        }
+        let (links, config) = (
+            edge.sockets.links.as_mut(),
+            &edge.services.config.current().engine,
+        );
+        links.is_some_and(|links| links.end_turn(engine, config, now)) || is_outdated
+    }
+
     /// Closes clients whose certificates are no longer trusted. Returns whether some certificates
     /// have not been checked yet.
     #[inline]
@@ -324,6 +361,10 @@ impl ShardService {
     /// Dispatches socket readiness events to the handshakes or the engine.
     fn dispatch_ready(&mut self, io: &mut impl Io) {
         io.take_ready(&mut self.ready);
+        if let Some(links) = &mut self.sockets.links {
+            let config = &self.services.config.current().engine;
+            links.begin_turn(&self.engine, config, &mut self.engine_ready);
+        }
         for token in self.sockets.readable.drain(..) {
             self.engine_ready.push(readable(token));
         }
@@ -432,6 +473,7 @@ impl Service for ShardService {
             }
             Control::Summary(query) => query.answer(engine, edge.sockets, now),
             Control::System(request) => self.serve_system(io, request),
+            Control::Links(message) => self.serve_links(io, message),
             Control::KeepClosed(count) => engine.set_closed_max(count),
             Control::ClientIds(to) => drop(to.try_send(engine.client_ids())),
             Control::CloseSurplus(ids) => engine.close_surplus(&mut edge, ids, now),
@@ -495,6 +537,7 @@ impl Service for ShardService {
             // The engine asks for another turn when it handles input again.
             self.resume_control(io);
         }
+        let has_more = self.sockets.links.is_some() && self.hand_over(io) || has_more;
         let trim_at = self.lanes.trim(io.now());
         match next {
             engine::Next::Stop => Next::Stop,

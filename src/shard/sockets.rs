@@ -12,6 +12,7 @@ use gnatsd_core::port::PortKind;
 use gnatsd_shards::{Io, Token};
 use rustix::event::{self, PollFd, PollFlags, Timespec};
 
+use super::links::Links;
 use super::peer_name::PeerName;
 use super::stream::{Stream, Workspace};
 use crate::listen::OpenCounts;
@@ -34,6 +35,8 @@ pub(super) struct Sockets {
     pub(super) has_more_input: bool,
     /// Sum of [`Stream::input_bytes`] over all sockets.
     input_bytes: usize,
+    /// Connections without a socket. `None` except on shard 0 of a server with streams.
+    pub(super) links: Option<Box<Links>>,
 }
 
 /// Socket of a client or of a route.
@@ -100,6 +103,7 @@ impl Sockets {
             readable: Vec::new(),
             has_more_input: false,
             input_bytes: 0,
+            links: None,
         }
     }
 
@@ -196,7 +200,10 @@ impl Sockets {
         slices: &[IoSlice<'_>],
     ) -> Sent {
         let Some((it, workspace)) = self.find_mut(key) else {
-            return Sent::Failed;
+            return self
+                .links
+                .as_mut()
+                .map_or(Sent::Failed, |links| links.send(key, slices));
         };
         let sent = it.layers.send(&it.stream, slices, workspace);
         if it.layers.has_unsent() {
@@ -213,7 +220,10 @@ impl Sockets {
         into: &mut [u8],
     ) -> Received {
         let Some((it, workspace)) = self.find_mut(key) else {
-            return Received::Failed;
+            let read = self.links.as_mut().map(|links| links.receive(key, into));
+            let (received, has_more) = read.unwrap_or((Received::Failed, false));
+            self.has_more_input = has_more;
+            return received;
         };
         let before = it.layers.input_bytes();
         let arrival = it.layers.receive(&it.stream, into, workspace);

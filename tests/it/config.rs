@@ -35,7 +35,7 @@ cluster {
 /// nats-server 2.x options for features that this server does not implement.
 const SERVICES: &str = "
 server_name: a
-jetstream { store_dir: /data, max_mem: 1G }
+gateway { name: A }
 leafnodes { port: 7422 }
 mqtt { port: 1883 }
 ";
@@ -89,9 +89,9 @@ fn missing_services_cause_one_warning_each() {
         let names = warnings
             .iter()
             .map(|text| text.split(' ').next().unwrap_or_default());
-        let expected = ["\"jetstream\"", "\"leafnodes\"", "\"mqtt\""];
+        let expected = ["\"gateway\"", "\"leafnodes\"", "\"mqtt\""];
         assert_eq!(names.collect::<Vec<_>>(), expected, "{warnings:?}");
-        assert!(warnings[0].contains("key-value stores"), "{}", warnings[0]);
+        assert!(warnings[0].contains("other clusters"), "{}", warnings[0]);
     });
 }
 

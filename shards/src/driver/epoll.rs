@@ -290,6 +290,14 @@ impl Driver for EpollDriver {
         })
     }
 
+    fn lend_token(&mut self) -> Token {
+        self.slots.lend()
+    }
+
+    fn return_token(&mut self, token: Token) {
+        self.slots.take_back(token);
+    }
+
     fn detach(&mut self, token: Token) {
         if let Some(mut slot) = self.slots.remove(token) {
             // Removing an open and registered socket does not fail.

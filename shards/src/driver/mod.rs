@@ -36,6 +36,8 @@ pub(crate) enum WakeReason {
 pub(crate) trait Driver {
     fn attach(&mut self, stream: Rc<TcpStream>) -> io::Result<Token>;
     fn detach(&mut self, token: Token);
+    fn lend_token(&mut self) -> Token;
+    fn return_token(&mut self, token: Token);
     fn arm_read(&mut self, token: Token);
     fn arm_write(&mut self, token: Token);
     fn take_ready(&mut self, out: &mut Vec<Ready>);

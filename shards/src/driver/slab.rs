@@ -57,6 +57,21 @@ impl<T> Slab<T> {
         Ok(token)
     }
 
+    /// Allocates a slot that stays empty until [`take_back`](Self::take_back).
+    pub(super) fn lend(&mut self) -> Token {
+        Token(self.free.pop().unwrap_or_else(|| {
+            let (generation, value) = (0, None);
+            self.slots.push(Slot { generation, value });
+            u32::try_from(self.slots.len() - 1).expect("fewer tokens than u32::MAX")
+        }))
+    }
+
+    /// Frees a slot of [`lend`](Self::lend).
+    pub(super) fn take_back(&mut self, token: Token) {
+        debug_assert!(self.get_mut(token).is_none(), "the token has a socket");
+        self.free.push(token.0);
+    }
+
     /// Removes and returns the value for `token`, invalidating its pending readiness events.
     pub(super) fn remove(&mut self, token: Token) -> Option<T> {
         let slot = self.slots.get_mut(token.index())?;

@@ -295,6 +295,14 @@ impl Driver for UringDriver {
         })
     }
 
+    fn lend_token(&mut self) -> Token {
+        self.slots.lend()
+    }
+
+    fn return_token(&mut self, token: Token) {
+        self.slots.take_back(token);
+    }
+
     fn detach(&mut self, token: Token) {
         let generation = self.slots.generation(token);
         let Some(mut slot) = self.slots.remove(token) else {

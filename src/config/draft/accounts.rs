@@ -41,6 +41,10 @@ pub(in crate::config) struct AccountDraft {
     pub(in crate::config) logins: Logins,
     /// Positions of the name, and of the imports, exports and mappings in `spec`.
     pub(in crate::config) positions: Vec<(Part, Position)>,
+    /// Limits in the `jetstream` block.
+    pub(in crate::config) stream_limits: Option<gnatsd_streams::interface::AccountLimits>,
+    /// Whether that block has a mistake.
+    pub(in crate::config) has_stream_mistake: bool,
 }
 
 impl AccountsDraft {
@@ -50,6 +54,7 @@ impl AccountsDraft {
             spec,
             mut logins,
             positions,
+            ..
         } = account;
         let located = |(part, position)| ((spec.name.clone(), part), position);
         self.positions.extend(positions.into_iter().map(located));
@@ -107,6 +112,7 @@ impl AccountsDraft {
             accounts: self.specs,
             system: system.or_else(|| has_default_system.then(|| DEFAULT_SYSTEM_ACCOUNT.into())),
             cluster: None,
+            stores_streams: false,
             jetstream_domain,
         };
         // After an error, an export may be missing that the file does have.

@@ -217,12 +217,13 @@ fn log_and_process_flags() {
 fn ignored_flags_are_reported() {
     let Resolved {
         options, warnings, ..
-    } = resolved(&["-js", "--store_dir", "x"]);
-    assert_eq!(options, Options::default());
-    let consequence = "there is no JetStream, so streams, key-value stores and object stores work \
-         only through nats-server members of the cluster";
-    let expected = format!("flag -js is not supported: {consequence}");
-    assert_eq!(warnings, [expected], "one warning for both");
+    } = resolved(&["-js", "--store_dir", "x", "--cluster", "nats://127.0.0.1:1"]);
+    assert_eq!(options.jetstream, None);
+    let expected = "flag -js is not supported: a member of a cluster stores nothing";
+    assert!(
+        matches!(&warnings[..], [only] if only.starts_with(expected)),
+        "{warnings:?}"
+    );
 }
 
 #[test]

@@ -133,7 +133,6 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         })],
         ..Opt::NEW
     },
-    jetstream::SERVER,
 ];
 
 /// Options in the block of an account.
@@ -329,6 +328,11 @@ fn read_accounts(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
                     entries::apply(&[ACCOUNT], STRICT, map, &mut account, findings);
                 }
                 findings.name_key(first, &entry.key);
+                let limits = account
+                    .stream_limits
+                    .map(|it| (account.spec.name.clone(), it));
+                draft.jetstream.options.accounts.extend(limits);
+                draft.jetstream.has_mistake |= account.has_stream_mistake;
                 draft.accounts.add(account, findings);
             }
         }

@@ -1,9 +1,7 @@
 //! Options of services that this server does not have.
 
 use crate::config::block::{Effect, Opt};
-use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
-use crate::config::flag::Flag;
 #[cfg(test)]
 use crate::config::test_support::{fails, warns};
 
@@ -138,26 +136,8 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
     Opt {
-        flag: Some(Flag::hidden(&["js", "jetstream"], ValueKind::Bool)),
-        effect: Effect::Missing(JETSTREAM),
-        #[cfg(test)]
-        tests: &[warns("-js", "flag -js is not supported: ")],
-        ..Opt::NEW
-    },
-    Opt {
-        keys: &["store_dir", "storedir"],
-        flag: Some(Flag::hidden(&["sd", "store_dir"], ValueKind::Text)),
-        effect: Effect::Missing(JETSTREAM),
-        #[cfg(test)]
-        tests: &[
-            warns("store_dir: x", "\"store_dir\" is not supported: "),
-            warns("-sd x --jetstream", "flag -sd is not supported: "),
-        ],
-        ..Opt::NEW
-    },
-    Opt {
         keys: &["default_js_domain"],
-        effect: Effect::Missing(JETSTREAM),
+        effect: Effect::Missing("it only concerns leaf nodes, which cannot connect"),
         #[cfg(test)]
         tests: &[warns(
             "default_js_domain { A: b }",
@@ -240,10 +220,6 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
 ];
-
-/// Warning text for the unsupported JetStream options.
-pub(super) const JETSTREAM: &str = "there is no JetStream, so streams, key-value stores and object stores work \
-    only through nats-server members of the cluster";
 
 /// Warning text for the unsupported `feature_flags` option.
 const FEATURE_FLAGS: &str = "the features that it switches do not exist";

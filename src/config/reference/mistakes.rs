@@ -101,6 +101,7 @@ fn account_file(path: &str, entry: &str) -> String {
     let (before, after) = match path.trim_start_matches("NAME") {
         "" => ("", ""),
         ".limits" => ("limits {", "}"),
+        ".jetstream" => ("jetstream {", "}"),
         ".exports" => ("exports: [{", "SERVICE: x }]"),
         ".exports.latency" => ("exports: [{ service: x, latency {", "SUBJECT: t } }]"),
         ".imports" => ("imports: [{", "SERVICE { account: P, subject: x } }]"),

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::{Row, Support, Table, account_tables, tables, wrapped};
+use super::{Row, Support, Table, account_tables, stream_tables, tables, wrapped};
 use crate::config::block::Change;
 use crate::config::flag::with_dashes;
 
@@ -11,7 +11,7 @@ const OPTIONS_HEAD: &str = "\
 # Options
 
 This page lists the keys and flags that work, and [full.conf](../../full.conf) shows the keys as a
-[file](configuration.md). Those for [accounts](options-accounts.md) and the [missing ones](options-missing.md) have pages of their own.
+[file](configuration.md). Those for [accounts](options-accounts.md), those for [streams](options-streams.md) and the [missing ones](options-missing.md) have pages of their own.
 
 `tls.verify` stands for the key `verify` in the block `tls`. Further names in a row are aliases, or flags. A flag takes precedence over the
 file, and can have one dash or two.
@@ -23,6 +23,13 @@ const ACCOUNTS_HEAD: &str = "\
 # Options for accounts
 
 This page lists the keys for [accounts](accounts.md), in the form of [options.md](options.md).
+";
+
+/// Text at the top of `options-streams.md`.
+const STREAMS_HEAD: &str = "\
+# Options for streams
+
+This page has the form of [options.md](options.md). With a mistake in a `jetstream` block, the server warns and starts without JetStream.
 ";
 
 /// Text at the top of `options-missing.md`, up to the rows of its table.
@@ -49,7 +56,7 @@ The server does not start with these options. Without them, it would admit other
 
 /// Rows of the options that warn only for some values. They count as supported in their tables.
 const PARTLY_MISSING: &str = "\
-| `jetstream` | streams, key-value stores and object stores work only through nats-server members of the cluster |
+| `jetstream` with `cluster` | streams, key-value stores and object stores work only through nats-server members of the cluster |
 | `write_timeout: retry` | a client is disconnected after the write deadline |
 ";
 
@@ -60,6 +67,7 @@ const COLUMNS: [&str; 4] = ["option", "default", "reload", "meaning"];
 pub(super) fn files() -> Vec<(&'static str, String)> {
     let mut tables = tables();
     let missing = missing_page(&tables);
+    let of_streams = tables.split_off(tables.len() - stream_tables().len());
     let of_accounts = tables.split_off(tables.len() - account_tables().len());
     vec![
         (
@@ -69,6 +77,10 @@ pub(super) fn files() -> Vec<(&'static str, String)> {
         (
             "configs/manual/reference/options-accounts.md",
             page(ACCOUNTS_HEAD, &of_accounts),
+        ),
+        (
+            "configs/manual/reference/options-streams.md",
+            page(STREAMS_HEAD, &of_streams),
         ),
         ("configs/manual/reference/options-missing.md", missing),
     ]

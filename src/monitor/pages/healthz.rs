@@ -15,7 +15,16 @@ struct Unhealthy {
 
 /// Creates the `/healthz` page.
 pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
-    let Err(error) = request.pages.health() else {
+    let is_loading = request
+        .pages
+        .streams
+        .get()
+        .is_some_and(|it| it.is_loading());
+    let health = match is_loading && !request.query.boolean("js-enabled-only")? {
+        true => Err("JetStream is loading its streams".into()),
+        false => request.pages.health(),
+    };
+    let Err(error) = health else {
         return Ok(Content::json(br#"{"status":"ok"}"#.to_vec()));
     };
     let status = "unavailable";

@@ -23,7 +23,7 @@ mod varz;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 
 use gnatsd_core::time::Time;
@@ -36,6 +36,7 @@ use super::http::Effort;
 use super::query::{InvalidParameter, Query};
 use super::shards::{ShardQueries, ShardUnavailable};
 use super::{ActiveConfig, format, json, process};
+use crate::jetstream::StreamsHandle;
 use crate::published::Published;
 use crate::shard::clock::Clock;
 use crate::shard::control::Control;
@@ -251,6 +252,8 @@ pub struct Pages {
     config: Arc<Published<ActiveConfig>>,
     clock: Clock,
     shards: Box<dyn ShardQueries>,
+    /// Empty if the server stores no streams.
+    streams: OnceLock<Arc<StreamsHandle>>,
     /// Number of logical CPUs available to the process at the start.
     cores: usize,
     history: Mutex<History>,
@@ -287,6 +290,7 @@ impl Pages {
             config,
             clock,
             shards,
+            streams: OnceLock::new(),
             cores: thread::available_parallelism().map_or(1, usize::from),
             history: Mutex::default(),
             probes: Mutex::default(),
@@ -298,6 +302,11 @@ impl Pages {
             table: PAGES,
             request_counts: PAGES.iter().map(|_| AtomicU64::new(0)).collect(),
         }
+    }
+
+    /// Adds the streams to the pages.
+    pub fn watch_streams(&self, streams: &Arc<StreamsHandle>) {
+        self.streams.get_or_init(|| Arc::clone(streams));
     }
 
     /// Returns the configuration that the server uses now.

@@ -69,6 +69,7 @@ const HOMES: &[(&str, &[&str])] = &[
         "crossbeam_channel",
         &[
             "shards/src/",
+            "src/jetstream/",
             "src/logging/",
             "src/monitor/",
             "src/run/",

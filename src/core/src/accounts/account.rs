@@ -67,6 +67,11 @@ impl Account {
         self.measures_latency
     }
 
+    /// Returns whether the account may have JetStream streams.
+    pub fn has_jetstream(&self) -> bool {
+        self.role == Role::JetStream
+    }
+
     /// Returns the stream imports of the account.
     pub fn streams(&self) -> &[Arc<StreamImport>] {
         &self.streams

@@ -22,7 +22,9 @@ pub(super) enum Role {
     System,
     /// An account without JetStream.
     Plain,
-    /// An account that uses the JetStream of other members.
+    /// An account without JetStream on a server that stores streams. Its requests get an error.
+    Refused,
+    /// An account that uses the JetStream of this server or of other members.
     JetStream,
 }
 
@@ -52,7 +54,7 @@ impl BuiltInImports {
         match role {
             Role::System => &self.0[..1],
             Role::Plain => &self.0[..4],
-            Role::JetStream => &self.0,
+            Role::Refused | Role::JetStream => &self.0,
         }
     }
 
@@ -62,7 +64,14 @@ impl BuiltInImports {
             return self.of(role).iter().find(|i| i.local_pattern() == subject);
         };
         let is_exempt = NOT_IMPORTED.iter().any(|start| request.starts_with(start));
-        (role == Role::JetStream && !is_exempt).then_some(&self.0[4])
+        self.of(role).get(4).filter(|_| !is_exempt)
+    }
+
+    /// Returns the import of the JetStream API if `subject` belongs to that, without exceptions.
+    pub(super) fn find_api(&self, subject: &[u8]) -> Option<&Arc<ServiceImport>> {
+        subject
+            .starts_with(JETSTREAM_API.as_bytes())
+            .then_some(&self.0[4])
     }
 }
 
@@ -113,7 +122,7 @@ impl DomainMappings {
     pub(super) fn of(&self, role: Role) -> &[(String, Arc<Mapping>)] {
         match role {
             Role::System => &self.system,
-            Role::Plain => &[],
+            Role::Plain | Role::Refused => &[],
             Role::JetStream => &self.jetstream,
         }
     }

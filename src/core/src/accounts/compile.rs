@@ -55,12 +55,14 @@ pub(super) fn compile(
     let services = parts.iter().flat_map(|parts| &parts.services);
     let exporters: HashSet<_> = services.map(|(_, import)| import.exporter).collect();
     // As in nats-server, `$G` has JetStream only if there is no other account for clients.
-    let default_has_jetstream = spec.cluster.is_some() && specs.iter().flatten().count() == 2;
+    let has_jetstream = spec.cluster.is_some() || spec.stores_streams;
+    let default_has_jetstream = has_jetstream && specs.iter().flatten().count() == 2;
     let build = |id: AccountId, account: AccountSpec, parts: Parts| {
         let role = match &spec.system {
             Some(system) if *system == account.name => Role::System,
             Some(_) if account.uses_jetstream => Role::JetStream,
             Some(_) if id == AccountId::DEFAULT && default_has_jetstream => Role::JetStream,
+            Some(_) if spec.stores_streams => Role::Refused,
             _ => Role::Plain,
         };
         let of_domain = domain.iter().flat_map(|domain| domain.of(role)).cloned();

@@ -17,7 +17,9 @@ pub struct AccountsSpec {
     /// Name of the server's cluster, which is empty if none is configured. `None` if the server
     /// has no port for routes.
     pub cluster: Option<String>,
-    /// JetStream domain of the other members of the cluster.
+    /// Whether this server stores streams itself.
+    pub stores_streams: bool,
+    /// JetStream domain of this server, or of the other members of the cluster.
     pub jetstream_domain: Option<String>,
 }
 
@@ -44,7 +46,7 @@ pub struct AccountSpec {
     pub imports: Vec<ImportSpec>,
     /// Rules that change the subjects of published messages.
     pub mappings: Vec<MappingSpec>,
-    /// Whether the account uses the JetStream of other members of the cluster.
+    /// Whether the account uses the JetStream of this server or of other members.
     pub uses_jetstream: bool,
 }
 

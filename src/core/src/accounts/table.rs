@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::account::Account;
-use super::built_in::BuiltInImports;
+use super::built_in::{BuiltInImports, Role};
 use super::compile::compile;
 use super::error::AccountError;
 use super::id::{AccountId, DEFAULT_ACCOUNT, Names};
@@ -21,6 +21,7 @@ pub struct Accounts {
     names: Names,
     system: Option<(AccountId, BuiltInImports)>,
     is_configured: bool,
+    stores_streams: bool,
     reply_prefix: [u8; 11],
 }
 
@@ -57,7 +58,7 @@ impl Accounts {
         reply_prefix: [u8; 11],
     ) -> Result<Self, Vec<AccountError>> {
         let is_configured = spec.accounts.iter().any(|a| *a.name != *DEFAULT_ACCOUNT);
-        let system = spec.system.clone();
+        let (system, stores_streams) = (spec.system.clone(), spec.stores_streams);
         let by_id = compile(spec, &mut names)?;
         let system = system.and_then(|name| names.id(name.as_bytes()));
         Ok(Accounts {
@@ -65,6 +66,7 @@ impl Accounts {
             names,
             system: system.map(|id| (id, BuiltInImports::new(id))),
             is_configured,
+            stores_streams,
             reply_prefix,
         })
     }
@@ -110,7 +112,26 @@ impl Accounts {
     ) -> impl Iterator<Item = &'a Arc<ServiceImport>> + use<'a, 's> {
         let system = self.system.as_ref().filter(|_| subject.starts_with(b"$"));
         let built_in = system.and_then(|(_, imports)| imports.find(account.role, subject));
+        // The error for an account without JetStream must not precede the answer of an exporter.
+        let built_in = built_in.filter(|_| {
+            account.role != Role::Refused
+                || !subject.starts_with(b"$JS.")
+                || account.services.matching(subject).next().is_none()
+        });
         account.services.matching(subject).chain(built_in)
+    }
+
+    /// Returns the import that takes the place of the delivery if a client of the system account
+    /// publishes to the API of this server's streams. Such a client could otherwise name any
+    /// account in `Nats-Request-Info`.
+    #[inline]
+    pub fn api_of_system(&self, account: &Account, subject: &[u8]) -> Option<&Arc<ServiceImport>> {
+        let is_concerned = account.role == Role::System && self.stores_streams;
+        self.system
+            .as_ref()
+            .filter(|_| is_concerned)?
+            .1
+            .find_api(subject)
     }
 
     /// Returns the service imports that an account has from the system account without

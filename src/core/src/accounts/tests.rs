@@ -178,6 +178,7 @@ fn only_accounts_with_jetstream_import_its_api() {
             accounts: accounts.to_vec(),
             system: Some("$SYS".into()),
             cluster: cluster.map(str::to_owned),
+            stores_streams: false,
             jetstream_domain: Some("hub".into()),
         })
     };

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 
-use super::connections::{Connection, Farewell, Wait};
-use super::parts::Parts;
+use super::connections::{Connection, Farewell, Role, Wait};
+use super::parts::{Parts, apply_interest};
 use super::refs::ConnRef;
 use super::schedule::{Class, Mode};
 use super::snapshot::ConnSnapshot;
@@ -69,8 +69,101 @@ impl Engine {
         } = &mut self.parts;
         cx.now = now;
         let system = cx.config.accounts.system().expect("a system account");
-        connections.insert_internal(cx, key, system.id());
+        connections.insert_internal(cx, key, system, Role::System);
         edge.arm_read(key);
+    }
+
+    /// Starts serving a link, which is an internal client of the streams. If it `is_throttled`, it
+    /// pauses for lagging subscribers. Returns `false` if the account does not exist.
+    #[must_use]
+    pub fn open_link(
+        &mut self,
+        key: ConnKey,
+        account: &str,
+        is_throttled: bool,
+        now: Time,
+    ) -> bool {
+        let Parts {
+            cx, connections, ..
+        } = &mut self.parts;
+        cx.now = now;
+        let Some(account) = cx.config.accounts.named(account.as_bytes()) else {
+            return false;
+        };
+        let role = if is_throttled {
+            Role::ThrottledLink
+        } else {
+            Role::Link
+        };
+        connections.insert_internal(cx, key, account, role);
+        true
+    }
+
+    /// Returns the number of bytes that wait to be written to a connection.
+    pub fn pending_bytes(&self, key: ConnKey) -> usize {
+        self.parts
+            .connections
+            .get(key)
+            .map_or(0, |c| c.outbox.pending_bytes())
+    }
+
+    /// Returns whether input of a connection has been read, but not handled yet.
+    pub fn has_unhandled_input(&self, key: ConnKey) -> bool {
+        self.parts
+            .connections
+            .get(key)
+            .is_some_and(|c| !c.input.is_empty())
+    }
+
+    /// Returns the links whose writes the last turn has left for the next one.
+    pub fn queued_links(&self) -> impl Iterator<Item = ConnKey> {
+        self.parts.connections.queued_links()
+    }
+
+    /// Returns the number of messages that full links have not got since the start.
+    pub fn dropped_by_links(&self) -> u64 {
+        self.parts.connections.output().dropped_by_links()
+    }
+
+    /// Applies the changes of interest that other shards have sent before this call (rule K3).
+    pub fn update_interest(&mut self, edge: &mut impl Edge) {
+        apply_interest(&mut self.parts, edge);
+    }
+
+    /// Returns a number that grows with each change of the subscriptions on any shard.
+    pub fn interest_version(&self) -> u64 {
+        self.parts.interest.version()
+    }
+
+    /// Returns whether a message of the link `key` to `subject` may reach anybody on any shard.
+    ///
+    /// With `literal_in`, only subscriptions on exactly the subject count, and only those of that
+    /// queue group. An empty name stands for the subscriptions outside of groups.
+    ///
+    /// # Cost
+    /// Visits the imports that match the subject.
+    pub fn has_receivers(
+        &mut self,
+        key: ConnKey,
+        subject: &[u8],
+        literal_in: Option<&[u8]>,
+    ) -> bool {
+        let Some(link) = self.parts.connections.get(key).filter(|c| c.is_open()) else {
+            return false;
+        };
+        let (account, accounts) = (link.account(), &self.parts.cx.config.accounts);
+        let is_imported = link.home().is_some_and(|home| {
+            accounts.services(home, subject).any(|import| {
+                literal_in.is_none_or(|queue| queue.is_empty() && import.local_pattern() == subject)
+            })
+        });
+        is_imported
+            || match literal_in {
+                Some(queue) => self.parts.interest.has_literal(account, subject, queue),
+                None => self
+                    .imports
+                    .may_be_received(&mut self.parts, account, subject),
+            }
     }
 
     /// Closes the client with the id `cid`. Returns `false` if this shard does not have it.

@@ -174,6 +174,7 @@ impl Engine {
                 continue;
             }
             if parts.connections[key].is_internal() {
+                drop(imports.resume(parts, key));
                 resume_publishers(parts, key);
                 let (cx, interest) = (&mut parts.cx, &mut parts.interest);
                 parts.connections.start_removal(cx, interest, key);

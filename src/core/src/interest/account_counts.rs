@@ -33,6 +33,26 @@ impl AccountCounts {
 }
 
 impl Interest {
+    /// Returns the counts of the internal clients of one account, or of all.
+    ///
+    /// # Cost
+    /// Linear in the number of accounts if all are wanted.
+    pub(crate) fn internal_counts(&self, account: Option<AccountId>) -> SubCounts {
+        let all = &self.counts.internal.0;
+        match account {
+            Some(account) => all.get(account.index()).copied().unwrap_or_default(),
+            None => SubCounts {
+                inserts: all.iter().map(|it| it.inserts).sum(),
+                removes: all.iter().map(|it| it.removes).sum(),
+            },
+        }
+    }
+
+    /// Returns a number that grows with each change of the interest of any shard.
+    pub(crate) fn version(&self) -> u64 {
+        self.counts.changes
+    }
+
     /// Returns the counts of an account. They include shadows, but not the other shards.
     pub fn counts_of(&self, account: AccountId) -> SubCounts {
         let counts = self.counts.by_account.0.get(account.index());

@@ -78,6 +78,21 @@ impl Interest {
         found.subs > 0 || self.walk.is_unfinished() || !self.remotes.literal(hash).is_empty()
     }
 
+    /// Returns whether any shard has a subscription on exactly `subject` in the queue group
+    /// `queue`. An empty name stands for the subscriptions outside of groups.
+    ///
+    /// # Cost
+    /// Visits the subscriptions on the subject up to the first that counts.
+    pub(crate) fn has_literal(&self, account: AccountId, subject: &[u8], queue: &[u8]) -> bool {
+        let hash = self.hashes.name(account, subject);
+        let list = self
+            .literals
+            .find(fold(hash), account, subject, &self.lists, &self.subs);
+        let counts = |&id: &SubId| self.subs[id].queue_name() == queue;
+        queue.is_empty() && !self.remotes.literal(hash).is_empty()
+            || !list.is_none() && self.lists.members(&list).iter().any(counts)
+    }
+
     /// Returns the match result for the `receivers` of `subject`.
     #[inline(always)]
     pub fn complete(

@@ -107,6 +107,7 @@ impl Interest {
         if self.remotes.literals.len() >= PRELOADED_LITERALS_MIN {
             self.remotes.preload(batch);
         }
+        self.counts.changes += 1;
         while let Some(change) = InterestChange::read(&mut batch) {
             self.meter.charge(REMOTE_CHANGE_WORK);
             match change {

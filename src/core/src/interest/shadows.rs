@@ -143,8 +143,7 @@ impl Interest {
                 &queue,
             );
         }
-        self.counts.inserts += 1;
-        self.counts.by_account.of(account).inserts += 1;
+        self.counts.count_insert(account, conn_subs);
         id
     }
 

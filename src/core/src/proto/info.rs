@@ -55,7 +55,13 @@ pub struct ServerInfo {
     /// Name of the cluster, or an empty string if none is configured.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cluster: String,
-    /// JetStream domain of the cluster, or an empty string if none is configured.
+    /// Whether this server stores streams.
+    #[serde(skip_serializing_if = "is_false")]
+    pub jetstream: bool,
+    /// Level of the JetStream API, if this server stores streams.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub api_lvl: Option<u8>,
+    /// JetStream domain, or an empty string if none is configured.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub domain: String,
     /// Addresses of the servers in the cluster, in the form `host:port`.
@@ -128,6 +134,8 @@ mod tests {
             max_payload: 1_048_576,
             ldm: false,
             cluster: String::new(),
+            jetstream: false,
+            api_lvl: None,
             domain: String::new(),
             connect_urls: Vec::new(),
         };

@@ -63,7 +63,7 @@ impl Connection {
 
     /// Removes a client that has ended from the account's count of connections.
     pub(super) fn leave_account(&mut self) {
-        if let Some(account) = self.home.take() {
+        if let Some(account) = self.home.take().filter(|_| !self.is_internal()) {
             account.seats().release();
         }
     }

@@ -85,6 +85,19 @@ pub(super) enum FinalRead {
     },
 }
 
+/// Who is behind a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// A client or another server.
+    External,
+    /// The services of the system account.
+    System,
+    /// The streams.
+    Link,
+    /// The streams, on a link that pauses for lagging subscribers.
+    ThrottledLink,
+}
+
 /// Address and id of a client or another server. Log lines show them as `IP:PORT - cid:N`, with
 /// `rid` for a server, and with `wid` for a WebSocket client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,8 +106,8 @@ pub(crate) struct Peer {
     pub(crate) port: u16,
     pub(crate) cid: u64,
     pub(crate) kind: PortKind,
-    /// Whether this is the [internal client](super::internal), which has the kind of a client.
-    pub(super) is_internal: bool,
+    /// Tells the [internal clients](super::internal) apart, which have the kind of a client.
+    pub(super) role: Role,
     pub(crate) encryption: Option<Encryption>,
 }
 
@@ -271,7 +284,7 @@ impl Connection {
                 port,
                 cid,
                 kind,
-                is_internal: false,
+                role: Role::External,
                 encryption: accepted.encryption,
             },
             user: None,

@@ -1,114 +1,148 @@
-//! The *internal client*, through which the server takes part in the system account.
+//! *Internal clients*, through which the server itself publishes and subscribes. One serves the
+//! system account. The others belong to the streams, and are called *links*.
 //!
-//! The internal client receives messages like any connection. Unlike others, it is logged in from
+//! An internal client receives messages like any connection. Unlike others, it is logged in from
 //! the start, has no PINGs, limits or traces, and monitoring does not count it. If it reads too
-//! slowly, it loses the messages beyond `max_pending` and stays open.
+//! slowly, it loses the messages beyond `max_pending` and stays open. The publishers of a link are
+//! slowed down long before that, even if it does not read at all.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
-use super::{Connection, Connections};
+use super::{Connection, Connections, Farewell, Role};
+use crate::accounts::Account;
+use crate::client::CloseReason;
 use crate::engine::NewConnection;
 use crate::engine::context::Context;
-use crate::engine::refs::ConnRef;
 use crate::engine::snapshot::{ShardStats, Traffic};
-use crate::interest::{AccountId, ConnKey};
+use crate::interest::{ConnKey, Interest};
 use crate::proto::ParseLimits;
 
-/// Limits for the operations of the internal client, which it never reaches.
+/// Limits for the operations of an internal client, which it never reaches.
 pub(crate) const INTERNAL_LIMITS: ParseLimits = ParseLimits {
     control_line_bytes_max: i32::MAX as usize,
     payload_bytes_max: -1,
     headers: true,
 };
 
-/// The internal clients of a shard. There is another one only after the first has been closed.
+/// The internal clients of a shard.
 #[derive(Debug, Default)]
 pub(super) struct InternalClients {
-    newest: Option<ConnRef>,
+    open: BTreeSet<ConnKey>,
     /// Number of internal clients so far.
     count: u64,
     /// What the ones that have ended had added to the counters of the shard.
-    ended: Uncounted,
-}
-
-/// Part of the counters of a shard that belongs to internal clients.
-#[derive(Clone, Copy, Debug, Default)]
-struct Uncounted {
-    traffic: Traffic,
-    inserts: u64,
-}
-
-impl Uncounted {
-    fn with(mut self, connection: &Connection) -> Self {
-        self.traffic += connection.traffic;
-        self.inserts += connection.subs.len() as u64;
-        self
-    }
+    ended: Traffic,
 }
 
 impl InternalClients {
     /// Keeps the counters of an internal client that ends.
     pub(super) fn end(&mut self, connection: &Connection) {
-        self.ended = self.ended.with(connection);
+        self.open.remove(&connection.id.key());
+        self.ended += connection.traffic;
     }
 }
 
 impl Connection {
-    /// Returns whether this is the internal client.
+    /// Returns whether this is an internal client.
     #[inline]
     pub(crate) fn is_internal(&self) -> bool {
-        self.peer.is_internal
+        self.peer.role != Role::External
+    }
+
+    /// Returns whether this is an internal client of the streams.
+    #[inline]
+    pub(crate) fn is_link(&self) -> bool {
+        matches!(self.peer.role, Role::Link | Role::ThrottledLink)
     }
 
     /// Returns whether this is the connection of an application, which monitoring lists.
     #[inline]
     pub(crate) fn is_client(&self) -> bool {
-        self.peer.kind.has_clients() && !self.peer.is_internal
+        self.peer.kind.has_clients() && !self.is_internal()
+    }
+
+    /// Applies the imports of `account` to an internal client. Those of the system account never
+    /// apply, because an imported stream could bring a forged `Nats-Request-Info`.
+    fn use_imports(&mut self, cx: &Context, account: &Arc<Account>) {
+        let is_system = cx
+            .config
+            .accounts
+            .system()
+            .is_some_and(|it| it.id() == account.id());
+        self.home = (!is_system).then(|| Arc::clone(account));
+        self.is_translated = !is_system && account.translates();
     }
 }
 
 impl Connections {
     /// Adds an internal client in `account`.
-    pub(crate) fn insert_internal(&mut self, cx: &Context, key: ConnKey, account: AccountId) {
+    pub(crate) fn insert_internal(
+        &mut self,
+        cx: &Context,
+        key: ConnKey,
+        account: &Arc<Account>,
+        role: Role,
+    ) {
         // These ids are never those of clients, and tell the subscriptions of two apart.
         let cid = u64::MAX - self.internal.count;
         let accepted = NewConnection::new(cid, Ipv4Addr::LOCALHOST.into(), 0);
         let mut connection = Connection::new(cx, key, &accepted);
-        (connection.peer.is_internal, connection.account) = (true, account);
+        (connection.peer.role, connection.account) = (role, account.id());
         (connection.is_traced, connection.is_watched) = (false, false);
-        connection.is_translated = false;
-        let client = &mut connection.client;
-        (client.is_connected, client.headers) = (true, true);
-        (client.verbose, client.echo) = (false, false);
+        connection.use_imports(cx, account);
+        let (is_link, client) = (connection.is_link(), &mut connection.client);
+        (client.is_connected, client.headers, client.verbose) = (true, true, false);
+        (client.echo, client.no_responders) = (is_link, is_link);
         // Pedantic mode disables the fast path, which does not check the kind of the publisher.
-        client.pedantic = true;
+        client.pedantic = !is_link;
         self.internal.count += 1;
-        self.internal.newest = Some(connection.id);
+        self.internal.open.insert(key);
         self.store(connection);
     }
 
-    /// Returns how many subscriptions the internal clients have added, and how many they still
-    /// have.
-    pub(crate) fn internal_subscriptions(&self) -> (u64, u64) {
-        let newest = self.internal.newest.and_then(|conn| self.find(conn));
-        let held = newest.map_or(0, |connection| connection.subs.len() as u64);
-        (self.uncounted().inserts, held)
+    /// Applies the current imports to an internal client, or closes it if its account is gone.
+    pub(super) fn update_internal(
+        &mut self,
+        cx: &mut Context,
+        interest: &mut Interest,
+        key: ConnKey,
+    ) {
+        let connection = self.table.at(key);
+        let Some(account) = cx.config.accounts.get(connection.account) else {
+            return self.end(
+                cx,
+                key,
+                CloseReason::AuthenticationFailure,
+                Farewell::AtOnce,
+            );
+        };
+        let old = connection.home.take();
+        connection.use_imports(cx, account);
+        if old.is_some_and(|old| old.streams() != connection.streams()) {
+            self.review(cx, interest, key);
+        }
+    }
+
+    /// Returns the links that wait for a write in the next turn.
+    pub(crate) fn queued_links(&self) -> impl Iterator<Item = ConnKey> {
+        let queued = self.output.queued().filter_map(|conn| self.find(conn));
+        queued.filter(|c| c.is_link()).map(|c| c.id.key())
     }
 
     /// Subtracts the traffic of the internal clients from the message and byte counters in `stats`.
+    ///
+    /// # Cost
+    /// Visits all internal clients. Only monitoring causes this call.
     pub(crate) fn hide_internal_traffic(&self, stats: &mut ShardStats) {
-        let uncounted = self.uncounted().traffic;
+        let mut uncounted = self.internal.ended;
+        for &key in &self.internal.open {
+            uncounted += self[key].traffic;
+        }
         stats.in_msgs = stats.in_msgs.saturating_sub(uncounted.in_msgs);
         stats.in_bytes = stats.in_bytes.saturating_sub(uncounted.in_bytes);
         stats.out_msgs = stats.out_msgs.saturating_sub(uncounted.out_msgs);
         stats.out_bytes = stats.out_bytes.saturating_sub(uncounted.out_bytes);
-    }
-
-    fn uncounted(&self) -> Uncounted {
-        let newest = self.internal.newest.and_then(|conn| self.find(conn));
-        match newest.filter(|connection| connection.is_open()) {
-            Some(connection) => self.internal.ended.with(connection),
-            None => self.internal.ended,
-        }
     }
 }

@@ -93,7 +93,11 @@ impl Connections {
         edge: &impl Edge,
         excess: usize,
     ) {
-        let sizes = self.iter_from(0).map(|c| {
+        // Links have limits of their own, and no client is closed for their backlog.
+        let links = self.iter_from(0).filter(|c| c.is_link());
+        let of_links = links.map(|c| c.outbox.memory_bytes() + c.input.capacity());
+        let excess = excess.saturating_sub(of_links.sum());
+        let sizes = self.iter_from(0).filter(|c| !c.is_link()).map(|c| {
             let (key, layers) = (c.id.key(), edge.layer_bytes(c.id.key()));
             (layers > 0 && !c.has_login(), c.memory_bytes() + layers, key)
         });

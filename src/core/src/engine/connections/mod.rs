@@ -31,7 +31,7 @@ use crate::meter::count_call;
 use crate::permissions::PermitMemory;
 use crate::port::PortKind;
 pub(crate) use close::{Ended, Farewell};
-pub(crate) use connection::{CatchUp, Connection, ConnectionState, Peer};
+pub(crate) use connection::{CatchUp, Connection, ConnectionState, Peer, Role};
 use deadlines::Deadlines;
 pub(crate) use input::{HeldInput, InputBuffers, PARTIAL_INPUT_COPIED_BYTES_MAX};
 pub(crate) use internal::INTERNAL_LIMITS;

@@ -51,6 +51,8 @@ pub(crate) struct Output {
     large: VecDeque<ConnRef>,
     /// Connections that exceed `max_pending` and must be closed as slow consumers.
     overfull: VecDeque<ConnRef>,
+    /// Number of messages that full links have not got.
+    dropped_by_links: u64,
 }
 
 impl Output {
@@ -116,6 +118,19 @@ impl Output {
         push_once(&mut self.overfull, conn);
     }
 
+    /// Records that `count` messages were not copied, because a connection exceeds `max_pending`.
+    #[cold]
+    pub(crate) fn skip_overfull(&mut self, connection: &Connection, count: u64) {
+        match connection.is_link() {
+            true => self.dropped_by_links += count,
+            false => self.mark_overfull(connection.id),
+        }
+    }
+
+    pub(crate) fn dropped_by_links(&self) -> u64 {
+        self.dropped_by_links
+    }
+
     /// Begins the writes at the end of a turn, which replace the early ones. Returns their number.
     #[inline]
     pub(crate) fn begin_flush(&mut self) -> usize {
@@ -165,7 +180,7 @@ impl Output {
         self.dirty.is_empty() && self.postponed.is_empty()
     }
 
-    /// Returns the connections that wait for a write, for consistency checks.
+    /// Returns the connections that wait for a write.
     pub(super) fn queued(&self) -> impl Iterator<Item = ConnRef> {
         self.dirty.iter().chain(&self.postponed).copied()
     }
@@ -201,9 +216,11 @@ impl Connections {
         output.mark_dirty(connection);
     }
 
-    /// Sends `-ERR '<text>'` without closing the connection.
+    /// Sends `-ERR '<text>'` without closing the connection. A link gets no errors.
     pub(crate) fn send_error(&mut self, cx: &mut Context, key: ConnKey, text: &str) {
-        self.send(cx, key, &encode::error_line(text));
+        if !self[key].is_link() {
+            self.send(cx, key, &encode::error_line(text));
+        }
     }
 
     /// Sends `+OK` if the client is verbose.

@@ -145,6 +145,9 @@ impl Connections {
         let Some(old_revision) = self.begin_update(cx, key) else {
             return;
         };
+        if self[key].is_internal() {
+            return self.update_internal(cx, interest, key);
+        }
         let kind = self[key].peer.kind;
         if !cx.config.serves(kind) {
             // The port of the client was removed, and the rules for its login with it.
@@ -171,7 +174,7 @@ impl Connections {
         let connection = self.table.at(key);
         let old_revision = mem::replace(&mut connection.revision, self.reload.revision);
         if connection.is_internal() {
-            return None;
+            return Some(old_revision);
         }
         let interval = ping_interval(cx, connection.peer.kind);
         if connection.ping.shorten(cx.now, interval) {

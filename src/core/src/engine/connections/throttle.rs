@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::mem;
 use std::time::Duration;
 
-use super::{Connection, Connections, Wait};
+use super::{Connection, Connections, Role, Wait};
 use crate::engine::context::Context;
 use crate::engine::refs::{ConnRef, Origin};
 use crate::engine::schedule::Class;
@@ -30,7 +30,27 @@ const OVERLOAD_PENDING_BYTES_MIN: usize = 8 * 1024 * 1024;
 /// Number of pending bytes above which a subscriber of an overloaded shard lags.
 const OVERLOAD_LAG_BYTES: usize = 128 * 1024;
 
+/// Largest `max_pending` in bytes from which the lag of a link is derived. The rest of its outbox
+/// takes what the slowed publishers send while the disk hangs.
+const LINK_LAG_BASE_BYTES_MAX: usize = 8 * 1024 * 1024;
+
 impl Connection {
+    /// Returns whether this publisher pauses for lagging subscribers. A route never does, because
+    /// its messages come from many publishers.
+    fn may_be_throttled(&self) -> bool {
+        self.is_client() || self.peer.role == Role::ThrottledLink
+    }
+
+    /// Returns the number of pending bytes of which a certain part makes this subscriber lag.
+    pub(crate) fn lag_base_bytes(&self, cx: &Context) -> usize {
+        let max = cx.config.limits.pending_bytes_max;
+        if self.is_link() {
+            max.min(LINK_LAG_BASE_BYTES_MAX)
+        } else {
+            max
+        }
+    }
+
     /// Returns whether this publisher is throttled for a subscriber on another shard.
     #[inline]
     pub(crate) fn is_throttled(&self, now: Time) -> bool {
@@ -38,9 +58,9 @@ impl Connection {
     }
 
     /// Returns whether this subscriber has recently accepted data. Nobody waits for one that is
-    /// stuck.
+    /// stuck, but a link never is.
     pub(crate) fn is_reading(&self, now: Time) -> bool {
-        now.since(self.last_progress) <= STUCK_AFTER
+        now.since(self.last_progress) <= STUCK_AFTER || self.is_link()
     }
 
     #[inline]
@@ -79,7 +99,7 @@ impl Connections {
         len: usize,
         reader: Option<ConnKey>,
     ) {
-        let Some(publisher) = self.find_open(conn).filter(|c| !c.is_internal()) else {
+        let Some(publisher) = self.find_open(conn).filter(|c| c.may_be_throttled()) else {
             return;
         };
         if reader.is_none() && !publisher.is_throttled(cx.now) {
@@ -110,8 +130,7 @@ impl Connections {
 
     /// Handles the notice of another shard that a subscriber of `conn` lags, or has caught up.
     pub(crate) fn handle_lag_notice(&mut self, cx: &mut Context, conn: ConnRef, lags: bool) {
-        // A route is never throttled, because its messages come from many publishers.
-        let Some(publisher) = self.find_open(conn).filter(|c| c.is_client()) else {
+        let Some(publisher) = self.find_open(conn).filter(|c| c.may_be_throttled()) else {
             return;
         };
         if !lags {
@@ -138,7 +157,7 @@ impl Connections {
 
     /// Takes the publishers that wait for a subscriber, if it has caught up or has ended.
     pub(crate) fn take_resumed(&mut self, cx: &Context, key: ConnKey) -> BTreeSet<Origin> {
-        let lag_bytes = self.lag_bytes(cx.config.limits.pending_bytes_max / 2);
+        let lag_bytes = self.lag_bytes(self[key].lag_base_bytes(cx) / 2);
         let reader = &mut self[key];
         match reader.is_open() && reader.outbox.pending_bytes() > lag_bytes {
             true => BTreeSet::new(),

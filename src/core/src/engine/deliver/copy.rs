@@ -445,7 +445,7 @@ impl<'a> Fanout<'a> {
         let is_overfull = before > self.pending_bytes_max;
         if !connection.is_open() || self.excluded == target.conn || is_overfull {
             if is_overfull {
-                output.mark_overfull(connection.id());
+                output.skip_overfull(connection, count);
                 self.has_effects = true;
             }
             self.meter.charge(SKIP_WORK);
@@ -499,13 +499,12 @@ impl<'a> Fanout<'a> {
         // The limit is lower for a publisher on another shard, because more of its messages arrive
         // before it slows down.
         let quarters = if self.is_from_here { 3 } else { 2 };
-        let lags = self.cx.config.limits.slow_fast_publishers
-            && pending
-                > self
-                    .connections
-                    .lag_bytes(self.pending_bytes_max / 4 * quarters);
+        let reader = &self.connections[key];
+        let usual = reader.lag_base_bytes(self.cx) / 4 * quarters;
+        let lags = (self.cx.config.limits.slow_fast_publishers || reader.is_link())
+            && pending > self.connections.lag_bytes(usual);
         let ((connection, output), now) = (self.connections.with_output(key), self.cx.now);
-        if pending > self.pending_bytes_max {
+        if pending > self.pending_bytes_max && !connection.is_link() {
             self.has_effects = true;
             return output.mark_overfull(connection.id());
         }

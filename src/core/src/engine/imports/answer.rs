@@ -55,6 +55,29 @@ impl Imports {
         result
     }
 
+    /// Returns whether a message may reach a subscriber, also as the reply to an imported request.
+    /// Only its own shard knows whether a request is open, so those of the others count as open.
+    ///
+    /// # Cost
+    /// Follows at most [`SERVICE_CHAIN_MAX`] imports.
+    pub(crate) fn may_be_received<'a>(
+        &'a self,
+        parts: &mut Parts,
+        mut account: AccountId,
+        mut subject: &'a [u8],
+    ) -> bool {
+        for _ in 0..SERVICE_CHAIN_MAX {
+            let Some((shard, id)) = parse_reply(&parts.cx, subject) else {
+                break;
+            };
+            let Some(request) = self.replies.find(id, account, parts.cx.now) else {
+                return parts.peers.others().contains(shard);
+            };
+            (account, subject) = (id.importer, &request.reply);
+        }
+        parts.interest.has_receivers(account, subject)
+    }
+
     /// Appends the imports that `reply` passes to `hops`, beginning at the responder.
     fn find_hops(&self, parts: &mut Parts, reply: &Envelope<'_>, hops: &mut Vec<Hop>) {
         let (mut account, mut subject) = (reply.account, reply.subject);
@@ -157,8 +180,9 @@ impl Imports {
                 false => tracking.report(parts, edge, &mut self.rng, Status::RequesterGone),
             }
         }
-        self.replies
-            .count_reply(id, reply.body_len == 0, is_received, now);
+        // An empty stored message does not end the responses to a pull.
+        let is_empty = reply.body_len == 0 && !reply.is_from_stream;
+        self.replies.count_reply(id, is_empty, is_received, now);
     }
 
     /// Lets the receivers of a reply answer it. `inbox` is its reply subject in `account`, and the

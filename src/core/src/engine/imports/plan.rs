@@ -22,6 +22,7 @@ use crate::interest::{ConnKey, Receivers};
 use crate::meter::PATTERN_BYTE_WORK;
 use crate::proto::Publish;
 use crate::proto::encode::push_decimal;
+use crate::proto::route::split_stream_reply;
 use crate::shard_set::ShardSet;
 use crate::subject::{is_jetstream_command, is_reserved_subject, is_service_reply};
 use crate::time::Time;
@@ -105,6 +106,19 @@ impl ImportPlan {
         self.steps[before..].reverse();
     }
 
+    /// Replaces the delivery in the publisher's own `account` with a request through `import`.
+    #[cold]
+    fn divert(&mut self, import: &Arc<ServiceImport>, account: &Arc<Account>, reply: Range<usize>) {
+        self.steps.push(Step::Request(Hop {
+            import: Arc::clone(import),
+            importer: Arc::clone(account),
+            subject: 0..std::mem::take(&mut self.subject_len),
+            reply,
+            depth: 0,
+            shares: true,
+        }));
+    }
+
     fn push_text(&mut self, text: &[u8]) -> Range<usize> {
         self.text.extend_from_slice(text);
         self.text.len() - text.len()..self.text.len()
@@ -130,15 +144,25 @@ impl Imports {
             .get(parts.connections[key].account())?;
         let (plan, rng) = (&mut self.spare, &mut self.rng);
         plan.text.clear();
+        // Of the messages of a link, only requests to the API are mapped, which may name a domain.
+        let has_mappings = !parts.connections[key].is_link() || is_link_request(publish.reply);
         let is_mapped = publish.is_trace_only()
-            || account.map(publish.subject, |n| rng.below(n), &mut plan.text);
+            || has_mappings && account.map(publish.subject, |n| rng.below(n), &mut plan.text);
         if !is_mapped {
             plan.text.extend_from_slice(publish.subject);
         }
         (plan.subject_len, plan.is_received) = (plan.text.len(), false);
         if plan.subject_len > 0 {
             let reply = plan.push_text(publish.reply.unwrap_or_default());
-            plan.add_requests(parts, account, [0..reply.start, reply], (0, true));
+            plan.add_requests(parts, account, [0..reply.start, reply.clone()], (0, true));
+            if let Some(import) = parts
+                .cx
+                .config
+                .accounts
+                .api_of_system(account, plan.subject())
+            {
+                plan.divert(import, account, reply);
+            }
             let shard = reply_shard(parts, plan.subject());
             let arrival = || self.measurements.arrival(account.id(), plan.subject());
             let step = shard
@@ -252,6 +276,7 @@ impl Imports {
         };
         let message = Envelope {
             headers_len,
+            is_from_stream: publish.reply.and_then(split_stream_reply).is_some(),
             ..Envelope::plain(
                 publisher.account(),
                 origin,
@@ -305,7 +330,7 @@ impl Imports {
             exporter.id(),
             &plan.text[subject.clone()],
         );
-        if is_jetstream_command(text) && is_response_on_alias(parts, key, plan, hop) {
+        if is_jetstream_command(text) && is_response_on_alias(parts, (key, publish), plan, hop) {
             return Ok(false);
         }
         let found = deliveries.find_own_receivers(parts, Source::Conn(conn), account, text)?;
@@ -434,10 +459,23 @@ impl Imports {
 ///
 /// The requester has chosen that subject. If the import led to JetStream, the requester could make
 /// the responder change streams that neither may change by itself. Source: nats-server 2.15.
-fn is_response_on_alias(parts: &Parts, key: ConnKey, plan: &ImportPlan, hop: &Hop) -> bool {
-    let subject = plan.subject();
+fn is_response_on_alias(
+    parts: &Parts,
+    (key, publish): (ConnKey, &Publish<'_>),
+    plan: &ImportPlan,
+    hop: &Hop,
+) -> bool {
+    let (subject, publisher) = (plan.subject(), &parts.connections[key]);
     !is_jetstream_command(&plan.text[hop.subject.clone()])
-        && (is_service_reply(subject) || !parts.connections[key].may_always_publish(subject))
+        && (is_service_reply(subject)
+            || !publisher.may_always_publish(subject)
+            || publisher.is_link() && !is_link_request(publish.reply))
+}
+
+/// Returns whether the message of a link with this reply subject is a request to the API. The
+/// subjects of its other messages are chosen by clients.
+fn is_link_request(reply: Option<&[u8]>) -> bool {
+    reply.is_some_and(|reply| reply.starts_with(b"$JSC."))
 }
 
 /// Encodes the tail of a message whose body has two parts. `reply` may be empty.

@@ -11,6 +11,7 @@ use crate::engine::refs::{ConnRef, Origin, Source};
 use crate::engine::schedule::prices::{QUOTED_BYTE_WORK, TRACE_WORK};
 use crate::engine::{Edge, Level};
 use crate::interest::{ConnKey, Receivers};
+use crate::proto::route::split_stream_reply;
 use crate::proto::{
     self, Headers, ParseLimits, Parsed, ProtocolError, Publish, Run, RunLens, RunShape,
     count_repeats, parse_repeat,
@@ -395,10 +396,13 @@ pub(super) fn deliver_special(
     };
     let publisher = &connections[key];
     let (mut feed, message) = Publishes::new(cx, publisher, Operation { input, ..op }, tail);
+    // Only a link gets here with such a reply subject.
+    let is_from_stream = publish.reply.and_then(split_stream_reply).is_some();
     let message = Envelope {
         shared_body: shared_body.as_ref(),
+        is_from_stream,
         wants_ok,
-        wants_no_responders: message.wants_no_responders && may_be_reported,
+        wants_no_responders: message.wants_no_responders && may_be_reported && !is_from_stream,
         is_special: wants_ok || publisher.is_throttled(now),
         ..message
     };

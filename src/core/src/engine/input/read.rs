@@ -3,7 +3,7 @@
 
 use super::publish::{Operation, handle_publish};
 use super::translated::handle_translated;
-use super::{Handled, operations, publish};
+use super::{Handled, links, operations, publish};
 use crate::client::CloseReason;
 use crate::client::outbox::MESSAGE_BUFFER_BYTES_MAX;
 use crate::engine::connections::{
@@ -25,6 +25,23 @@ use crate::proto::{self, Op, ParseError, ParseLimits, Parsed, encode};
 #[inline]
 fn may_be_complete(held: usize, needed: usize) -> bool {
     held + 1 >= needed
+}
+
+/// Closes a client whose `input`, which follows `offset` handled bytes, cannot be parsed.
+#[cold]
+fn refuse_input(
+    parts: &mut Parts,
+    key: ConnKey,
+    (input, offset): (&[u8], usize),
+    limits: &ParseLimits,
+    mut error: ParseError,
+) -> Handled {
+    publish::check_unterminated(parts, key, input, limits);
+    if let ParseError::UnknownOperation { at, .. } = &mut error {
+        *at += offset;
+    }
+    parts.connections.refuse_input(&mut parts.cx, key, &error);
+    Handled::Done(0)
 }
 
 impl Engine {
@@ -339,7 +356,7 @@ impl Engine {
     fn parser_state(&self, key: ConnKey) -> (ParseLimits, bool) {
         let (cx, connection) = (&self.parts.cx, &self.parts.connections[key]);
         if connection.is_internal() {
-            return (INTERNAL_LIMITS, true);
+            return (INTERNAL_LIMITS, !connection.is_link());
         }
         let limits = ParseLimits {
             control_line_bytes_max: cx.config.limits.control_line_bytes_max,
@@ -373,6 +390,12 @@ impl Engine {
         if parts.connections[key].peer.is_route() {
             return self.handle_route_operation(edge, key, input);
         }
+        let (imports, deliveries) = (&mut self.imports, &mut self.deliveries);
+        if parts.connections[key].is_link()
+            && let Some(handled) = links::publish(imports, deliveries, parts, edge, key, input)
+        {
+            return handled;
+        }
         match proto::parse(input, limits) {
             Ok(Parsed::Op(Op::Publish(publish), len)) if publish.has_line_break() => {
                 publish::refuse_invalid(parts, key, &publish);
@@ -385,13 +408,13 @@ impl Engine {
                     input,
                     limits,
                 };
-                let owners = (&mut self.imports, &mut self.deliveries);
+                let owners = (imports, &mut *deliveries);
                 let may_be_translated = parts.connections[key].is_translated()
                     || imports::is_special(publish.subject)
                     || publish.is_trace_only();
                 match may_be_translated.then(|| handle_translated(owners, parts, edge, key, op)) {
                     Some(Some(handled)) => handled,
-                    _ => handle_publish(&mut self.deliveries, parts, edge, key, op),
+                    _ => handle_publish(deliveries, parts, edge, key, op),
                 }
             }
             Ok(Parsed::Op(op, len)) => {
@@ -409,14 +432,7 @@ impl Engine {
                 publish::check_partial(parts, key, subject);
                 Handled::Incomplete(needed)
             }
-            Err(mut error) => {
-                publish::check_unterminated(parts, key, input, limits);
-                if let ParseError::UnknownOperation { at, .. } = &mut error {
-                    *at += offset;
-                }
-                parts.connections.refuse_input(&mut parts.cx, key, &error);
-                Handled::Done(0)
-            }
+            Err(error) => refuse_input(parts, key, (input, offset), limits, error),
         }
     }
 

@@ -53,7 +53,8 @@ fn admit(parts: &mut Parts, key: ConnKey, publish: &Publish<'_>, subject: &[u8])
         subject
     };
     let system = parts.cx.config.accounts.system().map(|it| it.id());
-    let is_allowed = !publish.reply.is_some_and(is_reserved_reply)
+    let is_allowed = (!publish.reply.is_some_and(is_reserved_reply)
+        || parts.connections[key].is_link())
         && !is_reserved_subject(subject, system == Some(parts.connections[key].account()))
         && parts.connections[key].may_publish(subject, parts.cx.now);
     match is_allowed {

@@ -62,6 +62,8 @@ pub struct ShardStats {
     /// Number of imported requests that were forgotten before their reply, because there were too
     /// many.
     pub dropped_requests: u64,
+    /// Number of messages for streams that were dropped because their link was full.
+    pub dropped_by_links: u64,
     /// Number of publishes that permissions have refused.
     pub denied_publishes: u64,
     /// Number of subscriptions that permissions have refused.

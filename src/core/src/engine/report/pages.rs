@@ -94,6 +94,7 @@ impl Engine {
             interest: interest.stats(),
             ..cx.stats
         };
+        stats.dropped_by_links = self.parts.connections.output().dropped_by_links();
         uncounted::hide_in_stats(&self.parts, &mut stats);
         let Some(routes) = &self.routes else {
             return stats;

@@ -1,5 +1,5 @@
 //! What monitoring leaves out, so that its figures only show the work for applications: the
-//! internal client, and the subscriptions of other servers in the system account.
+//! internal clients, and the subscriptions of other servers in the system account.
 
 use crate::engine::parts::Parts;
 use crate::engine::snapshot::{ShardStats, SubCounts};
@@ -9,20 +9,18 @@ fn system_account(parts: &Parts) -> Option<AccountId> {
     parts.cx.config.accounts.system().map(|it| it.id())
 }
 
-/// Returns the counts of the subscriptions that monitoring leaves out.
-fn hidden(parts: &Parts) -> SubCounts {
-    if let Some(system) = system_account(parts).filter(|_| parts.cx.is_cluster_shard) {
-        return parts.interest.counts_of(system);
+/// Returns the counts of the subscriptions that monitoring leaves out, in one account or in all.
+fn hidden(parts: &Parts, account: Option<AccountId>) -> SubCounts {
+    match system_account(parts).filter(|_| parts.cx.is_cluster_shard) {
+        Some(system) if account.is_none_or(|it| it == system) => parts.interest.counts_of(system),
+        _ => parts.interest.internal_counts(account),
     }
-    let (inserts, held) = parts.connections.internal_subscriptions();
-    let removes = inserts.saturating_sub(held);
-    SubCounts { inserts, removes }
 }
 
 /// Takes all that monitoring leaves out from the counters of a shard.
 pub(super) fn hide_in_stats(parts: &Parts, stats: &mut ShardStats) {
     parts.connections.hide_internal_traffic(stats);
-    let (hidden, interest) = (hidden(parts), &mut stats.interest);
+    let (hidden, interest) = (hidden(parts, None), &mut stats.interest);
     interest.subscriptions = interest.subscriptions.saturating_sub(hidden.held());
     interest.inserts = interest.inserts.saturating_sub(hidden.inserts);
     interest.removes = interest.removes.saturating_sub(hidden.removes);
@@ -31,10 +29,7 @@ pub(super) fn hide_in_stats(parts: &Parts, stats: &mut ShardStats) {
 /// Returns the counts of the subscriptions that monitoring shows for an account.
 pub(super) fn subscriptions_of(parts: &Parts, account: AccountId) -> SubCounts {
     let all = parts.interest.counts_of(account);
-    if system_account(parts) != Some(account) {
-        return all;
-    }
-    let hidden = hidden(parts);
+    let hidden = hidden(parts, Some(account));
     SubCounts {
         inserts: all.inserts.saturating_sub(hidden.inserts),
         removes: all.removes.saturating_sub(hidden.removes),
@@ -43,5 +38,7 @@ pub(super) fn subscriptions_of(parts: &Parts, account: AccountId) -> SubCounts {
 
 /// Returns whether monitoring shows a subscription.
 pub(super) fn is_counted(parts: &Parts, sub: &Sub) -> bool {
-    parts.connections[sub.conn()].is_client() || system_account(parts) != Some(sub.account())
+    let connection = &parts.connections[sub.conn()];
+    connection.is_client()
+        || !connection.is_internal() && system_account(parts) != Some(sub.account())
 }

@@ -4,6 +4,7 @@
 //! simulator tests how the steps of several shards interleave.
 
 mod latency;
+mod links;
 mod moves;
 mod privacy;
 mod services;
@@ -99,7 +100,11 @@ impl Server {
     /// Replaces the accounts. Each shard logs its clients in again to the account that it has
     /// granted last.
     fn reload(&mut self, specs: &[AccountSpec]) {
-        self.accounts = compile(specs, &self.accounts);
+        self.switch_to(compile(specs, &self.accounts));
+    }
+
+    fn switch_to(&mut self, accounts: Arc<Accounts>) {
+        self.accounts = accounts;
         for shard in 0..self.shards.test_shards().len() {
             let accounts = Arc::clone(&self.accounts);
             self.shards

@@ -1,0 +1,216 @@
+//! Links, the internal clients of the streams.
+
+use super::*;
+use crate::accounts::ResponseType;
+
+const ACK: &str = "$JS.ACK.S.c.1.1.1.1.0";
+
+/// Runs `test` on servers that store streams. With three shards, no client shares that of the links
+/// at first.
+fn with_streams(specs: &[AccountSpec], limits: &Limits, test: impl Fn(&mut Server)) {
+    for shards in [1, 3] {
+        let mut s = Server::new(shards, specs, limits.clone());
+        let spec = AccountsSpec {
+            system: Some("$SYS".into()),
+            stores_streams: true,
+            ..AccountsSpec::of(specs.iter().cloned())
+        };
+        s.switch_to(Arc::new(Accounts::compile(spec, &s.accounts).unwrap()));
+        s.clients = 1;
+        test(&mut s);
+    }
+}
+
+fn open_link(s: &mut Server, account: &str, is_throttled: bool, text: &str) -> Conn {
+    let w = s.shards.test_shard(0);
+    let key = w.sockets.open();
+    assert!(w.engine.open_link(key, account, is_throttled, w.now));
+    crate::engine::Edge::arm_read(&mut w.sockets, key);
+    s.send((0, key), &format!("{text}PING\r\n"));
+    assert_eq!(s.received((0, key)), "PONG\r\n");
+    (0, key)
+}
+
+fn has_receivers(s: &mut Server, link: Conn, subject: &str, queue: Option<&str>) -> bool {
+    let engine = &mut s.shards.test_shard(0).engine;
+    engine.has_receivers(link.1, subject.as_bytes(), queue.map(str::as_bytes))
+}
+
+#[test]
+fn stored_messages_show_their_subject_without_limits_mappings_or_counters() {
+    let limits = Limits {
+        payload_bytes_max: 1,
+        subscriptions_max: 1,
+        ..Limits::default()
+    };
+    with_streams(
+        &[AccountSpec::named("A").mapping("in", "other")],
+        &limits,
+        |s| {
+            let client = s.connect("A", "SUB in 1\r\n");
+            let link = open_link(
+                s,
+                "A",
+                true,
+                "SUB gone 3\r\nSUB $JSC.R.* 2\r\nSUB in 1\r\nUNSUB 3\r\n",
+            );
+            s.send(link, &format!("PUB in {ACK}@a 2\r\nhi\r\nHPUB in {ACK}@b.c 2 3\r\nhhp\r\nPUB in {ACK}@d 0\r\n\r\n"));
+            s.send(link, "PUB in $JS.FC.x 0\r\n\r\n");
+            let expected = format!(
+                "MSG a 1 {ACK} 2\r\nhi\r\nHMSG b.c 1 {ACK} 2 3\r\nhhp\r\nMSG d 1 {ACK} 0\r\n\r\n"
+            ) + "MSG in 1 $JS.FC.x 0\r\n\r\n";
+            assert_eq!([s.received(client), s.received(link)], [&*expected; 2]);
+            s.send(link, "PUB nobody.* $JSC.R.1 0\r\n\r\n");
+            assert!(s.received(link).contains("NATS/1.0 503"));
+            let stats = s.shards.test_shard(0).engine.stats();
+            let here = u64::from(client.0 == 0);
+            assert_eq!(
+                (stats.connections, stats.interest.inserts, stats.out_msgs),
+                (here, here, 4 * here)
+            );
+            assert_eq!(
+                (
+                    stats.in_msgs,
+                    stats.msgs_without_subscribers,
+                    stats.interest.removes
+                ),
+                (0, 0, 0)
+            );
+        },
+    );
+}
+
+#[test]
+fn every_request_names_its_true_account_and_pulls_stay_at_home() {
+    with_streams(&[AccountSpec::named("A")], &Limits::default(), |s| {
+        let link = open_link(s, "$SYS", false, "SUB $JS.API.> 1\r\n");
+        let forged = "NATS/1.0\r\nNats-Request-Info: {\"acc\":\"X\"}\r\n\r\n";
+        let opening = "CONNECT {\"pedantic\":false}\r\nSUB r 1\r\n";
+        for account in ["A", "$SYS"] {
+            let (client, len) = (s.connect(account, opening), forged.len());
+            s.send(
+                client,
+                &format!("HPUB $JS.API.CONSUMER.CREATE.S.c.*.> r {len} {len}\r\n{forged}\r\n"),
+            );
+            let request = s.received(link);
+            assert_eq!(request.matches("\"acc\"").count(), 1, "{request}");
+            assert!(
+                request.contains(&format!("\"acc\":\"{account}\"")),
+                "{request}"
+            );
+            s.send(
+                link,
+                &format!("PUB {} 2\r\nok\r\n", request.split(' ').nth(3).unwrap()),
+            );
+            assert_eq!(s.received(client), "MSG r 1 2\r\nok\r\n");
+        }
+        let client = s.connect(
+            "A",
+            "SUB r 1\r\nPUB $JS.API.CONSUMER.MSG.NEXT.S.c r 0\r\n\r\n",
+        );
+        assert!(s.received(client).contains("NATS/1.0 503"));
+    });
+}
+
+#[test]
+fn deliveries_pass_imports_and_answers_cannot_become_requests() {
+    let api = ExportSpec {
+        response: ResponseType::Streamed,
+        ..ExportSpec::service("$JS.API.>")
+    };
+    let specs = [
+        AccountSpec::named("P")
+            .exporting(api)
+            .exporting(ExportSpec::stream("out")),
+        AccountSpec::named("A")
+            .importing(ImportSpec::service("P", "$JS.API.>").to("hub.>"))
+            .importing(ImportSpec::stream("P", "out").prefixed("p")),
+    ];
+    with_streams(&specs, &Limits::default(), |s| {
+        let link = open_link(s, "P", false, "SUB $JS.API.> 1\r\n");
+        let client = s.connect(
+            "A",
+            "SUB r 1\r\nSUB p.out 2\r\nPUB hub.CONSUMER.MSG.NEXT.S.c r 0\r\n\r\n",
+        );
+        let inbox = s.received(link).split(' ').nth(3).unwrap().to_owned();
+        for (subject, sid, queue) in [(&*inbox, 1, None), (&*inbox, 1, None), ("out", 2, Some(""))]
+        {
+            assert!(has_receivers(s, link, subject, queue));
+            s.send(link, &format!("PUB {subject} {ACK}@x 0\r\n\r\n"));
+            assert_eq!(s.received(client), format!("MSG x {sid} {ACK} 0\r\n\r\n"));
+        }
+        open_link(
+            s,
+            "A",
+            false,
+            "PUB hub.DELETE 0\r\n\r\nPUB hub.INFO $JSC.R.1 0\r\n\r\n",
+        );
+        assert!(s.received(link).starts_with("HMSG $JS.API.INFO "));
+    });
+}
+
+#[test]
+fn questions_tell_patterns_literals_and_groups_apart() {
+    with_streams(&[AccountSpec::named("A")], &Limits::default(), |s| {
+        let (link, client) = (open_link(s, "A", false, ""), s.connect("A", ""));
+        for (text, expected) in [
+            ("SUB * 1\r\n", [true, false, false]),
+            ("SUB a other 2\r\n", [true, false, false]),
+            ("SUB a q 3\r\n", [true, false, true]),
+            ("SUB a 4\r\nUNSUB 3\r\n", [true, true, false]),
+            ("UNSUB 1\r\nUNSUB 2\r\nUNSUB 4\r\n", [false; 3]),
+        ] {
+            let version = s.shards.test_shard(0).engine.interest_version();
+            s.send(client, text);
+            assert!(s.shards.test_shard(0).engine.interest_version() > version);
+            assert_eq!(
+                [None, Some(""), Some("q")].map(|it| has_receivers(s, link, "a", it)),
+                expected,
+                "{text}"
+            );
+        }
+    });
+}
+
+#[test]
+fn unread_link_slows_its_publishers_and_counts_what_it_drops() {
+    let limits = Limits {
+        pending_bytes_max: 400_000,
+        slow_fast_publishers: false,
+        ..Limits::default()
+    };
+    with_streams(&[AccountSpec::named("A")], &limits, |s| {
+        let (link, client) = (open_link(s, "A", false, "SUB a 1\r\n"), s.connect("A", ""));
+        let (slowed, free) = (open_link(s, "A", true, ""), open_link(s, "A", false, ""));
+        let message = format!("PUB a 1000\r\n{:1000}\r\n", "");
+        s.shards.test_shard(0).set_room(link.1, 0);
+        s.send(client, &message);
+        s.advance(30_000);
+        s.send(client, &message.repeat(1000));
+        s.send(slowed, &message.repeat(1000));
+        assert_eq!(s.shards.test_shard(0).engine.dropped_by_links(), 0);
+        s.send(free, &message.repeat(1000));
+        assert!(s.shards.test_shard(0).engine.stats().dropped_by_links > 600);
+        assert_eq!(s.ended(link), None);
+    });
+}
+
+#[test]
+fn link_follows_the_imports_of_its_account_and_ends_with_it() {
+    let (exporter, own) = (
+        AccountSpec::named("P").exporting(ExportSpec::stream("a")),
+        AccountSpec::named("A"),
+    );
+    on_each_server(&[exporter.clone(), own.clone()], |s| {
+        let link = open_link(s, "A", false, "SUB a 1\r\n");
+        s.reload(&[
+            exporter.clone(),
+            own.clone().importing(ImportSpec::stream("P", "a")),
+        ]);
+        s.connect("P", "PUB a 0\r\n\r\n");
+        assert_eq!(s.received(link), "MSG a 1 0\r\n\r\n");
+        let seats = Arc::clone(s.accounts.named(b"A").unwrap().seats());
+        s.reload(std::slice::from_ref(&exporter));
+        assert!(s.ended(link).is_some() && seats.here() == 0);
+    });
+}

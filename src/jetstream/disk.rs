@@ -1,0 +1,313 @@
+//! The real files below the store directory.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, IoSliceMut};
+use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use gnatsd_streams::interface::Disk;
+use rustix::fs::{Advice, Mode, OFlags};
+use rustix::io::{Errno, ReadWriteFlags};
+use rustix::process::{Resource, getrlimit};
+
+use super::open_files::{Access, OpenFiles};
+
+/// Directory in the store directory that has our files. Nothing outside of it is ever changed.
+pub(super) const OWN_DIRECTORY: &str = "streams-gnatsd";
+/// Permissions of new directories.
+pub(super) const DIRECTORY_MODE: u32 = 0o700;
+/// Most open files, unless that is more than a quarter of what the process may have.
+const OPEN_FILES_MAX: u64 = 4096;
+/// Type that `statfs` reports for a file system in memory.
+const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
+
+/// Upper bounds of the histogram in [`SyncStats`].
+pub const SYNC_LIMITS: [Duration; 5] = [
+    Duration::from_micros(100),
+    Duration::from_millis(1),
+    Duration::from_millis(10),
+    Duration::from_millis(100),
+    Duration::from_secs(1),
+];
+
+/// Syncs of files and directories since the start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SyncStats {
+    /// Number of finished syncs.
+    pub count: u64,
+    /// Number of those that took at most the time in [`SYNC_LIMITS`].
+    pub within: [u64; SYNC_LIMITS.len()],
+    /// Time of all together.
+    pub time: Duration,
+}
+
+/// Implementation of [`Disk`] with system calls.
+#[derive(Debug)]
+pub(super) struct RealDisk {
+    root: PathBuf,
+    /// The locked [`OWN_DIRECTORY`]. The lock lasts as long as any thread can write.
+    _lock: File,
+    files: OpenFiles,
+    /// Whether the files are in memory, where reads never wait but `RWF_NOWAIT` is refused.
+    is_in_memory: bool,
+    /// Number of syncs up to each of the [`SYNC_LIMITS`], and above the last.
+    syncs: [AtomicU64; SYNC_LIMITS.len() + 1],
+    sync_nanos: AtomicU64,
+}
+
+/// Reports an exhausted quota like a full disk.
+fn with_quota(error: io::Error) -> io::Error {
+    match error.kind() {
+        ErrorKind::QuotaExceeded => io::Error::new(ErrorKind::StorageFull, error),
+        _ => error,
+    }
+}
+
+impl RealDisk {
+    pub(super) fn new(root: PathBuf, lock: File) -> Self {
+        let allowed = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        RealDisk {
+            root,
+            is_in_memory: rustix::fs::fstatfs(&lock).is_ok_and(|it| it.f_type == TMPFS_MAGIC),
+            _lock: lock,
+            files: OpenFiles::new((allowed / 4).clamp(1, OPEN_FILES_MAX) as usize),
+            syncs: Default::default(),
+            sync_nanos: AtomicU64::new(0),
+        }
+    }
+
+    pub(super) fn root(&self) -> &Path {
+        &self.root
+    }
+
+    pub(super) fn sync_stats(&self) -> SyncStats {
+        let counts = self.syncs.each_ref().map(|count| count.load(Relaxed));
+        SyncStats {
+            count: counts.iter().sum(),
+            within: std::array::from_fn(|at| counts[..=at].iter().sum()),
+            time: Duration::from_nanos(self.sync_nanos.load(Relaxed)),
+        }
+    }
+
+    /// Returns the full path. Refuses one that leaves the directory in which `access` is allowed.
+    fn resolve(&self, path: &str, access: Access) -> io::Result<PathBuf> {
+        let is_inside = !path.starts_with('/') && path.split('/').all(|part| part != "..");
+        let is_own = path.split('/').next() == Some(OWN_DIRECTORY);
+        match is_inside && (is_own || access != Access::Write) {
+            true => Ok(self.root.join(path)),
+            false => Err(io::Error::new(
+                ErrorKind::InvalidInput,
+                format!("{path:?} is outside of the store"),
+            )),
+        }
+    }
+
+    fn open(&self, path: &str, access: Access, flags: OFlags) -> io::Result<File> {
+        let path = self.resolve(path, access)?;
+        let flags = flags
+            | OFlags::CLOEXEC
+            | if access == Access::Write {
+                OFlags::RDWR
+            } else {
+                OFlags::RDONLY
+            };
+        let open = |flags| rustix::fs::open(&path, flags, Mode::RUSR | Mode::WUSR);
+        // Updating the access time can wait for the disk. Only the owner of a file may omit that.
+        let opened = match open(flags | OFlags::NOATIME) {
+            Err(Errno::PERM) => open(flags),
+            other => other,
+        };
+        opened.map(File::from).map_err(|e| with_quota(e.into()))
+    }
+
+    fn file(&self, path: &str, access: Access) -> io::Result<Arc<File>> {
+        self.files
+            .get(path, access, || self.open(path, access, OFlags::empty()))
+    }
+
+    fn time_sync(&self, file: &File, sync: fn(&File) -> io::Result<()>) -> io::Result<()> {
+        let start = Instant::now();
+        let (result, took) = (sync(file), start.elapsed());
+        self.syncs[SYNC_LIMITS.partition_point(|&limit| limit < took)].fetch_add(1, Relaxed);
+        self.sync_nanos.fetch_add(took.as_nanos() as u64, Relaxed);
+        result.map_err(with_quota)
+    }
+}
+
+impl Disk for RealDisk {
+    fn list(&self, directory: &str) -> io::Result<Vec<String>> {
+        let entries = fs::read_dir(self.resolve(directory, Access::Read)?)?;
+        entries
+            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+            .collect()
+    }
+
+    fn create_directory(&self, directory: &str) -> io::Result<()> {
+        let path = self.resolve(directory, Access::Write)?;
+        match DirBuilder::new().mode(DIRECTORY_MODE).create(&path) {
+            Err(_) if path.is_dir() => Ok(()),
+            other => other.map_err(with_quota),
+        }
+    }
+
+    fn remove_directory(&self, directory: &str) -> io::Result<()> {
+        let result = fs::remove_dir_all(self.resolve(directory, Access::Write)?);
+        self.files.forget(directory);
+        result
+    }
+
+    fn sync_directory(&self, directory: &str) -> io::Result<()> {
+        self.time_sync(
+            &self.open(directory, Access::Sync, OFlags::DIRECTORY)?,
+            File::sync_all,
+        )
+    }
+
+    fn create(&self, path: &str) -> io::Result<()> {
+        let file = self.open(path, Access::Write, OFlags::CREATE | OFlags::TRUNC)?;
+        self.files.forget(path);
+        self.files.get(path, Access::Write, || Ok(file)).map(drop)
+    }
+
+    fn length(&self, path: &str) -> io::Result<u64> {
+        let metadata = fs::metadata(self.resolve(path, Access::Read)?)?;
+        match metadata.is_dir() {
+            true => Err(Errno::ISDIR.into()),
+            false => Ok(metadata.len()),
+        }
+    }
+
+    fn read(&self, path: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        let (file, mut filled) = (self.file(path, Access::Read)?, 0);
+        while filled < buffer.len() {
+            match file.read_at(&mut buffer[filled..], offset + filled as u64) {
+                Ok(0) => break,
+                Ok(len) => filled += len,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(filled)
+    }
+
+    fn read_if_cached(&self, path: &str, offset: u64, buffer: &mut [u8]) -> usize {
+        let read = |file: &File| match self.is_in_memory {
+            true => rustix::io::pread(file, buffer, offset),
+            false => rustix::io::preadv2(
+                file,
+                &mut [IoSliceMut::new(buffer)],
+                offset,
+                ReadWriteFlags::NOWAIT,
+            ),
+        };
+        self.files
+            .peek(path, read)
+            .and_then(Result::ok)
+            .unwrap_or(0)
+    }
+
+    fn write(&self, path: &str, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.file(path, Access::Write)?
+            .write_all_at(data, offset)
+            .map_err(with_quota)
+    }
+
+    fn truncate(&self, path: &str, length: u64) -> io::Result<()> {
+        self.file(path, Access::Write)?
+            .set_len(length)
+            .map_err(with_quota)
+    }
+
+    fn sync(&self, path: &str) -> io::Result<()> {
+        self.time_sync(&*self.file(path, Access::Sync)?, File::sync_data)
+    }
+
+    fn drop_cache(&self, path: &str) -> io::Result<()> {
+        Ok(rustix::fs::fadvise(
+            self.file(path, Access::Read)?,
+            0,
+            None,
+            Advice::DontNeed,
+        )?)
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        let result = fs::rename(
+            self.resolve(from, Access::Write)?,
+            self.resolve(to, Access::Write)?,
+        );
+        self.files.forget(from);
+        self.files.forget(to);
+        result.map_err(with_quota)
+    }
+
+    fn remove(&self, path: &str) -> io::Result<()> {
+        let result = fs::remove_file(self.resolve(path, Access::Write)?);
+        self.files.forget(path);
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    fn disk() -> (RealDisk, tempfile::TempDir) {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = RealDisk::new(folder.path().into(), File::open(folder.path()).unwrap());
+        disk.create_directory(OWN_DIRECTORY).unwrap();
+        (disk, folder)
+    }
+
+    #[test]
+    fn paths_name_the_right_files_after_renames_and_removals() {
+        let ((disk, _folder), own) = (disk(), |name| format!("{OWN_DIRECTORY}/{name}"));
+        let read = |name| {
+            let mut buffer = [0; 9];
+            let len = disk.read(&own(name), 0, &mut buffer).ok()?;
+            String::from_utf8(buffer[..len].into()).ok()
+        };
+        disk.create_directory(&own("d")).unwrap();
+        for name in ["d/a", "d/b", "d0"] {
+            disk.create(&own(name)).unwrap();
+            disk.write(&own(name), 0, name.as_bytes()).unwrap();
+            disk.sync(&own(name)).unwrap();
+        }
+        disk.rename(&own("d/a"), &own("d/b")).unwrap();
+        assert_eq!((read("d/a"), read("d/b")), (None, Some("d/a".into())));
+        disk.write(&own("d/b"), 3, b"!").unwrap();
+        disk.rename(&own("d"), &own("e")).unwrap();
+        assert_eq!((read("d/b"), read("e/b")), (None, Some("d/a!".into())));
+        disk.remove_directory(&own("e")).unwrap();
+        assert_eq!((read("e/b"), read("d0")), (None, Some("d0".into())));
+        disk.remove(&own("d0")).unwrap();
+        assert_eq!(disk.read_if_cached(&own("d0"), 0, &mut [0]), 0);
+        assert_eq!(disk.sync_stats().count, 3);
+    }
+
+    #[test]
+    fn only_own_files_are_changed_and_they_are_private() {
+        let (disk, folder) = disk();
+        fs::write(folder.path().join("jetstream"), "go").unwrap();
+        assert_eq!(disk.read("jetstream", 0, &mut [0; 9]).unwrap(), 2);
+        for path in ["jetstream", "streams-gnatsd/../jetstream"] {
+            for result in [
+                disk.write(path, 0, b"x"),
+                disk.create(path),
+                disk.remove(path),
+            ] {
+                assert_eq!(result.unwrap_err().kind(), ErrorKind::InvalidInput);
+            }
+        }
+        disk.create("streams-gnatsd/a").unwrap();
+        for path in ["streams-gnatsd", "streams-gnatsd/a"] {
+            let metadata = fs::metadata(folder.path().join(path)).unwrap();
+            assert_eq!(metadata.permissions().mode() & 0o077, 0);
+        }
+    }
+}

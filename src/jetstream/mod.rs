@@ -1,0 +1,143 @@
+//! The threads and files of JetStream. Its logic is in the package `gnatsd-streams`.
+//!
+//! ```text
+//!   shard 0 ── links ──> stream thread ── jobs ──> disk threads ──> store directory
+//!                          ^        ^
+//!          main: options, stop    monitoring: reports
+//! ```
+//!
+//! - `worker` is the stream thread. It never waits for the disk, and no shard waits for it.
+//! - `pool` has the disk threads. `disk` makes their calls, on the files in `open_files`.
+//! - `store` creates and locks the directory. `handle` is what other threads can ask.
+//!
+//! All these threads descend from the main thread, so they may use every CPU of the process.
+
+mod disk;
+mod handle;
+mod open_files;
+mod pool;
+mod store;
+mod worker;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, bounded};
+use gnatsd_shards::Handle;
+use gnatsd_streams::interface::{Durability, Input, Options, Phase};
+use log::{error, info};
+
+use crate::config::Prepared;
+use crate::shard::control::Control;
+use crate::shard::links::LinkControl;
+use crate::text::{duration_text, error_text};
+pub use disk::{SYNC_LIMITS, SyncStats};
+pub use handle::StreamsHandle;
+pub use store::Store;
+
+/// Longest wait of a stopping server for the last answers of the streams.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
+/// Longest wait of a stopping server for the last writes and syncs.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+/// Free memory in bytes that a thread keeps for the buffers of the next hand-overs.
+const KEPT_HEAP_BYTES: usize = 4 * 1024 * 1024;
+
+/// Handle of the main thread to the running streams.
+pub struct JetStream {
+    store: Store,
+    handle: Arc<StreamsHandle>,
+    shard: Handle<Control>,
+    phases: Receiver<Phase>,
+}
+
+impl JetStream {
+    /// Starts to load the streams. Their links are on `shard`.
+    ///
+    /// # Errors
+    /// Returns a fatal error message for the caller to log.
+    pub fn start(
+        store: Store,
+        prepared: &Prepared,
+        server_name: &str,
+        shard: &Handle<Control>,
+    ) -> Result<Self, String> {
+        gnatsd_shards::set_trim_threshold(KEPT_HEAP_BYTES);
+        let options = store.options(prepared);
+        log_options(&options);
+        let (handle, phases) = worker::spawn(store.disk(), options, server_name, shard)
+            .map_err(|e| format!("Can't start JetStream: {}", error_text(&e)))?;
+        Ok(JetStream {
+            store,
+            handle: Arc::new(handle),
+            shard: shard.clone(),
+            phases,
+        })
+    }
+
+    /// Returns the handle for monitoring.
+    pub fn handle(&self) -> &Arc<StreamsHandle> {
+        &self.handle
+    }
+
+    /// Returns the channel that gets each new phase. It disconnects when the stream thread ends,
+    /// which is a panic unless the streams were stopped.
+    pub fn phases(&self) -> &Receiver<Phase> {
+        &self.phases
+    }
+
+    /// Returns the options that the streams have with a configuration.
+    pub fn options(&self, prepared: &Prepared) -> Options {
+        self.store.options(prepared)
+    }
+
+    /// Applies new options. The shards must have the new accounts.
+    pub fn reconfigure(&self, options: Options) {
+        self.handle.set_options(options);
+    }
+
+    /// Ends the pulls, and waits briefly until the last answers are on their way. Call this before
+    /// the shards stop.
+    pub fn drain(&self) {
+        let deadline = Instant::now() + DRAIN_TIMEOUT;
+        self.handle.send(Input::Drain);
+        if self.wait_for(Phase::Drained, deadline) {
+            let (to, flushed) = bounded(1);
+            let _ = self.shard.send(Control::Links(LinkControl::Flush(to)));
+            let _ = flushed.recv_deadline(deadline);
+        }
+    }
+
+    /// Writes and syncs everything. Call this after the shards have stopped. Returns `false` if
+    /// that has not ended in time.
+    pub fn stop(self) -> bool {
+        self.handle.send(Input::Stop);
+        let has_stopped = self.wait_for(Phase::Stopped, Instant::now() + STOP_TIMEOUT);
+        if !has_stopped {
+            error!(
+                "JetStream has not finished its writes. The next start recovers as after a crash"
+            );
+        }
+        has_stopped
+    }
+
+    fn wait_for(&self, wanted: Phase, deadline: Instant) -> bool {
+        std::iter::from_fn(|| self.phases.recv_deadline(deadline).ok()).any(|it| it >= wanted)
+    }
+}
+
+fn log_options(options: &Options) {
+    let [memory, files] =
+        [options.max_memory, options.max_storage].map(|it| it as f64 / f64::from(1 << 20));
+    info!("JetStream may use {memory:.1} MiB of memory and {files:.1} MiB in files");
+    match options.durability {
+        Durability::Always => info!(
+            "JetStream acknowledges a message after its sync (sync_interval: always), so a \
+             publisher that waits for each answer also waits for the disk"
+        ),
+        Durability::Interval(nanos) => info!(
+            "JetStream acknowledges a message before its sync, so a power failure can lose those \
+             of the last {} (sync_interval)",
+            duration_text(Duration::from_nanos(nanos.unsigned_abs()))
+        ),
+    }
+}

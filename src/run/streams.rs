@@ -1,0 +1,77 @@
+//! Starts JetStream, and keeps the process responsive while it loads its streams.
+
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, never, select, tick};
+use gnatsd_core::port::PortKind;
+use gnatsd_streams::interface::Phase;
+
+use super::Server;
+use super::signals::Signal;
+use crate::config::Prepared;
+use crate::jetstream::{JetStream, Store};
+use crate::logging::Log;
+
+/// Time after which a load counts as long, and between two notices to the service manager.
+const NOTICE_INTERVAL: Duration = Duration::from_millis(500);
+/// Notice that gives the start another 30 s.
+const LOADING: &str = "EXTEND_TIMEOUT_USEC=30000000\nSTATUS=Loading streams";
+
+/// Fatal error after a panic of the stream thread or of a disk thread.
+pub(super) const FAILED: &str = "a thread of JetStream has failed";
+
+/// How the wait for the streams has ended.
+pub(super) enum Load {
+    /// Clients can be served. A signal may have asked for a reload meanwhile.
+    Done { wants_reload: bool },
+    /// A signal has asked the server to stop.
+    Interrupted,
+}
+
+impl Server {
+    /// Starts JetStream if it is enabled, and waits until it serves its streams.
+    ///
+    /// # Errors
+    /// Returns a fatal error message for the caller to log.
+    pub(super) fn load_streams(&mut self, prepared: &Prepared, log: &Log) -> Result<Load, String> {
+        let mut wants_reload = false;
+        let Some(options) = &prepared.options.jetstream else {
+            return Ok(Load::Done { wants_reload });
+        };
+        let (name, shard) = (
+            &self.config.engine.info.server_name,
+            &self.runtime.handles()[0],
+        );
+        let jetstream = JetStream::start(Store::open(options)?, prepared, name, shard)?;
+        self.monitor.pages.watch_streams(jetstream.handle());
+        self.jetstream = Some(jetstream);
+        let (phases, notices) = (self.stream_phases(), tick(NOTICE_INTERVAL));
+        loop {
+            select! {
+                recv(phases) -> phase => {
+                    return phase.map(|_| Load::Done { wants_reload }).map_err(|_| FAILED.into());
+                }
+                recv(self.signals) -> signal => match signal {
+                    Ok(Signal::Hangup) => wants_reload = true,
+                    Ok(Signal::User1) => log.reopen(),
+                    _ => return Ok(Load::Interrupted),
+                },
+                recv(self.runtime.failures()) -> failure => {
+                    return Err(failure.map_or("a shard has ended".into(), |it| it.to_string()));
+                }
+                recv(notices) -> _ => {
+                    self.service_manager.notify(LOADING);
+                    let is_monitor = |kind| kind == PortKind::Monitor;
+                    self.listeners.serve(is_monitor, &mut self.acceptors, &prepared.ports)?;
+                }
+            }
+        }
+    }
+
+    /// Returns the channel of [`JetStream::phases`], or one that stays silent.
+    pub(super) fn stream_phases(&self) -> Receiver<Phase> {
+        self.jetstream
+            .as_ref()
+            .map_or_else(never, |it| it.phases().clone())
+    }
+}

@@ -1,0 +1,365 @@
+//! The *links* of shard 0: internal clients of the streams, with queues in place of sockets.
+//!
+//! What the engine writes to links during a turn goes to the stream thread in one *hand-over*. A
+//! link acts like a full socket while it is paused, or while that thread is behind. Its backlog
+//! then stays in the engine, which slows its publishers down. A turn visits no idle link.
+//!
+//! A request to the API must see the messages that were published before it. The output of the
+//! system account's link is therefore held until the unpaused links have written their backlog.
+
+mod link;
+mod port;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::IoSlice;
+use std::mem;
+use std::time::Duration;
+
+use crossbeam_channel::Sender;
+use gnatsd_core::engine::{Engine, EngineConfig, Ready, Received, Sent};
+use gnatsd_core::interest::ConnKey;
+use gnatsd_core::time::Time;
+use gnatsd_shards::Io;
+use gnatsd_streams::interface::{
+    LinkCommand, LinkEvent, LinkId, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX,
+};
+
+use link::Link;
+pub use port::{LinkControl, LinkPort, WaitingBytes};
+
+/// Backlog of all links in bytes from which paused ones are read.
+const BACKLOG_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// Shortest time between two log lines about dropped messages.
+const DROP_LOG_INTERVAL: Duration = Duration::from_secs(5);
+
+/// All links of the server.
+#[derive(Debug)]
+pub(super) struct Links {
+    port: LinkPort,
+    links: BTreeMap<ConnKey, Link>,
+    /// Keys of the links that accept commands.
+    keys: BTreeMap<LinkId, ConnKey>,
+    /// Notifications for the next turn of the engine.
+    ready: Vec<Ready>,
+    /// Links that have refused a write, and wait to be reported as writable.
+    blocked: BTreeSet<ConnKey>,
+    /// Whether the stream thread takes the output of this turn.
+    has_room: bool,
+    is_stopping: bool,
+    /// Events of the next hand-over.
+    events: Vec<LinkEvent>,
+    /// Output of the system account's link.
+    requests: Vec<LinkEvent>,
+    /// Links that `requests` wait for, each with the number of bytes that it must have written.
+    awaited_writes: Vec<(ConnKey, u64)>,
+    /// Links whose input has been taken since the last hand-over, and the sum of these bytes.
+    taken: (Vec<ConnKey>, usize),
+    questions: Vec<Question>,
+    /// Version of the interest whose end causes a hand-over.
+    awaited_version: Option<u64>,
+    /// Gets a signal when all input has been handled.
+    flushed: Option<Sender<()>>,
+    /// Number of dropped messages that the log has reported, and the time of its next line.
+    logged_drops: (u64, Time),
+}
+
+impl Links {
+    pub(super) fn new(port: LinkPort) -> Self {
+        Links {
+            port,
+            links: BTreeMap::new(),
+            keys: BTreeMap::new(),
+            ready: Vec::new(),
+            blocked: BTreeSet::new(),
+            has_room: true,
+            is_stopping: false,
+            events: Vec::new(),
+            requests: Vec::new(),
+            awaited_writes: Vec::new(),
+            taken: (Vec::new(), 0),
+            questions: Vec::new(),
+            awaited_version: None,
+            flushed: None,
+            logged_drops: (0, Time::ZERO),
+        }
+    }
+
+    /// Carries out a command of the streams. A turn must follow.
+    pub(super) fn execute(
+        &mut self,
+        io: &mut impl Io,
+        (engine, config): (&mut Engine, &EngineConfig),
+        command: LinkCommand,
+        now: Time,
+    ) {
+        match command {
+            LinkCommand::Open { .. } if engine.is_stopping() => {}
+            LinkCommand::Open {
+                link,
+                account,
+                is_throttled,
+            } => {
+                let token = io.lend_token();
+                // A token is a `u32`.
+                let key = ConnKey(token.index() as u32);
+                if !engine.open_link(key, &account, is_throttled, now) {
+                    io.return_token(token);
+                    return self.events.push(LinkEvent::Closed(link));
+                }
+                let is_system = config
+                    .accounts
+                    .system()
+                    .is_some_and(|it| **it.name() == account);
+                self.links.insert(key, Link::new(link, token, is_system));
+                self.keys.insert(link, key);
+            }
+            LinkCommand::Send(id, bytes) => self.add_input(id, |link| link.push_input(bytes)),
+            LinkCommand::Close(id) => {
+                self.add_input(id, |link| link.is_closing = true);
+                self.keys.remove(&id);
+            }
+            LinkCommand::Pause(id, is_paused) => {
+                if let Some(link) = self.keys.get(&id).and_then(|key| self.links.get_mut(key)) {
+                    (link.is_paused, link.overflow_bytes) = (is_paused && !self.is_stopping, 0);
+                }
+            }
+            LinkCommand::Ask(question) => self.questions.push(question),
+            LinkCommand::AwaitInterestChange(version) => self.awaited_version = Some(version),
+        }
+    }
+
+    /// Lets `add` change the input of an open link, and reports that as readable.
+    fn add_input(&mut self, id: LinkId, add: impl FnOnce(&mut Link)) {
+        if let Some(&key) = self.keys.get(&id)
+            && let Some(link) = self.links.get_mut(&key)
+        {
+            add(link);
+            self.ready.push(Ready {
+                key,
+                readable: true,
+                writable: false,
+            });
+        }
+    }
+
+    /// Signals `flushed` as soon as the engine has handled the input of all links.
+    pub(super) fn await_flush(&mut self, flushed: Sender<()>) {
+        self.flushed = Some(flushed);
+    }
+
+    /// Reads the input of a link. Also returns whether its end follows.
+    pub(super) fn receive(&mut self, key: ConnKey, into: &mut [u8]) -> (Received, bool) {
+        let Some(link) = self.links.get_mut(&key) else {
+            return (Received::Failed, false);
+        };
+        let received = match link.read(into) {
+            0 if link.is_closing => Received::Eof,
+            0 => Received::Blocked,
+            len => {
+                self.taken
+                    .0
+                    .extend((link.taken_bytes == len).then_some(key));
+                self.taken.1 += len;
+                Received::Bytes(len)
+            }
+        };
+        (received, link.is_closing)
+    }
+
+    /// Takes output of the engine for the next hand-over.
+    pub(super) fn send(&mut self, key: ConnKey, slices: &[IoSlice<'_>]) -> Sent {
+        let offered = slices.iter().map(|slice| slice.len()).sum();
+        let len = self.room(key).min(offered);
+        let Some(link) = self.links.get_mut(&key) else {
+            return Sent::Failed;
+        };
+        if len < offered {
+            self.blocked.insert(key);
+        }
+        link.overflow_bytes = link.overflow_bytes.saturating_sub(len);
+        match link.is_system {
+            _ if len == 0 => return Sent::Blocked,
+            _ if link.is_closing => {}
+            true => link.write(slices, len, &mut self.requests),
+            false => link.write(slices, len, &mut self.events),
+        }
+        Sent::Bytes(len)
+    }
+
+    /// Returns the number of bytes that a link accepts now.
+    fn room(&self, key: ConnKey) -> usize {
+        match self.links.get(&key) {
+            Some(link) if link.is_closing || self.is_stopping => usize::MAX,
+            Some(link) if link.is_system && !self.awaited_writes.is_empty() => 0,
+            Some(link) if self.has_room && link.is_paused => link.overflow_bytes,
+            Some(_) if self.has_room => usize::MAX,
+            _ => 0,
+        }
+    }
+
+    /// Reports the end of a link, unless the streams expect it.
+    pub(super) fn end(&mut self, key: ConnKey) {
+        if let Some(link) = self.links.get_mut(&key).filter(|_| !self.is_stopping) {
+            link.is_closing = true;
+            let id = link.id;
+            if self.keys.remove(&id).is_some() {
+                self.report_taken();
+                self.events.push(LinkEvent::Closed(id));
+            }
+        }
+    }
+
+    /// Forgets a link that the engine has released.
+    pub(super) fn release(&mut self, io: &mut impl Io, key: ConnKey) {
+        self.report_taken();
+        if let Some(link) = self.links.remove(&key) {
+            self.keys.remove(&link.id);
+            self.blocked.remove(&key);
+            self.ready.retain(|ready| ready.key != key);
+            self.awaited_writes.retain(|(other, _)| *other != key);
+            io.return_token(link.token);
+        }
+    }
+
+    /// Appends the notifications for the next turn of the engine to `ready`.
+    pub(super) fn begin_turn(
+        &mut self,
+        engine: &Engine,
+        config: &EngineConfig,
+        ready: &mut Vec<Ready>,
+    ) {
+        if engine.is_stopping() && !mem::replace(&mut self.is_stopping, true) {
+            self.links
+                .values_mut()
+                .for_each(|link| link.is_paused = false);
+        }
+        self.unblock(engine, config);
+        ready.append(&mut self.ready);
+    }
+
+    /// Reports the blocked links that accept output again as writable. A paused one does near its
+    /// limit, so that the streams can refuse messages which the engine would drop without a word.
+    fn unblock(&mut self, engine: &Engine, config: &EngineConfig) {
+        self.has_room = self.port.has_room();
+        if self.blocked.is_empty() {
+            return;
+        }
+        let mut blocked = mem::take(&mut self.blocked);
+        let total: usize = blocked.iter().map(|&key| engine.pending_bytes(key)).sum();
+        let mut limit = config.limits.pending_bytes_max / 8 * 7;
+        if total >= BACKLOG_BYTES_MAX {
+            limit = limit.min(BACKLOG_BYTES_MAX / blocked.len());
+        }
+        blocked.retain(|&key| {
+            let pending = engine.pending_bytes(key);
+            if let Some(link) = self
+                .links
+                .get_mut(&key)
+                .filter(|it| it.is_paused && pending >= limit)
+            {
+                link.overflow_bytes = pending - limit + limit / 64;
+            }
+            let writable = self.room(key) > 0;
+            self.ready.extend(writable.then_some(Ready {
+                key,
+                readable: false,
+                writable,
+            }));
+            !writable
+        });
+        self.blocked = blocked;
+    }
+
+    /// Hands the events of a turn over. Returns whether the links need another turn.
+    pub(super) fn end_turn(
+        &mut self,
+        engine: &mut Engine,
+        config: &EngineConfig,
+        now: Time,
+    ) -> bool {
+        self.log_drops(engine, now);
+        if !self.requests.is_empty() {
+            self.release_requests(engine);
+        }
+        // The subscriptions of a moving connection are on no shard for a moment.
+        if !engine.is_halted() {
+            self.answer_questions(engine);
+        }
+        let version = engine.interest_version();
+        let has_changed = self
+            .awaited_version
+            .take_if(|old| *old != version)
+            .is_some();
+        if has_changed || !self.events.is_empty() || self.taken.1 >= TAKEN_BYTES_UNREPORTED_MAX {
+            self.report_taken();
+            self.port.hand_over(mem::take(&mut self.events), version);
+        }
+        let is_busy =
+            |(&key, link): (_, &Link)| link.has_input() || engine.has_unhandled_input(key);
+        if let Some(flushed) = self.flushed.take_if(|_| !self.links.iter().any(is_busy)) {
+            let _ = flushed.try_send(());
+        }
+        self.unblock(engine, config);
+        !self.ready.is_empty()
+    }
+
+    /// Returns whether a hand-over is likely, which needs the current interest of all shards.
+    pub(super) fn has_news(&self) -> bool {
+        !(self.events.is_empty() && self.requests.is_empty() && self.questions.is_empty())
+    }
+
+    /// Adds the requests to the hand-over, unless earlier messages are still in the engine.
+    fn release_requests(&mut self, engine: &Engine) {
+        if self.awaited_writes.is_empty() {
+            for key in engine.queued_links().chain(self.blocked.iter().copied()) {
+                let end = |link: &Link| link.written_bytes() + engine.pending_bytes(key) as u64;
+                self.awaited_writes
+                    .extend(self.links.get(&key).map(|link| (key, end(link))));
+            }
+        }
+        self.awaited_writes.retain(|(key, end)| {
+            self.links.get(key).is_some_and(|link| {
+                link.written_bytes() < *end
+                    && !(link.is_paused || link.is_closing || link.is_system)
+            })
+        });
+        if self.awaited_writes.is_empty() {
+            self.events.append(&mut self.requests);
+        }
+    }
+
+    fn answer_questions(&mut self, engine: &mut Engine) {
+        for question in self.questions.drain(..) {
+            let literal_in = match &question.receivers {
+                Receivers::Any => None,
+                Receivers::Literal => Some(&[][..]),
+                Receivers::Group(name) => Some(&**name),
+            };
+            let key = self.keys.get(&question.link);
+            let answer =
+                key.is_some_and(|&key| engine.has_receivers(key, &question.subject, literal_in));
+            self.events.push(LinkEvent::Answer(question.id, answer));
+        }
+    }
+
+    fn report_taken(&mut self) {
+        self.taken.1 = 0;
+        for key in self.taken.0.drain(..) {
+            if let Some(link) = self.links.get_mut(&key) {
+                self.events
+                    .push(LinkEvent::Taken(link.id, mem::take(&mut link.taken_bytes)));
+            }
+        }
+    }
+
+    fn log_drops(&mut self, engine: &Engine, now: Time) {
+        let ((logged, due), all) = (self.logged_drops, engine.dropped_by_links());
+        if all > logged && (now >= due || self.is_stopping) {
+            let count = all - logged;
+            log::error!(
+                "JetStream has dropped {count} messages, because more than max_pending was waiting"
+            );
+            self.logged_drops = (all, now + DROP_LOG_INTERVAL);
+        }
+    }
+}
