@@ -72,6 +72,11 @@ Shapes (N stands right behind the name, or in an option as --subs; it may be lef
   hotN, uniformN, zipfN
                N subscriptions held, 1 in 10 a wildcard; messages on eight of the
                subjects, on all alike, on some more often than on others
+  js-JOB-always, js-JOB-2m
+               JetStream with this sync_interval, in perf compare. JOB is publish or memory
+               (500 in flight), sync1 or sync64 (publishers that wait), pull, replay, queue,
+               put or get (key-value), start or recover (a million subjects, after a stop
+               or a kill)
 
 ";
 

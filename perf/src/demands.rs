@@ -1,9 +1,9 @@
 //! Client requirements of a server (TLS, login and permissions), and the configuration that sets
 //! them.
 //!
-//! All servers get the same configuration. Except for WebSocket and accounts, it only uses options
-//! that the first NATS releases already had. It is written to a temporary folder with a self-signed
-//! ECDSA P-256 certificate, see [`ConfigFiles`].
+//! All servers get the same configuration. Except for WebSocket, accounts and streams, it only uses
+//! options that the first NATS releases already had. It is written to a temporary folder with a
+//! self-signed ECDSA P-256 certificate, see [`ConfigFiles`].
 
 use std::fmt::Write as _;
 use std::fs;
@@ -57,6 +57,25 @@ pub(crate) enum User {
     Hashed,
 }
 
+/// When a server syncs its streams to the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SyncInterval {
+    /// Before each acknowledgement. This is the default of gnatsd.
+    Always,
+    /// The default of nats-server.
+    TwoMinutes,
+}
+
+impl SyncInterval {
+    /// Returns the value of the option `sync_interval`.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            SyncInterval::Always => "always",
+            SyncInterval::TwoMinutes => "2m",
+        }
+    }
+}
+
 /// TLS and login requirements that a server imposes on its clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Demands {
@@ -70,6 +89,8 @@ pub(crate) struct Demands {
     pub(crate) websocket: Option<Mode>,
     /// Whether the account of the user imports a stream and a service from a second account.
     pub(crate) has_imports: bool,
+    /// Durability of streams, if the server needs JetStream.
+    pub(crate) streams: Option<SyncInterval>,
 }
 
 /// Returns the login for the account from which that of `importer` imports.
@@ -109,6 +130,7 @@ impl Demands {
             requires_tls: self.requires_tls || others.requires_tls,
             websocket: self.websocket.or(others.websocket),
             has_imports: self.has_imports || others.has_imports,
+            streams: self.streams.or(others.streams),
             user: match self.user {
                 User::Anonymous => others.user,
                 user => user,
@@ -130,6 +152,14 @@ impl Demands {
         let mut text = String::new();
         if self.forbids_moves {
             text.push_str("move_connections: false\n");
+        }
+        if let Some(sync) = self.streams {
+            let _ = writeln!(
+                text,
+                "jetstream {{\n  store_dir: \"{}\"\n  sync_interval: \"{}\"\n}}",
+                folder.join(STORE).display(),
+                sync.name()
+            );
         }
         if self.requires_tls {
             let path = |name| folder.join(name).display().to_string();
@@ -195,6 +225,7 @@ fn policy<'a>(count: usize, first: &'a str) -> impl Iterator<Item = String> + 'a
 }
 
 const CERTIFICATE: &str = "certificate.pem";
+const STORE: &str = "store";
 const KEY: &str = "key.pem";
 
 /// Temporary folder with a server's configuration file, certificate and key. It is deleted on drop.
@@ -216,6 +247,26 @@ impl ConfigFiles {
         fs::write(folder.path().join(CERTIFICATE), made.cert.pem())?;
         fs::write(folder.path().join(KEY), made.signing_key.serialize_pem())?;
         Ok(Self { folder })
+    }
+
+    /// Removes the streams that a server has stored.
+    ///
+    /// # Errors
+    /// Returns an error if a file cannot be removed.
+    pub(crate) fn remove_streams(&self) -> Result<()> {
+        let store = self.folder.path().join(STORE);
+        if store.exists() {
+            fs::remove_dir_all(store)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the stored streams to the disk, so that the next server does not pay for that.
+    ///
+    /// # Errors
+    /// Returns an error if the disk fails.
+    pub(crate) fn sync_streams(&self) -> Result<()> {
+        Ok(rustix::fs::syncfs(fs::File::open(self.folder.path())?)?)
     }
 
     /// Writes a server configuration file that enforces `demands` and returns its path. The file is

@@ -57,6 +57,8 @@ impl Figure {
             Shape::Idle(_) => &[Figure::Memory, Figure::Idle],
             Shape::RequestReply => &[Figure::Cpu, Figure::P50],
             Shape::RequestPairs(_) | Shape::Paced(_) => &[Figure::Cpu, Figure::P50, Figure::P99],
+            Shape::Stored(stored) if stored.is_start() => &[Figure::Cpu, Figure::Peak],
+            Shape::Stored(_) => &[Figure::Cpu, Figure::Rate],
             Shape::Flooded => &[Figure::P50],
             Shape::Handshakes(_) => &[Figure::P99, Figure::Cpu],
             Shape::Open(_) | Shape::SubscriptionChurn(_) | Shape::Logins(_) => &[Figure::P99],

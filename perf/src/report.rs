@@ -179,7 +179,7 @@ impl Outcome {
     /// Returns the name of the counted operations, such as `deliveries`.
     fn unit(&self) -> &'static str {
         match self.scenario.shape {
-            Shape::Publish => "messages",
+            Shape::Publish | Shape::Stored(_) => "messages",
             Shape::RequestReply
             | Shape::RequestPairs(_)
             | Shape::Open(_)

@@ -4,12 +4,14 @@
 
 mod everyday;
 mod paced;
+mod streams;
 
 use std::fmt;
 use std::str::FromStr;
 
 pub(crate) use everyday::{Everyday, Traffic, Way};
 pub(crate) use paced::{Paced, Pattern};
+pub(crate) use streams::{Job, Stored};
 
 use crate::Result;
 use crate::demands::{Demands, User};
@@ -84,6 +86,8 @@ pub(crate) enum Shape {
     /// One requester with the given number of requests in flight, and a responder in another
     /// account that exports its service.
     Service(usize),
+    /// Clients of JetStream.
+    Stored(Stored),
 }
 
 /// Workload type whose name takes a numeric suffix, such as `fanout10`.
@@ -175,6 +179,9 @@ impl FromStr for Shape {
         if let Some(everyday) = Everyday::parse(text) {
             return Ok(Shape::Everyday(everyday));
         }
+        if let Some(stored) = Stored::parse(text) {
+            return Ok(Shape::Stored(stored));
+        }
         let digits_at = text
             .find(|c: char| c.is_ascii_digit())
             .unwrap_or(text.len());
@@ -212,6 +219,7 @@ impl fmt::Display for Shape {
             Shape::RequestPairs(count) => write!(f, "reqrep{count}"),
             Shape::Paced(paced) => paced.fmt(f),
             Shape::Everyday(everyday) => everyday.fmt(f),
+            Shape::Stored(stored) => stored.fmt(f),
             Shape::Open(rate) => write!(f, "open{rate}"),
             Shape::Flooded => f.write_str("flooded"),
             Shape::Stream => f.write_str("stream"),
@@ -249,6 +257,10 @@ impl Shape {
             Shape::Stream | Shape::Service(_) => Demands {
                 user: User::Plain,
                 has_imports: true,
+                ..nothing
+            },
+            Shape::Stored(stored) => Demands {
+                streams: Some(stored.sync),
                 ..nothing
             },
             _ => nothing,
@@ -322,6 +334,8 @@ mod tests {
             "telemetry:120",
             "workers-route:170",
             "blobs-tls:65536",
+            "js-sync64-always:120",
+            "js-recover-2m:64",
         ] {
             assert_eq!(name.parse::<Scenario>().unwrap().to_string(), name);
         }
@@ -343,6 +357,8 @@ mod tests {
             "",
             "pubs",
             "users-",
+            "js-pull",
+            "js-pull-1m",
             "mixed0",
             "fanout0",
             "fanout-1",

@@ -79,7 +79,7 @@ pub(crate) const SCALE: Set = Set {
     ..MOVES
 };
 
-const SETS: [Set; 4] = [
+const SETS: [Set; 5] = [
     // Traffic as applications send it. The README quotes this set first.
     Set {
         name: "everyday",
@@ -149,6 +149,35 @@ const SETS: [Set; 4] = [
         rounds: 5,
         measured_time: Duration::from_millis(1200),
         warmup: Duration::from_millis(300),
+        time_max: Some(Duration::from_secs(9 * 60 + 30)),
+    },
+    // JetStream, with the same durability on both servers.
+    Set {
+        name: "streams",
+        scenarios: &[
+            "js-publish-always:120",
+            "js-publish-2m:120",
+            "js-memory-2m:120",
+            "js-sync1-always:120",
+            "js-sync1-2m:120",
+            "js-sync64-always:120",
+            "js-sync64-2m:120",
+            "js-pull-always:120",
+            "js-pull-2m:120",
+            "js-replay-2m:120",
+            "js-queue-always:120",
+            "js-queue-2m:120",
+            "js-put-always:128",
+            "js-put-2m:128",
+            "js-get-2m:128",
+            "js-start-2m:64",
+            "js-recover-2m:64",
+        ],
+        peers: &["uring", "newest"],
+        references: &["newest"],
+        rounds: 3,
+        measured_time: Duration::from_millis(1000),
+        warmup: Duration::from_millis(250),
         time_max: Some(Duration::from_secs(9 * 60 + 30)),
     },
     Set {

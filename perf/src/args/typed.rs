@@ -158,8 +158,8 @@ pub(super) struct ShapeArgs {
 
 #[derive(Args, Debug)]
 struct CompareArgs {
-    /// Named set of scenarios: everyday, headline or waiting (at most 10 minutes), or quick (at
-    /// most 2).
+    /// Named set of scenarios: everyday, headline, waiting or streams (at most 10 minutes), or
+    /// quick (at most 2).
     /// Other options override those of the set.
     #[arg(long, value_name = "NAME", value_parser = set, overrides_with = "set")]
     set: Option<&'static Set>,
@@ -440,7 +440,8 @@ fn figure(text: &str) -> std::result::Result<Figure, String> {
 }
 
 fn set(text: &str) -> std::result::Result<&'static Set, String> {
-    sets::named(text).ok_or_else(|| "there are everyday, headline, waiting and quick".to_owned())
+    sets::named(text)
+        .ok_or_else(|| "there are everyday, headline, waiting, streams and quick".to_owned())
 }
 
 /// Checks that the topic of a recorded comparison can be part of a folder name.

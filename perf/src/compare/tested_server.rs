@@ -1,5 +1,8 @@
 //! Server that takes part in a comparison.
 
+use std::time::Instant;
+
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::cells::Cell;
@@ -8,9 +11,10 @@ use super::peers::{Peer, Running};
 use super::placement::Placement;
 use crate::Result;
 use crate::args::Plan;
-use crate::demands::ConfigFiles;
-use crate::loads::{self, Load};
+use crate::demands::{ConfigFiles, Demands, SyncInterval};
+use crate::loads::{self, Load, streams};
 use crate::report::Outcome;
+use crate::scenario::{Job, Scenario, Shape, Stored};
 
 /// Server that takes part in a comparison.
 #[derive(Debug)]
@@ -45,6 +49,9 @@ impl TestedServer {
         cell: &Cell,
         files: &ConfigFiles,
     ) -> Result<(Outcome, ForeignLoad)> {
+        if let Shape::Stored(stored) = cell.scenario.shape {
+            return self.measure_streams(plan, assignment, &cell.scenario, stored, files);
+        }
         let demands = self.peer.demands.and(cell.scenario.shape.demands());
         let start = |peer: &Peer| Running::start(peer, demands, &plan.server_cpus, files);
         let (server, second) = if cell.scenario.shape.has_route() {
@@ -68,6 +75,59 @@ impl TestedServer {
         let foreign = watch.end()?;
         if let Some(placement) = self.placement {
             placement.verify(&server, &outcome)?;
+        }
+        Ok((outcome, foreign))
+    }
+
+    /// Fills a stream, measures a new process with it, and checks what a third process finds.
+    fn measure_streams(
+        &self,
+        plan: &Plan,
+        assignment: &CpuAssignment,
+        scenario: &Scenario,
+        stored: Stored,
+        files: &ConfigFiles,
+    ) -> Result<(Outcome, ForeignLoad)> {
+        let start = |sync| -> Result<(Load, Running)> {
+            let demands = Demands {
+                streams: Some(sync),
+                ..self.peer.demands
+            };
+            let server = Running::start(&self.peer, demands, &plan.server_cpus, files)?;
+            let load = Load {
+                server: server.target.clone(),
+                server_pid: Some(server.pid()),
+                ..plan.load.clone()
+            };
+            Ok((load, server))
+        };
+        let (before, after) = match stored.job {
+            Job::Recover => (Signal::KILL, Signal::KILL),
+            // A killed server may forget acknowledgements that it has not confirmed.
+            Job::Queue => (Signal::TERM, Signal::TERM),
+            _ => (Signal::TERM, Signal::KILL),
+        };
+        files.remove_streams()?;
+        let (load, server) = start(SyncInterval::TwoMinutes)?;
+        streams::fill(scenario, stored.job, &load)?;
+        server.stop(before)?;
+        files.sync_streams()?;
+
+        let started = Instant::now();
+        let (load, server) = start(stored.sync)?;
+        let watch = Watch::begin(assignment, load.server_pids())?;
+        let outcome = streams::run(scenario, stored, &load, started)?;
+        let foreign = watch.end()?;
+
+        if stored.job != Job::Memory && !stored.is_start() {
+            let wanted = streams::state(&load)?;
+            server.stop(after)?;
+            let (load, _server) = start(stored.sync)?;
+            let found = streams::state(&load)?;
+            if found != wanted {
+                let what = "messages and last sequence after a restart";
+                return Err(format!("{what}: {found:?} instead of {wanted:?}").into());
+            }
         }
         Ok((outcome, foreign))
     }

@@ -15,6 +15,7 @@
 //! | `paced` | `paced`, `bursts`, `partners`, `pacedfanout` |
 //! | `flooded` | `flooded`, based on `flow` and `conversation` |
 //! | `imports` | `stream`, based on `flow`, and `service` |
+//! | `streams` | `js-publish-always` and others |
 //! | `connection_churn` | `connect`, based on `client` |
 //! | `arrivals` | `handshakes`, `logins`, based on `client` |
 //! | `subscription_churn`, `idle` | `subchurn`, `idle` |
@@ -40,6 +41,7 @@ mod request_pairs;
 mod request_reply;
 mod sampler;
 mod schedule;
+pub(crate) mod streams;
 mod subscription_churn;
 
 use std::time::Duration;
@@ -157,6 +159,9 @@ pub(crate) fn run(scenario: &Scenario, load: &Load) -> Result<Outcome> {
         Shape::Flooded => flooded::run(scenario, load),
         Shape::Stream => imports::run_stream(scenario, load),
         Shape::Service(window) => imports::run_service(scenario, window, load),
+        Shape::Stored(stored) => {
+            Err(format!("{stored} restarts its server: use perf compare").into())
+        }
         Shape::Idle(count) => idle::run(scenario, count, load),
         Shape::Connect(count) => connection_churn::run(scenario, count, load),
         Shape::SubscriptionChurn(count) => {

@@ -6,11 +6,13 @@
 //! | module | content |
 //! | --- | --- |
 //! | `scanner`, `lengths` | counting of received messages |
+//! | `kept` | content of received messages |
 //! | `verify` | check that no message was lost, duplicated or changed |
 //! | `target` | server address and login |
 //! | `tls` | TLS handshake and records |
 //! | `websocket` | WebSocket handshake and frames |
 
+pub(crate) mod kept;
 pub(crate) mod lengths;
 pub(crate) mod scanner;
 pub(crate) mod target;

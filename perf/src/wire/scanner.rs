@@ -10,6 +10,7 @@
 //! module does not depend on sockets.
 
 use crate::Result;
+use crate::wire::kept::{self, Message};
 use crate::wire::lengths::MessageLengths;
 use crate::wire::verify::Checker;
 
@@ -44,6 +45,8 @@ pub(crate) struct Scanner {
     reads_sizes: bool,
     /// Reply subjects that have arrived, each followed by a blank. `None` if they are not kept.
     reply_subjects: Option<Vec<u8>>,
+    /// Messages that have arrived. The last may be incomplete. `None` if they are not kept.
+    kept: Option<Vec<u8>>,
     /// Whether bytes were skipped since the scanner last saw the start of a message.
     needs_realignment: bool,
     /// Buffer for a partially received control line.
@@ -83,6 +86,25 @@ impl Scanner {
             each.filter(|subject| !subject.is_empty()).for_each(visit);
             subjects.clear();
         }
+    }
+
+    /// Expects messages of any length, and keeps them.
+    pub(crate) fn keep_messages(&mut self) {
+        self.read_sizes();
+        self.kept = Some(Vec::new());
+    }
+
+    /// Calls `visit` for each kept message that has arrived since the last call.
+    ///
+    /// # Errors
+    /// Returns an error if a message is malformed, or if `visit` fails.
+    pub(crate) fn take_messages(
+        &mut self,
+        visit: impl FnMut(Message<'_>) -> Result<()>,
+    ) -> Result<()> {
+        self.kept
+            .as_mut()
+            .map_or(Ok(()), |bytes| kept::take_messages(bytes, visit))
     }
 
     /// Enables verification of all subsequent messages.
@@ -217,6 +239,9 @@ impl Scanner {
     fn take_missing<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
         let count = self.missing_bytes.min(bytes.len());
         self.missing_bytes -= count;
+        if let Some(kept) = &mut self.kept {
+            kept.extend_from_slice(&bytes[..count]);
+        }
         if count > 0 && self.missing_bytes == 0 {
             self.finish_message();
         }
@@ -244,6 +269,9 @@ impl Scanner {
             {
                 let size = line.rsplit(|byte| *byte == b' ').next().unwrap_or_default();
                 self.missing_bytes = str::from_utf8(size)?.parse::<usize>()? + 2;
+                if let Some(kept) = &mut self.kept {
+                    kept.extend_from_slice(&self.line);
+                }
                 if let Some(subjects) = &mut self.reply_subjects {
                     let sizes = 1 + usize::from(line.starts_with(b"H"));
                     let mut words = line.split(|byte| *byte == b' ').skip(3);

@@ -1,0 +1,276 @@
+//! Loads for JetStream: `js-publish-always` and others.
+//!
+//! All use the stream `S`, and those that read use its consumer `c`. `perf compare` calls [`fill`],
+//! restarts the server so that it reads from its files, and calls [`run`]. The [`state`] of the
+//! stream must then survive another restart.
+
+mod client;
+
+use std::time::Instant;
+
+use serde_json::{Value, json};
+
+use self::client::{
+    BATCH, Client, DIGITS, acknowledge, check_value, exchange, expect, sequence_of,
+};
+use super::meter::Meter;
+use super::sampler::Random;
+use super::{Load, Stop};
+use crate::report::Outcome;
+use crate::scenario::{Job, Scenario, Stored};
+use crate::{Result, cpu};
+
+/// Index of the client that consumes. Publishers have lower ones.
+const READER: usize = 1000;
+/// Largest mean size of a payload. Several loads store a fixed number of messages.
+const PAYLOAD_BYTES_MAX: usize = 4096;
+/// A second in the unit of the API.
+const SECOND: u64 = 1_000_000_000;
+
+/// Returns the number of messages that the stream has before the measurement.
+fn backlog(job: Job) -> u64 {
+    match job {
+        Job::Publish | Job::Memory | Job::Waiting(_) => 0,
+        Job::Queue | Job::Put | Job::Get => 20_000,
+        Job::Pull | Job::Replay => 200_000,
+        Job::Start | Job::Recover => 1_000_000,
+    }
+}
+
+/// Returns whether the stream is a key-value store, with a key for each message of the backlog.
+fn has_keys(job: Job) -> bool {
+    matches!(job, Job::Put | Job::Get | Job::Start | Job::Recover)
+}
+
+/// Creates the stream, unless it exists.
+fn create(job: Job, load: &Load) -> Result<()> {
+    let config = json!({
+        "name": "S",
+        "subjects": ["s.>"],
+        "storage": if job == Job::Memory { "memory" } else { "file" },
+        "retention": if job == Job::Queue { "workqueue" } else { "limits" },
+        "discard": if has_keys(job) { "new" } else { "old" },
+        "max_msgs_per_subject": if has_keys(job) { 1 } else { -1 },
+        "allow_direct": has_keys(job),
+        "allow_rollup_hdrs": has_keys(job),
+    });
+    Client::connect(load, READER + 1)?
+        .call("STREAM.CREATE.S", &config)
+        .map(drop)
+}
+
+/// Creates the stream with its backlog.
+///
+/// # Errors
+/// Returns an error if the size of the payloads is not possible, or the server refuses anything.
+pub(crate) fn fill(scenario: &Scenario, job: Job, load: &Load) -> Result<()> {
+    if !(DIGITS..=PAYLOAD_BYTES_MAX).contains(&scenario.payload_bytes) || load.is_verified {
+        let sizes = format!("{DIGITS} to {PAYLOAD_BYTES_MAX} bytes");
+        return Err(format!("it needs payloads of {sizes}, and no --verify").into());
+    }
+    create(job, load)?;
+    let mut requesters = Requesters::connect(scenario, job, load, (1, 2000))?;
+    requesters.last_sequence = 0;
+    requesters.publish(Stop::Messages(backlog(job))).map(drop)
+}
+
+/// Returns the number of messages in the stream, and its last sequence.
+///
+/// # Errors
+/// Returns an error if the server does not have the stream.
+pub(crate) fn state(load: &Load) -> Result<(u64, u64)> {
+    let info = Client::connect(load, READER + 2)?.call("STREAM.INFO.S", &Value::Null)?;
+    let number = |name: &str| info["state"][name].as_u64();
+    Ok(number("messages")
+        .zip(number("last_seq"))
+        .ok_or("the stream has no state")?)
+}
+
+/// Measures a server that was `started` with the stream of [`fill`].
+///
+/// # Errors
+/// Returns an error if the server refuses, loses or changes a message.
+pub(crate) fn run(
+    scenario: &Scenario,
+    stored: Stored,
+    load: &Load,
+    started: Instant,
+) -> Result<Outcome> {
+    let job = stored.job;
+    let clients = match job {
+        Job::Publish | Job::Memory => (2, 500),
+        Job::Waiting(count) => (count, 1),
+        Job::Put | Job::Get => (4, 16),
+        Job::Queue | Job::Pull | Job::Replay | Job::Start | Job::Recover => (1, BATCH),
+    };
+    if job == Job::Memory {
+        create(job, load)?;
+    }
+    let mut requesters = Requesters::connect(scenario, job, load, clients)?;
+    match job {
+        Job::Publish | Job::Memory | Job::Waiting(_) | Job::Put => {
+            requesters.publish(load.warm_up())?
+        }
+        Job::Get => requesters.get(load.warm_up())?,
+        Job::Queue | Job::Pull | Job::Replay | Job::Start | Job::Recover => 0,
+    };
+    let meter = Meter::begin(load)?;
+    let counted = match job {
+        Job::Publish | Job::Memory | Job::Waiting(_) | Job::Put => requesters.publish(load.stop)?,
+        Job::Get => requesters.get(load.stop)?,
+        Job::Queue => work(&mut requesters, load)?,
+        Job::Pull | Job::Replay => read(job, load)?,
+        Job::Start | Job::Recover => requesters.get(Stop::Messages(100)).map(|_| backlog(job))?,
+    };
+    let mut outcome = meter.end(scenario, counted, counted)?;
+    if let Some(pid) = load.server_pid.filter(|_| stored.is_start()) {
+        let split = cpu::split_cpu_time(pid)?;
+        (outcome.server_user, outcome.server_system) = (Some(split.user), Some(split.system));
+        (outcome.server_time, outcome.elapsed) = (Some(cpu::cpu_time(pid)?), started.elapsed());
+    }
+    let last = requesters.last_sequence;
+    let messages = if backlog(job) == 0 {
+        last
+    } else {
+        backlog(job)
+    };
+    expect("messages and last sequence", state(load)?, (messages, last))?;
+    Ok(outcome)
+}
+
+/// Clients that publish messages or get values.
+struct Requesters {
+    job: Job,
+    clients: Vec<Client>,
+    /// Maximum number of requests in flight for each client.
+    window: u64,
+    payload_bytes: usize,
+    random: Random,
+    last_sequence: u64,
+}
+
+impl Requesters {
+    fn connect(
+        scenario: &Scenario,
+        job: Job,
+        load: &Load,
+        (count, window): (usize, u64),
+    ) -> Result<Self> {
+        let clients = (0..count).map(|index| Client::connect(load, index));
+        Ok(Requesters {
+            job,
+            clients: clients.collect::<Result<_>>()?,
+            window,
+            payload_bytes: scenario.payload_bytes,
+            random: Random::seeded(),
+            last_sequence: backlog(job),
+        })
+    }
+
+    /// Publishes values of keys, or numbered messages of varied sizes to 10 000 subjects. Returns
+    /// their number. The answers must name each new sequence once.
+    fn publish(&mut self, stop: Stop) -> Result<u64> {
+        let (first, keys, mean) = (
+            self.last_sequence + 1,
+            backlog(self.job),
+            self.payload_bytes,
+        );
+        let push = |client: &mut Client| {
+            let number = self.last_sequence;
+            self.last_sequence += 1;
+            if has_keys(self.job) {
+                // The prime visits each key once while the store is filled.
+                let key = match number < keys {
+                    true => number * 7919 % keys,
+                    false => self.random.below(keys as usize) as u64,
+                };
+                return client.push(
+                    format_args!("s.{}.device.{}", key % 1000, key / 1000),
+                    key,
+                    mean,
+                );
+            }
+            let spread = (2 * mean / 3).min(mean - DIGITS);
+            let size = mean - spread + self.random.below(2 * spread + 1);
+            let (site, device) = (self.random.below(10), self.random.below(1000));
+            client.push(
+                format_args!("s.{site}.device.{device}.temperature"),
+                number,
+                size,
+            );
+        };
+        let mut sequences = Vec::new();
+        let count = exchange(&mut self.clients, self.window, stop, push, |answer| {
+            sequences.push(sequence_of(answer.payload)?);
+            Ok(())
+        })?;
+        sequences.sort();
+        for (found, wanted) in sequences.into_iter().zip(first..) {
+            expect("acknowledged sequence", found, wanted)?;
+        }
+        Ok(count)
+    }
+
+    /// Gets the values of random keys, and returns their number.
+    fn get(&mut self, stop: Stop) -> Result<u64> {
+        let push = |client: &mut Client| {
+            let key = self.random.below(backlog(self.job) as usize) as u64;
+            let (site, device) = (key % 1000, key / 1000);
+            client.push(
+                format_args!("$JS.API.DIRECT.GET.S.s.{site}.device.{device}"),
+                key,
+                0,
+            );
+        };
+        exchange(&mut self.clients, self.window, stop, push, check_value)
+    }
+}
+
+/// Creates the consumer, and returns a client for it.
+fn consumer(job: Job, load: &Load) -> Result<Client> {
+    let config = match job {
+        Job::Replay => json!({"name": "c", "ack_policy": "none", "mem_storage": true}),
+        _ => json!({"durable_name": "c", "ack_policy": "explicit", "ack_wait": 120 * SECOND}),
+    };
+    let mut client = Client::connect(load, READER)?;
+    client.call(
+        "CONSUMER.CREATE.S.c",
+        &json!({"stream_name": "S", "config": config}),
+    )?;
+    Ok(client)
+}
+
+/// Reads the whole stream, and returns the number of its messages.
+fn read(job: Job, load: &Load) -> Result<u64> {
+    let (mut client, count) = (consumer(job, load)?, backlog(job));
+    if job == Job::Replay {
+        client.fetch(0..count, |_, _| {})?;
+    } else {
+        client.fetch(0..count, acknowledge)?;
+        client.wait_for_floor(count)?;
+    }
+    Ok(count)
+}
+
+/// Publishes and finishes batches of jobs, and returns their number.
+fn work(publisher: &mut Requesters, load: &Load) -> Result<u64> {
+    let (mut worker, begin, mut done) = (consumer(Job::Queue, load)?, Instant::now(), 0);
+    while match load.stop {
+        Stop::After(time) => begin.elapsed() < time,
+        Stop::Messages(count) => done < count,
+    } {
+        publisher.publish(Stop::Messages(BATCH))?;
+        let (mut replies, mut bytes) = (Vec::new(), Vec::new());
+        worker.fetch(done..done + BATCH, |reply, _| {
+            replies.push(reply.to_owned())
+        })?;
+        while !replies.is_empty() {
+            let next = publisher.random.below(replies.len());
+            acknowledge(&replies.swap_remove(next), &mut bytes);
+        }
+        worker.flush(&bytes)?;
+        done += BATCH;
+    }
+    worker.wait_for_floor(done)?;
+    Ok(done)
+}

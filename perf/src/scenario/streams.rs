@@ -1,0 +1,75 @@
+//! Names of the loads for JetStream, such as `js-publish-always` or `js-pull-2m`.
+
+use std::fmt;
+
+use crate::demands::SyncInterval;
+
+/// Load that uses a stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Stored {
+    pub(crate) job: Job,
+    pub(crate) sync: SyncInterval,
+}
+
+/// What the clients do with the stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Job {
+    /// Two publishers with 500 messages in flight each.
+    Publish,
+    /// The same with a stream in memory.
+    Memory,
+    /// This number of publishers, which wait for each acknowledgement.
+    Waiting(usize),
+    /// A durable consumer reads and acknowledges all messages.
+    Pull,
+    /// An ordered consumer reads all messages.
+    Replay,
+    /// Jobs are published, pulled, and acknowledged out of order, behind a backlog.
+    Queue,
+    /// Four clients overwrite random keys, with 16 requests in flight each.
+    Put,
+    /// The same clients read random keys.
+    Get,
+    /// The server starts with a million subjects, after an orderly stop.
+    Start,
+    /// The same after a kill.
+    Recover,
+}
+
+const JOBS: [(&str, Job); 11] = [
+    ("publish", Job::Publish),
+    ("memory", Job::Memory),
+    ("sync1", Job::Waiting(1)),
+    ("sync64", Job::Waiting(64)),
+    ("pull", Job::Pull),
+    ("replay", Job::Replay),
+    ("queue", Job::Queue),
+    ("put", Job::Put),
+    ("get", Job::Get),
+    ("start", Job::Start),
+    ("recover", Job::Recover),
+];
+
+impl Stored {
+    /// Returns `None` if `text` names another kind of load.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let (job, sync) = text.strip_prefix("js-")?.split_once('-')?;
+        let mut intervals = [SyncInterval::Always, SyncInterval::TwoMinutes].into_iter();
+        Some(Stored {
+            job: JOBS.iter().find(|(name, _)| *name == job)?.1,
+            sync: intervals.find(|it| it.name() == sync)?,
+        })
+    }
+
+    /// Returns whether the load measures the start of the server.
+    pub(crate) fn is_start(self) -> bool {
+        matches!(self.job, Job::Start | Job::Recover)
+    }
+}
+
+impl fmt::Display for Stored {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (job, _) = JOBS.iter().find(|it| it.1 == self.job).ok_or(fmt::Error)?;
+        write!(f, "js-{job}-{}", self.sync.name())
+    }
+}
