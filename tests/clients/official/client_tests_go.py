@@ -11,34 +11,59 @@ import pathlib
 import re
 import subprocess
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 MODULE = pathlib.Path(__file__).resolve().parents[3] / "tests/clients"
 BUILT = MODULE.parent.parent / "target/clients"
 
-# Packages with tests that need a server.
-PACKAGES = {"core": "github.com/nats-io/nats.go/test", "services": "github.com/nats-io/nats.go/micro/test"}
+# Packages with tests that need a server. `core` includes the older interface to JetStream.
+PACKAGES = {
+    "core": "github.com/nats-io/nats.go/test",
+    "jetstream": "github.com/nats-io/nats.go/jetstream/test",
+    "services": "github.com/nats-io/nats.go/micro/test",
+}
 
 # Features that this server does not have, with a regular expression for the names of their tests.
 LEFT_OUT = {
-    "JetStream": "JetStream|KeyValue|Object|TTL|DeleteMarker|^Test(AccountInfo|ConnectedDomain|ConsumersLister|"
-                 "ListKeys|PublishAsync|Pull|PurgeStream|Stream(Config|Info|Lister|Name))",
+    "JetStream in a cluster": "_WithCluster$|StreamInfoAlternates$|TestJetStream(ConsumerConfigReplicasAndMemStorage|"
+                              "ConsumerReplicasOption|PullSubscribeOptions|PullSubscribeFetchContext)$",
+    "leaf nodes": "CrossDomains$",
+    "reset of consumers": "ResetConsumer",
+    "priority policy `prioritized`": "TestConsumerPrioritized$",
+    "sources with their own consumer": "TestStreamSourceWithConsumer$",
+    "repeated schedules": "Schedule(Every|Cron|Source|TTL|TimeZone|Rollup)|TestPublishAsyncWithSchedule$",
     "accounts and JWT": "SystemAccount|RemoteAccount|AccountMaxConnections|AuthExpired|JWT|UserCredential|"
-                        "^Test(ReconnectMissingCredentials|UserInfoHandler)$",
-    "servers without headers": "^TestNoHeaderSupport$",
+                        "Test(ReconnectMissingCredentials|UserInfoHandler)$",
+    "servers without headers": "TestNoHeaderSupport$",
 }
+
+# Subtests that need JetStream in a cluster, by the name of their test. The other subtests run.
+CLUSTER_SUBTESTS = {
+    "core.TestJetStreamManagement_GetMsg": "3-node",
+    "core.TestJetStream_ClusterMultipleSubscribe": "n=[2-9]",
+}
+
+# Regular expression for the names of the tests of JetStream.
+JETSTREAM = (
+    r"^jetstream\.|JetStream|KeyValue|Object|TTL|DeleteMarker|Test(AccountInfo|ConnectedDomain|ConsumersLister|"
+    "ListKeys|PublishAsync|Pull|PurgeStream|Stream(Config|Info|Lister|Name))"
+)
 
 # Regular expression for the names of the tests that need a cluster, except those of JetStream.
 CLUSTER = (
-    "^Test(ConnectedClusterName|DiscoveredServersFromTLSInfo|GetClientID|IgnoreDiscoveredServers|"
+    "Test(ConnectedClusterName|DiscoveredServersFromTLSInfo|GetClientID|IgnoreDiscoveredServers|"
     "MaxConnectionsReconnect|NewServers|RemoteAccountKeptAcrossAsyncInfo|RequestMsgRaceAsyncInfo|"
     "ServerPoolUpdatedWhenRouteGoesAway|UserCredentialsChainedFileNotFoundError|WSGossipAndReconnect)$"
 )
 
 # Tests that fail, with the reason.
-KNOWN_FAILURES = {"TestOptions": "the server must start again within 0.1 s, which a busy machine exceeds"}
+KNOWN_FAILURES = {"core.TestOptions": "the server must start again within 0.1 s, which a busy machine exceeds"}
 
-# Time for all tests of a package.
-TIMEOUT = "20m"
+# Time limit for one test.
+TIMEOUT = "5m"
+
+# Number of JetStream tests that run at once. They mostly wait, and use no fixed ports.
+PARALLEL = 6
 
 # Port of the service, in the network of the tests.
 PORT = 4222
@@ -66,22 +91,23 @@ def servers(options: argparse.Namespace) -> Iterator[None]:
 
 
 def test_names() -> list[str]:
-    """Returns the names of all tests."""
-    return [name for package in PACKAGES for name in tests_of(package)]
+    """Returns the names of all tests, as `PACKAGE.TEST`."""
+    return [f"{package}.{name}" for package in PACKAGES
+            for name in output_of([str(BUILT / f"{package}.test"), "-test.list", "^Test"]).split()]
 
 
 def run(chosen: list[str], verbose: bool) -> dict[str, str]:
     """Runs tests. Returns the result of each: PASS, FAIL or SKIP."""
-    results: dict[str, str] = {}
-    for package in PACKAGES:
-        results |= run_package(package, [name for name in tests_of(package) if name in chosen], verbose)
-    return results
+    results = {test: run_test(test, verbose) for test in chosen if not re.search(JETSTREAM, test)}
+    rest = [test for test in chosen if test not in results]
+    with ThreadPoolExecutor(PARALLEL) as pool:
+        return results | dict(zip(rest, pool.map(lambda test: run_test(test, verbose), rest), strict=True))
 
 
 @functools.cache
-def tests_of(package: str) -> list[str]:
-    """Returns the names of the tests of a package."""
-    return output_of([str(BUILT / f"{package}.test"), "-test.list", "^Test"]).split()
+def folder_of(package: str) -> str:
+    """Returns the folder with the source of a package."""
+    return output_of(["go", "-C", str(MODULE), "list", "-f", "{{.Dir}}", PACKAGES[package]]).strip()
 
 
 def output_of(command: list[str]) -> str:
@@ -89,27 +115,17 @@ def output_of(command: list[str]) -> str:
     return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
 
 
-def run_package(package: str, chosen: list[str], verbose: bool) -> dict[str, str]:
-    """Runs tests of a package."""
-    if not chosen:
-        return {}
-    # A test without a result has ended the process, or was still running at its end.
-    results = dict.fromkeys(chosen, "FAIL")
-    folder = output_of(["go", "-C", str(MODULE), "list", "-f", "{{.Dir}}", PACKAGES[package]]).strip()
-    command = [str(BUILT / f"{package}.test"), "-test.v", f"-test.timeout={TIMEOUT}"]
-    command += [f"-test.run=^({'|'.join(chosen)})$"]
+def run_test(test: str, verbose: bool) -> str:
+    """Runs a test in a process of its own, so that a panic ends no other test."""
+    package, _, name = test.partition(".")
+    command = [str(BUILT / f"{package}.test"), "-test.v", f"-test.timeout={TIMEOUT}", f"-test.run=^{name}$"]
+    if test in CLUSTER_SUBTESTS:
+        command += [f"-test.skip={name}/{CLUSTER_SUBTESTS[test]}"]
     environment = {**os.environ, "TESTER_NATS_URL": f"nats://localhost:{PORT}"}
-    with subprocess.Popen(command, cwd=folder, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                          text=True, errors="replace") as tests:
-        output: list[str] = []
-        for line in tests.stdout or ():
-            output.append(line)
-            end = re.match(r"--- (PASS|FAIL|SKIP): (\w+) ", line)
-            if end:
-                results[end[2]] = end[1]
-            if verbose or (end and end[1] == "FAIL"):
-                print("".join(output), end="", flush=True)
-            if verbose or end:
-                output = []
-        print("".join(output), end="", flush=True)
-    return results
+    done = subprocess.run(command, cwd=folder_of(package), env=environment, stdout=subprocess.PIPE,
+                          stderr=subprocess.STDOUT, text=True, errors="replace", check=False)
+    end = re.search(r"^--- (PASS|SKIP): ", done.stdout, re.MULTILINE)
+    result = end[1] if end and not done.returncode else "FAIL"
+    if verbose or result == "FAIL":
+        print(f"{test}:\n{done.stdout}", end="", flush=True)
+    return result

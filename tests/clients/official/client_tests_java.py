@@ -28,10 +28,14 @@ RESOURCES = FOLDER / "src/test/resources"
 
 # Features that this server does not have, with a regular expression for the names of their tests.
 LEFT_OUT = {
-    "JetStream": "JetStream|JsCluster|KeyValue|ObjectStore|Simplification|PublishTests#testUtf8Subjects",
+    "JetStream in a cluster": "JsCluster",
+    "leaf nodes": "#test(ObjectStoreDomains|KeyValueMirrorCrossDomains)$",
     "accounts and JWT": "JWT|Jwt|AuthTests#test(CloseOnReconnectWithSameError|ReconnectAfter|ReconnectWithAuth|"
                         "ThatAuthErrorIsCleared)|testForceReconnectWithAccount",
 }
+
+# Regular expression for the names of the tests of JetStream.
+JETSTREAM = r"JetStream|JsCluster|KeyValue|ObjectStore|Simplification|^api\.|PublishTests#testUtf8Subjects"
 
 # Regular expression for the names of the tests that need a cluster.
 CLUSTER = "#test(ReconnectNoIPTLSConnection|ForceReconnect(WithAccount|QueueBehaviorCheck)?|RunInJsCluster)$"
@@ -50,6 +54,9 @@ CLASS_TIMEOUT = 600
 
 def build() -> None:
     """Compiles the tests. Maven downloads them and their libraries."""
+    compiled_from = BUILT / PROJECT.name
+    if compiled_from.exists() and compiled_from.read_text() == PROJECT.read_text():
+        return
     shutil.rmtree(BUILT, ignore_errors=True)
     command = ["mvn", "--quiet", "--file", str(PROJECT), "dependency:copy-dependencies"]
     subprocess.run([*command, f"-DoutputDirectory={LIBRARIES}"], check=True)
@@ -60,6 +67,7 @@ def build() -> None:
     files = [str(path) for path in SOURCES.rglob("*.java")]
     options = ["-nowarn", "-proc:none", "-encoding", "UTF-8", "-d", str(CLASSES), "-cp", class_path()]
     subprocess.run(["javac", *options, *files], check=True)
+    shutil.copy(PROJECT, compiled_from)
 
 
 def class_path() -> str:
@@ -96,6 +104,8 @@ def servers(options: argparse.Namespace) -> Iterator[None]:
         program.write_text(PROGRAM.format(defaults=defaults, server=server))
         program.chmod(0o755)
         os.environ["nats_server_path"] = str(program)
+        # The tests leave their streams in the temporary folder.
+        os.environ["TMPDIR"] = folder
         yield
 
 
@@ -104,7 +114,7 @@ def test_names() -> list[str]:
     names = []
     for path in sorted(SOURCES.rglob("*.java")):
         text = path.read_text()
-        if re.search(r"TestServer\(|runIn\w*Server", text):
+        if re.search(r"TestServer\(|runIn\w*Server|jsServer\.run", text):
             test = r"@(?:Parameterized)?Test\b.*?\bvoid (\w+)\("
             names += [f"{path.parent.name}.{path.stem}#{name}" for name in re.findall(test, text, re.DOTALL)]
     return names
@@ -125,6 +135,7 @@ def run_class(name: str, methods: list[str], verbose: bool) -> dict[str, str]:
     full_name = str(source.relative_to(SOURCES).with_suffix("")).replace("/", ".")
     with tempfile.TemporaryDirectory() as reports:
         command = ["java", f"-Djunit.jupiter.execution.timeout.default={TEST_TIMEOUT}", "-cp", class_path()]
+        command += ["-XX:TieredStopAtLevel=1", f"-Djava.io.tmpdir={os.environ['TMPDIR']}"]
         command += ["org.junit.platform.console.ConsoleLauncher", "execute", "--disable-banner", "--details=tree"]
         command += [f"--select-class={full_name}", f"--reports-dir={reports}"]
         command += [f"--include-methodname=.*[.#]({'|'.join(methods)})"]

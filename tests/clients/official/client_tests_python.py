@@ -26,10 +26,12 @@ PYTHON = ROOT / "target/client-tests-venv/bin/python"
 
 # Tests that cannot run, with a regular expression for their names.
 LEFT_OUT = {
-    "JetStream": "^test_js",
     "accounts and JWT": "JWT",
     "key files that are not in the package": "ClientNkeysAuthTest",
 }
+
+# Regular expression for the names of the tests of JetStream.
+JETSTREAM = "^test_js"
 
 # Regular expression for the names of the tests that need a cluster.
 CLUSTER = "::ClusterDiscovery"
@@ -42,9 +44,10 @@ TIMEOUT = "20m"
 
 
 def build() -> None:
-    """Installs nats-py, pytest and aiohttp for WebSocket, and unpacks the tests."""
+    """Installs nats-py, pytest, aiohttp for WebSocket and aiofiles for objects, and unpacks the tests."""
     package = f"nats-py=={VERSION}"
     install = [str(ROOT / "scripts/venv"), "client-tests", package, "pytest==9.2.0", "aiohttp==3.14.5"]
+    install += ["aiofiles==25.1.0"]
     subprocess.run(install, stdout=subprocess.DEVNULL, check=True)
     archive = BUILT / f"nats_py-{VERSION}.tar.gz"
     if not archive.exists():
@@ -53,6 +56,9 @@ def build() -> None:
     shutil.rmtree(BUILT / "tests", ignore_errors=True)
     subprocess.run(["tar", "-xf", archive, "--strip-components=1", f"nats_py-{VERSION}/tests"], cwd=BUILT, check=True)
     shutil.copy(FIXTURES / "fixtures.py", BUILT / "tests/utils.py")
+    # Some tests store these files of their project as objects.
+    for name in ["README.md", "pyproject.toml"]:
+        (BUILT / "tests" / name).write_text("# Content of an object\n")
 
 
 @contextlib.contextmanager

@@ -10,7 +10,7 @@ import pathlib
 import shlex
 import ssl
 import tempfile
-import unittest
+import unittest.mock  # A test uses this module without importing it.
 from collections.abc import Awaitable, Callable
 from typing import ClassVar
 
@@ -21,7 +21,7 @@ COMMAND = shlex.split(os.environ["TEST_SERVER"])
 # Folder with the certificates of scripts/certs.
 CERTS = os.environ["TEST_CERTS"]
 # Time limit in seconds for one test.
-TIMEOUT = 30
+TIMEOUT = 60
 
 FIRST_USER = 'authorization { user: "foo", password: "bar" }\n'
 SECOND_USER = 'authorization { user: "hoge", password: "fuga" }\n'
@@ -32,6 +32,21 @@ authorization {
         { user: guest, password: guest }
         { user: bar, password: bar, permissions: { subscribe: { deny: [foo] } } }
     ]
+}
+"""
+# @STORE@ stands for a new folder.
+JETSTREAM = 'jetstream { store_dir: "@STORE@" }\n'
+JETSTREAM_WITH_LIMITS = """
+jetstream { store_dir: "@STORE@", domain: test-domain }
+no_auth_user: limited
+accounts {
+    LIMITED {
+        users: [{ user: limited, password: limited }]
+        jetstream {
+            max_memory: 64MB, max_store: 32MB, max_streams: 10, max_consumers: 20, max_ack_pending: 100
+            memory_max_stream_bytes: 2048, store_max_stream_bytes: 4096, max_bytes_required: true
+        }
+    }
 }
 """
 
@@ -64,6 +79,9 @@ def async_test(test: Callable[[unittest.TestCase], Awaitable[None]]) -> Callable
     return lambda case: asyncio.run(asyncio.wait_for(test(case), TIMEOUT))
 
 
+async_long_test = async_test
+
+
 class Fixture(unittest.TestCase):
     """Test case that has new servers for each test."""
 
@@ -79,7 +97,7 @@ class Fixture(unittest.TestCase):
         self.server_pool: list[Server] = []
         for port, text in self.configs.items():
             config = pathlib.Path(folder, f"{port}.conf")
-            config.write_text(f"port: {port}\n{text}")
+            config.write_text(f"port: {port}\n{text}".replace("@STORE@", f"{folder}/{port}"))
             flags = cluster_flags(port, min(self.configs)) if self.is_cluster else []
             server = Server([*COMMAND, "-c", str(config), *flags], port)
             self.addCleanup(stop, server)
@@ -101,6 +119,8 @@ def fixture(configs: dict[int, str], is_cluster: bool = False, running: int | No
 
 
 SingleServerTestCase = fixture({4222: ""})
+SingleJetStreamServerTestCase = fixture({4222: JETSTREAM})
+SingleJetStreamServerLimitsTestCase = fixture({4222: JETSTREAM_WITH_LIMITS})
 NoAuthUserServerTestCase = fixture({4555: DEFAULT_USER})
 MultiServerAuthTestCase = fixture({4223: FIRST_USER, 4224: SECOND_USER})
 MultiServerAuthTokenTestCase = fixture({4223: token("token"), 4224: token("token"), 4225: token("secret")})

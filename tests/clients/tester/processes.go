@@ -7,7 +7,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 
 	"github.com/synadia-io/orbit.go/ntf/backend"
@@ -180,21 +179,10 @@ func (n *node) configuration() string {
 func (n *node) write(plan *backend.NodePlan) error {
 	config := backend.File{
 		Path: filepath.Join(plan.Dir, "server.conf"),
-		Data: []byte(withoutDefaultAccounts(string(plan.Config))),
+		Data: plan.Config,
 		Mode: 0o600,
 	}
 	return writeFiles(n.folder, append(plan.Files, config))
-}
-
-// withoutDefaultAccounts removes the accounts that the service adds to each configuration. Tests that
-// need accounts define others.
-func withoutDefaultAccounts(config string) string {
-	start := strings.Index(config, "accounts {\n\tUSERS1 {")
-	if start < 0 {
-		return config
-	}
-	config = strings.Replace(config[:start], `system_account: "$SYS"`, "", 1)
-	return strings.Replace(config, "no_auth_user: user1", "", 1)
 }
 
 // start starts the process.
