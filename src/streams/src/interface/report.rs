@@ -15,6 +15,8 @@ pub struct ReportRequest {
     pub with_streams: bool,
     /// Whether the consumers of the listed streams are listed.
     pub with_consumers: bool,
+    /// Most streams, and most consumers in all, that are listed.
+    pub items_max: Option<usize>,
 }
 
 /// State of all streams.

@@ -1,0 +1,135 @@
+//! The messages that a consumer has not delivered yet.
+
+use std::collections::BTreeSet;
+
+use crate::api::{ConsumerConfig, DeliverPolicy};
+use crate::filter::Filter;
+use crate::format::{Entry, Position, SEQUENCE_MAX};
+use crate::store::{Fault, Store};
+
+/// Finds the next new message of a consumer, and keeps the exact number of those that remain.
+#[derive(Default)]
+pub(super) struct Cursor {
+    filter: Filter,
+    /// The remaining last messages of the subjects, for `last_per_subject`. They come first.
+    initial: BTreeSet<u64>,
+    /// All matching messages from this sequence on remain.
+    next: u64,
+    remaining: u64,
+}
+
+/// Returns the position of a new consumer. `has_history` tells whether a subject can have more
+/// than one message.
+pub(super) async fn start(
+    config: &ConsumerConfig,
+    store: &mut Store,
+    has_history: bool,
+) -> Result<Position, Fault> {
+    let end = store.last() + 1;
+    let wanted = match config.deliver_policy {
+        DeliverPolicy::All | DeliverPolicy::LastPerSubject => 0,
+        DeliverPolicy::New => end,
+        DeliverPolicy::Last if config.filters().is_empty() => store.last(),
+        DeliverPolicy::Last => store
+            .last_matching(&Filter::new(config.filters()))
+            .await?
+            .map_or(0, |last| last.sequence),
+        DeliverPolicy::ByStartSequence => config.opt_start_seq.min(SEQUENCE_MAX),
+        DeliverPolicy::ByStartTime => {
+            store
+                .sequence_at(config.opt_start_time.unwrap_or_default().0)
+                .await?
+        }
+    };
+    let before = wanted.max(store.first().await?.map_or(end, |first| first.sequence)) - 1;
+    let skips_history = has_history && config.deliver_policy == DeliverPolicy::LastPerSubject;
+    Ok(Position {
+        consumer_sequence: 0,
+        stream_sequence: before,
+        floor: before,
+        only_last_until: if skips_history { store.last() } else { 0 },
+    })
+}
+
+impl Cursor {
+    /// Counts the messages behind a position.
+    pub(super) async fn new(
+        filter: Filter,
+        position: Position,
+        store: &mut Store,
+    ) -> Result<Self, Fault> {
+        let mut initial = BTreeSet::new();
+        if position.only_last_until > position.stream_sequence {
+            let last = store
+                .last_per_subject(&filter, position.only_last_until)
+                .await?;
+            initial = last
+                .into_iter()
+                .filter(|sequence| *sequence > position.stream_sequence)
+                .collect();
+        }
+        let next = position.stream_sequence.max(position.only_last_until) + 1;
+        let remaining = initial.len() as u64 + store.count(next, &filter).await?;
+        Ok(Self {
+            filter,
+            initial,
+            next,
+            remaining,
+        })
+    }
+
+    pub(super) fn filter(&self) -> &Filter {
+        &self.filter
+    }
+
+    pub(super) fn remaining(&self) -> u64 {
+        self.remaining
+    }
+
+    /// Returns whether a matching message is still to be delivered.
+    pub(super) fn contains(&self, sequence: u64) -> bool {
+        sequence >= self.next || self.initial.contains(&sequence)
+    }
+
+    /// Counts a new matching message.
+    #[inline]
+    pub(super) fn note_added(&mut self, sequence: u64) {
+        if sequence >= self.next {
+            if self.remaining == 0 {
+                self.next = sequence;
+            }
+            self.remaining += 1;
+        }
+    }
+
+    /// Notes that a matching message has left the stream.
+    #[inline]
+    pub(super) fn note_removed(&mut self, sequence: u64) {
+        self.remaining -= u64::from(sequence >= self.next || self.initial.remove(&sequence));
+    }
+
+    /// Notes that all messages have left the stream.
+    pub(super) fn clear(&mut self) {
+        self.initial.clear();
+        self.remaining = 0;
+    }
+
+    /// Returns the next message.
+    pub(super) async fn peek(&mut self, store: &mut Store) -> Result<Option<Entry>, Fault> {
+        match self.initial.first() {
+            _ if self.remaining == 0 => Ok(None),
+            Some(sequence) => store.entry(*sequence).await,
+            None => Ok(store
+                .next(self.next, &self.filter)
+                .await?
+                .inspect(|entry| self.next = entry.sequence)),
+        }
+    }
+
+    /// Moves behind the message that [`peek`](Self::peek) has returned.
+    #[inline]
+    pub(super) fn advance(&mut self) {
+        self.next += u64::from(self.initial.pop_first().is_none());
+        self.remaining -= 1;
+    }
+}

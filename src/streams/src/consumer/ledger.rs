@@ -1,0 +1,347 @@
+//! What a consumer has delivered, and which of those messages are still open.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+
+use crate::format::{Batch, Position, Unacknowledged};
+use crate::interface::Nanos;
+use crate::runtime::NEVER;
+
+/// Value of [`Unacknowledged::due`] for a message in the queue of redeliveries.
+const QUEUED: Nanos = 0;
+
+/// The durable state of a consumer.
+///
+/// A message is *open* from its delivery until it is acknowledged, removed or *given up* after
+/// `max_deliver` attempts.
+#[derive(Default)]
+pub(super) struct Ledger {
+    position: Position,
+    open: BTreeMap<u64, Unacknowledged>,
+    /// Messages that are given up, in a stream where a late acknowledgement still removes them.
+    given_up: BTreeMap<u64, Unacknowledged>,
+    /// Number of open messages with more than one delivery.
+    redelivered: u64,
+    /// Times and sequences. An item is outdated if its message has another time or is not open.
+    deadlines: BinaryHeap<Reverse<(Nanos, u64)>>,
+    latest_deadline: Nanos,
+    /// Messages to deliver again. An item is outdated unless its message is [`QUEUED`].
+    queue: VecDeque<u64>,
+    /// The position in the journal, or `None` if the journal does not have the consumer.
+    written: Option<Position>,
+    /// Messages up to the written position whose state has changed.
+    changed: Vec<u64>,
+}
+
+impl Ledger {
+    pub(super) fn new(
+        position: Position,
+        unacknowledged: BTreeMap<u64, Unacknowledged>,
+        is_written: bool,
+    ) -> Self {
+        let delivered = unacknowledged
+            .into_iter()
+            .filter(|(sequence, _)| *sequence <= position.stream_sequence);
+        let (given_up, open) = delivered.partition(|(_, message)| message.consumer_sequence == 0);
+        let mut ledger = Self {
+            position,
+            open,
+            given_up,
+            written: is_written.then_some(position),
+            ..Self::default()
+        };
+        ledger.redelivered = ledger
+            .open
+            .values()
+            .filter(|open| open.deliveries > 1)
+            .count() as u64;
+        ledger
+            .open
+            .values_mut()
+            .for_each(|open| open.due = open.due.max(1));
+        ledger.rebuild_deadlines();
+        ledger
+    }
+
+    pub(super) fn position(&self) -> Position {
+        self.position
+    }
+
+    pub(super) fn open_count(&self) -> u64 {
+        self.open.len() as u64
+    }
+
+    pub(super) fn redelivered_count(&self) -> u64 {
+        self.redelivered
+    }
+
+    pub(super) fn get(&self, sequence: u64) -> Option<&Unacknowledged> {
+        self.open.get(&sequence)
+    }
+
+    /// Returns the open and the given-up messages.
+    pub(super) fn unacknowledged(&self) -> impl Iterator<Item = (u64, Unacknowledged)> {
+        self.open
+            .iter()
+            .chain(&self.given_up)
+            .map(|(sequence, message)| (*sequence, *message))
+    }
+
+    pub(super) fn is_unacknowledged(&self, sequence: u64) -> bool {
+        self.open.contains_key(&sequence) || self.given_up.contains_key(&sequence)
+    }
+
+    pub(super) fn first_unacknowledged(&self) -> Option<u64> {
+        self.open
+            .keys()
+            .take(1)
+            .chain(self.given_up.keys().take(1))
+            .min()
+            .copied()
+    }
+
+    /// Returns the consumer sequence before the first open message.
+    pub(super) fn consumer_floor(&self) -> u64 {
+        self.open
+            .values()
+            .next()
+            .map_or(self.position.consumer_sequence, |open| {
+                open.consumer_sequence - 1
+            })
+    }
+
+    fn note_change(&mut self, sequence: u64) {
+        if self
+            .written
+            .is_some_and(|written| sequence <= written.stream_sequence)
+        {
+            if self.changed.len() == self.changed.capacity() {
+                self.changed.sort_unstable();
+                self.changed.dedup();
+                self.changed.reserve(self.changed.len());
+            }
+            self.changed.push(sequence);
+        }
+    }
+
+    /// Counts a delivery. `due` is the end of its wait, or `None` if it needs no acknowledgement.
+    #[inline]
+    pub(super) fn deliver(&mut self, sequence: u64, due: Option<Nanos>) {
+        self.position.consumer_sequence += 1;
+        if sequence > self.position.stream_sequence {
+            self.position.stream_sequence = sequence;
+            let Some(due) = due else {
+                return self.position.floor = sequence;
+            };
+            self.open.insert(
+                sequence,
+                Unacknowledged {
+                    deliveries: 1,
+                    consumer_sequence: self.position.consumer_sequence,
+                    due,
+                },
+            );
+            self.add_deadline(due, sequence);
+        } else if let Some(open) = self.open.get_mut(&sequence) {
+            open.deliveries += 1;
+            self.redelivered += u64::from(open.deliveries == 2);
+            self.queue.pop_front();
+            self.postpone(sequence, due.unwrap_or(NEVER));
+        }
+    }
+
+    /// Sets the time at which an open message is delivered again.
+    pub(super) fn postpone(&mut self, sequence: u64, due: Nanos) {
+        if let Some(open) = self.open.get_mut(&sequence) {
+            open.due = due;
+            self.add_deadline(due, sequence);
+            self.note_change(sequence);
+        }
+    }
+
+    /// Moves the deadlines of all open messages, because `ack_wait` has changed.
+    pub(super) fn shift_deadlines(&mut self, shift: Nanos) {
+        for (sequence, open) in self
+            .open
+            .clone()
+            .into_iter()
+            .filter(|(_, open)| open.due != QUEUED)
+        {
+            self.postpone(sequence, open.due.saturating_add(shift).max(1));
+        }
+        self.rebuild_deadlines();
+    }
+
+    fn add_deadline(&mut self, due: Nanos, sequence: u64) {
+        self.deadlines.push(Reverse((due, sequence)));
+        self.latest_deadline = self.latest_deadline.max(due);
+        if self.deadlines.len() > 4 * self.open.len() + 64 {
+            self.rebuild_deadlines();
+        }
+    }
+
+    fn rebuild_deadlines(&mut self) {
+        self.deadlines.clear();
+        self.deadlines.extend(
+            self.open
+                .iter()
+                .filter(|(_, open)| open.due != QUEUED)
+                .map(|(sequence, open)| Reverse((open.due, *sequence))),
+        );
+        self.latest_deadline = self
+            .deadlines
+            .iter()
+            .map(|Reverse((due, _))| *due)
+            .max()
+            .unwrap_or(0);
+    }
+
+    /// Returns a time before which no wait for an acknowledgement ends.
+    pub(super) fn next_deadline(&self) -> Nanos {
+        self.deadlines
+            .peek()
+            .map_or(NEVER, |Reverse((due, _))| *due)
+    }
+
+    /// Returns a time by which all waits for acknowledgements have ended.
+    pub(super) fn latest_deadline(&self) -> Nanos {
+        self.latest_deadline
+    }
+
+    /// Returns the next open message whose wait has ended. The caller must queue it or give it up.
+    pub(super) fn pop_overdue(&mut self, now: Nanos) -> Option<u64> {
+        while self.next_deadline() <= now {
+            let Reverse((due, sequence)) = self.deadlines.pop()?;
+            if self.get(sequence).is_some_and(|open| open.due == due) {
+                return Some(sequence);
+            }
+        }
+        None
+    }
+
+    /// Queues an open message for its next delivery.
+    pub(super) fn queue(&mut self, sequence: u64) {
+        if let Some(open) = self
+            .open
+            .get_mut(&sequence)
+            .filter(|open| open.due != QUEUED)
+        {
+            open.due = QUEUED;
+            self.queue.push_back(sequence);
+            self.note_change(sequence);
+            if self.queue.len() > 2 * self.open.len() {
+                self.queue = self
+                    .open
+                    .iter()
+                    .filter(|(_, open)| open.due == QUEUED)
+                    .map(|(sequence, _)| *sequence)
+                    .collect();
+            }
+        }
+    }
+
+    /// Returns the next message to deliver again, with the number of its deliveries so far.
+    #[inline]
+    pub(super) fn next_queued(&mut self) -> Option<(u64, u64)> {
+        loop {
+            let sequence = *self.queue.front()?;
+            match self.get(sequence) {
+                Some(open) if open.due == QUEUED => return Some((sequence, open.deliveries)),
+                _ => self.queue.pop_front(),
+            };
+        }
+    }
+
+    /// Returns about how many messages are queued. It is 0 only if there are none.
+    pub(super) fn queued_count(&mut self) -> u64 {
+        self.next_queued().map_or(0, |_| self.queue.len() as u64)
+    }
+
+    /// Forgets a message, and returns its state if it was unacknowledged.
+    #[inline]
+    pub(super) fn close(&mut self, sequence: u64) -> Option<Unacknowledged> {
+        let Some(closed) = self.open.remove(&sequence) else {
+            return self
+                .given_up
+                .remove(&sequence)
+                .inspect(|_| self.note_change(sequence));
+        };
+        self.redelivered -= u64::from(closed.deliveries > 1);
+        self.note_change(sequence);
+        match self.open.first_key_value() {
+            Some((first, _)) if *first > sequence => self.position.floor = first - 1,
+            Some(_) => {}
+            None => {
+                (self.position.floor, self.latest_deadline) = (self.position.stream_sequence, 0);
+                self.deadlines.clear();
+            }
+        }
+        Some(closed)
+    }
+
+    /// Ends the attempts for an open message. With `is_remembered`, it stays unacknowledged.
+    pub(super) fn give_up(&mut self, sequence: u64, is_remembered: bool) {
+        if let Some(open) = self.close(sequence).filter(|_| is_remembered) {
+            self.given_up.insert(
+                sequence,
+                Unacknowledged {
+                    consumer_sequence: 0,
+                    ..open
+                },
+            );
+        }
+    }
+
+    /// Passes over all messages up to `sequence`, because a purge has removed them.
+    pub(super) fn pass_over(&mut self, sequence: u64) {
+        while let Some(first) = self
+            .first_unacknowledged()
+            .filter(|first| *first <= sequence)
+        {
+            self.close(first);
+        }
+        self.position.stream_sequence = self.position.stream_sequence.max(sequence);
+        self.position.floor = self.position.floor.max(sequence);
+    }
+
+    /// Goes back to `sequence`, because the stream has given up the messages after it.
+    pub(super) fn rewind(&mut self, sequence: u64) {
+        let Position {
+            stream_sequence,
+            floor,
+            only_last_until,
+            ..
+        } = &mut self.position;
+        for place in [stream_sequence, floor, only_last_until] {
+            *place = sequence.min(*place);
+        }
+    }
+
+    pub(super) fn has_unwritten_changes(&self) -> bool {
+        self.written != Some(self.position) || !self.changed.is_empty()
+    }
+
+    /// Adds the state to a batch: all of it for a snapshot, else the changes.
+    pub(super) fn write(&mut self, name: &str, batch: &mut Batch, is_snapshot: bool) {
+        let written = self.written.replace(self.position).filter(|_| !is_snapshot);
+        let first_new = written.map_or(0, |written| written.stream_sequence + 1);
+        let changed = std::mem::take(&mut self.changed)
+            .into_iter()
+            .filter(|_| !is_snapshot);
+        let changed = changed.map(|sequence| {
+            (
+                sequence,
+                self.get(sequence).or(self.given_up.get(&sequence)).copied(),
+            )
+        });
+        let new = self
+            .open
+            .range(first_new..)
+            .chain(self.given_up.range(first_new..));
+        batch.position(
+            name,
+            self.position,
+            changed.chain(new.map(|(sequence, message)| (*sequence, Some(*message)))),
+        );
+    }
+}

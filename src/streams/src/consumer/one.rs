@@ -1,0 +1,518 @@
+//! One consumer: its definition, its state, and what clients send to it.
+
+mod deliver;
+
+use std::collections::BTreeMap;
+
+pub(super) use self::deliver::Scratch;
+use super::cursor::{self, Cursor};
+use super::ledger::Ledger;
+use super::outlet::Outlet;
+use super::pulls::Pulls;
+use super::push::Push;
+use crate::api::{
+    Ack, AckPolicy, ConsumerConfig, ConsumerEvent, ConsumerInfo, Delivery, PullRequest, Retention,
+    SequenceInfo, StreamConfig, Time,
+};
+use crate::files::ConsumerDefinition;
+use crate::filter::Filter;
+use crate::format::{Batch, Position, Unacknowledged};
+use crate::gate::Gate;
+use crate::interface::Nanos;
+use crate::runtime::{NEVER, until};
+use crate::store::{Fault, Store};
+use crate::wire;
+
+/// The parts of a stream that its consumers work with.
+pub(crate) struct Context<'a> {
+    pub(crate) stream: &'a StreamConfig,
+    pub(crate) store: &'a mut Store,
+    pub(crate) gate: &'a mut Gate,
+    /// Messages that a consumer is done with, in a stream whose retention depends on that.
+    pub(crate) done: &'a mut Vec<u64>,
+}
+
+impl Context<'_> {
+    fn note_done(&mut self, sequence: u64) {
+        if self.stream.retention != Retention::Limits {
+            self.done.push(sequence);
+        }
+    }
+}
+
+/// Where the messages of a consumer go.
+enum Mode {
+    Push(Push),
+    Pull(Box<Pulls>),
+}
+
+/// A view of a stream that delivers its messages and tracks their acknowledgements.
+pub(crate) struct Consumer {
+    definition: ConsumerDefinition,
+    /// Whether the journal has the consumer.
+    is_stored: bool,
+    cursor: Cursor,
+    ledger: Ledger,
+    mode: Mode,
+    outlet: Outlet,
+    delivered_at: Nanos,
+    /// Stored time of the message that was delivered last.
+    delivered_time: Nanos,
+    acknowledged_at: Nanos,
+    /// When a client last used the consumer.
+    active_at: Nanos,
+    /// Messages up to this sequence are delivered at their original pace, if that is the policy.
+    replay_until: u64,
+}
+
+impl Consumer {
+    /// Creates a consumer at its stored state, or else at the start that its policy selects.
+    pub(crate) async fn new(
+        definition: ConsumerDefinition,
+        stored: Option<(Position, BTreeMap<u64, Unacknowledged>)>,
+        context: &mut Context<'_>,
+    ) -> Result<Self, Fault> {
+        let config = &definition.config;
+        let ledger = match stored {
+            Some((position, unacknowledged)) => Ledger::new(position, unacknowledged, true),
+            None => Ledger::new(
+                cursor::start(
+                    config,
+                    context.store,
+                    context.stream.max_msgs_per_subject != 1,
+                )
+                .await?,
+                BTreeMap::new(),
+                false,
+            ),
+        };
+        let mut consumer = Self {
+            is_stored: Self::would_be_stored(config, context.store),
+            cursor: Cursor::default(),
+            ledger,
+            mode: if config.is_push() {
+                Mode::Push(Push::default())
+            } else {
+                Mode::Pull(Box::default())
+            },
+            outlet: Outlet::default(),
+            delivered_at: 0,
+            delivered_time: 0,
+            acknowledged_at: 0,
+            active_at: context.gate.now(),
+            replay_until: context.store.last(),
+            definition,
+        };
+        consumer.recount(context.store).await?;
+        Ok(consumer)
+    }
+
+    /// Returns whether a consumer with this configuration survives a restart.
+    pub(crate) fn would_be_stored(config: &ConsumerConfig, store: &Store) -> bool {
+        store.directory().is_some() && !config.mem_storage && !config.direct
+    }
+
+    /// Brings the state into agreement with the messages that the store has.
+    pub(super) async fn recount(&mut self, store: &mut Store) -> Result<(), Fault> {
+        self.ledger.rewind(
+            store
+                .last()
+                .max(self.config().opt_start_seq.saturating_sub(1)),
+        );
+        self.outlet.reset();
+        for (sequence, _) in self.ledger.unacknowledged().collect::<Vec<_>>() {
+            if store.entry(sequence).await?.is_none() {
+                self.ledger.close(sequence);
+            }
+        }
+        self.cursor = Cursor::new(
+            Filter::new(self.config().filters()),
+            self.ledger.position(),
+            store,
+        )
+        .await?;
+        Ok(())
+    }
+
+    /// Takes over the state that the journal has, and keeps the clients.
+    pub(super) fn revert_to(&mut self, stored: Self) {
+        (self.definition, self.cursor, self.ledger) =
+            (stored.definition, stored.cursor, stored.ledger);
+        self.outlet.reset();
+    }
+
+    pub(crate) fn definition(&self) -> &ConsumerDefinition {
+        &self.definition
+    }
+
+    pub(crate) fn config(&self) -> &ConsumerConfig {
+        &self.definition.config
+    }
+
+    pub(crate) fn is_stored(&self) -> bool {
+        self.is_stored
+    }
+
+    pub(super) fn filter(&self) -> &Filter {
+        self.cursor.filter()
+    }
+
+    /// Replaces the configuration by one that has passed the checks for an update.
+    pub(super) async fn update(
+        &mut self,
+        config: ConsumerConfig,
+        context: &mut Context<'_>,
+    ) -> Result<(), Fault> {
+        let filter = Filter::new(config.filters());
+        if filter != *self.filter() {
+            // The stream reports removals by the filter, so messages outside of it cannot stay open.
+            for (sequence, _) in self.ledger.unacknowledged().collect::<Vec<_>>() {
+                let entry = context.store.entry(sequence).await?;
+                if !entry.is_some_and(|entry| {
+                    filter.matches(context.store.subjects().name(entry.subject))
+                }) {
+                    self.ledger.close(sequence);
+                }
+            }
+            self.cursor = Cursor::new(filter, self.ledger.position(), context.store).await?;
+        }
+        let old = std::mem::replace(&mut self.definition.config, config);
+        let new = &self.definition.config;
+        if new.ack_wait != old.ack_wait {
+            self.ledger.shift_deadlines(new.ack_wait - old.ack_wait);
+        }
+        if (&new.deliver_subject, &new.deliver_group) != (&old.deliver_subject, &old.deliver_group)
+            && new.is_push()
+        {
+            self.mode = Mode::Push(Push::default());
+            self.ledger.shift_deadlines(-NEVER);
+        }
+        self.active_at = context.gate.now();
+        Ok(())
+    }
+
+    /// Returns the number of subjects whose subscribers matter to the consumer.
+    pub(super) fn receiver_count(&self) -> usize {
+        match &self.mode {
+            Mode::Push(_) => 1,
+            Mode::Pull(pulls) => pulls.count(),
+        }
+    }
+
+    /// Returns whether the deliver subject has a subscriber, or a pull request waits.
+    pub(crate) fn is_in_use(&self) -> bool {
+        match &self.mode {
+            Mode::Push(push) => push.is_bound(),
+            Mode::Pull(pulls) => pulls.count() > 0,
+        }
+    }
+
+    /// Asks for the subscribers of the first `count` subjects whose answers are outdated.
+    pub(super) fn ask(&mut self, count: usize, context: &Context) {
+        match &mut self.mode {
+            Mode::Push(push) => {
+                push.ask(&self.definition.config, context.gate, context.store.last())
+            }
+            Mode::Pull(pulls) => pulls.ask(count, context.gate, context.store.last()),
+        }
+    }
+
+    pub(super) fn is_asking(&self) -> bool {
+        match &self.mode {
+            Mode::Push(push) => push.interest().is_asking(),
+            Mode::Pull(pulls) => pulls.is_asking(),
+        }
+    }
+
+    fn poll_interest(&mut self, now: Nanos) {
+        if self.is_in_use() {
+            self.active_at = now;
+        }
+        match &mut self.mode {
+            Mode::Push(push) => push.poll_interest(now),
+            Mode::Pull(pulls) => pulls.poll_interest(),
+        }
+    }
+
+    /// Waits until the knowledge about subscribers is newer than the request that needs it.
+    pub(crate) async fn refresh_interest(&mut self, context: &Context<'_>) {
+        // An open question may be older than the request, so it takes two rounds.
+        for _ in 0..1 + usize::from(self.is_asking()) {
+            self.ask(usize::MAX, context);
+            until(|| {
+                self.poll_interest(context.gate.now());
+                (!self.is_asking()).then_some(())
+            })
+            .await;
+        }
+    }
+
+    #[inline]
+    pub(super) fn note_added(&mut self, sequence: u64) {
+        self.cursor.note_added(sequence);
+    }
+
+    /// Notes that a matching message has left the stream. Returns its state if it was open.
+    #[inline]
+    pub(super) fn note_removed(&mut self, sequence: u64) -> Option<Unacknowledged> {
+        self.cursor.note_removed(sequence);
+        self.ledger.close(sequence)
+    }
+
+    /// Notes that a purge has left no message up to `sequence`, or none at all.
+    pub(super) fn note_purge(&mut self, sequence: u64, is_empty: bool) {
+        self.ledger.pass_over(sequence);
+        if is_empty {
+            self.cursor.clear();
+        }
+    }
+
+    /// Returns whether a matching message is not yet delivered or not acknowledged.
+    pub(super) fn needs(&self, sequence: u64) -> bool {
+        self.cursor.contains(sequence) || self.ledger.is_unacknowledged(sequence)
+    }
+
+    /// Handles a pull request.
+    pub(crate) async fn pull(&mut self, reply: &[u8], body: &[u8], context: &mut Context<'_>) {
+        let request = PullRequest::parse(body, self.config());
+        self.active_at = context.gate.now();
+        self.time_out(context);
+        let available = self.cursor.remaining() + self.ledger.queued_count();
+        // Requests of clients that have gone must not cause a refusal.
+        let may_be_refused = available > 0 && request.as_ref().is_ok_and(|request| request.no_wait);
+        if self.is_in_use()
+            && (may_be_refused || self.receiver_count() >= self.config().max_waiting as usize)
+        {
+            self.refresh_interest(context).await;
+        }
+        let is_backed_up = context.gate.links().is_backed_up(self.outlet.link());
+        let status = match (&request, &mut self.mode) {
+            (Err(status), _) => Some(status.as_str()),
+            _ if is_backed_up => Some("409 Exceeded MaxWaiting"),
+            (Ok(request), Mode::Pull(pulls)) => pulls
+                .add(
+                    reply,
+                    request.clone(),
+                    available,
+                    &self.definition.config,
+                    context.gate,
+                )
+                .err(),
+            (Ok(_), Mode::Push(_)) => None,
+        };
+        if let Some(status) = status {
+            let has_room = self.outlet.room(context.gate) > 0;
+            wire::status(
+                if has_room {
+                    self.outlet.buffer()
+                } else {
+                    context.gate.revealing(0)
+                },
+                reply,
+                status,
+                &[],
+            );
+        }
+    }
+
+    /// Returns how long the delivery with this number waits for its acknowledgement.
+    fn wait(&self, deliveries: u64) -> Nanos {
+        let backoff = &self.config().backoff;
+        *backoff
+            .get(deliveries as usize - 1)
+            .or(backoff.last())
+            .unwrap_or(&self.config().ack_wait)
+    }
+
+    /// Handles an acknowledgement. Returns `false` if the message has not been delivered.
+    #[inline]
+    pub(crate) fn acknowledge(
+        &mut self,
+        delivery: Delivery,
+        ack: &Ack,
+        context: &mut Context,
+    ) -> bool {
+        let (sequence, now) = (delivery.stream_seq, context.gate.now());
+        if sequence > self.ledger.position().stream_sequence {
+            return false;
+        }
+        (self.acknowledged_at, self.active_at) = (now, now);
+        match ack {
+            Ack::Done | Ack::Next(_) => {
+                if let Some(open) = self.finish(sequence, context)
+                    && !self.config().sample_freq.is_empty()
+                    && context.gate.runtime().random() % 100
+                        < self.config().sample_percent().unwrap_or(0)
+                {
+                    let wait = self.wait(open.deliveries);
+                    let delay = wait - open.due.saturating_sub(now).clamp(0, wait.max(0));
+                    context
+                        .gate
+                        .advise_of(&self.config().name, ConsumerEvent::Acked(delivery, delay));
+                }
+            }
+            Ack::Term(reason) => {
+                if self.finish(sequence, context).is_some() {
+                    context.gate.advise_of(
+                        &self.config().name,
+                        ConsumerEvent::Terminated(delivery, reason),
+                    );
+                }
+            }
+            Ack::Progress => {
+                let wait = self
+                    .ledger
+                    .get(sequence)
+                    .map_or(0, |open| self.wait(open.deliveries));
+                self.ledger.postpone(sequence, now.saturating_add(wait));
+            }
+            Ack::Nak(delay) if self.ledger.get(sequence).is_some() => {
+                context
+                    .gate
+                    .advise_of(&self.config().name, ConsumerEvent::Naked(delivery));
+                match delay {
+                    0 => self.retry(sequence, context),
+                    _ => self.ledger.postpone(sequence, now.saturating_add(*delay)),
+                }
+            }
+            Ack::Nak(_) | Ack::Unknown => {}
+        }
+        true
+    }
+
+    /// Closes a message, and under the policy `all` those before it.
+    fn finish(&mut self, sequence: u64, context: &mut Context) -> Option<Unacknowledged> {
+        while self.config().ack_policy == AckPolicy::All
+            && let Some(first) = self
+                .ledger
+                .first_unacknowledged()
+                .filter(|first| *first < sequence)
+        {
+            self.ledger.close(first);
+            context.note_done(first);
+        }
+        self.ledger
+            .close(sequence)
+            .inspect(|_| context.note_done(sequence))
+    }
+
+    /// Queues an open message for another delivery, or gives it up at `max_deliver`.
+    fn retry(&mut self, sequence: u64, context: &mut Context) {
+        let deliveries = self.ledger.get(sequence).map_or(0, |open| open.deliveries);
+        if deliveries < self.config().max_deliver as u64 {
+            return self.ledger.queue(sequence);
+        }
+        self.ledger
+            .give_up(sequence, context.stream.retention != Retention::Limits);
+        context.gate.advise_of(
+            &self.config().name,
+            ConsumerEvent::MaxDeliveries {
+                stream_seq: sequence,
+                deliveries,
+            },
+        );
+    }
+
+    /// Retries messages whose acknowledgements are overdue. The timer calls again for the rest.
+    fn time_out(&mut self, context: &mut Context) {
+        /// Most messages in one call.
+        const STEP: usize = 4096;
+        for _ in 0..STEP {
+            let Some(sequence) = self.ledger.pop_overdue(context.gate.now()) else {
+                break;
+            };
+            self.retry(sequence, context);
+        }
+    }
+
+    /// Handles the answer to a flow control request.
+    pub(crate) fn confirm_flow(&mut self, subject: &[u8], gate: &Gate) {
+        if let Mode::Push(push) = &mut self.mode {
+            push.confirm_flow(subject, &self.definition.config, &mut self.outlet, gate);
+        }
+    }
+
+    pub(crate) fn unpin(&mut self, gate: &mut Gate) {
+        if let Mode::Pull(pulls) = &mut self.mode {
+            pulls.unpin("admin", &self.definition.config, gate);
+        }
+    }
+
+    /// Ends all waiting requests with a status, and closes the link.
+    pub(super) fn disconnect(&mut self, status: &str, gate: &mut Gate) {
+        match &mut self.mode {
+            Mode::Pull(pulls) => pulls.end_all(status, &mut self.outlet),
+            Mode::Push(push) => *push = Push::default(),
+        }
+        self.outlet.close(gate);
+    }
+
+    /// Starts the wait for `inactive_threshold` anew.
+    pub(super) fn mark_active(&mut self, now: Nanos) {
+        self.active_at = now;
+    }
+
+    /// Returns when the consumer is deleted if no client uses it.
+    pub(super) fn inactive_at(&self) -> Nanos {
+        let config = self.config();
+        if config.inactive_threshold == 0 || self.is_in_use() {
+            return NEVER;
+        }
+        let last_wait = if config.is_push() {
+            0
+        } else {
+            self.ledger.latest_deadline()
+        };
+        self.active_at
+            .max(last_wait)
+            .max(config.pause_end())
+            .saturating_add(config.inactive_threshold)
+    }
+
+    pub(super) fn has_unwritten_changes(&self) -> bool {
+        self.is_stored && self.ledger.has_unwritten_changes()
+    }
+
+    /// Adds the consumer to a snapshot, or the changes of its state to another batch.
+    pub(super) fn write(&mut self, batch: &mut Batch, is_snapshot: bool) {
+        if is_snapshot {
+            batch.define_consumer(&self.config().name, &self.definition.encode());
+        }
+        self.ledger
+            .write(&self.definition.config.name, batch, is_snapshot);
+    }
+
+    pub(crate) fn info(&self, gate: &Gate) -> ConsumerInfo {
+        let (config, position) = (self.config(), self.ledger.position());
+        let pause_remaining = (config.pause_end() - gate.now()).max(0);
+        let (num_waiting, priority_groups) = match &self.mode {
+            Mode::Push(_) => Default::default(),
+            Mode::Pull(pulls) => (pulls.count() as u64, pulls.groups(config)),
+        };
+        ConsumerInfo {
+            stream_name: gate.stream().to_owned(),
+            name: config.name.clone(),
+            created: Time(self.definition.created),
+            config: config.for_response(),
+            delivered: SequenceInfo {
+                consumer_seq: position.consumer_sequence,
+                stream_seq: position.stream_sequence,
+                last_active: Time(self.delivered_at),
+            },
+            ack_floor: SequenceInfo {
+                consumer_seq: self.ledger.consumer_floor(),
+                stream_seq: position.floor,
+                last_active: Time(self.acknowledged_at),
+            },
+            num_ack_pending: self.ledger.open_count(),
+            num_redelivered: self.ledger.redelivered_count(),
+            num_waiting,
+            num_pending: self.cursor.remaining(),
+            ts: Time(gate.now()),
+            push_bound: config.is_push() && self.is_in_use(),
+            paused: pause_remaining > 0,
+            pause_remaining,
+            priority_groups,
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! Delivering the messages of a consumer.
+
+use super::{Consumer, Context, Mode};
+use crate::api::{AckPolicy, MILLISECOND, ReplayPolicy};
+use crate::format::{Entry, Record};
+use crate::gate::Gate;
+use crate::interface::Nanos;
+use crate::runtime::NEVER;
+use crate::store::Fault;
+use crate::wire::{Headers, Message, put_number};
+
+/// Buffers that all consumers of a stream share.
+#[derive(Default)]
+pub(in crate::consumer) struct Scratch {
+    reply: Vec<u8>,
+    /// Length of the part of `reply` before the numbers.
+    reply_start: usize,
+    headers: [Vec<u8>; 2],
+}
+
+/// Reason for which the deliveries have stopped.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stop {
+    /// There is no message, or no receiver that may get it.
+    Finished,
+    /// An acknowledgement or an answer about interest must come first.
+    Waiting,
+    NoRoom,
+    Until(Nanos),
+}
+
+impl Consumer {
+    /// Runs the timers and delivers what it can. Returns the time of the next call, and whether one
+    /// is needed when a link has more room or an answer about interest arrives.
+    pub(in crate::consumer) async fn serve(
+        &mut self,
+        context: &mut Context<'_>,
+        scratch: &mut Scratch,
+    ) -> Result<(Nanos, bool), Fault> {
+        let now = context.gate.now();
+        self.poll_interest(now);
+        self.time_out(context);
+        match &mut self.mode {
+            Mode::Pull(pulls) => pulls.run_timers(
+                &self.definition.config,
+                self.ledger.position(),
+                &mut self.outlet,
+                context.gate,
+            ),
+            Mode::Push(push) if push.interest().has_receivers().is_none() => self.ask(1, context),
+            Mode::Push(_) => {}
+        }
+        let pause_end = Some(self.config().pause_end()).filter(|end| *end > now);
+        let stop = if pause_end.is_some() {
+            Ok(Stop::Finished)
+        } else {
+            self.deliver(context, scratch).await
+        };
+        let config = &self.definition.config;
+        let timer = match &mut self.mode {
+            Mode::Push(push) => push.run_timer(
+                config,
+                self.ledger.position(),
+                &mut self.outlet,
+                context.gate,
+            ),
+            Mode::Pull(pulls) => {
+                if matches!(stop, Ok(Stop::Finished)) {
+                    pulls.end_impatient(&mut self.outlet);
+                }
+                pulls.next_timer(config)
+            }
+        };
+        self.outlet.flush(context.gate);
+        let stop = stop?;
+        if stop == Stop::NoRoom {
+            context.gate.links().await_room();
+        }
+        let resume_at = if let Stop::Until(time) = stop {
+            time
+        } else {
+            pause_end.unwrap_or(NEVER)
+        };
+        Ok((
+            timer.min(resume_at).min(self.ledger.next_deadline()),
+            stop == Stop::NoRoom || self.is_asking(),
+        ))
+    }
+
+    async fn deliver(
+        &mut self,
+        context: &mut Context<'_>,
+        scratch: &mut Scratch,
+    ) -> Result<Stop, Fault> {
+        scratch.reply.clear();
+        for part in ["$JS.ACK.", context.gate.stream(), ".", &self.config().name] {
+            scratch.reply.extend_from_slice(part.as_bytes());
+        }
+        scratch.reply_start = scratch.reply.len();
+        let mut room = self.outlet.room(context.gate);
+        while self.is_in_use() {
+            let limit = self.config().max_ack_pending;
+            let (entry, deliveries) = match self.ledger.next_queued() {
+                Some((sequence, deliveries)) => {
+                    (context.store.entry(sequence).await?, deliveries + 1)
+                }
+                None if limit > 0 && self.ledger.open_count() >= limit as u64 => {
+                    return Ok(Stop::Waiting);
+                }
+                None => (self.cursor.peek(context.store).await?, 1),
+            };
+            let Some(entry) = entry else { break };
+            if room == 0 {
+                return Ok(Stop::NoRoom);
+            } else if let Some(stop) = self.obstacle(&entry, context) {
+                return Ok(stop);
+            }
+            let record = context.store.read(&entry).await?;
+            let written = self.send(record, deliveries, context.gate, scratch);
+            if written > 0 && self.config().ack_policy == AckPolicy::None {
+                context.note_done(entry.sequence);
+            }
+            room = room.saturating_sub(written);
+            context
+                .gate
+                .runtime()
+                .pace(20 + entry.length as usize / 32)
+                .await;
+        }
+        Ok(Stop::Finished)
+    }
+
+    /// Chooses the receiver of a message, or returns why it cannot leave now.
+    #[inline]
+    fn obstacle(&mut self, entry: &Entry, context: &Context) -> Option<Stop> {
+        let config = &self.definition.config;
+        let (interest, mut allowed_at) = match &mut self.mode {
+            Mode::Push(push) if push.is_open() => (push.interest(), push.allowed_at(config)),
+            Mode::Push(_) => return Some(Stop::Waiting),
+            Mode::Pull(pulls) => {
+                if !pulls.choose(
+                    self.cursor.remaining(),
+                    self.ledger.open_count(),
+                    &mut self.outlet,
+                ) {
+                    return Some(Stop::Finished);
+                }
+                (pulls.first()?.interest(), 0)
+            }
+        };
+        if config.replay_policy == ReplayPolicy::Original
+            && self.delivered_at != 0
+            && entry.sequence <= self.replay_until
+        {
+            let gap = entry.time.saturating_sub(self.delivered_time);
+            allowed_at = allowed_at.max(if gap > MILLISECOND {
+                self.delivered_at.saturating_add(gap)
+            } else {
+                0
+            });
+        }
+        if allowed_at > context.gate.now() {
+            return Some(Stop::Until(allowed_at));
+        } else if interest.covers(entry.sequence, context.gate) {
+            return None;
+        }
+        let available = self.cursor.remaining() + self.ledger.queued_count();
+        self.ask(available as usize, context);
+        Some(Stop::Waiting)
+    }
+
+    /// Writes and counts a delivery. Returns its length, or 0 if the request has no room for it.
+    #[inline]
+    fn send(
+        &mut self,
+        record: Record,
+        deliveries: u64,
+        gate: &mut Gate,
+        scratch: &mut Scratch,
+    ) -> usize {
+        let (config, reply, now) = (&self.definition.config, &mut scratch.reply, gate.now());
+        let pending = self.cursor.remaining() - u64::from(deliveries == 1);
+        reply.truncate(scratch.reply_start);
+        for number in [
+            deliveries,
+            record.sequence,
+            self.ledger.position().consumer_sequence + 1,
+            record.time as u64,
+            pending,
+        ] {
+            reply.push(b'.');
+            put_number(reply, number);
+        }
+        let (
+            Record {
+                mut headers,
+                mut payload,
+                ..
+            },
+            [first_buffer, second_buffer],
+        ) = (record, &mut scratch.headers);
+        if config.headers_only {
+            headers = Headers::copy(first_buffer, headers, &[])
+                .number("Msg-Size", payload.len() as u64)
+                .end();
+            payload = &[];
+        }
+        let size = record.subject.len() + reply.len() + headers.len() + payload.len();
+        reply.push(b'@');
+        reply.extend_from_slice(record.subject);
+        let outlet = &mut self.outlet;
+        outlet.reveal(record.sequence, gate);
+        let start = outlet.buffer().len();
+        match &mut self.mode {
+            Mode::Push(push) => {
+                Message {
+                    subject: config.deliver_subject.as_bytes(),
+                    reply,
+                    headers,
+                    payload,
+                }
+                .publish(outlet.buffer());
+                push.note_delivery(size, config, outlet, gate);
+            }
+            Mode::Pull(pulls) => {
+                if !pulls.admits(size, outlet) {
+                    return 0;
+                }
+                let pin = pulls.pin(config, gate);
+                if !pin.is_empty() {
+                    headers = Headers::copy(second_buffer, headers, &["Nats-Pin-Id:"])
+                        .text("Pin-Id", pin)
+                        .end();
+                }
+                let subject = pulls.first().map_or(&[][..], |pull| pull.reply());
+                Message {
+                    subject,
+                    reply,
+                    headers,
+                    payload,
+                }
+                .publish(outlet.buffer());
+                pulls.note_delivery(size, outlet, now);
+            }
+        }
+        let due = (config.ack_policy != AckPolicy::None)
+            .then(|| now.saturating_add(self.wait(deliveries).max(1)));
+        self.ledger.deliver(record.sequence, due);
+        if deliveries == 1 {
+            self.cursor.advance();
+        }
+        (self.delivered_at, self.delivered_time) = (now, record.time);
+        self.outlet.buffer().len() - start
+    }
+}

@@ -1,0 +1,79 @@
+//! The link of a consumer, and the output that it has not passed to the gate yet.
+
+use crate::format::Position;
+use crate::gate::Gate;
+use crate::interface::LinkId;
+use crate::wire::{Headers, Message};
+
+/// Output of one consumer. Its link is opened with the first message.
+#[derive(Default)]
+pub(super) struct Outlet {
+    link: Option<LinkId>,
+    buffer: Vec<u8>,
+    /// Highest stream sequence in the output so far.
+    revealed: u64,
+}
+
+impl Outlet {
+    pub(super) fn link(&self) -> Option<LinkId> {
+        self.link
+    }
+
+    pub(super) fn buffer(&mut self) -> &mut Vec<u8> {
+        &mut self.buffer
+    }
+
+    /// Returns how many more bytes the link accepts.
+    pub(super) fn room(&self, gate: &Gate) -> usize {
+        gate.links()
+            .room(self.link)
+            .saturating_sub(self.buffer.len())
+    }
+
+    /// Prepares the delivery of a message. Earlier output does not wait for its commit.
+    #[inline]
+    pub(super) fn reveal(&mut self, sequence: u64, gate: &mut Gate) {
+        if !gate.is_committed(sequence) && gate.is_committed(self.revealed) {
+            self.flush(gate);
+        }
+        self.revealed = self.revealed.max(sequence);
+    }
+
+    /// Notes that the gate has dropped all output that waited.
+    pub(super) fn reset(&mut self) {
+        self.revealed = 0;
+    }
+
+    /// Adds a heartbeat. `stalled` is the subject of an unanswered flow control request, if any.
+    pub(super) fn heartbeat(&mut self, subject: &[u8], position: Position, stalled: &str) {
+        let mut buffer = Vec::new();
+        let headers = Headers::status(&mut buffer, "100 Idle Heartbeat")
+            .number("Last-Consumer", position.consumer_sequence)
+            .number("Last-Stream", position.stream_sequence)
+            .text("Consumer-Stalled", stalled)
+            .end();
+        Message {
+            subject,
+            headers,
+            ..Message::default()
+        }
+        .publish(&mut self.buffer);
+    }
+
+    pub(super) fn flush(&mut self, gate: &mut Gate) {
+        if !self.buffer.is_empty() {
+            self.link.take_if(|link| !gate.links().is_open(*link));
+            let link = *self
+                .link
+                .get_or_insert_with(|| gate.links().open(gate.account().name(), true));
+            gate.deliver(link, Some(std::mem::take(&mut self.buffer)), self.revealed);
+        }
+    }
+
+    pub(super) fn close(&mut self, gate: &mut Gate) {
+        self.flush(gate);
+        if let Some(link) = self.link.take() {
+            gate.deliver(link, None, self.revealed);
+        }
+    }
+}

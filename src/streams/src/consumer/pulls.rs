@@ -1,0 +1,361 @@
+//! The waiting requests of a pull consumer, which are served in turns.
+
+use std::collections::VecDeque;
+
+use super::interest::Interest;
+use super::outlet::Outlet;
+use crate::api::{
+    ConsumerConfig, ConsumerEvent, MILLISECOND, PriorityGroupInfo, PriorityPolicy, PullRequest,
+    Time,
+};
+use crate::format::Position;
+use crate::gate::Gate;
+use crate::interface::{Nanos, Receivers};
+use crate::runtime::NEVER;
+use crate::wire;
+
+/// Longest pin id that is kept of a request. The server's own are shorter.
+const PIN_BYTES_MAX: usize = 32;
+
+/// A waiting pull request.
+pub(super) struct Pull {
+    reply: Box<[u8]>,
+    /// The request. `batch` and `max_bytes` have what is left of it.
+    request: PullRequest,
+    expires_at: Nanos,
+    /// Time of the request, or of its last message or heartbeat.
+    sent_at: Nanos,
+    has_messages: bool,
+    interest: Interest,
+}
+
+impl Pull {
+    pub(super) fn reply(&self) -> &[u8] {
+        &self.reply
+    }
+
+    pub(super) fn interest(&self) -> &Interest {
+        &self.interest
+    }
+
+    fn due(&self) -> Nanos {
+        match self.request.idle_heartbeat {
+            0 => self.expires_at,
+            interval => self
+                .expires_at
+                .min(self.sent_at.saturating_add(interval.max(MILLISECOND))),
+        }
+    }
+
+    /// Sends a status with the unused rest of the request.
+    fn end(&self, status: &str, outlet: &mut Outlet) {
+        let rest = [
+            ("Pending-Messages", self.request.batch as u64),
+            ("Pending-Bytes", self.request.max_bytes as u64),
+        ];
+        wire::status(outlet.buffer(), &self.reply, status, &rest);
+    }
+}
+
+/// The client that gets all messages under the policy `pinned_client`.
+struct Pin {
+    id: String,
+    since: Nanos,
+    /// Time of the client's last request.
+    seen_at: Nanos,
+}
+
+/// The waiting requests of a consumer.
+#[derive(Default)]
+pub(super) struct Pulls {
+    waiting: VecDeque<Pull>,
+    /// The request that was filled last. The next one often has the same reply subject.
+    filled: Option<Pull>,
+    /// No request expires or needs a heartbeat before this time.
+    due: Nanos,
+    needs_poll: bool,
+    has_no_wait: bool,
+    pin: Option<Pin>,
+}
+
+fn group(config: &ConsumerConfig) -> &str {
+    config.priority_groups.first().map_or("", String::as_str)
+}
+
+impl Pulls {
+    pub(super) fn count(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Returns the request whose turn it is.
+    pub(super) fn first(&self) -> Option<&Pull> {
+        self.waiting.front()
+    }
+
+    /// Lets a request wait, or returns the status that ends it. `available` messages could leave.
+    pub(super) fn add(
+        &mut self,
+        reply: &[u8],
+        mut request: PullRequest,
+        available: u64,
+        config: &ConsumerConfig,
+        gate: &Gate,
+    ) -> Result<(), &'static str> {
+        let now = gate.now();
+        match &mut self.pin {
+            Some(pin) if pin.id == request.id => pin.seen_at = now,
+            Some(_) if !request.id.is_empty() => return Err("423 Nats-Pin-Id mismatch"),
+            _ => {}
+        }
+        if request.no_wait && available == 0 && request.expires == 0 {
+            return Err("404 No Messages");
+        }
+        let wanted = || {
+            self.waiting.iter().fold(0, |sum: u64, pull| {
+                sum.saturating_add(pull.request.batch as u64)
+            })
+        };
+        if request.no_wait && (1..wanted()).contains(&available) {
+            return Err("408 Requests Pending");
+        }
+        if self.count() >= config.max_waiting as usize {
+            // A client that expects heartbeats notices the silence, and would repeat at once.
+            return if request.idle_heartbeat == 0 {
+                Err("409 Exceeded MaxWaiting")
+            } else {
+                Ok(())
+            };
+        }
+        (request.group, request.id) = (
+            String::new(),
+            request.id.chars().take(PIN_BYTES_MAX).collect(),
+        );
+        let known = self
+            .waiting
+            .back()
+            .into_iter()
+            .chain(&self.filled)
+            .find(|pull| *pull.reply == *reply);
+        let pull = Pull {
+            reply: reply.into(),
+            expires_at: if request.expires == 0 {
+                NEVER
+            } else {
+                now.saturating_add(request.expires)
+            },
+            request,
+            sent_at: now,
+            has_messages: false,
+            interest: known
+                .map(|pull| pull.interest.inherit(gate))
+                .unwrap_or_default(),
+        };
+        self.due = self.due.min(pull.due());
+        self.has_no_wait |= pull.request.no_wait;
+        self.waiting.push_back(pull);
+        Ok(())
+    }
+
+    /// Asks for the receivers of the first `count` requests.
+    pub(super) fn ask(&mut self, count: usize, gate: &Gate, last: u64) {
+        for pull in self.waiting.iter_mut().take(count) {
+            pull.interest.ask(gate, &pull.reply, Receivers::Any, last);
+            self.needs_poll |= pull.interest.is_asking();
+        }
+    }
+
+    pub(super) fn is_asking(&self) -> bool {
+        self.needs_poll && self.waiting.iter().any(|pull| pull.interest.is_asking())
+    }
+
+    /// Takes the answers that have arrived, and drops the requests whose inbox has no subscriber.
+    pub(super) fn poll_interest(&mut self) {
+        if std::mem::take(&mut self.needs_poll) {
+            self.waiting.retain_mut(|pull| {
+                self.needs_poll |= pull.interest.poll();
+                pull.interest.has_receivers() != Some(false)
+            });
+        }
+    }
+
+    /// Makes the next request that the priority policy allows the first one. Returns whether there
+    /// is one. The consumer has `remaining` new and `open` unacknowledged messages.
+    #[inline]
+    pub(super) fn choose(&mut self, remaining: u64, open: u64, outlet: &mut Outlet) -> bool {
+        for _ in 0..self.count() {
+            let PullRequest {
+                id,
+                min_pending,
+                min_ack_pending,
+                ..
+            } = &self.waiting[0].request;
+            let reaches = |count: u64, least: i64| least > 0 && count >= least as u64;
+            let is_needed = (*min_pending <= 0 && *min_ack_pending <= 0)
+                || reaches(remaining, *min_pending)
+                || reaches(open, *min_ack_pending);
+            if is_needed && self.pin.as_ref().map_or(id.is_empty(), |pin| pin.id == *id) {
+                return true;
+            } else if id.is_empty() {
+                self.waiting.rotate_left(1);
+            } else {
+                self.end_first("423 Nats-Wrong-Pin-Id", outlet);
+            }
+        }
+        false
+    }
+
+    fn end_first(&mut self, status: &str, outlet: &mut Outlet) {
+        self.waiting
+            .pop_front()
+            .inspect(|pull| pull.end(status, outlet));
+    }
+
+    /// Returns whether the first request has room for a message. Otherwise that request ends.
+    #[inline]
+    pub(super) fn admits(&mut self, bytes: usize, outlet: &mut Outlet) -> bool {
+        let is_too_large = (1..bytes).contains(&(self.waiting[0].request.max_bytes as usize));
+        if is_too_large {
+            self.end_first("409 Message Size Exceeds MaxBytes", outlet);
+        }
+        !is_too_large
+    }
+
+    /// Counts a delivery for the first request, whose turn ends.
+    #[inline]
+    pub(super) fn note_delivery(&mut self, bytes: usize, outlet: &mut Outlet, now: Nanos) {
+        let pull = &mut self.waiting[0];
+        (pull.sent_at, pull.has_messages) = (now, true);
+        pull.request.batch -= 1;
+        if pull.request.max_bytes > 0 {
+            pull.request.max_bytes -= (bytes as u64).cast_signed();
+            if pull.request.max_bytes == 0 {
+                pull.request.batch = 0;
+            } else if pull.request.batch == 0 {
+                pull.end("409 Batch Completed", outlet);
+            }
+        }
+        if pull.request.batch == 0 {
+            self.filled = self.waiting.pop_front();
+        } else if self.count() > 1 {
+            self.waiting.rotate_left(1);
+        }
+    }
+
+    /// Ends the requests that do not want to wait, because no message is left for them.
+    pub(super) fn end_impatient(&mut self, outlet: &mut Outlet) {
+        if std::mem::take(&mut self.has_no_wait) {
+            self.waiting.retain(|pull| {
+                let ends = pull.request.no_wait && (pull.has_messages || pull.expires_at == NEVER);
+                if ends {
+                    wire::status(outlet.buffer(), &pull.reply, "404 No Messages", &[]);
+                }
+                self.has_no_wait |= pull.request.no_wait && !ends;
+                !ends
+            });
+        }
+    }
+
+    pub(super) fn end_all(&mut self, status: &str, outlet: &mut Outlet) {
+        self.waiting
+            .drain(..)
+            .for_each(|pull| pull.end(status, outlet));
+    }
+
+    /// Ends the expired requests and an expired pin, and sends the heartbeats that are due.
+    pub(super) fn run_timers(
+        &mut self,
+        config: &ConsumerConfig,
+        position: Position,
+        outlet: &mut Outlet,
+        gate: &mut Gate,
+    ) {
+        let now = gate.now();
+        if self.pin_end(config) <= now {
+            self.unpin("timeout", config, gate);
+        }
+        if self.due <= now {
+            self.waiting.retain_mut(|pull| {
+                if pull.expires_at <= now {
+                    pull.end("408 Request Timeout", outlet);
+                } else if pull.due() <= now {
+                    pull.sent_at = now;
+                    if outlet.room(gate) > 0 {
+                        outlet.heartbeat(&pull.reply, position, "");
+                    }
+                }
+                pull.expires_at > now
+            });
+            self.due = self.waiting.iter().map(Pull::due).min().unwrap_or(NEVER);
+        }
+    }
+
+    /// Returns when [`run_timers`](Self::run_timers) must be called.
+    pub(super) fn next_timer(&self, config: &ConsumerConfig) -> Nanos {
+        self.due.min(self.pin_end(config))
+    }
+
+    fn pin_end(&self, config: &ConsumerConfig) -> Nanos {
+        self.pin.as_ref().map_or(NEVER, |pin| {
+            pin.seen_at.saturating_add(config.priority_timeout)
+        })
+    }
+
+    /// Returns the id for the header `Nats-Pin-Id`, if the policy has one. Without a pinned client,
+    /// that of the first request is pinned.
+    #[inline]
+    pub(super) fn pin(&mut self, config: &ConsumerConfig, gate: &mut Gate) -> &str {
+        if config.priority_policy != PriorityPolicy::PinnedClient {
+            return "";
+        }
+        let pin = self.pin.get_or_insert_with(|| {
+            let (id, account) = (gate.runtime().random_name(22), gate.account().clone());
+            gate.advise_of(
+                &config.name,
+                ConsumerEvent::Pinned {
+                    account: account.name(),
+                    group: group(config),
+                    pinned_id: &id,
+                },
+            );
+            self.waiting[0].request.id.clone_from(&id);
+            Pin {
+                id,
+                since: gate.now(),
+                seen_at: gate.now(),
+            }
+        });
+        &pin.id
+    }
+
+    pub(super) fn unpin(&mut self, reason: &str, config: &ConsumerConfig, gate: &mut Gate) {
+        if self.pin.take().is_some() {
+            let account = gate.account().clone();
+            gate.advise_of(
+                &config.name,
+                ConsumerEvent::Unpinned {
+                    account: account.name(),
+                    group: group(config),
+                    reason,
+                },
+            );
+        }
+    }
+
+    pub(super) fn groups(&self, config: &ConsumerConfig) -> Vec<PriorityGroupInfo> {
+        let (pinned_client_id, pinned_ts) = self
+            .pin
+            .as_ref()
+            .map(|pin| (pin.id.clone(), Time(pin.since)))
+            .unwrap_or_default();
+        Vec::from_iter(
+            config
+                .priority_groups
+                .first()
+                .map(|group| PriorityGroupInfo {
+                    group: group.clone(),
+                    pinned_ts,
+                    pinned_client_id,
+                }),
+        )
+    }
+}

@@ -1,0 +1,187 @@
+//! The receiving end of a push consumer: its interest, heartbeats, flow control and rate limit.
+
+use super::interest::Interest;
+use super::outlet::Outlet;
+use crate::api::{ConsumerConfig, SECOND};
+use crate::format::Position;
+use crate::gate::Gate;
+use crate::interface::{Nanos, Receivers};
+use crate::runtime::NEVER;
+use crate::wire::Message;
+
+/// First window of flow control, in bytes. Each answer doubles it.
+const WINDOW_BYTES_MIN: usize = 2 << 20;
+
+/// Number of times that the window doubles, which gives 32 MiB.
+const DOUBLINGS_MAX: u32 = 4;
+
+/// Bytes that may leave at once despite a rate limit. nats-server allows one largest message.
+const BURST_BYTES: usize = 1 << 20;
+
+/// Flow control of one subscriber.
+#[derive(Default)]
+struct Flow {
+    doublings: u32,
+    /// Delivered bytes that no answer has confirmed.
+    unconfirmed: usize,
+    /// Reply subject of the open request, or an empty string.
+    request: String,
+    /// The bytes that the answer to the open request confirms.
+    requested: usize,
+}
+
+impl Flow {
+    fn window(&self) -> usize {
+        WINDOW_BYTES_MIN << self.doublings
+    }
+}
+
+/// State of the deliver subject.
+#[derive(Default)]
+pub(super) struct Push {
+    interest: Interest,
+    flow: Flow,
+    /// Time of the last message or heartbeat.
+    sent_at: Nanos,
+    /// Time at which the rate limit has paid for all deliveries.
+    paid_at: Nanos,
+}
+
+/// Returns how long `bytes` take at the rate limit, or 0 without one.
+fn duration(bytes: usize, config: &ConsumerConfig) -> Nanos {
+    let nanos = (bytes as u128 * 8 * SECOND as u128).checked_div(config.rate_limit_bps.into());
+    nanos.unwrap_or(0).try_into().unwrap_or(NEVER)
+}
+
+impl Push {
+    pub(super) fn interest(&self) -> &Interest {
+        &self.interest
+    }
+
+    pub(super) fn is_bound(&self) -> bool {
+        self.interest.has_receivers() == Some(true)
+    }
+
+    /// Returns whether there is a subscriber, and flow control lets it get more.
+    pub(super) fn is_open(&self) -> bool {
+        self.is_bound() && self.flow.unconfirmed <= self.flow.window()
+    }
+
+    /// Returns the time from which the rate limit allows the next message.
+    #[inline]
+    pub(super) fn allowed_at(&self, config: &ConsumerConfig) -> Nanos {
+        if config.rate_limit_bps == 0 {
+            0
+        } else {
+            self.paid_at - duration(BURST_BYTES, config)
+        }
+    }
+
+    pub(super) fn ask(&mut self, config: &ConsumerConfig, gate: &Gate, last: u64) {
+        let receivers = match config.deliver_group.as_bytes() {
+            b"" => Receivers::Literal,
+            group => Receivers::Group(group.into()),
+        };
+        self.interest
+            .ask(gate, config.deliver_subject.as_bytes(), receivers, last);
+    }
+
+    pub(super) fn poll_interest(&mut self, now: Nanos) {
+        let was_bound = self.is_bound();
+        self.interest.poll();
+        if self.is_bound() != was_bound {
+            (self.flow, self.sent_at) = (Flow::default(), now);
+        }
+    }
+
+    /// Counts a delivery, and adds a flow control request at half of the window.
+    #[inline]
+    pub(super) fn note_delivery(
+        &mut self,
+        bytes: usize,
+        config: &ConsumerConfig,
+        outlet: &mut Outlet,
+        gate: &Gate,
+    ) {
+        self.sent_at = gate.now();
+        if config.rate_limit_bps > 0 {
+            self.paid_at = self
+                .paid_at
+                .max(gate.now())
+                .saturating_add(duration(bytes, config));
+        }
+        if config.flow_control {
+            self.flow.unconfirmed += bytes;
+            self.request_flow(config, outlet, gate);
+        }
+    }
+
+    fn request_flow(&mut self, config: &ConsumerConfig, outlet: &mut Outlet, gate: &Gate) {
+        let flow = &mut self.flow;
+        if flow.request.is_empty() && flow.unconfirmed > flow.window() / 2 {
+            flow.request = format!(
+                "$JS.FC.{}.{}.{}",
+                gate.stream(),
+                config.name,
+                gate.runtime().random_name(4)
+            );
+            flow.requested = flow.unconfirmed;
+            let (subject, reply) = (config.deliver_subject.as_bytes(), flow.request.as_bytes());
+            Message {
+                subject,
+                reply,
+                headers: b"NATS/1.0 100 FlowControl Request\r\n\r\n",
+                payload: b"",
+            }
+            .publish(outlet.buffer());
+        }
+    }
+
+    /// Handles the answer to a flow control request.
+    pub(super) fn confirm_flow(
+        &mut self,
+        subject: &[u8],
+        config: &ConsumerConfig,
+        outlet: &mut Outlet,
+        gate: &Gate,
+    ) {
+        if subject == self.flow.request.as_bytes() {
+            let Flow {
+                doublings,
+                unconfirmed,
+                requested,
+                ..
+            } = self.flow;
+            self.flow = Flow {
+                doublings: DOUBLINGS_MAX.min(doublings + 1),
+                unconfirmed: unconfirmed - requested,
+                ..Flow::default()
+            };
+            self.request_flow(config, outlet, gate);
+        }
+    }
+
+    /// Sends a heartbeat if it is due, and returns the time of the next one.
+    pub(super) fn run_timer(
+        &mut self,
+        config: &ConsumerConfig,
+        position: Position,
+        outlet: &mut Outlet,
+        gate: &Gate,
+    ) -> Nanos {
+        if config.idle_heartbeat == 0 || !self.is_bound() {
+            return NEVER;
+        }
+        if gate.now() - self.sent_at >= config.idle_heartbeat {
+            self.sent_at = gate.now();
+            if outlet.room(gate) > 0 {
+                outlet.heartbeat(
+                    config.deliver_subject.as_bytes(),
+                    position,
+                    &self.flow.request,
+                );
+            }
+        }
+        self.sent_at.saturating_add(config.idle_heartbeat)
+    }
+}

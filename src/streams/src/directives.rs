@@ -1,0 +1,105 @@
+//! The header fields of a message that tell a stream what to do with it.
+
+use crate::api::StreamConfig;
+use crate::format::Flags;
+use crate::wire;
+
+/// Values of the fields `Nats-…`. A missing field is empty.
+#[derive(Default)]
+pub(crate) struct Directives<'a> {
+    pub(crate) id: &'a [u8],
+    pub(crate) expected_stream: &'a [u8],
+    pub(crate) expected_sequence: &'a [u8],
+    pub(crate) expected_id: &'a [u8],
+    pub(crate) expected_subject_sequence: &'a [u8],
+    pub(crate) expected_subject: &'a [u8],
+    pub(crate) required_level: &'a [u8],
+    pub(crate) rollup: &'a [u8],
+    pub(crate) ttl: &'a [u8],
+    pub(crate) marker_reason: &'a [u8],
+    pub(crate) schedule: &'a [u8],
+    pub(crate) schedule_target: &'a [u8],
+    pub(crate) schedule_ttl: &'a [u8],
+    pub(crate) schedule_source: &'a [u8],
+    pub(crate) schedule_rollup: &'a [u8],
+    pub(crate) schedule_time_zone: &'a [u8],
+    pub(crate) schedule_next: &'a [u8],
+    pub(crate) scheduler: &'a [u8],
+    pub(crate) source: &'a [u8],
+    pub(crate) request_info: &'a [u8],
+    pub(crate) increment: &'a [u8],
+    pub(crate) batch: &'a [u8],
+}
+
+impl<'a> Directives<'a> {
+    /// Reads a header block. Of a repeated field, the first value counts.
+    pub(crate) fn parse(headers: &'a [u8]) -> Self {
+        let mut all = Self::default();
+        for (name, value) in wire::nats_fields(headers) {
+            let field = match name {
+                b"Msg-Id" => &mut all.id,
+                b"Expected-Stream" => &mut all.expected_stream,
+                b"Expected-Last-Sequence" => &mut all.expected_sequence,
+                b"Expected-Last-Msg-Id" => &mut all.expected_id,
+                b"Expected-Last-Subject-Sequence" => &mut all.expected_subject_sequence,
+                b"Expected-Last-Subject-Sequence-Subject" => &mut all.expected_subject,
+                b"Required-Api-Level" => &mut all.required_level,
+                b"Rollup" => &mut all.rollup,
+                b"TTL" => &mut all.ttl,
+                b"Marker-Reason" => &mut all.marker_reason,
+                b"Schedule" => &mut all.schedule,
+                b"Schedule-Target" => &mut all.schedule_target,
+                b"Schedule-TTL" => &mut all.schedule_ttl,
+                b"Schedule-Source" => &mut all.schedule_source,
+                b"Schedule-Rollup" => &mut all.schedule_rollup,
+                b"Schedule-Time-Zone" => &mut all.schedule_time_zone,
+                b"Schedule-Next" => &mut all.schedule_next,
+                b"Scheduler" => &mut all.scheduler,
+                b"Stream-Source" => &mut all.source,
+                b"Request-Info" => &mut all.request_info,
+                b"Incr" => &mut all.increment,
+                b"Batch-Id" | b"Batch-Sequence" | b"Batch-Commit" => &mut all.batch,
+                _ => continue,
+            };
+            if field.is_empty() {
+                *field = value;
+            }
+        }
+        all
+    }
+
+    pub(crate) fn rolls_up_subject(&self) -> bool {
+        self.rollup.eq_ignore_ascii_case(b"sub")
+    }
+
+    pub(crate) fn rolls_up_all(&self) -> bool {
+        self.rollup.eq_ignore_ascii_case(b"all")
+    }
+
+    /// Returns whether the message removes the schedule on the subject in `scheduler`.
+    pub(crate) fn ends_schedule(&self) -> bool {
+        self.schedule_next == b"purge" && !self.scheduler.is_empty()
+    }
+
+    /// Returns the flags for the fields that have an effect in a stream.
+    pub(crate) fn flags(&self, config: &StreamConfig) -> Flags {
+        let is_timed = (config.allow_msg_ttl && !self.ttl.is_empty())
+            || (config.allow_msg_schedules && !self.schedule.is_empty());
+        let removes = self.rolls_up_subject() || self.rolls_up_all() || self.ends_schedule();
+        Flags::ID.when(!self.id.is_empty())
+            | Flags::TIMED.when(is_timed)
+            | Flags::REMOVES.when(removes && config.allow_rollup_hdrs)
+    }
+
+    /// Returns the key of the source that the message was copied from, and its sequence there.
+    ///
+    /// The field has the name of the source, the sequence, the filters, the destinations and the
+    /// original subject. The key is the name with the filters and destinations.
+    pub(crate) fn origin(&self) -> Option<(String, u64)> {
+        let mut words = self.source.split(|byte| *byte == b' ');
+        let (name, sequence) = (words.next()?, wire::number(words.next()?)?);
+        let key = [name, words.next()?, words.next()?].join(&b' ');
+        Some((String::from_utf8(key).ok()?, sequence))
+            .filter(|_| sequence <= crate::format::SEQUENCE_MAX)
+    }
+}

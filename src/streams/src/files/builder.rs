@@ -1,0 +1,156 @@
+//! Writing the directory of a new stream, which appears completely or not at all.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+
+use super::definition::{ConsumerDefinition, StreamDefinition};
+use super::directory::{Directory, ROOT, SegmentName};
+use super::rewrite::save_listing;
+use crate::api::Compression;
+use crate::directives::Directives;
+use crate::format::{
+    Batch, FileKind, Listing, Position, Record, Runs, SEGMENT_BYTES, SEQUENCE_MAX, Unacknowledged,
+};
+use crate::interface::{Disk, Nanos};
+
+/// Writer of a new stream. If it is dropped before [`finish`](Self::finish), nothing remains.
+pub(crate) struct Builder<'a> {
+    disk: &'a dyn Disk,
+    directory: Directory,
+    temporary: Directory,
+    definition: StreamDefinition,
+    batch: Batch,
+    segment: Vec<u8>,
+    segment_name: SegmentName,
+    compressed: Vec<u8>,
+    stored: Runs,
+    sources: BTreeMap<String, u64>,
+    last_sequence: u64,
+    last_time: Nanos,
+}
+
+impl<'a> Builder<'a> {
+    pub(crate) fn new(
+        disk: &'a dyn Disk,
+        directory: Directory,
+        definition: StreamDefinition,
+    ) -> io::Result<Self> {
+        let temporary = directory.temporary();
+        disk.create_directory(temporary.path())?;
+        let mut batch = Batch::default();
+        batch.define_stream(&definition.encode());
+        Ok(Self {
+            disk,
+            directory,
+            temporary,
+            definition,
+            batch,
+            segment: Vec::new(),
+            segment_name: SegmentName {
+                first: 0,
+                number: 0,
+            },
+            compressed: Vec::new(),
+            stored: Runs::default(),
+            sources: BTreeMap::new(),
+            last_sequence: 0,
+            last_time: 0,
+        })
+    }
+
+    /// Adds a message with a higher sequence than all before. Its flags follow from its headers.
+    pub(crate) fn add_message(&mut self, mut record: Record) -> io::Result<()> {
+        if record.sequence <= self.last_sequence || !record.fits() {
+            return Err(io::Error::new(
+                ErrorKind::InvalidData,
+                format!("message {} is out of order or too large", record.sequence),
+            ));
+        }
+        if self.segment.len() >= SEGMENT_BYTES {
+            self.write_segment()?;
+        }
+        if self.segment.is_empty() {
+            self.segment.extend(FileKind::Segment.head());
+            self.segment_name = SegmentName {
+                first: record.sequence,
+                number: self.segment_name.number + 1,
+            };
+        }
+        let (config, directives) = (&self.definition.config, Directives::parse(record.headers));
+        record.flags = directives.flags(config);
+        self.sources
+            .extend(directives.origin().filter(|_| !config.sources.is_empty()));
+        let stored = if config.compression == Compression::None {
+            record
+        } else {
+            record.compressed(&mut self.compressed)
+        };
+        stored.encode(self.directory.salt(), &mut self.segment);
+        self.stored.push(record.sequence..record.sequence + 1);
+        (self.last_sequence, self.last_time) = (record.sequence, record.time);
+        Ok(())
+    }
+
+    pub(crate) fn add_consumer(
+        &mut self,
+        name: &str,
+        definition: &ConsumerDefinition,
+        position: Position,
+        unacknowledged: &BTreeMap<u64, Unacknowledged>,
+    ) {
+        self.batch.define_consumer(name, &definition.encode());
+        self.batch.position(
+            name,
+            position,
+            unacknowledged
+                .iter()
+                .map(|(sequence, open)| (*sequence, Some(*open))),
+        );
+    }
+
+    fn write_file(&self, path: &str, data: &[u8]) -> io::Result<()> {
+        self.disk.create(path)?;
+        self.disk.write(path, 0, data)?;
+        self.disk.sync(path)
+    }
+
+    fn write_segment(&mut self) -> io::Result<()> {
+        self.write_file(&self.temporary.segment(self.segment_name), &self.segment)?;
+        let listing = Listing::scan(&self.segment, self.directory.salt())?;
+        save_listing(self.disk, &self.temporary, self.segment_name, &listing);
+        self.segment.clear();
+        Ok(())
+    }
+
+    /// Makes the stream exist. Its last message may have been removed, so the caller names it.
+    pub(crate) fn finish(mut self, last_sequence: u64, last_time: Nanos) -> io::Result<()> {
+        if !self.segment.is_empty() {
+            self.write_segment()?;
+        }
+        let mark = last_sequence.clamp(self.last_sequence, SEQUENCE_MAX);
+        self.batch.progress(
+            mark,
+            last_time.max(self.last_time),
+            &self.stored.gaps(1..mark + 1),
+        );
+        self.sources
+            .iter()
+            .for_each(|(key, sequence)| self.batch.source(key, *sequence));
+        self.write_file(
+            &self.temporary.journal(),
+            &self.batch.encode(1, self.directory.salt()),
+        )?;
+        self.disk.sync_directory(self.temporary.path())?;
+        self.disk
+            .rename(self.temporary.path(), self.directory.path())?;
+        self.disk
+            .sync_directory(ROOT)
+            .inspect_err(|_| drop(self.directory.delete(self.disk)))
+    }
+}
+
+impl Drop for Builder<'_> {
+    fn drop(&mut self) {
+        let _ = self.disk.remove_directory(self.temporary.path());
+    }
+}

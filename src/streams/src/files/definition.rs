@@ -1,0 +1,33 @@
+//! Definitions of streams and consumers, which the journal holds as JSON.
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::{ConsumerConfig, StreamConfig};
+use crate::interface::Nanos;
+
+/// What a stream is, apart from its content.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct StreamDefinition {
+    pub(crate) account: String,
+    pub(crate) created: Nanos,
+    pub(crate) config: StreamConfig,
+}
+
+/// What a consumer is, apart from its name and position.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct ConsumerDefinition {
+    pub(crate) created: Nanos,
+    pub(crate) config: ConsumerConfig,
+}
+
+impl StreamDefinition {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("all keys are strings")
+    }
+}
+
+impl ConsumerDefinition {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("all keys are strings")
+    }
+}

@@ -1,0 +1,17 @@
+//! Blocking work on the files of streams. All of it runs in disk jobs.
+
+mod builder;
+mod check;
+mod commit;
+mod definition;
+mod directory;
+mod read;
+mod rewrite;
+
+pub(crate) use builder::Builder;
+pub use check::{Check, check};
+pub(crate) use commit::{Commit, CommitError, JournalWrite, SegmentWrite, erase, restore_reserve};
+pub(crate) use definition::{ConsumerDefinition, StreamDefinition};
+pub(crate) use directory::{Directory, SegmentName};
+pub(crate) use read::{Found, FoundSegment, Trust, find_streams, list_segment, open};
+pub(crate) use rewrite::{Rewrite, write_index};

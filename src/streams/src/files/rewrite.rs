@@ -1,0 +1,83 @@
+//! Background work on full segments: index files, and copies without the removed messages.
+
+use std::io;
+
+use super::commit::CommitError;
+use super::directory::{Directory, SegmentName, TEMPORARY};
+use super::read::read_file;
+use crate::format::{FileKind, Listing, Records, Runs};
+use crate::interface::Disk;
+
+/// Writes an index file. It needs no sync and may fail, because a scan can replace it.
+pub(super) fn save_listing(
+    disk: &dyn Disk,
+    directory: &Directory,
+    name: SegmentName,
+    listing: &Listing,
+) {
+    let path = directory.index(name);
+    if disk
+        .create(&path)
+        .and_then(|()| disk.write(&path, 0, &listing.encode(directory.salt())))
+        .is_err()
+    {
+        let _ = disk.remove(&path);
+    }
+}
+
+/// Scans a segment and writes its index file.
+pub(crate) fn write_index(disk: &dyn Disk, directory: &Directory, name: SegmentName) {
+    if let Ok(listing) = read_file(disk, &directory.segment(name))
+        .and_then(|file| Listing::scan(&file, directory.salt()))
+    {
+        save_listing(disk, directory, name, &listing);
+    }
+}
+
+/// Copy of the remaining messages of neighbouring segments into a new one.
+pub(crate) struct Rewrite {
+    /// The old segments, with the sequences to keep.
+    pub(crate) sources: Vec<(SegmentName, Runs)>,
+    pub(crate) target: SegmentName,
+}
+
+impl Rewrite {
+    /// Writes the new segment durably and returns its listing. The old ones stay.
+    pub(crate) fn run(
+        &self,
+        disk: &dyn Disk,
+        directory: &Directory,
+    ) -> Result<Listing, CommitError> {
+        let path = directory.segment(self.target);
+        let temporary = format!("{path}{TEMPORARY}");
+        let write = || {
+            let file = self.copy(disk, directory)?;
+            let listing = Listing::scan(&file, directory.salt())?;
+            disk.create(&temporary)?;
+            disk.write(&temporary, 0, &file)?;
+            disk.sync(&temporary)?;
+            disk.rename(&temporary, &path).map(|()| listing)
+        };
+        let listing = write()
+            .inspect_err(|_| drop(disk.remove(&temporary)))
+            .map_err(CommitError::Write)?;
+        disk.sync_directory(directory.path())
+            .map_err(CommitError::Sync)?;
+        save_listing(disk, directory, self.target, &listing);
+        Ok(listing)
+    }
+
+    fn copy(&self, disk: &dyn Disk, directory: &Directory) -> io::Result<Vec<u8>> {
+        let mut new = FileKind::Segment.head();
+        for (name, kept) in &self.sources {
+            let (old, mut is_kept) = (read_file(disk, &directory.segment(*name))?, kept.tester());
+            for found in Records::new(&old, directory.salt()) {
+                let (place, record) = found?;
+                if is_kept(record.sequence) {
+                    new.extend_from_slice(&old[place]);
+                }
+            }
+        }
+        Ok(new)
+    }
+}

@@ -1,0 +1,293 @@
+//! The journal of a stream: its definition, its consumers, and which messages are removed.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+
+use super::numbers::{Reader, Runs, put, put_bytes};
+use super::record::{FILE_HEAD_BYTES, FileKind, Record, Records, SEQUENCE_MAX, Salt, unknown};
+use crate::interface::Nanos;
+
+/// Distance between the two copies of a batch with a definition, so that no block holds both.
+const COPY_DISTANCE_BYTES: usize = 4096;
+
+/// Tags of the changes in a [`Batch`].
+mod tag {
+    pub(super) const STREAM: u64 = 1;
+    pub(super) const PROGRESS: u64 = 2;
+    pub(super) const CONSUMER: u64 = 3;
+    pub(super) const CONSUMER_DELETED: u64 = 4;
+    pub(super) const POSITION: u64 = 5;
+    pub(super) const SOURCE: u64 = 6;
+    pub(super) const LOST: u64 = 7;
+}
+
+/// How far a consumer has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Position {
+    /// Number of deliveries so far.
+    pub(crate) consumer_sequence: u64,
+    /// Highest stream sequence that has been delivered or passed over.
+    pub(crate) stream_sequence: u64,
+    /// Stream sequence up to which no message waits for an acknowledgement.
+    pub(crate) floor: u64,
+    /// Stream sequence up to which only the last message of each subject is delivered.
+    pub(crate) only_last_until: u64,
+}
+
+/// Delivered message that has not been acknowledged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Unacknowledged {
+    /// Number of deliveries, at least 1.
+    pub(crate) deliveries: u64,
+    /// Consumer sequence of the first delivery. It is 0 once `max_deliver` has ended the attempts.
+    pub(crate) consumer_sequence: u64,
+    /// Time of the redelivery.
+    pub(crate) due: Nanos,
+}
+
+/// Changes that reach the journal together or not at all.
+#[derive(Default)]
+pub(crate) struct Batch {
+    body: Vec<u8>,
+    has_definition: bool,
+}
+
+impl Batch {
+    fn numbers(&mut self, numbers: &[u64]) {
+        numbers
+            .iter()
+            .for_each(|number| put(&mut self.body, *number));
+    }
+
+    fn start(&mut self, tag: u64, bytes: &[u8]) {
+        put(&mut self.body, tag);
+        put_bytes(&mut self.body, bytes);
+    }
+
+    /// Returns whether the batch creates, updates or deletes a stream or a consumer.
+    pub(crate) fn has_definition(&self) -> bool {
+        self.has_definition
+    }
+
+    /// Adds the definition of the stream as JSON.
+    pub(crate) fn define_stream(&mut self, definition: &[u8]) {
+        self.start(tag::STREAM, definition);
+        self.has_definition = true;
+    }
+
+    /// Adds the last sequence with its time, and the sequences that have been removed.
+    pub(crate) fn progress(&mut self, mark: u64, last_time: Nanos, removed: &Runs) {
+        self.numbers(&[tag::PROGRESS, mark, last_time as u64]);
+        let mut end = 0;
+        for run in removed.iter() {
+            self.numbers(&[run.end - run.start, run.start - end]);
+            end = run.end;
+        }
+        self.numbers(&[0]);
+    }
+
+    /// Adds the definition of a new or updated consumer as JSON.
+    pub(crate) fn define_consumer(&mut self, name: &str, definition: &[u8]) {
+        self.start(tag::CONSUMER, name.as_bytes());
+        put_bytes(&mut self.body, definition);
+        self.has_definition = true;
+    }
+
+    pub(crate) fn delete_consumer(&mut self, name: &str) {
+        self.start(tag::CONSUMER_DELETED, name.as_bytes());
+        self.has_definition = true;
+    }
+
+    /// Adds the position of a consumer, and its changed messages. `None` means acknowledged.
+    pub(crate) fn position(
+        &mut self,
+        name: &str,
+        position: Position,
+        changes: impl Iterator<Item = (u64, Option<Unacknowledged>)>,
+    ) {
+        self.start(tag::POSITION, name.as_bytes());
+        let Position {
+            consumer_sequence,
+            stream_sequence,
+            floor,
+            only_last_until,
+        } = position;
+        self.numbers(&[consumer_sequence, stream_sequence, floor, only_last_until]);
+        for (sequence, change) in changes {
+            match change {
+                Some(open) => self.numbers(&[
+                    sequence,
+                    open.deliveries,
+                    open.consumer_sequence,
+                    open.due as u64,
+                ]),
+                None => self.numbers(&[sequence, 0]),
+            }
+        }
+        self.numbers(&[0]);
+    }
+
+    /// Adds the last sequence that has been copied from a source. 0 forgets the source.
+    pub(crate) fn source(&mut self, key: &str, sequence: u64) {
+        self.start(tag::SOURCE, key.as_bytes());
+        self.numbers(&[sequence]);
+    }
+
+    /// Replaces the list of lost messages.
+    pub(crate) fn lost(&mut self, sequences: &[u64]) {
+        self.numbers(&[tag::LOST, sequences.len() as u64]);
+        self.numbers(sequences);
+    }
+
+    /// Returns two copies of the batch's record. The batch with the number 1 starts a new file.
+    pub(crate) fn encode(&self, number: u64, salt: Salt) -> Vec<u8> {
+        let mut out = if number == 1 {
+            FileKind::Journal.head()
+        } else {
+            Vec::new()
+        };
+        let start = out.len();
+        Record {
+            sequence: number,
+            payload: &self.body,
+            ..Record::default()
+        }
+        .encode(salt, &mut out);
+        let end = out.len();
+        if self.has_definition {
+            out.resize(end + COPY_DISTANCE_BYTES, 0);
+        }
+        out.extend_from_within(start..end);
+        out
+    }
+}
+
+/// A consumer as the journal has it.
+#[derive(Debug, Default)]
+pub(crate) struct StoredConsumer {
+    pub(crate) definition: Vec<u8>,
+    pub(crate) position: Position,
+    pub(crate) unacknowledged: BTreeMap<u64, Unacknowledged>,
+}
+
+/// The result of all batches of a journal.
+#[derive(Debug, Default)]
+pub(crate) struct Journal {
+    pub(crate) definition: Vec<u8>,
+    /// The *mark*: the last sequence that the journal knows. Segments may have later ones.
+    pub(crate) mark: u64,
+    pub(crate) last_time: Nanos,
+    /// The sequences up to the mark that the segments must have.
+    pub(crate) expected: Runs,
+    pub(crate) consumers: BTreeMap<String, StoredConsumer>,
+    pub(crate) sources: BTreeMap<String, u64>,
+    pub(crate) lost: Vec<u64>,
+    /// Number of the last batch.
+    pub(crate) number: u64,
+    /// Length of the file in bytes.
+    pub(crate) length: u64,
+    /// Number of batches of which both copies are damaged.
+    pub(crate) missing_batches: u64,
+    /// Whether the file has damaged or torn parts.
+    pub(crate) has_flaws: bool,
+}
+
+impl Journal {
+    /// Applies the valid batches of a file.
+    pub(crate) fn decode(file: &[u8], salt: Salt) -> io::Result<Self> {
+        let has_head = FileKind::Journal.check(file)?;
+        let (mut journal, mut removed) = (Self::default(), Vec::new());
+        let (mut copies, mut end) = (0, FILE_HEAD_BYTES);
+        for found in Records::new(file, salt) {
+            let (place, record) = found?;
+            (copies, end) = (copies + 1, place.end);
+            if record.sequence > journal.number {
+                journal.missing_batches += record.sequence - journal.number - 1;
+                journal.number = record.sequence;
+                let mut reader = Reader(record.payload);
+                while !reader.0.is_empty() {
+                    journal
+                        .apply(&mut reader, &mut removed)
+                        .ok_or_else(|| unknown("entry of the journal"))?;
+                }
+            }
+        }
+        journal.expected = Runs::from_unordered(removed).gaps(1..journal.mark + 1);
+        journal.length = file.len() as u64;
+        journal.has_flaws =
+            !has_head || copies != journal.number.saturating_mul(2) || end != file.len();
+        Ok(journal)
+    }
+
+    fn apply(&mut self, reader: &mut Reader, removed: &mut Vec<Range<u64>>) -> Option<()> {
+        match reader.number()? {
+            tag::STREAM => self.definition = reader.bytes()?.to_vec(),
+            tag::PROGRESS => {
+                (self.mark, self.last_time) = (sequence(reader)?, reader.number()?.cast_signed());
+                let mut end = 0u64;
+                while let length @ 1.. = reader.number()? {
+                    let start = end.checked_add(reader.number()?)?;
+                    end = start.checked_add(length)?;
+                    removed.push(start..end);
+                }
+            }
+            tag::CONSUMER => {
+                let consumer = self.consumers.entry(reader.text()?.to_owned()).or_default();
+                consumer.definition = reader.bytes()?.to_vec();
+            }
+            tag::CONSUMER_DELETED => drop(self.consumers.remove(reader.text()?)),
+            tag::POSITION => {
+                let mut undefined = StoredConsumer::default();
+                self.consumers
+                    .get_mut(reader.text()?)
+                    .unwrap_or(&mut undefined)
+                    .apply(reader)?;
+            }
+            tag::SOURCE => drop(
+                self.sources
+                    .insert(reader.text()?.to_owned(), sequence(reader)?),
+            ),
+            tag::LOST => {
+                self.lost = (0..reader.number()?)
+                    .map(|_| reader.number())
+                    .collect::<Option<_>>()?
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+}
+
+impl StoredConsumer {
+    fn apply(&mut self, reader: &mut Reader) -> Option<()> {
+        self.position = Position {
+            consumer_sequence: sequence(reader)?,
+            stream_sequence: sequence(reader)?,
+            floor: sequence(reader)?,
+            only_last_until: sequence(reader)?,
+        };
+        while let message @ 1.. = sequence(reader)? {
+            match sequence(reader)? {
+                0 => self.unacknowledged.remove(&message),
+                deliveries => {
+                    let (consumer_sequence, due) =
+                        (sequence(reader)?, reader.number()?.cast_signed());
+                    self.unacknowledged.insert(
+                        message,
+                        Unacknowledged {
+                            deliveries,
+                            consumer_sequence,
+                            due,
+                        },
+                    )
+                }
+            };
+        }
+        Some(())
+    }
+}
+
+fn sequence(reader: &mut Reader) -> Option<u64> {
+    reader.number().filter(|number| *number <= SEQUENCE_MAX)
+}

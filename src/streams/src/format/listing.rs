@@ -1,0 +1,188 @@
+//! List of the messages in a segment. It comes from a scan of the segment, or from its index file.
+
+use std::io;
+
+use ahash::AHashMap;
+
+use super::numbers::{Reader, put, put_bytes};
+use super::record::{
+    FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, Record, Records, SEQUENCE_MAX, Salt,
+    stored_length,
+};
+use crate::interface::Nanos;
+
+/// Smallest unit that a disk writes completely or not at all.
+const SECTOR_BYTES: usize = 512;
+
+/// Place and properties of one stored message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Entry {
+    pub(crate) sequence: u64,
+    pub(crate) time: Nanos,
+    /// Offset of the record in its segment.
+    pub(crate) offset: u32,
+    /// Length of the record without compression. The stored record is never longer.
+    pub(crate) length: u32,
+    /// Number of the subject, in a [`Listing`] or in the subject table of a store.
+    pub(crate) subject: u32,
+    pub(crate) flags: Flags,
+    /// Number of following sequences that are known to have other subjects. It is not stored.
+    pub(crate) skip: [u8; 3],
+}
+
+/// What follows the last valid record of a segment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Ending {
+    /// Nothing, or only zeros.
+    #[default]
+    Clean,
+    /// A part of a write that a crash has interrupted.
+    Torn,
+    /// A record that was written completely, and has changed since.
+    Damaged,
+}
+
+/// The messages of a segment in their order.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Listing {
+    pub(crate) entries: Vec<Entry>,
+    /// Length of the segment's file.
+    pub(crate) file_length: u32,
+    /// Offset behind the last valid record.
+    pub(crate) end: u32,
+    pub(crate) ending: Ending,
+    names: Vec<u8>,
+    name_ends: Vec<u32>,
+}
+
+impl Listing {
+    /// Returns the subject with a number.
+    pub(crate) fn subject(&self, number: u32) -> &[u8] {
+        let start = number
+            .checked_sub(1)
+            .map_or(0, |before| self.name_ends[before as usize]);
+        &self.names[start as usize..self.name_ends[number as usize] as usize]
+    }
+
+    pub(crate) fn subject_count(&self) -> usize {
+        self.name_ends.len()
+    }
+
+    fn add_subject(&mut self, subject: &[u8]) -> u32 {
+        self.names.extend_from_slice(subject);
+        self.name_ends.push(self.names.len() as u32);
+        self.name_ends.len() as u32 - 1
+    }
+
+    /// Lists the valid records of a segment.
+    pub(crate) fn scan(file: &[u8], salt: Salt) -> io::Result<Self> {
+        let has_head = FileKind::Segment.check(file)?;
+        let (mut listing, mut numbers) = (Self::default(), AHashMap::new());
+        let (mut end, mut last) = (FILE_HEAD_BYTES, 0);
+        for found in Records::new(file, salt) {
+            let (place, record) = found?;
+            if record.sequence <= last {
+                continue;
+            }
+            let subject = *numbers
+                .entry(record.subject)
+                .or_insert_with(|| listing.add_subject(record.subject));
+            listing.entries.push(Entry {
+                sequence: record.sequence,
+                time: record.time,
+                offset: place.start as u32,
+                length: record.plain_length() as u32,
+                subject,
+                flags: record.flags | Flags::AFTER_GAP.when(place.start != end),
+                skip: [0; 3],
+            });
+            (end, last) = (place.end, record.sequence);
+        }
+        (listing.file_length, listing.end) = (file.len() as u32, end as u32);
+        listing.ending = if has_head {
+            ending(file, end, salt)
+        } else {
+            Ending::Torn
+        };
+        Ok(listing)
+    }
+
+    /// Returns the content of the index file.
+    pub(crate) fn encode(&self, salt: Salt) -> Vec<u8> {
+        let mut body = Vec::with_capacity(self.names.len() + 12 * self.entries.len());
+        put(&mut body, self.file_length.into());
+        put(&mut body, self.end.into());
+        put(&mut body, self.subject_count() as u64);
+        (0..self.subject_count())
+            .for_each(|number| put_bytes(&mut body, self.subject(number as u32)));
+        put(&mut body, self.entries.len() as u64);
+        let mut before = &Entry::default();
+        for entry in &self.entries {
+            put(&mut body, entry.sequence - before.sequence);
+            put(&mut body, entry.time.wrapping_sub(before.time) as u64);
+            put(&mut body, (entry.offset - before.offset).into());
+            put(&mut body, entry.length.into());
+            put(&mut body, entry.subject.into());
+            put(&mut body, entry.flags.0.into());
+            before = entry;
+        }
+        let mut file = FileKind::Index.head();
+        Record {
+            payload: &body,
+            ..Record::default()
+        }
+        .encode(salt, &mut file);
+        file
+    }
+
+    /// Reads an index file. Returns `None` if it is damaged or has another version.
+    pub(crate) fn decode(file: &[u8], salt: Salt) -> Option<Self> {
+        let record = Record::decode(file.strip_prefix(FileKind::Index.head().as_slice())?, salt)?;
+        let small = |reader: &mut Reader| u32::try_from(reader.number()?).ok();
+        let reader = &mut Reader(record.payload);
+        let mut listing = Self {
+            file_length: small(reader)?,
+            end: small(reader)?,
+            ..Self::default()
+        };
+        for _ in 0..reader.number()? {
+            listing.add_subject(reader.bytes()?);
+        }
+        let (count, mut entry) = (small(reader)? as usize, Entry::default());
+        listing.entries.reserve_exact(count.min(reader.0.len()));
+        for _ in 0..count {
+            entry.sequence += reader
+                .number()
+                .filter(|step| (1..=SEQUENCE_MAX - entry.sequence).contains(step))?;
+            entry.time = entry.time.wrapping_add_unsigned(reader.number()?);
+            entry.offset = entry
+                .offset
+                .checked_add(small(reader)?)
+                .filter(|offset| *offset < listing.end)?;
+            entry.length = small(reader).filter(|length| *length as usize >= HEAD_BYTES)?;
+            entry.subject =
+                small(reader).filter(|number| (*number as usize) < listing.subject_count())?;
+            entry.flags = Flags(u8::try_from(reader.number()?).ok()?);
+            listing.entries.push(entry);
+        }
+        (listing.end <= listing.file_length).then_some(listing)
+    }
+}
+
+/// Classifies the bytes from `start` on. A torn record is cut, or has zeros for one of its sectors.
+fn ending(file: &[u8], start: usize, salt: Salt) -> Ending {
+    let is_zero = |bytes: &[u8]| bytes.iter().all(|byte| *byte == 0);
+    let rest = &file[start..];
+    if is_zero(rest) {
+        return Ending::Clean;
+    }
+    let Some(record) = rest.get(..stored_length(rest, salt).unwrap_or(HEAD_BYTES)) else {
+        return Ending::Torn;
+    };
+    let (first, others) = record.split_at((SECTOR_BYTES - start % SECTOR_BYTES).min(record.len()));
+    if is_zero(first) || others.chunks(SECTOR_BYTES).any(is_zero) {
+        Ending::Torn
+    } else {
+        Ending::Damaged
+    }
+}

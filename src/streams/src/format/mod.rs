@@ -1,0 +1,16 @@
+//! Layout of the stored files. FORMAT.md in this crate describes it.
+
+mod journal;
+mod listing;
+mod numbers;
+mod record;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use journal::{Batch, Journal, Position, Unacknowledged};
+pub(crate) use listing::{Ending, Entry, Listing};
+pub(crate) use numbers::Runs;
+pub(crate) use record::{
+    FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, Record, Records, SEGMENT_BYTES, SEQUENCE_MAX,
+    Salt, stored_length,
+};

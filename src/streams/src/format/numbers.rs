@@ -1,0 +1,122 @@
+//! Numbers of variable length, and sets of sequences that are made of them.
+
+use std::ops::Range;
+
+/// Appends a number with seven bits in each byte, the lowest first.
+pub(super) fn put(out: &mut Vec<u8>, mut number: u64) {
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
+}
+
+/// Appends bytes with their length.
+pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    put(out, bytes.len() as u64);
+    out.extend_from_slice(bytes);
+}
+
+/// Reader for the output of [`put`] and [`put_bytes`]. It returns `None` for malformed input.
+pub(super) struct Reader<'a>(pub(super) &'a [u8]);
+
+impl<'a> Reader<'a> {
+    #[inline]
+    pub(super) fn number(&mut self) -> Option<u64> {
+        let mut number = 0;
+        for shift in (0..64).step_by(7) {
+            let byte = *self.0.split_off_first()?;
+            number |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return Some(number);
+            }
+        }
+        None
+    }
+
+    pub(super) fn bytes(&mut self) -> Option<&'a [u8]> {
+        let length = usize::try_from(self.number()?).ok()?;
+        self.0.split_off(..length)
+    }
+
+    pub(super) fn text(&mut self) -> Option<&'a str> {
+        str::from_utf8(self.bytes()?).ok()
+    }
+}
+
+/// Compact set of sequences. A *run* is a range of consecutive sequences.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Runs {
+    /// Distance from the previous run and length, for all runs but the last.
+    encoded: Vec<u8>,
+    encoded_end: u64,
+    last: Range<u64>,
+}
+
+impl Runs {
+    /// Adds sequences. They must not start before those of the previous call.
+    pub(crate) fn push(&mut self, run: Range<u64>) {
+        if run.is_empty() {
+            return;
+        }
+        if self.last.is_empty() {
+            self.last = run;
+        } else if run.start <= self.last.end {
+            self.last.end = self.last.end.max(run.end);
+        } else {
+            put(&mut self.encoded, self.last.start - self.encoded_end);
+            put(&mut self.encoded, self.last.end - self.last.start);
+            self.encoded_end = std::mem::replace(&mut self.last, run).end;
+        }
+    }
+
+    /// Collects runs in any order.
+    pub(crate) fn from_unordered(mut runs: Vec<Range<u64>>) -> Self {
+        runs.sort_unstable_by_key(|run| run.start);
+        runs.into_iter().collect()
+    }
+
+    /// Returns the runs in rising order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Range<u64>> {
+        let (mut reader, mut end) = (Reader(&self.encoded), 0);
+        let encoded = std::iter::from_fn(move || {
+            let start = end + reader.number()?;
+            end = start + reader.number()?;
+            Some(start..end)
+        });
+        encoded.chain(Some(self.last.clone()).filter(|run| !run.is_empty()))
+    }
+
+    /// Returns the sequences of `whole` that are not in the set.
+    pub(crate) fn gaps(&self, whole: Range<u64>) -> Self {
+        let (mut gaps, mut next) = (Self::default(), whole.start);
+        for run in self.iter() {
+            gaps.push(next..run.start.min(whole.end));
+            next = next.max(run.end);
+        }
+        gaps.push(next..whole.end);
+        gaps
+    }
+
+    /// Returns a test for membership, which must be called with rising sequences.
+    pub(crate) fn tester(&self) -> impl FnMut(u64) -> bool {
+        let mut runs = self.iter().peekable();
+        move |sequence| {
+            while runs.next_if(|run| run.end <= sequence).is_some() {}
+            runs.peek().is_some_and(|run| run.start <= sequence)
+        }
+    }
+
+    /// Returns the number of sequences.
+    pub(crate) fn count(&self) -> u64 {
+        self.iter().map(|run| run.end - run.start).sum()
+    }
+}
+
+impl FromIterator<Range<u64>> for Runs {
+    fn from_iter<I: IntoIterator<Item = Range<u64>>>(runs: I) -> Self {
+        let mut set = Self::default();
+        runs.into_iter().for_each(|run| set.push(run));
+        set
+    }
+}

@@ -1,0 +1,100 @@
+//! Tests of the file formats with each possible damaged byte.
+
+use super::*;
+
+const SALT: Salt = Salt(7);
+
+fn segment() -> Vec<u8> {
+    let mut file = FileKind::Segment.head();
+    for sequence in 1..=4 {
+        let headers: &[u8] = if sequence == 2 {
+            b"NATS/1.0\r\n\r\n"
+        } else {
+            b""
+        };
+        let record = Record {
+            sequence,
+            time: 5,
+            subject: b"a.b",
+            headers,
+            payload: &[b'x'; 60],
+            ..Record::default()
+        };
+        match sequence {
+            3 => record.compressed(&mut Vec::new()).encode(SALT, &mut file),
+            _ => record.encode(SALT, &mut file),
+        }
+    }
+    file
+}
+
+#[test]
+fn changed_byte_costs_one_record() {
+    for offset in 0..segment().len() {
+        let mut file = segment();
+        file[offset] ^= 0x10;
+        let found = Listing::scan(&file, SALT).unwrap().entries.len();
+        assert_eq!(
+            found,
+            if offset < FILE_HEAD_BYTES { 4 } else { 3 },
+            "{offset}"
+        );
+    }
+}
+
+#[test]
+fn torn_end_differs_from_damage() {
+    let ending = |file: &[u8]| Listing::scan(file, SALT).unwrap().ending;
+    let mut file = segment();
+    assert_eq!(ending(&[&file[..], &[0; 700]].concat()), Ending::Clean);
+    assert_eq!(ending(&file[..file.len() - 1]), Ending::Torn);
+    *file.last_mut().unwrap() ^= 1;
+    assert_eq!(ending(&file), Ending::Damaged);
+}
+
+#[test]
+fn index_has_the_listing_with_plain_lengths() {
+    let listing = Listing::scan(&segment(), SALT).unwrap();
+    let lengths: Vec<u32> = listing.entries.iter().map(|entry| entry.length).collect();
+    assert_eq!(lengths, [93, 109, 93, 93]);
+    assert_eq!(Listing::decode(&listing.encode(SALT), SALT), Some(listing));
+}
+
+#[test]
+fn records_of_another_stream_are_not_valid() {
+    assert!(
+        Listing::scan(&segment(), Salt(8))
+            .unwrap()
+            .entries
+            .is_empty()
+    );
+}
+
+#[test]
+fn newer_version_is_an_error() {
+    let mut file = segment();
+    file[8] = 2;
+    let checksum = crc32fast::hash(&file[..12]);
+    file[12..16].copy_from_slice(&checksum.to_le_bytes());
+    assert!(
+        Listing::scan(&file, SALT)
+            .unwrap_err()
+            .to_string()
+            .contains("unknown version")
+    );
+}
+
+#[test]
+fn changed_byte_costs_the_journal_nothing() {
+    let (mut first, mut second) = (Batch::default(), Batch::default());
+    first.define_stream(b"{}");
+    second.progress(9, 1, &Runs::from_unordered(vec![5..7, 1..3, 6..8]));
+    let whole = [first.encode(1, SALT), second.encode(2, SALT)].concat();
+    for offset in 0..whole.len() {
+        let mut file = whole.clone();
+        file[offset] ^= 1;
+        let journal = Journal::decode(&file, SALT).unwrap();
+        assert_eq!(journal.definition, b"{}");
+        assert_eq!(journal.expected.iter().collect::<Vec<_>>(), [3..5, 8..10]);
+    }
+}

@@ -1,0 +1,294 @@
+//! The gate: it holds the output of a stream until the changes before it are on the disk.
+//!
+//! A stream applies each change at once, and later operations see it. All that it says passes the
+//! gate, so no client learns of a change that a crash could still undo.
+
+use std::rc::Rc;
+
+use crate::account::{Account, Answer, Caller};
+use crate::api::{Advisory, ApiError, ConsumerEvent, StreamEvent};
+use crate::interface::{LinkId, Mutant, Nanos};
+use crate::links::{Links, Ping};
+use crate::runtime::Runtime;
+use crate::wire;
+
+/// Output that waits for one commit.
+#[derive(Default)]
+struct Held {
+    /// Answers to publishers. If the commit fails, they become errors.
+    acknowledgements: Vec<u8>,
+    /// Other messages for the control link. If the commit fails, they are dropped.
+    events: Vec<u8>,
+    answers: Vec<(Caller, Answer)>,
+    answer_bytes: usize,
+    /// Output for the links of consumers. `None` closes the link.
+    deliveries: Vec<(LinkId, Option<Vec<u8>>)>,
+}
+
+impl Held {
+    fn bytes(&self) -> usize {
+        self.acknowledgements.len() + self.events.len() + self.answer_bytes
+    }
+
+    fn append(&mut self, later: Self) {
+        self.acknowledgements.extend(later.acknowledgements);
+        self.events.extend(later.events);
+        self.answers.extend(later.answers);
+        self.answer_bytes += later.answer_bytes;
+        self.deliveries.extend(later.deliveries);
+    }
+}
+
+/// The way of all output of one stream.
+pub(crate) struct Gate {
+    account: Rc<Account>,
+    stream: String,
+    /// An acknowledgement up to its sequence.
+    acknowledgement_start: Vec<u8>,
+    /// Highest sequence that clients may see.
+    committed: u64,
+    /// Messages for the control link that wait for nothing.
+    ready: Vec<u8>,
+    /// The last sequence of the running commit, and the output that waits for it.
+    in_flight: Option<(u64, Held)>,
+    next: Held,
+    /// Changes of subscriptions that the answers of the API wait for.
+    pings: Vec<Ping>,
+}
+
+/// Appends the answer to a publisher whose message is not stored.
+pub(crate) fn write_refusal(out: &mut Vec<u8>, reply: &[u8], stream: &str, error: &ApiError) {
+    if !reply.is_empty() {
+        let (error, stream) = (serde_json::json!(error), serde_json::json!(stream));
+        wire::publish(
+            out,
+            reply,
+            format!(r#"{{"error":{error},"stream":{stream},"seq":0}}"#).as_bytes(),
+        );
+    }
+}
+
+impl Gate {
+    pub(crate) fn new(account: Rc<Account>, stream: &str) -> Self {
+        let domain = match account.shared().options().domain.as_str() {
+            "" => String::new(),
+            domain => format!(r#""domain":{},"#, serde_json::json!(domain)),
+        };
+        Self {
+            acknowledgement_start: format!(
+                r#"{{"stream":{},{domain}"seq":"#,
+                serde_json::json!(stream)
+            )
+            .into(),
+            account,
+            stream: stream.to_owned(),
+            committed: u64::MAX,
+            ready: Vec::new(),
+            in_flight: None,
+            next: Held::default(),
+            pings: Vec::new(),
+        }
+    }
+
+    pub(crate) fn account(&self) -> &Rc<Account> {
+        &self.account
+    }
+
+    pub(crate) fn stream(&self) -> &str {
+        &self.stream
+    }
+
+    pub(crate) fn links(&self) -> &Links {
+        self.account.shared().links()
+    }
+
+    pub(crate) fn runtime(&self) -> &Rc<Runtime> {
+        self.account.shared().runtime()
+    }
+
+    pub(crate) fn now(&self) -> Nanos {
+        self.runtime().now()
+    }
+
+    /// Returns the control link. Without JetStream in the account, it is one that does not exist.
+    pub(crate) fn control(&self) -> LinkId {
+        self.account
+            .links()
+            .map_or(LinkId(0), |links| links.control)
+    }
+
+    /// Sets the last sequence that the files have. A stream in memory never calls this.
+    pub(crate) fn set_committed(&mut self, sequence: u64) {
+        self.committed = sequence;
+    }
+
+    pub(crate) fn is_committed(&self, sequence: u64) -> bool {
+        sequence <= self.committed || self.runtime().mutant() == Some(Mutant::ConsumerAhead)
+    }
+
+    /// Returns the bytes that wait, apart from deliveries, which count for their links.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.ready.len()
+            + self.next.bytes()
+            + self.in_flight.as_ref().map_or(0, |(_, held)| held.bytes())
+    }
+
+    /// Tells a publisher the sequence of its message.
+    #[inline]
+    pub(crate) fn acknowledge(&mut self, reply: &[u8], sequence: u64, is_duplicate: bool) {
+        if reply.is_empty() {
+            return;
+        }
+        let (out, mut digits) = (&mut self.next.acknowledgements, itoa::Buffer::new());
+        let digits = digits.format(sequence).as_bytes();
+        let end: &[u8] = if is_duplicate {
+            br#","duplicate": true"#
+        } else {
+            b""
+        };
+        out.reserve(reply.len() + self.acknowledgement_start.len() + 64);
+        out.extend_from_slice(b"PUB ");
+        out.extend_from_slice(reply);
+        out.push(b' ');
+        wire::put_number(
+            out,
+            self.acknowledgement_start.len() + digits.len() + end.len() + 1,
+        );
+        out.extend_from_slice(b"\r\n");
+        out.extend_from_slice(&self.acknowledgement_start);
+        out.extend_from_slice(digits);
+        out.extend_from_slice(end);
+        out.extend_from_slice(b"}\r\n");
+    }
+
+    /// Tells a publisher why its message is not stored.
+    pub(crate) fn refuse(&mut self, reply: &[u8], error: &ApiError) {
+        write_refusal(&mut self.next.acknowledgements, reply, &self.stream, error);
+    }
+
+    /// Returns the buffer for messages that must wait for all changes so far.
+    pub(crate) fn events(&mut self) -> &mut Vec<u8> {
+        &mut self.next.events
+    }
+
+    /// Returns the buffer for a message that reveals only the stored message with this sequence.
+    pub(crate) fn revealing(&mut self, sequence: u64) -> &mut Vec<u8> {
+        if sequence <= self.committed {
+            &mut self.ready
+        } else {
+            self.events()
+        }
+    }
+
+    pub(crate) fn advise(&mut self, event: StreamEvent) {
+        self.account
+            .shared()
+            .write_advisory(Advisory::Stream(&self.stream, event), &mut self.next.events);
+    }
+
+    pub(crate) fn advise_of(&mut self, consumer: &str, event: ConsumerEvent) {
+        self.account.shared().write_advisory(
+            Advisory::Consumer(&self.stream, consumer, event),
+            &mut self.next.events,
+        );
+    }
+
+    pub(crate) fn answer(&mut self, caller: Caller, answer: Answer) {
+        self.next.answer_bytes += caller.weight() + answer.as_ref().map_or(0, Vec::len);
+        self.next.answers.push((caller, answer));
+    }
+
+    /// Lets the next answers wait until the changed subscriptions of a link are in effect.
+    pub(crate) fn confirm_subscriptions(&mut self, link: LinkId) {
+        let links = self.account.shared().links();
+        self.pings
+            .retain(|ping| ping.link() != link && !links.is_confirmed(*ping));
+        self.pings.push(links.ping(link));
+    }
+
+    /// Passes on the output of a consumer when the sequence `revealed` is committed. `None` closes
+    /// the link. For each link, `revealed` must not fall.
+    pub(crate) fn deliver(&mut self, link: LinkId, bytes: Option<Vec<u8>>, revealed: u64) {
+        self.links()
+            .charge(link, bytes.as_ref().map_or(0, Vec::len));
+        if self.is_committed(revealed) {
+            return self.pass_delivery(link, bytes);
+        }
+        match &mut self.in_flight {
+            Some((last, held)) if revealed <= *last => held.deliveries.push((link, bytes)),
+            _ => self.next.deliveries.push((link, bytes)),
+        }
+    }
+
+    fn pass_delivery(&self, link: LinkId, bytes: Option<Vec<u8>>) {
+        let Some(bytes) = bytes else {
+            return self.links().close(link);
+        };
+        self.links().refund(link, bytes.len());
+        self.links().send(link, bytes);
+    }
+
+    fn release(&self, held: Held) {
+        self.links().send(self.control(), held.events);
+        self.links().send(self.control(), held.acknowledgements);
+        for (caller, answer) in held.answers {
+            self.account.answer(&caller, answer, self.pings.clone());
+        }
+        held.deliveries
+            .into_iter()
+            .for_each(|(link, bytes)| self.pass_delivery(link, bytes));
+    }
+
+    /// Sends what need not wait. `has_changes` tells whether changes wait for the next commit.
+    pub(crate) fn flush(&mut self, has_changes: bool) {
+        let ready = std::mem::take(&mut self.ready);
+        self.links().send(self.control(), ready);
+        if !has_changes {
+            let next = std::mem::take(&mut self.next);
+            match &mut self.in_flight {
+                Some((_, held)) => held.append(next),
+                None => self.release(next),
+            }
+        }
+    }
+
+    /// Lets all output so far wait for a commit that ends with the sequence `last`.
+    pub(crate) fn begin_commit(&mut self, last: u64) {
+        self.in_flight = Some((last, std::mem::take(&mut self.next)));
+        if self.runtime().mutant() == Some(Mutant::EarlyAcknowledgement) {
+            self.end_commit();
+        }
+    }
+
+    pub(crate) fn end_commit(&mut self) {
+        if let Some((last, held)) = self.in_flight.take() {
+            self.committed = last;
+            self.release(held);
+        }
+    }
+
+    /// Answers everybody who waits with an error, because the uncommitted changes are given up.
+    pub(crate) fn fail(&mut self, error: &ApiError) {
+        let mut held = self.in_flight.take().unwrap_or_default().1;
+        held.append(std::mem::take(&mut self.next));
+        // Each acknowledgement has two lines, and its subject is the second word.
+        for line in std::mem::take(&mut held.acknowledgements)
+            .split(|byte| *byte == b'\n')
+            .step_by(2)
+        {
+            let reply = line.split(|byte| *byte == b' ').nth(1).unwrap_or_default();
+            write_refusal(&mut held.acknowledgements, reply, &self.stream, error);
+        }
+        held.events.clear();
+        held.answers
+            .iter_mut()
+            .for_each(|(_, answer)| *answer = Err(error.clone()));
+        held.deliveries.retain(|(link, bytes)| {
+            bytes
+                .as_ref()
+                .inspect(|bytes| self.links().refund(*link, bytes.len()))
+                .is_none()
+        });
+        self.release(held);
+    }
+}

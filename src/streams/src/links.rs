@@ -1,0 +1,373 @@
+//! Output to the links, with its limits, and questions about interest.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use crate::interface::{LinkCommand, LinkId, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX};
+use crate::runtime::{IdMap, Runtime, TaskId};
+use crate::wire;
+
+/// Bytes that may wait for the link of one consumer.
+const WINDOW_BYTES: usize = 256 << 10;
+
+/// Bytes of all consumers beyond which each gets only the smallest window that cannot stall.
+const ALL_WINDOWS_BYTES: usize = 64 << 20;
+
+/// Bytes of answers beyond which the links are *congested*, and requests wait or are refused.
+const ANSWER_BYTES_MAX: usize = 32 << 20;
+
+/// What a subscription receives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Api,
+    Publish,
+    DirectGet,
+    Pull,
+    Acknowledgement,
+    FlowControl,
+    /// Deliveries from a mirrored stream or a source.
+    Feed,
+    /// The answer to the creation of the consumer for those deliveries.
+    FeedAnswer,
+}
+
+impl Purpose {
+    /// All values in their order.
+    const ALL: [Self; 8] = [
+        Self::Api,
+        Self::Publish,
+        Self::DirectGet,
+        Self::Pull,
+        Self::Acknowledgement,
+        Self::FlowControl,
+        Self::Feed,
+        Self::FeedAnswer,
+    ];
+}
+
+/// Destination of the messages of a subscription. It is the sid, so no table is needed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Route {
+    pub(crate) purpose: Purpose,
+    pub(crate) task: TaskId,
+    /// The consumer or feed, or a number that only makes the sid unique.
+    pub(crate) id: u64,
+}
+
+impl Route {
+    fn sid(self) -> String {
+        format!(
+            "{}{}.{}",
+            char::from(b'a' + self.purpose as u8),
+            self.task,
+            self.id
+        )
+    }
+
+    #[inline]
+    pub(crate) fn parse(sid: &[u8]) -> Option<Self> {
+        let (letter, numbers) = sid.split_first()?;
+        let mut numbers = numbers.split(|byte| *byte == b'.').map(wire::number);
+        Some(Self {
+            purpose: *Purpose::ALL.get(usize::from(letter.wrapping_sub(b'a')))?,
+            task: numbers.next()??,
+            id: numbers.next()??,
+        })
+    }
+}
+
+/// A PING on a link, by its number. Its PONG confirms all earlier changes of subscriptions.
+#[derive(Clone, Copy)]
+pub(crate) struct Ping(LinkId, u64);
+
+impl Ping {
+    pub(crate) fn link(self) -> LinkId {
+        self.0
+    }
+}
+
+/// Place for the answer to a question, and for the interest version for which it holds.
+pub(crate) type PendingAnswer = Rc<Cell<Option<(bool, u64)>>>;
+
+#[derive(Default)]
+struct Link {
+    is_throttled: bool,
+    is_pausable: bool,
+    /// Bytes that are sent or held back, and that the server has not taken yet.
+    charged: usize,
+    pings: u64,
+    pongs: u64,
+}
+
+#[derive(Default)]
+struct State {
+    links: IdMap<LinkId, Link>,
+    commands: Vec<LinkCommand>,
+    /// Sum of the charged bytes of the links that are not throttled, and of those that are.
+    charged: [usize; 2],
+    waiting_for_room: BTreeSet<TaskId>,
+    waiting_for_pongs: Vec<(Vec<Ping>, LinkId, Vec<u8>)>,
+    questions: IdMap<u64, (TaskId, PendingAnswer)>,
+}
+
+/// All links.
+pub(crate) struct Links {
+    runtime: Rc<Runtime>,
+    state: RefCell<State>,
+    interest_version: Cell<u64>,
+}
+
+impl Links {
+    pub(crate) fn new(runtime: Rc<Runtime>) -> Self {
+        Self {
+            runtime,
+            state: RefCell::default(),
+            interest_version: Cell::new(0),
+        }
+    }
+
+    pub(crate) fn command(&self, command: LinkCommand) {
+        self.state.borrow_mut().commands.push(command);
+    }
+
+    /// Moves the commands so far to `commands`.
+    pub(crate) fn take_commands(&self, commands: &mut Vec<LinkCommand>) {
+        commands.append(&mut self.state.borrow_mut().commands);
+    }
+
+    pub(crate) fn open(&self, account: &str, is_throttled: bool) -> LinkId {
+        let link = LinkId(self.runtime.next_id());
+        self.state.borrow_mut().links.insert(
+            link,
+            Link {
+                is_throttled,
+                ..Link::default()
+            },
+        );
+        self.command(LinkCommand::Open {
+            link,
+            account: account.to_owned(),
+            is_throttled,
+        });
+        link
+    }
+
+    /// Opens a link for the messages of streams in files.
+    pub(crate) fn open_pausable(&self, account: &str) -> LinkId {
+        let link = self.open(account, false);
+        self.state
+            .borrow_mut()
+            .links
+            .entry(link)
+            .and_modify(|link| link.is_pausable = true);
+        link
+    }
+
+    pub(crate) fn is_pausable(&self, link: LinkId) -> bool {
+        self.state
+            .borrow()
+            .links
+            .get(&link)
+            .is_some_and(|link| link.is_pausable)
+    }
+
+    /// Forgets all links, because the server has stopped. All questions get the answer "no".
+    pub(crate) fn end(&self) {
+        self.state
+            .take()
+            .questions
+            .values()
+            .for_each(|(_, answer)| answer.set(Some((false, self.interest_version()))));
+    }
+
+    pub(crate) fn is_open(&self, link: LinkId) -> bool {
+        self.state.borrow().links.contains_key(&link)
+    }
+
+    pub(crate) fn close(&self, link: LinkId) {
+        self.refund(link, usize::MAX);
+        if self.state.borrow_mut().links.remove(&link).is_some() {
+            self.command(LinkCommand::Close(link));
+        }
+    }
+
+    /// Counts bytes against the room of a link.
+    pub(crate) fn charge(&self, link: LinkId, bytes: usize) {
+        let state = &mut *self.state.borrow_mut();
+        if let Some(link) = state.links.get_mut(&link) {
+            link.charged += bytes;
+            state.charged[usize::from(link.is_throttled)] += bytes;
+        }
+    }
+
+    /// Gives back the room of bytes that have been taken or dropped.
+    pub(crate) fn refund(&self, link: LinkId, bytes: usize) {
+        let state = &mut *self.state.borrow_mut();
+        if let Some(link) = state.links.get_mut(&link) {
+            state.charged[usize::from(link.is_throttled)] -= bytes.min(link.charged);
+            link.charged = link.charged.saturating_sub(bytes);
+        }
+    }
+
+    pub(crate) fn send(&self, link: LinkId, bytes: Vec<u8>) {
+        /// Length up to which a copy is cheaper than another command.
+        const MERGED_BYTES_MAX: usize = 1024;
+        if bytes.is_empty() || !self.is_open(link) {
+            return;
+        }
+        self.charge(link, bytes.len());
+        let commands = &mut self.state.borrow_mut().commands;
+        match commands.last_mut() {
+            Some(LinkCommand::Send(last, before))
+                if *last == link && bytes.len() <= MERGED_BYTES_MAX =>
+            {
+                before.extend(bytes)
+            }
+            _ => commands.push(LinkCommand::Send(link, bytes)),
+        }
+    }
+
+    /// Returns how many bytes a consumer may add to its link. Its last message may exceed this.
+    pub(crate) fn room(&self, link: Option<LinkId>) -> usize {
+        let state = self.state.borrow();
+        let window = if state.charged[1] < ALL_WINDOWS_BYTES {
+            WINDOW_BYTES
+        } else {
+            TAKEN_BYTES_UNREPORTED_MAX
+        };
+        window.saturating_sub(
+            link.and_then(|link| state.links.get(&link))
+                .map_or(0, |link| link.charged),
+        )
+    }
+
+    /// Returns whether the link of a consumer holds so much that no request may add a status.
+    pub(crate) fn is_backed_up(&self, link: Option<LinkId>) -> bool {
+        link.and_then(|link| Some(self.state.borrow().links.get(&link)?.charged))
+            > Some(ALL_WINDOWS_BYTES)
+    }
+
+    pub(crate) fn is_congested(&self) -> bool {
+        self.state.borrow().charged[0] > ANSWER_BYTES_MAX
+    }
+
+    /// Lets the current task be woken when any link has more room.
+    pub(crate) fn await_room(&self) {
+        self.state
+            .borrow_mut()
+            .waiting_for_room
+            .insert(self.runtime.task());
+    }
+
+    /// Returns the tasks that have called [`await_room`](Self::await_room), and forgets them.
+    pub(crate) fn take_waiting_tasks(&self) -> BTreeSet<TaskId> {
+        std::mem::take(&mut self.state.borrow_mut().waiting_for_room)
+    }
+
+    pub(crate) fn subscribe(&self, link: LinkId, subject: &str, queue: &str, route: Route) {
+        let blank = if queue.is_empty() { "" } else { " " };
+        self.send(
+            link,
+            format!("SUB {subject}{blank}{queue} {}\r\n", route.sid()).into(),
+        );
+    }
+
+    pub(crate) fn unsubscribe(&self, link: LinkId, route: Route) {
+        self.send(link, format!("UNSUB {}\r\n", route.sid()).into());
+    }
+
+    pub(crate) fn ping(&self, link: LinkId) -> Ping {
+        self.send(link, b"PING\r\n".into());
+        let mut state = self.state.borrow_mut();
+        Ping(
+            link,
+            state.links.get_mut(&link).map_or(0, |link| {
+                link.pings += 1;
+                link.pings
+            }),
+        )
+    }
+
+    pub(crate) fn note_pong(&self, link: LinkId) {
+        self.state
+            .borrow_mut()
+            .links
+            .entry(link)
+            .and_modify(|link| link.pongs += 1);
+    }
+
+    /// Returns whether the PONG has arrived, or never will.
+    pub(crate) fn is_confirmed(&self, Ping(link, number): Ping) -> bool {
+        self.state
+            .borrow()
+            .links
+            .get(&link)
+            .is_none_or(|link| link.pongs >= number)
+    }
+
+    /// Returns whether every PING has its PONG.
+    pub(crate) fn are_all_confirmed(&self) -> bool {
+        self.state
+            .borrow()
+            .links
+            .values()
+            .all(|link| link.pongs >= link.pings)
+    }
+
+    /// Sends bytes as soon as `pings` are confirmed.
+    pub(crate) fn send_after(&self, pings: Vec<Ping>, link: LinkId, bytes: Vec<u8>) {
+        if pings.iter().all(|ping| self.is_confirmed(*ping)) {
+            self.send(link, bytes);
+        } else {
+            self.charge(link, bytes.len());
+            self.state
+                .borrow_mut()
+                .waiting_for_pongs
+                .push((pings, link, bytes));
+        }
+    }
+
+    /// Sends what no longer waits for a PONG.
+    pub(crate) fn send_confirmed(&self) {
+        let waiting = std::mem::take(&mut self.state.borrow_mut().waiting_for_pongs);
+        for (pings, link, bytes) in waiting {
+            self.refund(link, bytes.len());
+            self.send_after(pings, link, bytes);
+        }
+    }
+
+    pub(crate) fn interest_version(&self) -> u64 {
+        self.interest_version.get()
+    }
+
+    pub(crate) fn set_interest_version(&self, version: u64) {
+        self.interest_version.set(version);
+    }
+
+    /// Asks whether a subject has receivers. The answer wakes the current task.
+    pub(crate) fn ask(&self, link: LinkId, subject: &[u8], receivers: Receivers) -> PendingAnswer {
+        if !self.is_open(link) {
+            return Rc::new(Cell::new(Some((false, self.interest_version()))));
+        }
+        let (id, answer) = (self.runtime.next_id(), PendingAnswer::default());
+        self.state
+            .borrow_mut()
+            .questions
+            .insert(id, (self.runtime.task(), answer.clone()));
+        self.command(LinkCommand::Ask(Question {
+            id,
+            link,
+            subject: subject.into(),
+            receivers,
+        }));
+        answer
+    }
+
+    /// Stores the answer to a question, and returns the task to wake.
+    pub(crate) fn note_answer(&self, id: u64, has_receivers: bool) -> Option<TaskId> {
+        let (task, answer) = self.state.borrow_mut().questions.remove(&id)?;
+        answer.set(Some((has_receivers, self.interest_version())));
+        Some(task)
+    }
+}

@@ -1,0 +1,232 @@
+//! Time, disk jobs and work budget of the tasks.
+//!
+//! A *task* is the work of one stream. It is a future that [`Streams`](crate::Streams) polls, so
+//! that it can wait for the disk in the middle of an operation while other streams go on.
+
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::marker::PhantomData;
+use std::rc::Rc;
+use std::task::Poll;
+
+use crate::interface::{Disk, DiskJob, DiskResult, Mutant, Nanos, Setup};
+
+/// Time of an event that is not planned.
+pub(crate) const NEVER: Nanos = Nanos::MAX;
+
+/// Work of a task after which the others get their turn. A unit is about 10 ns.
+const WORK_PER_POLL: usize = 200_000;
+
+/// Identifier of a task. It is never used again.
+pub(crate) type TaskId = u64;
+
+/// Hash table for keys that the server has chosen. Its order is the same in each run.
+pub(crate) type IdMap<K, V> = hashbrown::HashMap<K, V, FixedHasher>;
+
+/// Builder of hashers without a secret key.
+#[derive(Clone)]
+pub(crate) struct FixedHasher(ahash::RandomState);
+
+impl Default for FixedHasher {
+    fn default() -> Self {
+        Self(ahash::RandomState::with_seeds(1, 2, 3, 4))
+    }
+}
+
+impl std::hash::BuildHasher for FixedHasher {
+    type Hasher = ahash::AHasher;
+
+    fn build_hasher(&self) -> Self::Hasher {
+        self.0.build_hasher()
+    }
+}
+
+/// Place for the result of a disk job.
+type Outcome = Rc<Cell<Option<Box<dyn Any + Send>>>>;
+
+/// Services that all tasks share.
+pub(crate) struct Runtime {
+    setup: Setup,
+    now: Cell<Nanos>,
+    task: Cell<TaskId>,
+    work: Cell<usize>,
+    counter: Cell<u64>,
+    new_jobs: RefCell<Vec<DiskJob>>,
+    running_jobs: RefCell<BTreeMap<u64, (TaskId, Outcome)>>,
+}
+
+/// Disk job that has been started. Its end wakes the task that has started it.
+pub(crate) struct Job<T> {
+    outcome: Outcome,
+    result: PhantomData<T>,
+}
+
+impl<T: 'static> Job<T> {
+    /// Returns the result if the job has ended.
+    pub(crate) fn take(&self) -> Option<T> {
+        let value = self.outcome.take()?.downcast();
+        Some(*value.expect("a job returns the type that it was started with"))
+    }
+
+    /// Waits for the result.
+    pub(crate) async fn wait(&self) -> T {
+        until(|| self.take()).await
+    }
+}
+
+/// Waits until `check` returns a value. It is called whenever the task is woken.
+pub(crate) async fn until<T>(mut check: impl FnMut() -> Option<T>) -> T {
+    poll_fn(|_| check().map_or(Poll::Pending, Poll::Ready)).await
+}
+
+impl Runtime {
+    pub(crate) fn new(setup: Setup) -> Self {
+        Self {
+            setup,
+            now: Cell::new(0),
+            task: Cell::new(0),
+            work: Cell::new(0),
+            counter: Cell::new(0),
+            new_jobs: RefCell::default(),
+            running_jobs: RefCell::default(),
+        }
+    }
+
+    /// Returns the time of the current step.
+    pub(crate) fn now(&self) -> Nanos {
+        self.now.get()
+    }
+
+    pub(crate) fn set_now(&self, now: Nanos) {
+        self.now.set(now);
+    }
+
+    /// Returns the task that is being polled.
+    pub(crate) fn task(&self) -> TaskId {
+        self.task.get()
+    }
+
+    /// Gives a task a new budget before it is polled.
+    pub(crate) fn enter(&self, task: TaskId) {
+        self.task.set(task);
+        self.work.set(0);
+    }
+
+    /// Returns whether the current task has used up its budget.
+    pub(crate) fn is_budget_spent(&self) -> bool {
+        self.work.get() >= WORK_PER_POLL
+    }
+
+    /// Charges work in units of about 10 ns, and lets other tasks run if the budget is spent.
+    pub(crate) async fn pace(&self, work: usize) {
+        self.work.set(self.work.get() + work);
+        until(|| (!self.is_budget_spent()).then_some(())).await;
+    }
+
+    /// Returns a number above 0 that no earlier call has returned.
+    pub(crate) fn next_id(&self) -> u64 {
+        self.counter.set(self.counter.get() + 1);
+        self.counter.get()
+    }
+
+    pub(crate) fn random(&self) -> u64 {
+        let [a, b, c, d] = self.setup.seed;
+        ahash::RandomState::with_seeds(a, b, c, d).hash_one(self.next_id())
+    }
+
+    /// Returns a random name of letters and digits.
+    pub(crate) fn random_name(&self, length: usize) -> String {
+        const LETTERS: &[u8; 62] =
+            b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+        (0..length)
+            .map(|_| char::from(LETTERS[(self.random() % 62) as usize]))
+            .collect()
+    }
+
+    pub(crate) fn server_name(&self) -> &str {
+        &self.setup.server_name
+    }
+
+    /// Returns a size, which simulations make smaller.
+    pub(crate) fn scaled(&self, size: usize) -> usize {
+        (size / self.setup.size_divisor.max(1)).max(1)
+    }
+
+    /// Returns the rule that a simulation leaves out.
+    pub(crate) fn mutant(&self) -> Option<Mutant> {
+        self.setup.mutant.filter(|_| cfg!(feature = "mutants"))
+    }
+
+    /// Works like [`Disk::read_if_cached`].
+    pub(crate) fn read_if_cached(&self, path: &str, offset: u64, buffer: &mut [u8]) -> usize {
+        self.setup.disk.read_if_cached(path, offset, buffer)
+    }
+
+    /// Starts blocking work on a disk thread.
+    pub(crate) fn spawn<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&dyn Disk) -> T + Send + 'static,
+    ) -> Job<T> {
+        let (id, outcome) = (self.next_id(), Outcome::default());
+        self.running_jobs
+            .borrow_mut()
+            .insert(id, (self.task(), outcome.clone()));
+        self.new_jobs.borrow_mut().push(DiskJob {
+            id,
+            work: Box::new(|disk| Box::new(work(disk))),
+        });
+        Job {
+            outcome,
+            result: PhantomData,
+        }
+    }
+
+    /// Moves the jobs that have been started to `jobs`.
+    pub(crate) fn take_jobs(&self, jobs: &mut Vec<DiskJob>) {
+        jobs.append(&mut self.new_jobs.borrow_mut());
+    }
+
+    /// Stores the result of a job, and returns the task to wake.
+    pub(crate) fn finish_job(&self, result: DiskResult) -> Option<TaskId> {
+        let (task, outcome) = self.running_jobs.borrow_mut().remove(&result.id)?;
+        outcome.set(Some(result.value));
+        Some(task)
+    }
+}
+
+/// One owner's part of a total. The part leaves the total when it is dropped.
+pub(crate) struct Share {
+    total: Rc<Cell<u64>>,
+    own: u64,
+}
+
+impl Share {
+    pub(crate) fn new(total: &Rc<Cell<u64>>) -> Self {
+        Self {
+            total: total.clone(),
+            own: 0,
+        }
+    }
+
+    pub(crate) fn set(&mut self, own: u64) {
+        self.total.set(self.others().wrapping_add(own));
+        self.own = own;
+    }
+
+    pub(crate) fn own(&self) -> u64 {
+        self.own
+    }
+
+    /// Returns the sum of all other parts.
+    pub(crate) fn others(&self) -> u64 {
+        self.total.get().wrapping_sub(self.own)
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}

@@ -1,0 +1,193 @@
+//! Reading the links, and passing each message to its stream.
+
+use super::Streams;
+use crate::api::{Advisory, ApiError, SECOND};
+use crate::interface::{LinkEvent, LinkId, Nanos};
+use crate::links::{Purpose, Route};
+use crate::runtime::NEVER;
+use crate::shared::Shared;
+use crate::wire::{self, Message, Operation};
+
+/// Counts the input that was refused because too much was waiting, and logs it once in a second.
+#[derive(Default)]
+pub(super) struct Refusals {
+    count: u64,
+    logged: u64,
+    log_at: Nanos,
+}
+
+impl Refusals {
+    pub(super) fn count(&self) -> u64 {
+        self.count
+    }
+
+    pub(super) fn add(&mut self) {
+        self.count += 1;
+    }
+
+    /// Returns the time of the next call.
+    pub(super) fn log(&mut self, shared: &Shared) -> Nanos {
+        let (now, dropped) = (shared.runtime().now(), self.count - self.logged);
+        if dropped > 0 && self.log_at <= now {
+            log::warn!(
+                "JetStream has refused {dropped} message(s), because too many wait for the disk"
+            );
+            shared.advise(
+                shared.api_link(),
+                Advisory::ApiLimitReached {
+                    server: shared.runtime().server_name(),
+                    dropped,
+                },
+            );
+            (self.logged, self.log_at) = (self.count, now + SECOND);
+        }
+        if self.count > self.logged {
+            self.log_at
+        } else {
+            NEVER
+        }
+    }
+}
+
+/// Where bytes have arrived.
+#[derive(Clone, Copy)]
+struct Arrival {
+    link: LinkId,
+    is_pausable: bool,
+    is_overflow: bool,
+}
+
+impl Streams {
+    pub(super) fn handle_events(&mut self, mut events: Vec<LinkEvent>, interest_version: u64) {
+        let shared = self.shared.clone();
+        let links = shared.links();
+        links.set_interest_version(interest_version);
+        // Messages come first and the API last, so a request sees what was published before it.
+        events.sort_by_key(|event| match event {
+            LinkEvent::Received { link, .. } => {
+                (*link == shared.api_link(), !links.is_pausable(*link))
+            }
+            _ => (false, false),
+        });
+        let mut has_more_room = false;
+        for event in events {
+            has_more_room |= matches!(event, LinkEvent::Taken(..) | LinkEvent::Closed(_));
+            match event {
+                LinkEvent::Received {
+                    link,
+                    bytes,
+                    is_overflow,
+                } if links.is_open(link) => {
+                    self.read(
+                        Arrival {
+                            link,
+                            is_pausable: links.is_pausable(link),
+                            is_overflow,
+                        },
+                        &bytes,
+                    );
+                }
+                LinkEvent::Received { .. } => {}
+                LinkEvent::Taken(link, bytes) => links.refund(link, bytes),
+                LinkEvent::Answer(id, answer) => links
+                    .note_answer(id, answer)
+                    .into_iter()
+                    .for_each(|task| self.tasks.wake(task)),
+                LinkEvent::Closed(link) => self.note_closed(link),
+            }
+        }
+        links.send_confirmed();
+        if has_more_room {
+            links
+                .take_waiting_tasks()
+                .into_iter()
+                .for_each(|task| self.tasks.wake(task));
+        }
+    }
+
+    fn read(&mut self, arrival: Arrival, mut bytes: &[u8]) {
+        let mut partial = self.partial.remove(&arrival.link).unwrap_or_default();
+        while !partial.is_empty() {
+            match wire::parse(&partial) {
+                Ok((operation, _)) => {
+                    self.handle_operation(arrival, operation);
+                    partial = Vec::new();
+                }
+                Err(_) if bytes.is_empty() => break,
+                Err(needed) => {
+                    // Each operation ends with a line end, so this never takes too much.
+                    let line = memchr::memchr(b'\n', bytes).map_or(bytes.len(), |end| end + 1);
+                    let count = (needed - partial.len()).clamp(line, bytes.len());
+                    partial.reserve(needed - partial.len());
+                    partial.extend_from_slice(bytes.split_off(..count).unwrap_or_default());
+                }
+            }
+        }
+        while let Ok((operation, length)) = wire::parse(bytes) {
+            self.handle_operation(arrival, operation);
+            bytes = &bytes[length..];
+        }
+        partial.extend_from_slice(bytes);
+        if !partial.is_empty() {
+            self.partial.insert(arrival.link, partial);
+        }
+    }
+
+    #[inline]
+    fn handle_operation(&mut self, arrival: Arrival, operation: Operation) {
+        match operation {
+            Operation::Message(sid, message) => match Route::parse(sid) {
+                Some(Route {
+                    purpose: Purpose::Api,
+                    ..
+                }) => self.handle_request(message),
+                Some(route) => match self.tasks.admit(
+                    route.task,
+                    arrival.is_pausable.then_some(arrival.link),
+                    arrival.is_overflow,
+                ) {
+                    Some((mailbox, true)) => mailbox.push_message(route, message),
+                    Some((mailbox, false)) => {
+                        let is_answered =
+                            matches!(route.purpose, Purpose::Pull | Purpose::DirectGet)
+                                || (route.purpose == Purpose::Publish && !mailbox.is_silent());
+                        self.refuse(
+                            arrival.link,
+                            if is_answered { message.reply } else { &[] },
+                            route.purpose,
+                        );
+                    }
+                    None => {}
+                },
+                None => {}
+            },
+            Operation::Pong => self.shared.links().note_pong(arrival.link),
+            Operation::Other => {}
+        }
+    }
+
+    /// Answers a message for which its stream has no room.
+    #[cold]
+    fn refuse(&mut self, link: LinkId, reply: &[u8], purpose: Purpose) {
+        self.refusals.add();
+        if !reply.is_empty() && !self.shared.links().is_congested() {
+            let (body, mut out) = (
+                serde_json::json!({ "error": ApiError::TOO_MANY_REQUESTS, "seq": 0 }).to_string(),
+                Vec::new(),
+            );
+            let payload = if purpose == Purpose::Publish {
+                body.as_bytes()
+            } else {
+                &[]
+            };
+            Message {
+                subject: reply,
+                reply: b"",
+                headers: b"NATS/1.0 429 Too Many Requests\r\n\r\n",
+                payload,
+            }
+            .publish(&mut out);
+            self.shared.links().send(link, out);
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! All streams of a server: their start, their input and their stop.
+
+mod input;
+mod report;
+mod requests;
+mod start;
+mod tasks;
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use self::input::Refusals;
+use self::start::Start;
+use self::tasks::Tasks;
+use crate::account::Account;
+use crate::api::{MILLISECOND, SECOND};
+use crate::files;
+use crate::interface::{Input, LinkCommand, LinkId, Nanos, Options, Output, Phase, Setup};
+use crate::links::{Purpose, Route};
+use crate::runtime::{IdMap, Job, NEVER};
+use crate::shared::Shared;
+use crate::stream::{Command, Item, Items, RESERVE_BYTES};
+
+/// Shortest time between two checks of all consumers for their subscribers.
+const INTEREST_PERIOD: Nanos = 5 * MILLISECOND;
+
+/// Time that each question adds to that period, which bounds their share of the CPU.
+const PERIOD_PER_QUESTION: Nanos = MILLISECOND / 20;
+
+/// Time between two looks at a full disk.
+const SPACE_PERIOD: Nanos = 200 * MILLISECOND;
+
+/// The accounts that have streams or have sent a request.
+#[derive(Clone, Default)]
+struct Accounts(Rc<RefCell<BTreeMap<String, Rc<Account>>>>);
+
+impl Accounts {
+    fn find(&self, name: &str) -> Option<Rc<Account>> {
+        self.0.borrow().get(name).cloned()
+    }
+
+    fn find_or_add(&self, name: &str, shared: &Rc<Shared>) -> Rc<Account> {
+        self.0
+            .borrow_mut()
+            .entry(name.to_owned())
+            .or_insert_with(|| Rc::new(Account::new(name, shared.clone())))
+            .clone()
+    }
+
+    fn all(&self) -> Vec<Rc<Account>> {
+        self.0.borrow().values().cloned().collect()
+    }
+}
+
+/// All streams and consumers of a server. They stay on the thread that has created them.
+pub struct Streams {
+    shared: Rc<Shared>,
+    phase: Phase,
+    start: Start,
+    accounts: Accounts,
+    tasks: Tasks,
+    /// The incomplete operation at the end of the bytes of each link.
+    partial: IdMap<LinkId, Vec<u8>>,
+    paused: BTreeSet<LinkId>,
+    refusals: Refusals,
+    /// The interest version of the last check of all consumers, and the time of the next one.
+    interest_check: (u64, Nanos),
+    awaited_version: Option<u64>,
+    /// When links that the server has closed are opened again.
+    reopen_at: Nanos,
+    space_job: Option<Job<bool>>,
+    space_check_at: Nanos,
+}
+
+impl Streams {
+    /// Creates the streams. The first step starts to load them.
+    pub fn new(setup: Setup, options: Options) -> Self {
+        let shared = Rc::new(Shared::new(setup, options));
+        Self {
+            start: Start::new(&shared),
+            shared,
+            phase: Phase::Loading,
+            accounts: Accounts::default(),
+            tasks: Tasks::default(),
+            partial: IdMap::default(),
+            paused: BTreeSet::new(),
+            refusals: Refusals::default(),
+            interest_check: (0, 0),
+            awaited_version: None,
+            reopen_at: NEVER,
+            space_job: None,
+            space_check_at: 0,
+        }
+    }
+
+    /// Returns the phase after the last step.
+    pub fn phase(&self) -> Phase {
+        self.phase
+    }
+
+    /// Handles and removes all of `input`, and gives each stream with work a few milliseconds at
+    /// most. `now` must not go back.
+    pub fn step(&mut self, now: Nanos, input: &mut Vec<Input>, output: &mut Output) {
+        self.shared.runtime().set_now(now);
+        input.drain(..).for_each(|input| self.handle(input));
+        if self.reopen_at <= now {
+            self.open_links();
+        }
+        self.run_tasks();
+        match self.phase {
+            Phase::Loading => self.continue_start(),
+            Phase::Draining if self.tasks.are_quiet() => self.phase = Phase::Drained,
+            Phase::Stopping if self.tasks.count() == 0 => self.phase = Phase::Stopped,
+            _ => {}
+        }
+        let timer = self
+            .check_interest(now)
+            .min(self.check_space(now))
+            .min(self.refusals.log(&self.shared));
+        let (links, paused) = (self.shared.links(), self.tasks.links_to_pause());
+        for link in paused.symmetric_difference(&self.paused) {
+            links.command(LinkCommand::Pause(*link, paused.contains(link)));
+        }
+        self.paused = paused;
+        links.take_commands(&mut output.links);
+        self.shared.runtime().take_jobs(&mut output.jobs);
+        output.wake_at = Some(
+            timer
+                .min(self.reopen_at)
+                .min(self.tasks.next_timer())
+                .max(now),
+        )
+        .filter(|time| *time != NEVER);
+    }
+
+    fn handle(&mut self, input: Input) {
+        match input {
+            Input::Links {
+                events,
+                interest_version,
+            } => self.handle_events(events, interest_version),
+            Input::Disk(result) => self
+                .shared
+                .runtime()
+                .finish_job(result)
+                .into_iter()
+                .for_each(|task| self.tasks.wake(task)),
+            Input::Options(options) => {
+                if self.shared.replace_options(*options).system_account
+                    != self.shared.options().system_account
+                {
+                    self.shared.links().close(self.shared.api_link());
+                }
+                self.open_links();
+            }
+            Input::Drain => {
+                self.phase = Phase::Draining;
+                self.tasks.send_to_all(|| Command::Drain);
+            }
+            Input::Stop => {
+                self.phase = Phase::Stopping;
+                self.shared.links().end();
+                self.tasks.send_to_all(|| Command::Stop);
+            }
+        }
+    }
+
+    fn run_tasks(&mut self) {
+        for (stream, mailbox) in self.tasks.run(self.shared.runtime()) {
+            // A request behind the deletion of a stream may create it again.
+            for item in mailbox.take(Items::default()).drain() {
+                if let Item::Command(command) = item
+                    && let Command::Api(caller, request) = *command
+                {
+                    self.dispatch(stream.account(), caller, request);
+                }
+            }
+        }
+    }
+
+    /// Opens and closes links so that they match the options.
+    fn open_links(&mut self) {
+        self.reopen_at = NEVER;
+        if self.phase > Phase::Running || !self.start.has_loaded() {
+            return;
+        }
+        let links = self.shared.links();
+        if !links.is_open(self.shared.api_link()) {
+            let link = links.open(&self.shared.options().system_account, false);
+            links.subscribe(
+                link,
+                "$JS.API.>",
+                "",
+                Route {
+                    purpose: Purpose::Api,
+                    task: 0,
+                    id: 0,
+                },
+            );
+            links.ping(link);
+            self.shared.set_api_link(link);
+        }
+        for account in self
+            .accounts
+            .all()
+            .iter()
+            .filter(|account| account.apply_options())
+        {
+            account
+                .streams()
+                .values()
+                .for_each(|listed| self.tasks.send(listed.task, Command::Attach));
+        }
+        self.partial.retain(|link, _| links.is_open(*link));
+    }
+
+    /// Notes that the server has closed a link. New options usually follow.
+    fn note_closed(&mut self, link: LinkId) {
+        self.shared.links().close(link);
+        self.reopen_at = self.reopen_at.min(self.shared.runtime().now() + SECOND);
+    }
+
+    /// Lets the consumers ask again if subscriptions have changed. Returns the time of the next call.
+    fn check_interest(&mut self, now: Nanos) -> Nanos {
+        let (version, (checked, next_at)) =
+            (self.shared.links().interest_version(), self.interest_check);
+        if !self.tasks.is_watching() || self.phase > Phase::Running {
+            return NEVER;
+        } else if version != checked {
+            if now < next_at {
+                return next_at;
+            }
+            let questions = Nanos::try_from(self.tasks.check_interest()).unwrap_or_default();
+            self.interest_check = (
+                version,
+                now + INTEREST_PERIOD + questions * PERIOD_PER_QUESTION,
+            );
+        }
+        if self.awaited_version.replace(version) != Some(version) {
+            self.shared
+                .links()
+                .command(LinkCommand::AwaitInterestChange(version));
+        }
+        NEVER
+    }
+
+    /// Finds out whether a full disk has space again. Returns the time of the next call.
+    fn check_space(&mut self, now: Nanos) -> Nanos {
+        if let Some(has_space) = self.space_job.as_ref().and_then(Job::take) {
+            (self.space_job, self.space_check_at) = (None, now + SPACE_PERIOD);
+            if has_space {
+                self.shared.set_disk_full(false, "");
+            }
+        }
+        if self.shared.is_disk_full() && self.space_job.is_none() && self.phase <= Phase::Running {
+            if now < self.space_check_at {
+                return self.space_check_at;
+            }
+            let bytes = self.shared.runtime().scaled(RESERVE_BYTES);
+            self.space_job = Some(
+                self.shared
+                    .runtime()
+                    .spawn(move |disk| files::restore_reserve(disk, bytes)),
+            );
+        }
+        NEVER
+    }
+}

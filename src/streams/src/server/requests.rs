@@ -1,0 +1,222 @@
+//! Requests of the API: those about an account are answered here, and the others by their stream.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::Streams;
+use crate::account::{Account, Caller, Listed};
+use crate::api::{
+    self, AccountInfo, ApiError, LIST_PAGE, ListRequest, NAMES_PAGE, Page, Request, Storage,
+    StreamConfig,
+};
+use crate::directives::Directives;
+use crate::files::{Directory, StreamDefinition};
+use crate::interface::{Phase, Usage};
+use crate::runtime::TaskId;
+use crate::stream::{Command, Stream};
+use crate::wire::Message;
+
+/// The accounts in the header `Nats-Request-Info`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Requester {
+    acc: String,
+    /// The account whose API the requester has imported.
+    svc: Option<String>,
+}
+
+/// Who answers a request.
+enum Handler {
+    /// The answer is known.
+    Server(Value),
+    Stream(TaskId),
+    NewStream(Box<StreamConfig>),
+}
+
+impl Streams {
+    pub(super) fn handle_request(&mut self, message: Message) {
+        let directives = Directives::parse(message.headers);
+        let Ok(Requester { acc, svc }) = serde_json::from_slice(directives.request_info) else {
+            return;
+        };
+        if self.shared.links().is_congested() {
+            return self.refusals.add();
+        }
+        let account = self.accounts.find_or_add(&svc.unwrap_or(acc), &self.shared);
+        let call = message
+            .subject
+            .strip_prefix(b"$JS.API.")
+            .unwrap_or_default();
+        let (kind, request) =
+            Request::parse(call, message.payload, self.shared.options().is_strict);
+        let caller = Caller {
+            kind,
+            reply: message.reply.into(),
+            subject: message.subject.into(),
+            client: directives.request_info.into(),
+            body: message.payload.into(),
+        };
+        let error = match request {
+            _ if !api::is_level_supported(directives.required_level) => {
+                ApiError::REQUIRED_API_LEVEL
+            }
+            Ok(request @ Request::AccountPurge(_)) => {
+                return self.dispatch(&account, caller, request);
+            }
+            _ if !account.is_enabled() => ApiError::NOT_ENABLED_FOR_ACCOUNT,
+            Ok(request) => return self.dispatch(&account, caller, request),
+            Err(error) => error,
+        };
+        account.answer(&caller, Err(error), Vec::new());
+    }
+
+    pub(super) fn dispatch(&mut self, account: &Rc<Account>, caller: Caller, mut request: Request) {
+        let answer = match self.handler(account, &mut request) {
+            Ok(Handler::Server(body)) => caller.success(&body),
+            Ok(Handler::NewStream(config)) => return self.create(account, caller, *config),
+            Ok(Handler::Stream(task)) => {
+                if let Some((mailbox, true)) = self.tasks.admit(task, None, false) {
+                    return mailbox.push(Command::Api(caller, request));
+                }
+                self.refusals.add();
+                Err(ApiError::TOO_MANY_REQUESTS)
+            }
+            Err(error) => Err(error),
+        };
+        account.answer(&caller, answer, Vec::new());
+    }
+
+    fn handler(&mut self, account: &Account, request: &mut Request) -> Result<Handler, ApiError> {
+        let find = |name: &str| {
+            account
+                .streams()
+                .get(name)
+                .map(|listed| Handler::Stream(listed.task))
+                .ok_or(ApiError::STREAM_NOT_FOUND)
+        };
+        match request {
+            _ if self.phase >= Phase::Stopping || self.start.has_failed() => {
+                Err(ApiError::TEMPORARILY_UNAVAILABLE)
+            }
+            Request::Stream(name, _) | Request::StreamDelete(name) => find(name),
+            Request::StreamUpdate(request) => account
+                .check_config(request)
+                .and_then(|()| find(&request.config.name)),
+            Request::StreamCreate(request) => {
+                account.check_config(request)?;
+                find(&request.config.name).or_else(|_| {
+                    account
+                        .check_room(&request.config)
+                        .map(|()| Handler::NewStream(Box::new(request.config.clone())))
+                })
+            }
+            Request::StreamRestore(_) => Err(ApiError::restore_failed("not supported")),
+            Request::StreamNames(request) => Ok(Handler::Server(list(account, request, false))),
+            Request::StreamList(request) => Ok(Handler::Server(list(account, request, true))),
+            Request::AccountInfo => {
+                let mut usage = Usage::default();
+                account.add_usage(&mut usage);
+                Ok(Handler::Server(json!(AccountInfo::new(
+                    &usage,
+                    &account.limits(),
+                    &self.shared.options().domain
+                ))))
+            }
+            Request::AccountPurge(name)
+                if account.name() == self.shared.options().system_account =>
+            {
+                if let Some(purged) = self.accounts.find(name) {
+                    for (stream, listed) in purged.streams().iter() {
+                        let caller = Caller {
+                            kind: "stream_delete",
+                            ..Caller::default()
+                        };
+                        self.tasks.send(
+                            listed.task,
+                            Command::Api(caller, Request::StreamDelete(stream.clone())),
+                        );
+                    }
+                }
+                Ok(Handler::Server(json!({ "initiated": true })))
+            }
+            Request::AccountPurge(_) => Err(ApiError::bad_request(
+                "only the system account may purge an account",
+            )),
+        }
+    }
+
+    fn create(&mut self, account: &Rc<Account>, caller: Caller, config: StreamConfig) {
+        let runtime = self.shared.runtime();
+        let directory = (config.storage == Storage::File)
+            .then(|| Directory::new(account.name(), &config.name, runtime.random()));
+        let (task, definition) = (
+            runtime.next_id(),
+            StreamDefinition {
+                account: account.name().to_owned(),
+                created: runtime.now(),
+                config,
+            },
+        );
+        self.tasks.spawn(task, |mailbox| {
+            let mut stream = Stream::new(task, mailbox, account.clone(), definition, directory);
+            Box::pin(async move {
+                stream.create(caller).await;
+                stream.turn().await;
+                Some(stream)
+            })
+        });
+    }
+}
+
+/// Returns a page of the names of an account's streams, or of their details.
+fn list(account: &Account, request: &ListRequest, has_details: bool) -> Value {
+    let streams = account.streams();
+    let is_selected = |listed: &&Listed| {
+        request.subject.is_empty()
+            || listed
+                .config
+                .subjects
+                .iter()
+                .any(|own| api::overlaps(own, &request.subject))
+    };
+    let (offline, selected): (Vec<_>, Vec<_>) = streams
+        .values()
+        .filter(is_selected)
+        .partition(|listed| has_details && listed.summary.borrow().is_offline);
+    let page = Page::new(
+        selected.len(),
+        request.offset,
+        if has_details { LIST_PAGE } else { NAMES_PAGE },
+    );
+    let selected = selected[page.range()].iter();
+    if !has_details {
+        return page.with(
+            "streams",
+            Some(Vec::from_iter(selected.map(|listed| &listed.config.name)))
+                .filter(|names| !names.is_empty()),
+        );
+    }
+    let mut body = page.with(
+        "streams",
+        Vec::from_iter(selected.map(|listed| {
+            listed
+                .summary
+                .borrow()
+                .clone()
+                .into_info(&listed.config, account.shared())
+        })),
+    );
+    if !offline.is_empty() {
+        let reasons = BTreeMap::from_iter(
+            offline
+                .iter()
+                .map(|listed| (&listed.config.name, listed.summary.borrow().failure.clone())),
+        );
+        body["missing"] = json!(Vec::from_iter(reasons.keys()));
+        body["offline"] = json!(reasons);
+    }
+    body
+}

@@ -1,0 +1,177 @@
+//! Loading all streams at the start.
+
+use std::cell::Cell;
+use std::io;
+use std::rc::Rc;
+
+use gnatsd_core::quote::Printable;
+
+use super::Streams;
+use crate::api::{SECOND, StreamConfig};
+use crate::files::{self, Directory, StreamDefinition, Trust};
+use crate::interface::{Nanos, Phase, Usage};
+use crate::runtime::Job;
+use crate::shared::Shared;
+use crate::stream::{Command, RESERVE_BYTES, Stream};
+
+/// Most streams that are loaded at the same time. It bounds the memory for their listings.
+const LOADING_MAX: usize = 32;
+
+/// Time between two log lines about the progress.
+const PROGRESS_PERIOD: Nanos = 5 * SECOND;
+
+/// Progress of the start.
+pub(super) enum Start {
+    /// A job lists the directories, and finds out whether the disk has space.
+    Finding(Job<(io::Result<Vec<Directory>>, bool)>),
+    Loading {
+        waiting: Vec<Directory>,
+        running: Rc<Cell<usize>>,
+        logged_at: Nanos,
+    },
+    /// The streams subscribe, or have done so.
+    Loaded,
+    /// The streams cannot be listed. None may be created, because its name could exist.
+    Failed,
+}
+
+impl Start {
+    pub(super) fn new(shared: &Shared) -> Self {
+        let bytes = shared.runtime().scaled(RESERVE_BYTES);
+        Self::Finding(shared.runtime().spawn(move |disk| {
+            (
+                files::find_streams(disk, Trust::AfterSync),
+                files::restore_reserve(disk, bytes),
+            )
+        }))
+    }
+
+    pub(super) fn has_loaded(&self) -> bool {
+        matches!(self, Self::Loaded | Self::Failed)
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        matches!(self, Self::Failed)
+    }
+}
+
+impl Streams {
+    pub(super) fn continue_start(&mut self) {
+        let now = self.shared.runtime().now();
+        if let Start::Finding(job) = &self.start
+            && let Some((found, has_space)) = job.take()
+        {
+            self.shared.set_disk_full(!has_space, "");
+            let found = found.inspect_err(|error| {
+                log::error!("JetStream is unavailable until a restart: {error}")
+            });
+            self.start = found.map_or(Start::Failed, |waiting| Start::Loading {
+                waiting,
+                running: Rc::default(),
+                logged_at: now,
+            });
+            self.open_links();
+        }
+        if let Start::Loading {
+            waiting,
+            running,
+            logged_at,
+        } = &mut self.start
+        {
+            let (running, left) = (running.clone(), waiting.len() + running.get());
+            if now - *logged_at >= PROGRESS_PERIOD {
+                log::info!("JetStream is still loading {left} stream(s)");
+                *logged_at = now;
+            }
+            for directory in
+                waiting.split_off(waiting.len().saturating_sub(LOADING_MAX - running.get()))
+            {
+                self.load(directory, running.clone());
+            }
+            if left == 0 {
+                self.finish_loading();
+            }
+        } else if self.start.has_loaded()
+            && self.tasks.have_taken_input()
+            && self.shared.links().are_all_confirmed()
+        {
+            self.phase = Phase::Running;
+        }
+    }
+
+    /// Starts the task of a stored stream.
+    fn load(&mut self, directory: Directory, running: Rc<Cell<usize>>) {
+        let (shared, accounts, task) = (
+            self.shared.clone(),
+            self.accounts.clone(),
+            self.shared.runtime().next_id(),
+        );
+        let load = async move |mailbox| {
+            let job = shared
+                .runtime()
+                .spawn(move |disk| (files::open(disk, &directory, Trust::AfterSync), directory));
+            let (found, directory) = job.wait().await;
+            let definition = found
+                .as_ref()
+                .map(|found| found.definition.clone())
+                .unwrap_or_else(|_| {
+                    let (account, name) = directory.names();
+                    StreamDefinition {
+                        account,
+                        created: 0,
+                        config: StreamConfig {
+                            name,
+                            ..StreamConfig::default()
+                        },
+                    }
+                });
+            let account = accounts.find_or_add(&definition.account, &shared);
+            if account.streams().contains_key(&definition.config.name) {
+                log::error!(
+                    "JetStream ignores {}, because another directory has the same stream",
+                    Printable(directory.path().as_bytes())
+                );
+                return None;
+            }
+            let mut stream = Stream::new(task, mailbox, account, definition, Some(directory));
+            stream.recover(found, Trust::AfterSync).await;
+            stream.turn().await;
+            Some(stream)
+        };
+        running.set(running.get() + 1);
+        self.tasks.spawn(task, |mailbox| {
+            Box::pin(async move {
+                let stream = load(mailbox).await;
+                running.set(running.get() - 1);
+                stream
+            })
+        });
+    }
+
+    fn finish_loading(&mut self) {
+        self.start = Start::Loaded;
+        self.open_links();
+        self.tasks.send_to_all(|| Command::Attach);
+        let mut usage = Usage::default();
+        for account in self.accounts.all() {
+            account.add_usage(&mut usage);
+            if !account.is_enabled() {
+                log::warn!(
+                    "Account '{}' does not have JetStream, so its streams are kept but not served",
+                    Printable(account.name().as_bytes())
+                );
+            }
+        }
+        let Usage {
+            streams,
+            messages,
+            consumers,
+            ..
+        } = usage;
+        if streams > 0 {
+            log::info!(
+                "JetStream has loaded {streams} stream(s) with {messages} message(s) and {consumers} consumer(s)"
+            );
+        }
+    }
+}

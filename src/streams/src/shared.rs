@@ -1,0 +1,141 @@
+//! What all accounts and streams of a server share.
+
+use std::cell::{Cell, Ref, RefCell};
+use std::rc::Rc;
+
+use crate::api::{Advisory, Storage};
+use crate::interface::{LinkId, Options, Setup};
+use crate::links::Links;
+use crate::runtime::{Runtime, Share};
+use crate::wire;
+
+/// Bytes that the streams of one kind of storage use and reserve.
+#[derive(Default)]
+pub(crate) struct Totals {
+    pub(crate) used: Rc<Cell<u64>>,
+    pub(crate) reserved: Rc<Cell<u64>>,
+}
+
+/// Services, options and totals of the server.
+pub(crate) struct Shared {
+    runtime: Rc<Runtime>,
+    links: Links,
+    options: RefCell<Options>,
+    /// The link in the system account, which receives and answers the requests of the API.
+    api_link: Cell<LinkId>,
+    totals: [Totals; 2],
+    cached_entries: Rc<Cell<u64>>,
+    is_disk_full: Cell<bool>,
+    lost_messages: Cell<u64>,
+}
+
+impl Shared {
+    pub(crate) fn new(setup: Setup, options: Options) -> Self {
+        let runtime = Rc::new(Runtime::new(setup));
+        Self {
+            links: Links::new(runtime.clone()),
+            runtime,
+            options: RefCell::new(options),
+            api_link: Cell::new(LinkId(0)),
+            totals: Default::default(),
+            cached_entries: Rc::default(),
+            is_disk_full: Cell::new(false),
+            lost_messages: Cell::new(0),
+        }
+    }
+
+    pub(crate) fn runtime(&self) -> &Rc<Runtime> {
+        &self.runtime
+    }
+
+    pub(crate) fn links(&self) -> &Links {
+        &self.links
+    }
+
+    /// Returns the options. The borrow must end before a task waits.
+    pub(crate) fn options(&self) -> Ref<'_, Options> {
+        self.options.borrow()
+    }
+
+    /// Sets new options and returns the old ones.
+    pub(crate) fn replace_options(&self, options: Options) -> Options {
+        self.options.replace(options)
+    }
+
+    pub(crate) fn api_link(&self) -> LinkId {
+        self.api_link.get()
+    }
+
+    pub(crate) fn set_api_link(&self, link: LinkId) {
+        self.api_link.set(link);
+    }
+
+    pub(crate) fn totals(&self, storage: Storage) -> &Totals {
+        &self.totals[storage as usize]
+    }
+
+    /// Returns the server's limit for a kind of storage, in bytes.
+    pub(crate) fn limit(&self, storage: Storage) -> u64 {
+        match storage {
+            Storage::File => self.options().max_storage,
+            Storage::Memory => self.options().max_memory,
+        }
+    }
+
+    /// Returns a new store's part of the cache of entries.
+    pub(crate) fn cache_share(&self) -> Share {
+        Share::new(&self.cached_entries)
+    }
+
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.is_disk_full.get()
+    }
+
+    /// Notes whether the disk is full, and reports a change. `stream` has noticed it.
+    pub(crate) fn set_disk_full(&self, is_full: bool, stream: &str) {
+        match (self.is_disk_full.replace(is_full), is_full) {
+            (false, true) => {
+                log::error!(
+                    "JetStream has no space left on its disk, and refuses messages for files"
+                );
+                let server = self.runtime.server_name();
+                self.advise(
+                    self.api_link(),
+                    Advisory::OutOfStorage {
+                        server,
+                        server_id: "",
+                        stream,
+                    },
+                );
+            }
+            (true, false) => log::info!("JetStream has space on its disk again"),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn lost_messages(&self) -> u64 {
+        self.lost_messages.get()
+    }
+
+    pub(crate) fn count_lost_messages(&self, count: u64) {
+        self.lost_messages
+            .set(self.lost_messages.get().saturating_add(count));
+    }
+
+    /// Appends the PUB of an advisory.
+    pub(crate) fn write_advisory(&self, advisory: Advisory, out: &mut Vec<u8>) {
+        let (subject, body) = advisory.encode(
+            &self.runtime.random_name(22),
+            self.runtime.now(),
+            &self.options().domain,
+        );
+        wire::publish(out, subject.as_bytes(), &body);
+    }
+
+    /// Publishes an advisory at once.
+    pub(crate) fn advise(&self, link: LinkId, advisory: Advisory) {
+        let mut out = Vec::new();
+        self.write_advisory(advisory, &mut out);
+        self.links.send(link, out);
+    }
+}

@@ -1,0 +1,129 @@
+//! Loading the entries of segments, and evicting them within a budget that all stores share.
+
+use std::io;
+
+use super::{Fault, Store};
+use crate::files::{self, Trust};
+use crate::format::Entry;
+
+/// Number of entries in the cache of all stores, which is 64 MiB.
+const CACHED_ENTRIES_MAX: usize = (64 << 20) / size_of::<Entry>();
+
+/// Entries for each subject that do not count against the cache. A key-value store overwrites
+/// messages anywhere, and would otherwise load an index for each put.
+const ENTRIES_PER_SUBJECT: usize = 2;
+
+/// Replaces [`ENTRIES_PER_SUBJECT`] for subjects with a history, which has up to 64 values.
+const ENTRIES_PER_HISTORY: usize = 128;
+
+/// Number of segments whose entries a busy store may always keep, for its ends and its readers.
+const BUSY_SEGMENTS: usize = 4;
+
+/// Number of entries from which the last segment of an idle store is sealed to evict them.
+const IDLE_ENTRIES_MAX: usize = 4096;
+
+impl Store {
+    /// Reads the evicted entries of a segment.
+    pub(super) async fn load_entries(&mut self, place: usize) -> Result<(), Fault> {
+        let directory = self.directory.clone().expect("only files are evicted");
+        let name = self.segments[place].name;
+        let job = self
+            .runtime
+            .spawn(move |disk| files::list_segment(disk, &directory, name, Trust::AsTheyAre));
+        let mut listing = job.wait().await.map_err(Fault::Disk)?.listing;
+        let segment = &mut self.segments[place];
+        let (live, mut entries) = (segment.live_runs(), std::mem::take(&mut listing.entries));
+        let (mut is_live, mut ids) = (live.tester(), vec![None; listing.subject_count()]);
+        entries.retain_mut(|entry| {
+            is_live(entry.sequence) && {
+                let id = &mut ids[entry.subject as usize];
+                *id = id.or_else(|| self.subjects.find(listing.subject(entry.subject)));
+                id.inspect(|id| entry.subject = *id).is_some()
+            }
+        });
+        if entries.len() as u64 != live.count() {
+            return Err(Fault::Disk(io::Error::other(format!(
+                "{} is damaged",
+                segment.path
+            ))));
+        }
+        entries.shrink_to_fit();
+        (segment.entries, segment.evicted, segment.used_at) = (entries, None, self.runtime.now());
+        self.evict(Some(place));
+        Ok(())
+    }
+
+    /// Evicts the entries that were not used for the longest time while the cache is too full.
+    pub(super) fn evict(&mut self, spared: Option<usize>) {
+        self.evict_down_to(self.runtime.scaled(BUSY_SEGMENTS), spared);
+    }
+
+    /// Returns whether the store still holds entries that exceed the cache.
+    fn evict_down_to(&mut self, kept: usize, spared: Option<usize>) -> bool {
+        if self.directory.is_none() {
+            return false;
+        }
+        let per_subject = if self.has_history {
+            ENTRIES_PER_HISTORY
+        } else {
+            ENTRIES_PER_SUBJECT
+        };
+        let exempt = self.runtime.scaled(self.subjects.count() * per_subject);
+        let room = self
+            .runtime
+            .scaled(CACHED_ENTRIES_MAX)
+            .saturating_sub(self.cached.others() as usize);
+        let mut resident: usize = self
+            .segments
+            .iter()
+            .map(|segment| segment.entries.len())
+            .sum();
+        if resident > exempt + room {
+            let others = self
+                .segments
+                .iter_mut()
+                .enumerate()
+                .filter(|(place, _)| Some(*place) != spared);
+            let mut candidates: Vec<_> = others
+                .map(|(_, segment)| segment)
+                .filter(|segment| {
+                    segment.is_sealed
+                        && segment.written_end() == segment.end
+                        && !segment.entries.is_empty()
+                })
+                .collect();
+            candidates.sort_by_key(|segment| segment.used_at);
+            candidates.truncate(candidates.len().saturating_sub(kept));
+            for segment in candidates {
+                if resident > exempt + room {
+                    segment.evicted = Some(segment.live_runs());
+                    resident -= std::mem::take(&mut segment.entries).len();
+                }
+            }
+        }
+        self.cached.set(resident.saturating_sub(exempt) as u64);
+        resident > exempt + room
+    }
+
+    /// Frees the memory and the space that only a busy store needs.
+    pub(crate) fn rest(&mut self) {
+        (self.spare, self.payload, self.window) = Default::default();
+        let exceeds_cache = self.evict_down_to(0, None);
+        if let Some(last) = self.segments.back() {
+            let is_large = last.entries.len() >= self.runtime.scaled(IDLE_ENTRIES_MAX);
+            if (is_large && exceeds_cache)
+                || (last.is_sparse() && last.end >= self.segment_bytes / 8)
+            {
+                self.seal();
+                self.evict_down_to(0, None);
+            }
+        }
+        if self
+            .segments
+            .front()
+            .is_some_and(|first| first.is_sealed && first.is_sparse())
+        {
+            self.space.request_with_first();
+        }
+    }
+}

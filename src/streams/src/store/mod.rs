@@ -1,0 +1,404 @@
+//! The messages of one stream, in segments.
+//!
+//! A store keeps an [`Entry`] for each message, and a table of the subjects. The entries of a full
+//! segment can be *evicted* to its index file, so every lookup may wait for the disk. The store has
+//! no rules: the stream decides what is added and removed, and when it is written.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `mod.rs` | adding and removing |
+//! | `search.rs` | finding and counting messages |
+//! | `cache.rs` | loading and evicting entries |
+//! | `read.rs` | reading the bytes of a message |
+//! | `write.rs` | the store's part of a commit |
+//! | `space.rs` | freeing the space of removed messages |
+
+mod cache;
+mod read;
+mod search;
+mod segment;
+mod space;
+mod subjects;
+mod write;
+
+use std::collections::VecDeque;
+use std::io;
+use std::ops::Range;
+use std::rc::Rc;
+
+use self::read::Window;
+use self::segment::{REMOVED, Segment};
+use self::space::Space;
+pub(crate) use self::subjects::{SubjectId, Subjects};
+use crate::files::{Directory, FoundSegment, SegmentName};
+use crate::format::{Ending, Entry, FileKind, Flags, Record, SEGMENT_BYTES, Salt};
+use crate::interface::Nanos;
+use crate::runtime::{Runtime, Share};
+
+/// Length at which a segment in memory is full. It is small because a removal frees no memory
+/// until much of the segment is removed.
+const MEMORY_SEGMENT_BYTES: usize = 512 << 10;
+
+/// Reason for which a store cannot answer.
+#[derive(Debug)]
+pub(crate) enum Fault {
+    /// The record with this sequence has a wrong checksum. The stream must remove the message.
+    Damaged(u64),
+    /// A file cannot be read, or does not have what it should. The stream must be loaded again.
+    Disk(io::Error),
+}
+
+/// The messages of one stream.
+pub(crate) struct Store {
+    runtime: Rc<Runtime>,
+    /// The files, or `None` for a stream in memory.
+    directory: Option<Directory>,
+    segments: VecDeque<Segment>,
+    segment_bytes: usize,
+    last_segment_number: u64,
+    subjects: Subjects,
+    messages: u64,
+    bytes: u64,
+    /// No message has a lower sequence.
+    floor: u64,
+    last: u64,
+    last_time: Nanos,
+    is_compressed: bool,
+    /// Whether entries get their [`Entry::skip`], because the oldest of a subject is often needed.
+    has_history: bool,
+    /// Sequences that have been removed or skipped since the last batch of the journal.
+    removed: Vec<Range<u64>>,
+    unwritten_bytes: usize,
+    /// Buffer of the last commit, for the next one.
+    spare: Vec<u8>,
+    /// The payload that has been compressed or decompressed last.
+    payload: Vec<u8>,
+    window: Window,
+    /// This store's part of the entries in the cache.
+    cached: Share,
+    space: Space,
+}
+
+impl Store {
+    pub(crate) fn new(runtime: Rc<Runtime>, directory: Option<Directory>, cached: Share) -> Self {
+        Self {
+            segment_bytes: runtime.scaled(if directory.is_some() {
+                SEGMENT_BYTES
+            } else {
+                MEMORY_SEGMENT_BYTES
+            }),
+            runtime,
+            directory,
+            segments: VecDeque::new(),
+            last_segment_number: 0,
+            subjects: Subjects::default(),
+            messages: 0,
+            bytes: 0,
+            floor: 1,
+            last: 0,
+            last_time: 0,
+            is_compressed: false,
+            has_history: false,
+            removed: Vec::new(),
+            unwritten_bytes: 0,
+            spare: Vec::new(),
+            payload: Vec::new(),
+            window: Window::default(),
+            cached,
+            space: Space::default(),
+        }
+    }
+
+    /// Sets whether new messages are compressed, and whether subjects keep a limited history.
+    pub(crate) fn configure(&mut self, is_compressed: bool, has_history: bool) {
+        self.is_compressed = is_compressed && self.directory.is_some();
+        self.has_history = has_history;
+    }
+
+    pub(crate) fn directory(&self) -> Option<&Directory> {
+        self.directory.as_ref()
+    }
+
+    fn salt(&self) -> Salt {
+        self.directory
+            .as_ref()
+            .map(Directory::salt)
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn subjects(&self) -> &Subjects {
+        &self.subjects
+    }
+
+    pub(crate) fn messages(&self) -> u64 {
+        self.messages
+    }
+
+    /// Returns the sum of the [sizes](Self::size) of all messages.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns the highest sequence that has been used.
+    pub(crate) fn last(&self) -> u64 {
+        self.last
+    }
+
+    pub(crate) fn last_time(&self) -> Nanos {
+        self.last_time
+    }
+
+    /// Returns the size of a message as nats-server counts it, from the length of its record.
+    pub(crate) fn size(&self, length: usize, has_headers: bool) -> u64 {
+        let not_counted = if self.directory.is_some() {
+            0
+        } else {
+            14 + 4 * usize::from(has_headers)
+        };
+        (length - not_counted) as u64
+    }
+
+    pub(crate) fn size_of(&self, entry: &Entry) -> u64 {
+        self.size(entry.length as usize, entry.flags.has(Flags::HEADERS))
+    }
+
+    /// Uses up all sequences to `last` without messages.
+    pub(crate) fn skip_to(&mut self, last: u64, time: Nanos) {
+        if last > self.last {
+            self.note_removed(self.last + 1..last + 1);
+            self.last = last;
+        }
+        self.last_time = self.last_time.max(time);
+    }
+
+    /// Appends a message whose sequence is above the last one.
+    pub(crate) fn append(&mut self, record: Record) -> Entry {
+        self.skip_to(record.sequence - 1, record.time);
+        if self.segments.back().is_none_or(|segment| segment.is_sealed) {
+            let name = self.next_name(record.sequence);
+            self.segments.push_back(self.new_segment(name));
+        }
+        let (salt, is_in_files) = (self.salt(), self.directory.is_some());
+        let segment = self.segments.back_mut().expect("a segment is open");
+        if segment.unwritten.capacity() == 0 {
+            segment.unwritten = std::mem::take(&mut self.spare);
+        }
+        if segment.end == 0 {
+            segment.unwritten.extend(FileKind::Segment.head());
+            segment.end = segment.unwritten.len();
+        }
+        let stored = if self.is_compressed {
+            record.compressed(&mut self.payload)
+        } else {
+            record
+        };
+        stored.encode(salt, &mut segment.unwritten);
+        let entry = Entry {
+            sequence: record.sequence,
+            time: record.time,
+            offset: segment.end as u32,
+            length: record.length() as u32,
+            subject: self.subjects.intern(record.subject),
+            flags: stored.flags | Flags::HEADERS.when(!record.headers.is_empty()),
+            skip: [0; 3],
+        };
+        segment.end += stored.length();
+        segment.total_bytes += record.length();
+        self.unwritten_bytes += if is_in_files { stored.length() } else { 0 };
+        let is_full = segment.end >= self.segment_bytes;
+        self.add(entry);
+        if is_full {
+            self.seal();
+        }
+        entry
+    }
+
+    fn next_name(&mut self, first: u64) -> SegmentName {
+        self.last_segment_number = self.last_segment_number.wrapping_add(1);
+        SegmentName {
+            first,
+            number: self.last_segment_number,
+        }
+    }
+
+    fn new_segment(&self, name: SegmentName) -> Segment {
+        let path = self
+            .directory
+            .as_ref()
+            .map(|directory| directory.segment(name))
+            .unwrap_or_default();
+        Segment {
+            last: self.last,
+            last_time: self.last_time,
+            ..Segment::new(name, path.into())
+        }
+    }
+
+    /// Ends the appending to the last segment.
+    pub(crate) fn seal(&mut self) {
+        if let Some(segment) = self
+            .segments
+            .back_mut()
+            .filter(|segment| !segment.is_sealed)
+        {
+            segment.is_sealed = true;
+            segment.entries.shrink_to_fit();
+            if self.directory.is_none() {
+                segment.unwritten.shrink_to_fit();
+            }
+            self.space.request();
+            self.evict(None);
+        }
+    }
+
+    /// Counts a message of the last segment.
+    #[inline]
+    fn add(&mut self, entry: Entry) {
+        let subject = self.subjects.get_mut(entry.subject);
+        let previous = std::mem::replace(&mut subject.last, entry.sequence);
+        subject.count += 1;
+        if subject.count == 1 {
+            subject.first = entry.sequence;
+        } else if self.has_history
+            && let Some(before) = self.resident_mut(previous)
+        {
+            let [a, b, c, ..] = (entry.sequence - previous - 1).min(0xff_ffff).to_le_bytes();
+            before.skip = [a, b, c];
+        }
+        self.messages += 1;
+        self.bytes += self.size_of(&entry);
+        (self.last, self.last_time) = (entry.sequence, self.last_time.max(entry.time));
+        let segment = self.segments.back_mut().expect("a segment is open");
+        (segment.last, segment.last_time) = (self.last, self.last_time);
+        segment.live_bytes += entry.length as usize;
+        segment.entries.push(entry);
+    }
+
+    /// Adds a segment that recovery has found. Its messages follow by [`restore`](Self::restore).
+    pub(crate) fn restore_segment(&mut self, name: SegmentName, found: &FoundSegment) {
+        self.seal();
+        self.last_segment_number = self.last_segment_number.max(name.number);
+        self.segments.push_back(Segment {
+            entries: Vec::with_capacity(found.listing.entries.len()),
+            end: found.listing.end as usize,
+            file_length: found.listing.file_length as usize,
+            total_bytes: found
+                .listing
+                .entries
+                .iter()
+                .map(|entry| entry.length as usize)
+                .sum(),
+            is_indexed: found.is_indexed,
+            ..self.new_segment(name)
+        });
+    }
+
+    /// Adds a message that recovery has found. `id` spares the lookup if the subject is known.
+    #[inline]
+    pub(crate) fn restore(
+        &mut self,
+        mut entry: Entry,
+        subject: &[u8],
+        id: Option<SubjectId>,
+    ) -> Entry {
+        entry.subject = id.unwrap_or_else(|| self.subjects.intern(subject));
+        self.add(entry);
+        entry
+    }
+
+    /// Raises the last sequence to one that the journal already has.
+    pub(crate) fn restore_last(&mut self, last: u64, time: Nanos) {
+        (self.last, self.last_time) = (self.last.max(last), self.last_time.max(time));
+    }
+
+    /// Seals the segment that recovery has added last, unless records can safely follow its end.
+    pub(crate) fn end_restored_segment(&mut self, found: &FoundSegment) {
+        let is_unused = self
+            .segments
+            .back()
+            .is_some_and(|segment| segment.live_bytes == 0);
+        if is_unused || found.is_sealed || found.listing.ending != Ending::Clean {
+            self.seal();
+        }
+    }
+
+    /// Adds sequences to the removals of the next batch of the journal.
+    pub(crate) fn note_removed(&mut self, run: Range<u64>) {
+        match self.removed.last_mut() {
+            _ if self.directory.is_none() => {}
+            Some(last) if last.end == run.start => last.end = run.end,
+            _ => self.removed.push(run),
+        }
+    }
+
+    /// Removes the message that the last search has returned.
+    pub(crate) fn remove(&mut self, entry: &Entry) {
+        let place = self.segment_of(entry.sequence);
+        let segment = &mut self.segments[place];
+        let (position, was_sparse) = (segment.position(entry.sequence), segment.is_sparse());
+        let stored = &mut segment.entries[position];
+        assert!(stored.sequence == entry.sequence && stored.subject == entry.subject);
+        stored.subject = REMOVED;
+        let [a, b, c] = stored.skip;
+        segment.live_bytes -= entry.length as usize;
+        if segment.is_sealed && (segment.live_bytes == 0 || segment.is_sparse() != was_sparse) {
+            self.space.request();
+        }
+        self.messages -= 1;
+        self.bytes -= self.size_of(entry);
+        self.floor += u64::from(self.floor == entry.sequence);
+        self.note_removed(entry.sequence..entry.sequence + 1);
+        let subject = self.subjects.get_mut(entry.subject);
+        subject.count -= 1;
+        if subject.count == 0 {
+            self.subjects.release(entry.subject);
+        } else if subject.count == 1
+            && subject.last == self.last
+            && entry.sequence != self.last
+            && self.has_last()
+        {
+            self.subjects.get_mut(entry.subject).first = self.last;
+        } else if self.subjects.get(entry.subject).first == entry.sequence {
+            self.subjects.get_mut(entry.subject).first +=
+                1 + u64::from(u32::from_le_bytes([a, b, c, 0]));
+        }
+    }
+
+    /// Returns `true` only if the message with the last sequence exists.
+    fn has_last(&self) -> bool {
+        let entry = self
+            .segments
+            .back()
+            .and_then(|segment| segment.entries.last());
+        entry.is_some_and(|entry| entry.sequence == self.last && entry.subject != REMOVED)
+    }
+
+    /// Removes all messages without visiting them.
+    pub(crate) fn clear(&mut self) {
+        for segment in &mut self.segments {
+            (segment.entries, segment.evicted, segment.live_bytes) = (Vec::new(), None, 0);
+        }
+        self.note_removed(self.floor..self.last + 1);
+        (self.subjects, self.messages, self.bytes, self.floor) =
+            (Subjects::default(), 0, 0, self.last + 1);
+        self.seal();
+        self.space.request();
+    }
+
+    /// Returns the index of the first segment that can have this sequence or a later one.
+    #[inline]
+    fn segment_of(&self, sequence: u64) -> usize {
+        self.segments
+            .partition_point(|segment| segment.last < sequence)
+    }
+
+    /// Returns the entry of a sequence if it is in memory.
+    fn resident_mut(&mut self, sequence: u64) -> Option<&mut Entry> {
+        let segment = self.segments.get_mut(self.segment_of(sequence))?;
+        let position = segment.position(sequence);
+        segment
+            .entries
+            .get_mut(position)
+            .filter(|entry| entry.sequence == sequence)
+    }
+}

@@ -1,0 +1,312 @@
+//! Finding and counting messages by sequence, time and subject.
+
+use std::ops::RangeInclusive;
+
+use gnatsd_core::subject::has_wildcard;
+
+use super::segment::REMOVED;
+use super::{Fault, Store, SubjectId, Subjects};
+use crate::filter::Filter;
+use crate::format::{Entry, Runs};
+use crate::interface::Nanos;
+
+/// Number of entries between two looks at the budget of the task.
+const SCAN_STEP: usize = 256;
+
+impl Store {
+    /// Returns the entry of a message if it exists and is in memory.
+    #[inline]
+    fn resident(&mut self, sequence: u64) -> Option<Entry> {
+        let segment = self.segments.get_mut(self.segment_of(sequence))?;
+        segment.used_at = self.runtime.now();
+        segment
+            .entries
+            .get(segment.position(sequence))
+            .filter(|entry| entry.sequence == sequence && entry.subject != REMOVED)
+            .copied()
+    }
+
+    /// Returns the first message in `range` that is `wanted`. Each test costs `work`.
+    pub(crate) async fn scan(
+        &mut self,
+        range: RangeInclusive<u64>,
+        work: usize,
+        mut wanted: impl FnMut(&Entry, &Subjects) -> bool,
+    ) -> Result<Option<Entry>, Fault> {
+        let (from, to) = (self.floor.max(*range.start()), *range.end());
+        for place in self.segment_of(from)..self.segments.len() {
+            if from > to || self.segments[place].name.first > to {
+                break;
+            } else if self.segments[place].live_bytes == 0 {
+                continue;
+            } else if self.segments[place].evicted.is_some() {
+                Box::pin(self.load_entries(place)).await?;
+            }
+            let segment = &mut self.segments[place];
+            segment.used_at = self.runtime.now();
+            for entries in segment.entries[segment.position(from)..].chunks(SCAN_STEP) {
+                let ends = |entry: &&Entry| {
+                    entry.sequence > to
+                        || (entry.subject != REMOVED && wanted(entry, &self.subjects))
+                };
+                if let Some(entry) = entries.iter().find(ends) {
+                    return Ok(Some(*entry).filter(|entry| entry.sequence <= to));
+                }
+                self.runtime.pace(entries.len() * work).await;
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the last message in `range` that has a subject.
+    async fn scan_back(
+        &mut self,
+        range: RangeInclusive<u64>,
+        id: SubjectId,
+    ) -> Result<Option<Entry>, Fault> {
+        let end = self.segments.len().min(self.segment_of(*range.end()) + 1);
+        for place in (self.segment_of(*range.start())..end).rev() {
+            if self.segments[place].evicted.is_some() {
+                Box::pin(self.load_entries(place)).await?;
+            }
+            let segment = &self.segments[place];
+            let entries = &segment.entries[..segment.position(range.end() + 1)];
+            if let Some(entry) = entries.iter().rfind(|entry| entry.subject == id) {
+                return Ok(Some(*entry));
+            }
+            self.runtime.pace(entries.len() / 8).await;
+        }
+        Ok(None)
+    }
+
+    /// Returns the message with a sequence.
+    pub(crate) async fn entry(&mut self, sequence: u64) -> Result<Option<Entry>, Fault> {
+        match self.resident(sequence) {
+            None => self.scan(sequence..=sequence, 1, |_, _| true).await,
+            found => Ok(found),
+        }
+    }
+
+    /// Returns the oldest message.
+    pub(crate) async fn first(&mut self) -> Result<Option<Entry>, Fault> {
+        let first = match self.resident(self.floor) {
+            None => self.scan(0..=self.last, 1, |_, _| true).await?,
+            found => found,
+        };
+        self.floor = first.map_or(self.last + 1, |entry| entry.sequence);
+        Ok(first)
+    }
+
+    /// Returns the first message from a sequence on that matches a filter.
+    pub(crate) async fn next(
+        &mut self,
+        from: u64,
+        filter: &Filter,
+    ) -> Result<Option<Entry>, Fault> {
+        let matches = |entry: &Entry, subjects: &Subjects| {
+            filter.is_everything() || filter.matches(subjects.name(entry.subject))
+        };
+        if let Some(entry) = self
+            .resident(from)
+            .filter(|entry| matches(entry, &self.subjects))
+        {
+            return Ok(Some(entry));
+        }
+        let Some([literal]) = filter.literals() else {
+            return self.scan(from..=self.last, filter.work(), matches).await;
+        };
+        let Some(id) = self.subjects.find(literal) else {
+            return Ok(None);
+        };
+        let subject = self.subjects.get(id);
+        self.scan(from.max(subject.first)..=subject.last, 1, |entry, _| {
+            entry.subject == id
+        })
+        .await
+    }
+
+    /// Returns the oldest message of a subject that has messages.
+    pub(crate) async fn first_of(&mut self, id: SubjectId) -> Result<Entry, Fault> {
+        let subject = self.subjects.get(id);
+        let first = self
+            .scan(subject.first..=subject.last, 1, |entry, _| {
+                entry.subject == id
+            })
+            .await?;
+        let first = first.expect("the subject has a message");
+        self.subjects.get_mut(id).first = first.sequence;
+        Ok(first)
+    }
+
+    /// Returns the newest message of a subject that has messages.
+    async fn last_of(&mut self, id: SubjectId) -> Result<Entry, Fault> {
+        let subject = *self.subjects.get(id);
+        let last = match self.resident(subject.last) {
+            None => self
+                .scan_back(subject.first..=subject.last, id)
+                .await?
+                .expect("the subject has a message"),
+            Some(last) => last,
+        };
+        self.subjects.get_mut(id).last = last.sequence;
+        Ok(last)
+    }
+
+    /// Returns the newest message that matches one pattern.
+    pub(crate) async fn last_by_subject(&mut self, pattern: &[u8]) -> Result<Option<Entry>, Fault> {
+        match self.subjects.find(pattern) {
+            _ if has_wildcard(pattern) => {
+                Box::pin(self.last_matching(&Filter::new([pattern]))).await
+            }
+            Some(id) => self.last_of(id).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns the newest message that matches a filter.
+    pub(crate) async fn last_matching(&mut self, filter: &Filter) -> Result<Option<Entry>, Fault> {
+        if let Some(entry) = self
+            .resident(self.last)
+            .filter(|entry| filter.matches(self.subjects.name(entry.subject)))
+        {
+            return Ok(Some(entry));
+        }
+        let ids = self.matching_subjects(filter).await;
+        while let Some((bound, id)) = ids
+            .iter()
+            .map(|id| (self.subjects.get(*id).last, *id))
+            .max()
+        {
+            self.runtime.pace(ids.len()).await;
+            let last = self.last_of(id).await?;
+            if last.sequence == bound {
+                return Ok(Some(last));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the subjects that match a filter.
+    pub(crate) async fn matching_subjects(&self, filter: &Filter) -> Vec<SubjectId> {
+        if let Some(literals) = filter.literals() {
+            return literals
+                .iter()
+                .filter_map(|literal| self.subjects.find(literal))
+                .collect();
+        }
+        let mut ids = Vec::new();
+        for id in 0..self.subjects.id_end() {
+            if self.subjects.get(id).count > 0 && filter.matches(self.subjects.name(id)) {
+                ids.push(id);
+            }
+            self.runtime.pace(filter.work()).await;
+        }
+        ids
+    }
+
+    /// Returns the sequence of the newest message up to `until` of each matching subject, sorted.
+    pub(crate) async fn last_per_subject(
+        &mut self,
+        filter: &Filter,
+        until: u64,
+    ) -> Result<Vec<u64>, Fault> {
+        let mut ids = self.matching_subjects(filter).await;
+        // In this order, each index is loaded only once.
+        ids.sort_by_cached_key(|id| self.subjects.get(*id).last);
+        let (mut sequences, mut later, mut from) = (
+            Vec::with_capacity(ids.len()),
+            ahash::AHashMap::new(),
+            u64::MAX,
+        );
+        for id in ids {
+            let subject = self.subjects.get(id);
+            if subject.last <= until {
+                sequences.push(self.last_of(id).await?.sequence);
+            } else if subject.first <= until {
+                from = from.min(subject.first);
+                later.insert(id, None);
+            }
+            self.runtime.pace(5).await;
+        }
+        self.scan(from..=until, 2, |entry, _| {
+            later
+                .entry(entry.subject)
+                .and_modify(|last| *last = Some(entry.sequence));
+            false
+        })
+        .await?;
+        sequences.extend(later.into_values().flatten());
+        sequences.sort_unstable();
+        Ok(sequences)
+    }
+
+    /// Returns the number of messages from a sequence on that match a filter.
+    pub(crate) async fn count(&mut self, from: u64, filter: &Filter) -> Result<u64, Fault> {
+        if from > self.last {
+            return Ok(0);
+        } else if filter.is_everything() {
+            return Ok(self.count_all(from));
+        }
+        // The table has the count of each subject that starts after `from`. Others need a scan.
+        let is_near_end =
+            filter.literals().is_none() && self.last - from < self.subjects.count() as u64;
+        let (mut count, mut scan_end) = (0, if is_near_end { self.last } else { 0 });
+        if !is_near_end {
+            for id in self.matching_subjects(filter).await {
+                let subject = self.subjects.get(id);
+                if subject.first.max(self.floor) >= from {
+                    count += subject.count;
+                } else {
+                    scan_end = scan_end.max(subject.last);
+                }
+            }
+        }
+        self.scan(from..=scan_end, filter.work(), |entry, subjects| {
+            let is_uncounted = is_near_end || subjects.get(entry.subject).first < from;
+            count += u64::from(is_uncounted && filter.matches(subjects.name(entry.subject)));
+            false
+        })
+        .await?;
+        Ok(count)
+    }
+
+    fn count_all(&self, from: u64) -> u64 {
+        if from <= self.floor {
+            return self.messages;
+        } else if self.last + 1 - self.floor == self.messages {
+            return self.last + 1 - from;
+        }
+        let later = |runs: Runs| {
+            runs.iter()
+                .map(|run| run.end.saturating_sub(run.start.max(from)))
+                .sum::<u64>()
+        };
+        self.segments
+            .range(self.segment_of(from)..)
+            .map(|segment| later(segment.live_runs()))
+            .sum()
+    }
+
+    /// Returns the sequence of the first message that is not older than `time`, or the next one.
+    pub(crate) async fn sequence_at(&mut self, time: Nanos) -> Result<u64, Fault> {
+        let older = self
+            .segments
+            .partition_point(|segment| segment.last_time < time);
+        let from = older
+            .checked_sub(1)
+            .map_or(0, |place| self.segments[place].last + 1);
+        let found = self
+            .scan(from..=self.last, 1, |entry, _| entry.time >= time)
+            .await?;
+        Ok(found.map_or(self.last + 1, |entry| entry.sequence))
+    }
+
+    /// Returns the sequences of all messages.
+    pub(crate) fn sequences(&self) -> Runs {
+        let mut all = Runs::default();
+        for segment in &self.segments {
+            segment.live_runs().iter().for_each(|run| all.push(run));
+        }
+        all
+    }
+}

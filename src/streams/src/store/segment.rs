@@ -1,0 +1,120 @@
+//! What a store knows about one segment.
+
+use std::sync::Arc;
+
+use super::subjects::SubjectId;
+use crate::files::SegmentName;
+use crate::format::{Entry, Runs};
+use crate::interface::Nanos;
+
+/// Subject of an entry whose message is removed.
+pub(super) const REMOVED: SubjectId = SubjectId::MAX;
+
+/// Consecutive records of a stream, in one file or one buffer.
+pub(super) struct Segment {
+    pub(super) name: SegmentName,
+    /// Path of the file. It is empty for a stream in memory.
+    pub(super) path: Arc<str>,
+    /// Sequence of the last message that was added.
+    pub(super) last: u64,
+    pub(super) last_time: Nanos,
+    /// The entries in their order. The list is empty while the index is evicted.
+    pub(super) entries: Vec<Entry>,
+    /// The remaining sequences, while the entries are only in the index file.
+    pub(super) evicted: Option<Runs>,
+    /// When the entries were last used.
+    pub(super) used_at: Nanos,
+    /// Offset behind the last record.
+    pub(super) end: usize,
+    /// Length of the file with the zeros behind the records.
+    pub(super) file_length: usize,
+    /// Sum of the lengths of all entries.
+    pub(super) total_bytes: usize,
+    /// Sum of the lengths of the entries that are not removed.
+    pub(super) live_bytes: usize,
+    /// The last bytes, which no commit has taken yet. A stream in memory has all its bytes here.
+    pub(super) unwritten: Vec<u8>,
+    /// The bytes before `unwritten`, while a commit writes them.
+    pub(super) in_flight: Option<Arc<Vec<u8>>>,
+    /// Whether no more records are appended.
+    pub(super) is_sealed: bool,
+    /// Whether the index file has been written.
+    pub(super) is_indexed: bool,
+    /// Whether a background job reads the file.
+    pub(super) is_busy: bool,
+}
+
+impl Segment {
+    pub(super) fn new(name: SegmentName, path: Arc<str>) -> Self {
+        Self {
+            name,
+            path,
+            last: 0,
+            last_time: 0,
+            entries: Vec::new(),
+            evicted: None,
+            used_at: 0,
+            end: 0,
+            file_length: 0,
+            total_bytes: 0,
+            live_bytes: 0,
+            unwritten: Vec::new(),
+            in_flight: None,
+            is_sealed: false,
+            is_indexed: false,
+            is_busy: false,
+        }
+    }
+
+    /// Returns the index of the first entry with at least this sequence.
+    #[inline]
+    pub(super) fn position(&self, sequence: u64) -> usize {
+        // Without gaps, the distance from the last sequence gives the place.
+        let guess = self
+            .entries
+            .len()
+            .wrapping_sub(self.last.wrapping_sub(sequence) as usize)
+            .wrapping_sub(1);
+        match self.entries.get(guess) {
+            Some(entry) if entry.sequence == sequence => guess,
+            _ => self
+                .entries
+                .partition_point(|entry| entry.sequence < sequence),
+        }
+    }
+
+    pub(super) fn live_entries(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(|entry| entry.subject != REMOVED)
+    }
+
+    /// Returns the sequences that are not removed.
+    pub(super) fn live_runs(&self) -> Runs {
+        self.evicted.clone().unwrap_or_else(|| {
+            self.live_entries()
+                .map(|entry| entry.sequence..entry.sequence + 1)
+                .collect()
+        })
+    }
+
+    /// Returns whether more than half of the bytes are removed.
+    pub(super) fn is_sparse(&self) -> bool {
+        self.live_bytes * 2 < self.total_bytes
+    }
+
+    /// Returns the offset up to which the file has the records.
+    pub(super) fn written_end(&self) -> usize {
+        self.end - self.unwritten.len() - self.in_flight.as_ref().map_or(0, |bytes| bytes.len())
+    }
+
+    /// Returns the bytes from `offset` on if they are still in memory.
+    #[inline]
+    pub(super) fn buffered(&self, offset: usize) -> Option<&[u8]> {
+        match offset.checked_sub(self.end - self.unwritten.len()) {
+            Some(start) => self.unwritten.get(start..),
+            None => self
+                .in_flight
+                .as_ref()?
+                .get(offset.checked_sub(self.written_end())?..),
+        }
+    }
+}

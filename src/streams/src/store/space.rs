@@ -1,0 +1,301 @@
+//! Freeing the space of removed messages, and writing index files.
+//!
+//! A commit *plans* this work, and its batch has all removals so far. The work starts after the
+//! commit, so no message leaves the files before the journal says that it is removed.
+
+use std::ops::Range;
+
+use super::Store;
+use super::segment::Segment;
+use crate::files::{self, Commit, CommitError, Rewrite, SegmentName};
+use crate::format::{Entry, Listing};
+use crate::runtime::Job;
+
+/// Most segments that one background job reads.
+const SEGMENTS_PER_JOB_MAX: usize = 8;
+
+/// Background work of a store.
+enum Work {
+    Index(Vec<SegmentName>),
+    Rewrite(Rewrite),
+}
+
+/// The segment that a background job has written, if any.
+type WorkResult = Result<Option<(SegmentName, Listing)>, CommitError>;
+
+/// State of the work on the space of a store.
+#[derive(Default)]
+pub(super) struct Space {
+    /// Whether a segment has become full, sparse or empty.
+    is_requested: bool,
+    /// Whether the first segment is worth a rewrite. In a busy stream it soon becomes empty.
+    includes_first: bool,
+    planned: Option<Work>,
+    job: Option<Job<WorkResult>>,
+    /// Files that the store no longer uses.
+    garbage: Vec<SegmentName>,
+    erasures: Vec<(SegmentName, u32)>,
+}
+
+impl Space {
+    pub(super) fn request(&mut self) {
+        self.is_requested = true;
+    }
+
+    pub(super) fn request_with_first(&mut self) {
+        (self.is_requested, self.includes_first) = (true, true);
+    }
+}
+
+impl Store {
+    /// Returns whether the next commit has work to plan.
+    pub(crate) fn wants_space(&self) -> bool {
+        self.space.is_requested
+    }
+
+    /// Lets the next commit free all the space that a purge has left unused.
+    pub(crate) fn reclaim(&mut self) {
+        if self
+            .segments
+            .back()
+            .is_some_and(|last| last.is_sparse() && last.end >= self.segment_bytes / 8)
+        {
+            self.seal();
+        }
+        self.space.request_with_first();
+    }
+
+    /// Overwrites a removed message, in a file with the next commit. No background job may run.
+    pub(crate) fn erase(&mut self, entry: &Entry) {
+        let place = self.segment_of(entry.sequence);
+        let segment = &mut self.segments[place];
+        if self.directory.is_none() {
+            return segment.unwritten[entry.offset as usize..][..entry.length as usize].fill(0);
+        }
+        segment.is_indexed = false;
+        self.space.erasures.push((segment.name, entry.offset));
+        self.space.request();
+    }
+
+    /// Returns neighbouring segments, one of them sparse, whose messages fit into one.
+    fn sparse_neighbours(&mut self) -> Option<Range<usize>> {
+        let skipped = usize::from(!std::mem::take(&mut self.space.includes_first));
+        let is_ready = |segment: &Segment| {
+            segment.is_sealed && (self.directory.is_none() || segment.unwritten.is_empty())
+        };
+        let start = skipped
+            + self
+                .segments
+                .iter()
+                .skip(skipped)
+                .position(|segment| is_ready(segment) && segment.is_sparse())?;
+        let (mut range, mut bytes) = (start..start + 1, self.segments[start].live_bytes);
+        let mut joins = |place: usize, count: usize| {
+            let is_small = |segment: &&Segment| {
+                segment.is_sparse() || segment.total_bytes < self.segment_bytes / 8
+            };
+            let segment = self.segments.get(place).filter(is_small);
+            let segment = segment.filter(|segment| {
+                is_ready(segment) && bytes + segment.live_bytes <= self.segment_bytes
+            });
+            count < SEGMENTS_PER_JOB_MAX
+                && segment
+                    .inspect(|segment| bytes += segment.live_bytes)
+                    .is_some()
+        };
+        while range.start > 0 && joins(range.start - 1, range.len()) {
+            range.start -= 1;
+        }
+        while joins(range.end, range.len()) {
+            range.end += 1;
+        }
+        Some(range)
+    }
+
+    /// Frees the memory of removed messages of a stream in memory.
+    pub(crate) async fn compact_memory(&mut self) {
+        self.space.is_requested = false;
+        self.segments
+            .retain(|segment| !segment.is_sealed || segment.live_bytes > 0);
+        while let Some(range) = self.sparse_neighbours() {
+            let mut bytes = Vec::with_capacity(
+                self.segments
+                    .range(range.clone())
+                    .map(|old| old.live_bytes)
+                    .sum(),
+            );
+            let name = self.segments[range.start].name;
+            let new = self.merge(range, name, |old, entry| {
+                bytes.extend_from_slice(
+                    &old.unwritten[entry.offset as usize..][..entry.length as usize],
+                );
+                bytes.len() as u32 - entry.length
+            });
+            (new.end, new.total_bytes, new.unwritten) = (bytes.len(), bytes.len(), bytes);
+            self.runtime.pace(self.segment_bytes / 32).await;
+        }
+    }
+
+    /// Replaces segments by one. `relocate` returns the new offset of each remaining message.
+    fn merge(
+        &mut self,
+        range: Range<usize>,
+        name: SegmentName,
+        mut relocate: impl FnMut(&Segment, &Entry) -> u32,
+    ) -> &mut Segment {
+        let mut new = Segment {
+            is_sealed: true,
+            is_indexed: true,
+            ..self.new_segment(name)
+        };
+        let is_evicted = self
+            .segments
+            .range(range.clone())
+            .any(|old| old.evicted.is_some());
+        for old in self.segments.drain(range.clone()) {
+            (new.last, new.last_time, new.used_at) = (old.last, old.last_time, old.used_at);
+            new.live_bytes += old.live_bytes;
+            if is_evicted {
+                old.live_runs()
+                    .iter()
+                    .for_each(|run| new.evicted.get_or_insert_default().push(run));
+            } else {
+                new.entries.extend(old.live_entries().map(|entry| Entry {
+                    offset: relocate(&old, entry),
+                    ..*entry
+                }));
+            }
+        }
+        new.entries.shrink_to_fit();
+        self.segments.insert(range.start, new);
+        &mut self.segments[range.start]
+    }
+
+    /// Adds the removal of files to a commit that has taken the new records, and plans the work
+    /// after it. Returns whether the commit needs a synced batch of the journal for this.
+    pub(crate) fn plan(&mut self, commit: &mut Commit, has_room: bool) -> bool {
+        if !std::mem::take(&mut self.space.is_requested) {
+            return false;
+        }
+        commit.garbage = std::mem::take(&mut self.space.garbage);
+        commit.erasures = std::mem::take(&mut self.space.erasures);
+        self.segments.retain(|segment| {
+            let is_garbage = segment.is_sealed && segment.live_bytes == 0 && !segment.is_busy;
+            commit.garbage.extend(is_garbage.then_some(segment.name));
+            !is_garbage
+        });
+        self.evict(None);
+        if has_room && self.space.job.is_none() {
+            self.space.planned = self.choose_work();
+        }
+        !commit.garbage.is_empty()
+            || !commit.erasures.is_empty()
+            || matches!(self.space.planned, Some(Work::Rewrite(_)))
+    }
+
+    fn choose_work(&mut self) -> Option<Work> {
+        if let Some(range) = self.sparse_neighbours() {
+            let target = self.next_name(self.segments[range.start].name.first);
+            let sources = self.segments.range_mut(range).map(|segment| {
+                segment.is_busy = true;
+                (segment.name, segment.live_runs())
+            });
+            return Some(Work::Rewrite(Rewrite {
+                sources: sources.collect(),
+                target,
+            }));
+        }
+        let unindexed = self
+            .segments
+            .iter_mut()
+            .filter(|segment| segment.is_sealed && !segment.is_indexed && !segment.is_sparse());
+        let names = Vec::from_iter(unindexed.take(SEGMENTS_PER_JOB_MAX).map(|segment| {
+            (segment.is_busy, segment.is_indexed) = (true, true);
+            segment.name
+        }));
+        (!names.is_empty()).then_some(Work::Index(names))
+    }
+
+    /// Takes back the plan of a commit that has failed.
+    pub(crate) fn cancel_plan(&mut self, commit: Commit) {
+        self.space.garbage.extend(commit.garbage);
+        self.space.request();
+        if self.space.planned.take().is_some() {
+            self.segments
+                .iter_mut()
+                .for_each(|segment| segment.is_busy = false);
+        }
+    }
+
+    /// Starts the work that the last commit has planned.
+    pub(crate) fn start_work(&mut self) {
+        if let Some(work) = self.space.planned.take()
+            && let Some(directory) = self.directory.clone()
+        {
+            self.space.job = Some(self.runtime.spawn(move |disk| match work {
+                Work::Index(names) => {
+                    names
+                        .into_iter()
+                        .for_each(|name| files::write_index(disk, &directory, name));
+                    Ok(None)
+                }
+                Work::Rewrite(rewrite) => {
+                    Ok(Some((rewrite.target, rewrite.run(disk, &directory)?)))
+                }
+            }));
+        }
+    }
+
+    /// Uses the result of the background job if it has ended. Returns `None` while it runs.
+    pub(crate) fn poll_work(&mut self) -> Option<Result<(), CommitError>> {
+        let Some(job) = &self.space.job else {
+            return Some(Ok(()));
+        };
+        let result = job.take()?;
+        self.space.job = None;
+        if let Ok(Some((name, listing))) = &result {
+            self.adopt(*name, listing);
+        }
+        self.segments
+            .iter_mut()
+            .for_each(|segment| segment.is_busy = false);
+        self.space.request();
+        Some(result.map(drop))
+    }
+
+    /// Replaces the busy segments by their copy.
+    fn adopt(&mut self, name: SegmentName, listing: &Listing) {
+        let start = self
+            .segments
+            .iter()
+            .take_while(|segment| !segment.is_busy)
+            .count();
+        let range = start
+            ..start
+                + self
+                    .segments
+                    .iter()
+                    .filter(|segment| segment.is_busy)
+                    .count();
+        self.space
+            .garbage
+            .extend(self.segments.range(range.clone()).map(|old| old.name));
+        let mut copies = listing.entries.iter().peekable();
+        let new = self.merge(range, name, |_, entry| {
+            while copies
+                .next_if(|copy| copy.sequence < entry.sequence)
+                .is_some()
+            {}
+            // A damaged record has no copy. Reading the head of the file instead reports it.
+            copies
+                .next_if(|copy| copy.sequence == entry.sequence)
+                .map_or(0, |copy| copy.offset)
+        });
+        (new.end, new.file_length) = (listing.end as usize, listing.file_length as usize);
+        new.total_bytes = listing
+            .entries
+            .iter()
+            .map(|entry| entry.length as usize)
+            .sum();
+    }
+}

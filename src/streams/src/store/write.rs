@@ -1,0 +1,89 @@
+//! What a store contributes to a commit.
+
+use std::sync::Arc;
+
+use super::Store;
+use crate::files::SegmentWrite;
+use crate::format::{Batch, Runs};
+
+/// Most zeros by which a segment is extended ahead of small synced writes.
+const ZEROS_MAX: usize = 256 << 10;
+
+/// Largest write that counts as small.
+const SMALL_WRITE_BYTES: usize = 16 << 10;
+
+impl Store {
+    /// Returns the bytes of the records that no commit has taken yet.
+    pub(crate) fn unwritten_bytes(&self) -> usize {
+        self.unwritten_bytes
+    }
+
+    /// Returns whether the journal lacks removals.
+    pub(crate) fn has_new_removals(&self) -> bool {
+        !self.removed.is_empty()
+    }
+
+    /// Takes the new records for a commit. They stay readable.
+    pub(crate) fn begin_writes(&mut self, is_synced: bool) -> Vec<SegmentWrite> {
+        let mut writes = Vec::new();
+        for segment in self
+            .segments
+            .iter_mut()
+            .rev()
+            .take_while(|segment| !segment.unwritten.is_empty())
+        {
+            let offset = segment.written_end() as u64;
+            let data = Arc::new(std::mem::take(&mut segment.unwritten));
+            let is_extended = is_synced
+                && !segment.is_sealed
+                && data.len() <= SMALL_WRITE_BYTES
+                && segment.end > segment.file_length;
+            let zeros = if is_extended {
+                segment
+                    .end
+                    .min(ZEROS_MAX)
+                    .min(self.segment_bytes.saturating_sub(segment.end))
+            } else {
+                0
+            };
+            segment.file_length = segment.file_length.max(segment.end + zeros);
+            segment.in_flight = Some(data.clone());
+            writes.push(SegmentWrite {
+                path: segment.path.clone(),
+                offset,
+                data,
+                zeros,
+            });
+        }
+        writes.reverse();
+        self.unwritten_bytes = 0;
+        writes
+    }
+
+    /// Notes that the files have the records of the last commit.
+    pub(crate) fn end_writes(&mut self) {
+        for segment in self
+            .segments
+            .iter_mut()
+            .rev()
+            .take_while(|segment| segment.written_end() < segment.end)
+        {
+            if let Some(buffer) = segment.in_flight.take().and_then(Arc::into_inner) {
+                self.spare = buffer;
+                self.spare.clear();
+            }
+        }
+    }
+
+    /// Adds the mark and the removals to a batch: all of them for a snapshot, else the new ones.
+    pub(crate) fn write_progress(&mut self, batch: &mut Batch, is_snapshot: bool) {
+        let mut new = std::mem::take(&mut self.removed);
+        new.push(1..self.floor);
+        let removed = if is_snapshot {
+            self.sequences().gaps(1..self.last + 1)
+        } else {
+            Runs::from_unordered(new)
+        };
+        batch.progress(self.last, self.last_time, &removed);
+    }
+}

@@ -1,0 +1,93 @@
+//! The ids of the messages within the duplicate window.
+
+use std::collections::VecDeque;
+
+use hashbrown::HashTable;
+
+use crate::interface::Nanos;
+
+struct Known {
+    sequence: u64,
+    time: Nanos,
+    /// Number of bytes of all ids up to and with this one.
+    end: usize,
+    hash: u64,
+}
+
+/// Queue of ids in the order of their messages, with a hash table over it.
+#[derive(Default)]
+pub(super) struct Ids {
+    /// Places in `known`, counted from the first id ever.
+    table: HashTable<usize>,
+    hasher: ahash::RandomState,
+    known: VecDeque<Known>,
+    bytes: VecDeque<u8>,
+    forgotten: usize,
+    forgotten_bytes: usize,
+    /// The newest id and its sequence. It outlives the window.
+    last: (Vec<u8>, u64),
+}
+
+impl Ids {
+    /// Returns the id of the message with the stream's last sequence, which may be empty.
+    pub(super) fn last(&self, last_sequence: u64) -> &[u8] {
+        if self.last.1 == last_sequence {
+            &self.last.0
+        } else {
+            &[]
+        }
+    }
+
+    /// Returns the sequence of the message with an id.
+    pub(super) fn find(&self, id: &[u8]) -> Option<u64> {
+        let has_id = |place: &usize| {
+            let place = place - self.forgotten;
+            let end = |place: usize| self.known[place].end - self.forgotten_bytes;
+            self.bytes
+                .range(place.checked_sub(1).map_or(0, end)..end(place))
+                .eq(id)
+        };
+        self.table
+            .find(self.hasher.hash_one(id), has_id)
+            .map(|place| self.known[place - self.forgotten].sequence)
+    }
+
+    /// Notes the id of the newest message. Only with `is_in_window` does it detect duplicates.
+    pub(super) fn add(&mut self, id: &[u8], sequence: u64, time: Nanos, is_in_window: bool) {
+        id.clone_into(&mut self.last.0);
+        self.last.1 = sequence;
+        if is_in_window {
+            let (hash, place) = (self.hasher.hash_one(id), self.forgotten + self.known.len());
+            self.bytes.extend(id);
+            self.known.push_back(Known {
+                sequence,
+                time,
+                end: self.forgotten_bytes + self.bytes.len(),
+                hash,
+            });
+            self.table
+                .insert_unique(hash, place, |place| self.known[place - self.forgotten].hash);
+        }
+    }
+
+    pub(super) fn oldest_time(&self) -> Option<Nanos> {
+        self.known.front().map(|known| known.time)
+    }
+
+    /// Forgets the ids of the messages up to a time.
+    pub(super) fn forget(&mut self, until: Nanos) {
+        while let Some(known) = self.known.pop_front_if(|known| known.time <= until) {
+            if let Ok(entry) = self
+                .table
+                .find_entry(known.hash, |place| *place == self.forgotten)
+            {
+                entry.remove();
+            }
+            self.bytes.drain(..known.end - self.forgotten_bytes);
+            (self.forgotten, self.forgotten_bytes) = (self.forgotten + 1, known.end);
+            if self.known.is_empty() {
+                (self.table, self.known, self.bytes) = Default::default();
+            }
+        }
+    }
+}

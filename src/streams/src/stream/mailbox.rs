@@ -1,0 +1,134 @@
+//! Input that waits for its stream.
+
+use std::cell::{Cell, RefCell};
+
+use crate::account::Caller;
+use crate::api::Request;
+use crate::links::Route;
+use crate::wire::Message;
+
+/// Input of a stream that is not a message of one of its subscriptions.
+pub(crate) enum Command {
+    Api(Caller, Request),
+    /// The server has started, or the links of the account have changed.
+    Attach,
+    /// Subscriptions of the server have changed.
+    CheckInterest,
+    Drain,
+    Stop,
+}
+
+enum Stored {
+    /// The lengths of subject, reply subject, headers and payload.
+    Message(Route, [u32; 4]),
+    Command(Box<Command>),
+}
+
+/// One piece of input.
+pub(crate) enum Item<'a> {
+    Message(Route, Message<'a>),
+    Command(Box<Command>),
+}
+
+/// Input in its order.
+#[derive(Default)]
+pub(crate) struct Items {
+    items: Vec<Stored>,
+    bytes: Vec<u8>,
+    /// Bytes of memory that the items take.
+    weight: usize,
+}
+
+impl Items {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.items.is_empty()
+    }
+
+    pub(crate) fn drain(&mut self) -> impl Iterator<Item = Item<'_>> {
+        let mut rest = self.bytes.as_slice();
+        self.items.drain(..).map(move |stored| match stored {
+            Stored::Command(command) => Item::Command(command),
+            Stored::Message(route, [subject, reply, headers, payload]) => {
+                let mut take = |length: u32| rest.split_off(..length as usize).unwrap_or_default();
+                Item::Message(
+                    route,
+                    Message {
+                        subject: take(subject),
+                        reply: take(reply),
+                        headers: take(headers),
+                        payload: take(payload),
+                    },
+                )
+            }
+        })
+    }
+}
+
+/// The queue between the server and one stream.
+#[derive(Default)]
+pub(crate) struct Mailbox {
+    waiting: RefCell<Items>,
+    /// Bytes that the stream has taken, and that are not written and answered yet.
+    taken: Cell<usize>,
+    /// Whether publishers get no answers.
+    is_silent: Cell<bool>,
+}
+
+impl Mailbox {
+    #[inline]
+    pub(crate) fn push_message(&self, route: Route, message: Message) {
+        let waiting = &mut *self.waiting.borrow_mut();
+        let parts = [
+            message.subject,
+            message.reply,
+            message.headers,
+            message.payload,
+        ];
+        for part in parts {
+            waiting.bytes.extend_from_slice(part);
+            waiting.weight += part.len();
+        }
+        waiting.weight += size_of::<Stored>();
+        waiting
+            .items
+            .push(Stored::Message(route, parts.map(|part| part.len() as u32)));
+    }
+
+    pub(crate) fn push(&self, command: Command) {
+        let waiting = &mut *self.waiting.borrow_mut();
+        if let Command::Api(caller, _) = &command {
+            waiting.weight += caller.weight();
+        }
+        waiting.items.push(Stored::Command(Box::new(command)));
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.borrow().is_empty()
+    }
+
+    /// Returns the *backlog*: the bytes of all input that is not written and answered yet.
+    pub(crate) fn backlog(&self) -> usize {
+        self.waiting.borrow().weight + self.taken.get()
+    }
+
+    pub(crate) fn is_silent(&self) -> bool {
+        self.is_silent.get()
+    }
+
+    pub(super) fn set_silent(&self, is_silent: bool) {
+        self.is_silent.set(is_silent);
+    }
+
+    pub(super) fn set_taken(&self, bytes: usize) {
+        self.taken.set(bytes);
+    }
+
+    /// Takes all input. The buffers of `used` serve for the next.
+    pub(crate) fn take(&self, mut used: Items) -> Items {
+        used.bytes.clear();
+        used.weight = 0;
+        let items = self.waiting.replace(used);
+        self.taken.set(self.taken.get() + items.weight);
+        items
+    }
+}
