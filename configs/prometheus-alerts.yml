@@ -72,3 +72,34 @@ groups:
         annotations:
           summary: "The {{ $labels.listener }} certificate of {{ $labels.server_id }} has less than 14 days left."
           description: Replace its files, and reload the configuration.
+
+  - name: gnatsd-streams
+    rules:
+      - alert: GnatsdDiskFull
+        expr: gnatsd_jetstream_disk_full == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }} refuses messages for streams, because its disk is full."
+          description: Free space, or purge a stream. No restart is needed.
+
+      - alert: GnatsdStreamFailed
+        expr: gnatsd_jetstream_failed_streams > 0 or gnatsd_jetstream_up == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }} has streams that do not work."
+          description: The log has the reason. After a failed sync, check the disk and restart the server.
+
+      - alert: GnatsdMessagesLost
+        expr: gnatsd_jetstream_lost_msgs_total > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }} has found {{ $value }} stored messages damaged or missing."
+          description: The log names them. Check the disk.
+
+      - alert: GnatsdMessagesRefused
+        expr: increase(gnatsd_jetstream_refused_msgs_total[5m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }} has refused messages for streams, because too many were waiting."
+          description: The disk hangs, or is too slow for the publishers.

@@ -33,6 +33,15 @@ fn main() -> ExitCode {
                 }
             }
         }
+        Outcome::CheckStore(directory) => {
+            match gnatsd::jetstream::check(&directory, &mut io::stdout()) {
+                Ok(is_intact) => ExitCode::from(u8::from(!is_intact)),
+                Err(text) => {
+                    eprintln!("{text}");
+                    ExitCode::FAILURE
+                }
+            }
+        }
         Outcome::Print { stdout, stderr } => {
             // An error means that the reader has closed the pipe.
             let _ = io::stdout().write_all(stdout.as_bytes());

@@ -36,6 +36,7 @@ term\t''
 reopen\t''
 reload\t''
 ldm\t''"
+complete -c gnatsd -l sd -l store_dir -d 'The same as `jetstream.store_dir`.' -r -f -a "(__fish_complete_directories)"
 complete -c gnatsd -l tls -d 'Enables TLS with the certificate that other flags name. `--tls=false` disables TLS.'
 complete -c gnatsd -l tlsverify -d 'Whether clients must present a certificate. Routes always need one, and the monitoring port never asks for one.'
 complete -c gnatsd -s s -l syslog -d 'Whether to log to the syslog daemon of the machine. A log file takes precedence.'
@@ -47,7 +48,9 @@ complete -c gnatsd -l DV -l DVV -d 'Sets debug and trace, whatever other flags s
 complete -c gnatsd -l no_advertise -d 'Whether clients are not told the addresses of other servers.'
 complete -c gnatsd -s t -d 'Checks the configuration file and exits. The last line counts the settings that will be ignored.'
 complete -c gnatsd -l strict -d 'Makes each setting that would be ignored an error, with -t, at the start and in a reload.'
+complete -c gnatsd -l check-store -l check_store -d 'Verifies every record in the store directory of a stopped server, changes nothing, and exits. The exit code is 1 if something is damaged.'
 complete -c gnatsd -s h -l help -d 'Prints all flags and exits.'
 complete -c gnatsd -s v -l version -d 'Prints the version and exits.'
 complete -c gnatsd -l build -d 'Prints the version, the git commit with its time, the profile and the target of this build, and exits.'
 complete -c gnatsd -l help_tls -d 'Prints an example of a tls block and the names of cipher suites and curves, and exits.'
+complete -c gnatsd -l js -l jetstream -d 'Enables JetStream.'

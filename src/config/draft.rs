@@ -56,6 +56,8 @@ pub(super) struct Request {
     pub(super) signal: String,
     /// Whether to validate the configuration file and exit.
     pub(super) check: bool,
+    /// Whether to verify the files of JetStream and exit.
+    pub(super) check_store: bool,
     /// Whether a setting that has no effect is an error.
     pub(super) is_strict: bool,
     /// Previous configuration file to compare against for `--test_reload`.

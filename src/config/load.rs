@@ -35,6 +35,8 @@ pub enum Outcome {
     /// Send a signal to a running server and exit. Holds the `-sl` argument, such as `reload` or
     /// `quit=1234`.
     Signal(String),
+    /// Verify the files in this store directory and exit.
+    CheckStore(PathBuf),
     /// Print a message and exit with code 0.
     Print {
         /// Text for standard output.
@@ -105,9 +107,11 @@ fn outcome(
         FinishError::Flag(error) => usage_error(program, &error),
         FinishError::File(errors) => file_error(&errors),
     })?;
+    if request.check_store {
+        return Ok(store_check(program, &resolved));
+    }
     let (stdout_notes, ignored) = (resolved.stdout_notes.clone(), resolved.ignored);
-    let prepared = prepare(resolved);
-    let prepared = prepared.map_err(|errors| file_error(&errors))?;
+    let prepared = prepare(resolved).map_err(|errors| file_error(&errors))?;
     if let Some(old) = request.reload_from.as_deref().filter(|_| request.check) {
         return Ok(tested_reload(
             program,
@@ -129,6 +133,17 @@ fn outcome(
             stdout_notes,
         },
     })
+}
+
+/// Implements `--check-store`, which needs neither certificates nor users.
+fn store_check(program: &str, resolved: &Resolved) -> Outcome {
+    match &resolved.options.jetstream {
+        Some(options) => Outcome::CheckStore(options.directory()),
+        None => fail(
+            program,
+            "this configuration stores no streams; -t shows why",
+        ),
+    }
 }
 
 /// Parses the command-line arguments, excluding the program name.

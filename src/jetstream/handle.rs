@@ -14,6 +14,8 @@ use crate::published::Published;
 
 /// Longest wait for a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Pauses before a request is repeated.
+const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(50)];
 
 /// Request for a report, with the channel for the answer.
 pub(super) type ReportQuery = (ReportRequest, Sender<Report>);
@@ -82,7 +84,23 @@ impl StreamsHandle {
     }
 
     /// Returns the state of the streams, or `None` if their thread does not answer in time.
-    pub fn report(&self, request: ReportRequest) -> Option<Report> {
+    ///
+    /// A busy stream cannot list its consumers, so the request may be repeated a few times.
+    pub fn report(&self, request: &ReportRequest) -> Option<Report> {
+        let mut report = self.ask(request.clone())?;
+        for pause in RETRY_PAUSES {
+            let mut streams = report.accounts.iter().flat_map(|account| &account.streams);
+            if request.with_consumers
+                && streams.any(|it| it.consumers.is_none() && it.failure.is_none())
+            {
+                std::thread::sleep(pause);
+                report = self.ask(request.clone())?;
+            }
+        }
+        Some(report)
+    }
+
+    fn ask(&self, request: ReportRequest) -> Option<Report> {
         let (to, answer) = bounded(1);
         self.queries.try_send((request, to)).ok()?;
         self.thread.unpark();

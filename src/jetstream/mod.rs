@@ -33,7 +33,7 @@ use crate::shard::links::LinkControl;
 use crate::text::{duration_text, error_text};
 pub use disk::{SYNC_LIMITS, SyncStats};
 pub use handle::StreamsHandle;
-pub use store::Store;
+pub use store::{Store, check};
 
 /// Longest wait of a stopping server for the last answers of the streams.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);

@@ -6,6 +6,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use gnatsd_streams::Check;
 use gnatsd_streams::interface::Options;
 use log::{info, warn};
 
@@ -86,6 +87,29 @@ impl Store {
             limits: own.limits,
         }
     }
+}
+
+/// Verifies all records below `root` without a change, and writes the findings and a summary to
+/// `out`. Returns whether there are no findings.
+///
+/// # Errors
+/// Returns a message if there is no store, or if a server uses it.
+pub fn check(root: &Path, out: &mut impl io::Write) -> Result<bool, String> {
+    let own = root.join(OWN_DIRECTORY);
+    let disk = lock(root).map_err(|e| format!("Can't check {own:?}: {}", error_text(&e)))?;
+    let Check {
+        streams,
+        messages,
+        findings,
+    } = gnatsd_streams::check(&disk);
+    let count = findings.len();
+    let summary =
+        format!("Checked {own:?}. Streams: {streams}, messages: {messages}, findings: {count}");
+    for line in findings.iter().chain([&summary]) {
+        // An error means that the reader has closed the pipe.
+        let _ = writeln!(out, "{}", line.replace(char::is_control, "?"));
+    }
+    Ok(count == 0)
 }
 
 /// Locks our directory in `root` until the result is dropped or the process ends.

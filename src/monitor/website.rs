@@ -59,7 +59,11 @@ impl Site for Pages {
         let config = self.config();
         let login = config.login.as_ref()?;
         match Destination::of(request, &config) {
-            Destination::Page(path) if self.is_public(path) => None,
+            Destination::Page(path)
+                if self.is_public(path, &Query::parse(&request.target.query)) =>
+            {
+                None
+            }
             _ => Some(Arc::clone(login)),
         }
     }
@@ -91,7 +95,10 @@ impl Site for Pages {
             (Err(PageError::NotFound), _) => Response::error(404, "404 page not found\n"),
             (_, Err(error)) | (Err(PageError::Invalid(error)), _) => Response::error(400, error.0),
             (Err(PageError::Unavailable), _) => Response::error(503, SHARD_UNAVAILABLE_BODY),
-            (Err(PageError::Unhealthy(body)), _) => json(503, body, is_shared),
+            (Err(PageError::Unhealthy(status, body)), _) => json(status, body, is_shared),
+            (Err(PageError::StreamsUnavailable), _) => {
+                Response::error(503, "JetStream does not respond\n")
+            }
             (Err(PageError::Encoding), _) => Response::error(500, "Error marshaling response\n"),
             (Ok(content), Ok(callback)) => success(content, callback, is_shared),
         }

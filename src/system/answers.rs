@@ -204,7 +204,9 @@ impl Answers {
         let account = name.and_then(|name| config.accounts.named(name.as_bytes()));
         match request.action {
             // Only the leader of `JetStream` answers this, and tools take the first answer.
-            Action::Page(..) if query.text("leader-only").is_some() => Outcome::Silent,
+            Action::Page(..) if query.text("leader-only").is_some() && !config.info.jetstream => {
+                Outcome::Silent
+            }
             // To a page, an empty name would mean all accounts.
             _ if name.is_some_and(str::is_empty) => Outcome::Silent,
             Action::Page(path, _) => self.pages.create_data(path, &query).into(),
@@ -220,7 +222,7 @@ impl Answers {
                 }
                 None => Outcome::Silent,
             },
-            Action::AccountStreams => Outcome::Failed("jetstream not enabled".into()),
+            Action::AccountStreams => self.pages.account_streams(&query).into(),
             Action::EmptyList => Outcome::Field("data", b"{}".into()),
             Action::Profile => {
                 // The `nats` command shows the error of a profile only from this place.
@@ -237,7 +239,7 @@ impl Answers {
                 let names = json!({"name": server.name, "host": server.host, "id": id});
                 Outcome::Bare(to_json(&names))
             }
-            Action::Health => Outcome::Field("data", to_json(&health(&self.pages))),
+            Action::Health => Outcome::Field("data", to_json(&health(&self.pages, &query))),
             Action::UserInfo => user_info(config, &request.requester).into(),
             Action::Kick => self.ask_about_client(&query, SystemControl::Kick),
             Action::LameDuckClient => self.ask_about_client(&query, SystemControl::SendLameDuck),
@@ -302,10 +304,10 @@ impl Answers {
     }
 }
 
-fn health(pages: &Pages) -> Value {
-    match pages.check_health() {
+fn health(pages: &Pages, query: &Query) -> Value {
+    match pages.check_health(query) {
         Ok(()) => json!({"status": "ok", "status_code": 200}),
-        Err(error) => json!({"status": "unavailable", "status_code": 503, "error": error}),
+        Err(it) => json!({"status": it.status, "status_code": it.code, "error": it.error}),
     }
 }
 

@@ -16,7 +16,7 @@ pub(super) enum Action {
     AccountInfo,
     /// The event with the number of connections of an account.
     AccountConnections,
-    /// The `JetStream` state of an account, which is an error.
+    /// The `JetStream` state of an account.
     AccountStreams,
     /// A list of Raft groups or of Go's internal queues, which is empty.
     EmptyList,
@@ -70,7 +70,19 @@ const ROUTEZ: Action = Action::Page(
     ],
 );
 const ACCOUNTZ: Action = Action::Page("/accountz", &[Opt("account", Text, "acc")]);
-const JSZ: Action = Action::Page("/jsz", &[Opt("leader_only", Flag("1"), "leader-only")]);
+const JSZ: Action = Action::Page(
+    "/jsz",
+    &[
+        Opt("account", Text, "acc"),
+        Opt("accounts", Flag("1"), "accounts"),
+        Opt("streams", Flag("1"), "streams"),
+        Opt("consumer", Flag("1"), "consumers"),
+        Opt("config", Flag("1"), "config"),
+        Opt("offset", Number, "offset"),
+        Opt("limit", Number, "limit"),
+        Opt("leader_only", Flag("1"), "leader-only"),
+    ],
+);
 const LEAFZ: Action = Action::Page("/leafz", &[]);
 
 impl Action {
@@ -81,6 +93,13 @@ impl Action {
             Action::AccountStats => &[
                 Opt("accounts", Texts, "acc"),
                 Opt("include_unused", Flag("1"), "unused"),
+            ],
+            Action::AccountStreams => JSZ.options(),
+            Action::Health => &[
+                Opt("js-enabled-only", Flag("1"), "js-enabled-only"),
+                Opt("account", Text, "account"),
+                Opt("stream", Text, "stream"),
+                Opt("consumer", Text, "consumer"),
             ],
             Action::Kick | Action::LameDuckClient => &[Opt("cid", Id, "cid")],
             _ => &[],

@@ -20,13 +20,15 @@ pub(super) struct Server<'a> {
     id: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     cluster: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    domain: &'a str,
     ver: &'a str,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     tags: &'a [String],
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     metadata: &'a BTreeMap<String, String>,
     jetstream: bool,
-    /// Capabilities of `JetStream`.
+    /// Capabilities of `JetStream`. The lowest bit says that it is enabled.
     flags: u8,
     seq: u64,
     time: String,
@@ -48,6 +50,11 @@ pub(super) fn identity(config: &ActiveConfig) -> Identity<'_> {
     Identity {
         name: &config.info.server_name,
         cluster: &config.info.cluster,
+        domain: if config.info.jetstream {
+            &config.info.domain
+        } else {
+            ""
+        },
         host: &config.info.host,
         tags: &config.options.monitoring.tags,
     }
@@ -78,11 +85,12 @@ impl Envelopes {
             host: identity.host,
             id: &config.info.server_id,
             cluster: identity.cluster,
+            domain: identity.domain,
             ver: &config.info.version,
             tags: identity.tags,
             metadata: &config.options.monitoring.metadata,
-            jetstream: false,
-            flags: 0,
+            jetstream: config.info.jetstream,
+            flags: config.info.jetstream.into(),
             seq: self.seq,
             time: Timestamp::now().to_string(),
         }

@@ -75,6 +75,8 @@ const FILTERS: [Opt; 6] = [
 pub(super) struct Identity<'a> {
     pub(super) name: &'a str,
     pub(super) cluster: &'a str,
+    /// JetStream domain. Only a server that stores streams has one.
+    pub(super) domain: &'a str,
     pub(super) host: &'a str,
     /// Tags in lower case.
     pub(super) tags: &'a [String],
@@ -119,8 +121,7 @@ impl RequestOptions {
         fits("server_name", server.name)
             && fits("cluster", server.cluster)
             && fits("host", server.host)
-            // Only a server with `JetStream` has a domain.
-            && filter("domain").is_none()
+            && filter("domain").is_none_or(|domain| domain == server.domain)
             && self.filters.texts("tags").all(has_tag)
     }
 }
@@ -197,6 +198,7 @@ mod tests {
         let server = Identity {
             name: "east-1",
             cluster: "",
+            domain: "",
             host: "0.0.0.0",
             tags: &["ssd".into(), "az:1".into()],
         };

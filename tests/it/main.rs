@@ -7,6 +7,7 @@ mod accounts;
 mod cluster;
 mod config;
 mod connections;
+mod jetstream;
 mod logging;
 mod memory;
 mod monitoring;

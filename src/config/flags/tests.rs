@@ -73,6 +73,8 @@ fn usage_is_that_of_gnatsd_with_further_flags() {
         names.collect::<Vec<_>>(),
         [
             "-n",
+            "-js",
+            "-sd",
             "--ports_file_dir",
             "--cores",
             "--pin",
@@ -80,6 +82,7 @@ fn usage_is_that_of_gnatsd_with_further_flags() {
             "-t",
             "--strict",
             "--test_reload",
+            "--check-store",
             "--log_size_limit",
             "--logtime_utc",
             "--max_traced_msg_len",

@@ -75,6 +75,23 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         flag: Some(Flag::new(
+            &["check-store", "check_store"],
+            ValueKind::Bool,
+            Section::Server,
+            "    --check-store",
+            "Verify the files of JetStream and exit",
+        )),
+        about: "Verifies every record in the store directory of a stopped server, changes nothing, and \
+                exits. The exit code is 1 if something is damaged.",
+        effect: Effect::Set(|draft, value| {
+            draft.request.check_store = bool(value)?;
+            draft.jetstream.is_enabled |= draft.request.check_store;
+            Ok(())
+        }),
+        ..Opt::NEW
+    },
+    Opt {
+        flag: Some(Flag::new(
             &["sl", "signal"],
             ValueKind::Text,
             Section::Server,

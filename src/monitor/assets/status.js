@@ -20,6 +20,11 @@ const SECTIONS = {
   route_down: "routes",
   slow_consumers: "closed",
   connection_limit: "connections",
+  disk_full: "streams",
+  streams_failed: "streams",
+  messages_lost: "streams",
+  messages_refused: "streams",
+  storage_limit: "streams",
 };
 
 /** Counters since the start of the server that point to a client with a problem. */

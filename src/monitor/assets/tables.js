@@ -278,6 +278,69 @@ const accounts = ({ searchFor }) => ({
   }),
 });
 
+/** Says how many streams or consumers there are, and whether `rows` has all of them. */
+const listed = (rows, total, noun) =>
+  counted(total, noun) + (rows.length < total ? `, of which ${exact(rows.length)} are listed` : "");
+
+const isHurt = (row) => Boolean(row.failure) || row.has_lost;
+
+const streams = ({ searchFor }) => ({
+  title: "Streams",
+  limit: 6,
+  key: field("id"),
+  order: (a, b) => isHurt(b) - isHurt(a) || b.rate - a.rate || b.bytes - a.bytes,
+  isMarked: isHurt,
+  columns: [
+    name("Stream", field("name"), {
+      badge: (row) => (row.failure ? "failed" : row.has_lost && "damaged"),
+      remark: (row) => [row.account, row.failure].filter(Boolean).join(" · "),
+      onClick: (row) => searchFor(row.name),
+    }),
+    word("Storage", (row) => row.storage ?? "", { width: 5.5, from: "large" }),
+    number("Consumers", field("consumers"), exact, { width: 7, from: "large" }),
+    number("Messages", field("messages"), count, { width: 7, from: "medium" }),
+    number("Size", field("bytes"), bytes),
+    number("In/s", field("rate"), count, { hint: "Messages per second that are stored" }),
+  ],
+  select: ({ jetstream: all }, search) => {
+    if (!all) return { rows: [], empty: "", isHidden: true };
+    const files = `${bytes(all.storage)} of ${bytes(all.max_storage)} in files`;
+    const sizes = `${files}, ${bytes(all.memory)} in memory`;
+    return {
+      rows: all.streams.filter((row) => matches(search, row.name, row.account)),
+      note: `${listed(all.streams, all.stream_count, "stream")} · ${sizes}`,
+      empty: "There is no stream. “nats stream add” creates one.",
+    };
+  },
+});
+
+const consumers = () => ({
+  title: "Consumers",
+  limit: 6,
+  key: field("id"),
+  order: by(field("backlog"), true),
+  columns: [
+    name("Consumer", field("name"), {
+      badge: (row) => row.is_paused && "paused",
+      remark: (row) => [row.account, row.stream].filter(Boolean).join("/"),
+    }),
+    number("Redelivered", field("redelivered"), count, { width: 7, from: "large" }),
+    number("Unacked", field("unacknowledged"), count, {
+      width: 7,
+      from: "medium",
+      hint: "Delivered messages that wait for their acknowledgement",
+    }),
+    number("Backlog", field("backlog"), count, { hint: "Messages that are not delivered yet" }),
+    number("Out/s", field("rate"), count, { hint: "Deliveries per second" }),
+  ],
+  select: ({ jetstream: all }, search) => ({
+    rows: (all?.consumers ?? []).filter((row) => matches(search, row.id)),
+    note: all ? listed(all.consumers, all.consumer_count, "consumer") : "",
+    empty: "No consumer is listed.",
+    isHidden: !all?.stream_count,
+  }),
+});
+
 const closed = (actions) => ({
   title: "Closed connections",
   limit: 6,
@@ -312,7 +375,17 @@ const closed = (actions) => ({
  * function that shows the rows of a snapshot which match a search.
  */
 export function createTables(actions) {
-  const definitions = { shards, routes, connections, subjects, users, accounts, closed };
+  const definitions = {
+    shards,
+    routes,
+    streams,
+    consumers,
+    connections,
+    subjects,
+    users,
+    accounts,
+    closed,
+  };
   const tables = Object.entries(definitions).map(([id, define]) => {
     const definition = define(actions);
     return [byId(id), new Table(byId(id), definition), definition.select];

@@ -127,7 +127,7 @@ impl<'a> AccountDetail<'a> {
             is_system: accounts.system().is_some_and(|it| Arc::ptr_eq(it, account)),
             expired: false,
             complete: true,
-            jetstream_enabled: false,
+            jetstream_enabled: request.config.info.jetstream && account.has_jetstream(),
             leafnode_connections: 0,
             client_connections: usage.connections,
             subscriptions: usage.subscriptions,

@@ -9,6 +9,7 @@ mod accounts;
 mod connz;
 mod figures;
 mod healthz;
+mod jsz;
 mod members;
 mod metrics;
 mod root;
@@ -85,10 +86,18 @@ const PAGES: &[Page] = &[
     Page::new("/accstatz", accounts::accstatz),
     Page::new("/gatewayz", services::gatewayz),
     Page::new("/leafz", services::leafz),
-    Page::new("/jsz", services::jsz),
     Page {
-        effort: |_| Effort::None,
-        is_public: true,
+        effort: jsz::effort,
+        ..Page::new("/jsz", jsz::page)
+    },
+    Page {
+        effort: |query| {
+            query
+                .text("account")
+                .map_or(Effort::None, |_| Effort::Query)
+        },
+        // Strangers must not find out which accounts and streams exist.
+        is_public: |query| query.text("account").is_none(),
         counted: Counted::Never,
         ..Page::new("/healthz", healthz::page)
     },
@@ -116,8 +125,8 @@ struct Page {
     aliases: &'static [&'static str],
     /// Returns the work that the page needs with these parameters.
     effort: fn(&Query) -> Effort,
-    /// Whether the page needs no login.
-    is_public: bool,
+    /// Returns whether the page needs no login with these parameters.
+    is_public: fn(&Query) -> bool,
     /// Whether web pages of other origins may read the page, if the port has no login.
     is_for_other_origins: bool,
     /// Which requests to this endpoint count toward `http_req_stats` in `/varz`.
@@ -133,7 +142,7 @@ impl Page {
             path,
             aliases: &[],
             effort: |_| Effort::Query,
-            is_public: false,
+            is_public: |_| false,
             is_for_other_origins: true,
             counted: Counted::Always,
             make,
@@ -223,8 +232,10 @@ pub(super) enum PageError {
     Invalid(InvalidParameter),
     /// A shard does not respond.
     Unavailable,
-    /// The server should get no more clients. Holds the explanation as JSON.
-    Unhealthy(Vec<u8>),
+    /// The stream thread does not respond.
+    StreamsUnavailable,
+    /// A check of the health has failed. Holds the HTTP status, and the explanation as JSON.
+    Unhealthy(u16, Vec<u8>),
     /// A value cannot be written as JSON.
     Encoding,
 }
@@ -315,10 +326,10 @@ impl Pages {
     }
 
     /// Returns whether the page at `path` needs no login.
-    pub(super) fn is_public(&self, path: &[u8]) -> bool {
+    pub(super) fn is_public(&self, path: &[u8], query: &Query) -> bool {
         self.table
             .iter()
-            .any(|page| page.is_public && page.has_path(path))
+            .any(|page| (page.is_public)(query) && page.has_path(path))
     }
 
     /// Returns whether web pages of other origins may read the page at `path`.

@@ -1,12 +1,11 @@
-//! `/gatewayz`, `/leafz` and `/jsz`: services of nats-server 2.x that this server does not have.
+//! `/gatewayz` and `/leafz`: services of nats-server 2.x that this server does not have.
 //!
 //! Collectors request these pages from every server and stop at the first error. The responses are
-//! those of nats-server 2.15 without gateways, leaf nodes and `JetStream`.
+//! those of nats-server 2.15 without gateways and leaf nodes.
 
 use serde::Serialize;
 
 use super::{Content, PageError, Request};
-use crate::monitor::query::InvalidParameter;
 
 /// Empty JSON object.
 #[derive(Default, Serialize)]
@@ -53,69 +52,6 @@ pub(super) fn leafz(request: &Request<'_>) -> Result<Content, PageError> {
         now: request.now(),
         leafnodes: 0,
         leafs: [],
-    })
-}
-
-/// Content of the `/jsz` page.
-#[derive(Default, Serialize)]
-struct Jsz<'a> {
-    memory: u64,
-    storage: u64,
-    reserved_memory: u64,
-    reserved_storage: u64,
-    accounts: u64,
-    ha_assets: u64,
-    api: JszApi,
-    server_id: &'a str,
-    now: String,
-    disabled: bool,
-    config: JszConfig,
-    streams: u64,
-    consumers: u64,
-    messages: u64,
-    bytes: u64,
-    total: u64,
-}
-
-/// `JetStream` API statistics reported by `/jsz`.
-#[derive(Default, Serialize)]
-struct JszApi {
-    level: u64,
-    total: u64,
-    errors: u64,
-}
-
-/// `JetStream` resource limits reported by `/jsz`.
-#[derive(Default, Serialize)]
-struct JszConfig {
-    max_memory: u64,
-    max_storage: u64,
-}
-
-/// Creates the `/jsz` page.
-pub(super) fn jsz(request: &Request<'_>) -> Result<Content, PageError> {
-    let query = request.query;
-    for name in [
-        "accounts",
-        "streams",
-        "consumers",
-        "direct-consumers",
-        "config",
-    ] {
-        query.boolean(name)?;
-    }
-    query.window()?;
-    let is_only_for_leader = query.boolean("leader-only")?;
-    query.boolean("raft")?;
-    query.boolean("stream-leader-only")?;
-    if is_only_for_leader {
-        return Err(InvalidParameter(b"filtered response: not leader".to_vec()).into());
-    }
-    request.json(&Jsz {
-        server_id: &request.config.info.server_id,
-        now: request.now(),
-        disabled: true,
-        ..Jsz::default()
     })
 }
 

@@ -3,10 +3,11 @@
 use gnatsd_core::engine::snapshot::RouteSnapshot;
 use gnatsd_core::time::Time;
 use serde::Serialize;
+use serde_json::{Map, Value};
 
 use super::accounts::Messages;
 use super::figures::ByKind;
-use super::{Content, PageError, Request};
+use super::{Content, PageError, Request, jsz};
 use crate::monitor::process;
 use crate::monitor::shards::sum;
 
@@ -35,6 +36,8 @@ struct Statsz {
     routes: Vec<RouteStats>,
     active_servers: usize,
     gomaxprocs: usize,
+    #[serde(skip_serializing_if = "Map::is_empty")]
+    jetstream: Map<String, Value>,
 }
 
 /// Statistics of one connection to another server.
@@ -107,5 +110,6 @@ pub(super) fn page(request: &Request<'_>, active_servers: usize) -> Result<Conte
         routes: routes.into_iter().map(RouteStats::from).collect(),
         active_servers,
         gomaxprocs: clients.len(),
+        jetstream: jsz::summary(pages),
     })
 }

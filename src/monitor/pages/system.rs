@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use gnatsd_core::interest::AccountId;
 
-use super::{PageError, Pages, Request, account_detail, accounts, statsz};
+use super::healthz::{self, Unhealthy};
+use super::{PageError, Pages, Request, account_detail, accounts, jsz, statsz};
 use crate::monitor::query::Query;
 use crate::monitor::survey::Usage;
 use crate::shard::clock::Clock;
@@ -38,6 +39,14 @@ impl Pages {
         Ok(self.run(query, account_detail::bare)?.body)
     }
 
+    /// Returns the streams of the account in the parameter `acc`, as `/jsz` has them.
+    ///
+    /// # Errors
+    /// Returns an error if the account has no JetStream, or the stream thread does not respond.
+    pub fn account_streams(&self, query: &Query) -> Result<Vec<u8>, String> {
+        Ok(self.run(query, jsz::account)?.body)
+    }
+
     /// Returns the statistics of the server, which knows `active_servers` including itself.
     ///
     /// # Errors
@@ -52,9 +61,9 @@ impl Pages {
     ///
     /// # Errors
     /// Returns the reason why the server should get no clients.
-    pub fn check_health(&self) -> Result<(), String> {
+    pub fn check_health(&self, query: &Query) -> Result<(), Unhealthy> {
         self.probe_shards();
-        self.health()
+        healthz::check(self, query)
     }
 
     /// Returns the figures of the accounts that have been used. `None` if a shard does not respond.
@@ -98,6 +107,7 @@ fn describe(error: PageError) -> String {
             String::from_utf8_lossy(&text.0).into_owned()
         }
         PageError::Unavailable => "a shard does not respond".into(),
+        PageError::StreamsUnavailable => "JetStream does not respond".into(),
         _ => "the page cannot be created".into(),
     }
 }

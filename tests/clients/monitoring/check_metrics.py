@@ -28,7 +28,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from installs import debian_program
-from sample_clients import HOSTILE_NAMES, Client, Stream, Traffic, authorization, flood
+from sample_clients import HOSTILE_NAMES, Client, Stream, Traffic, add_stream, authorization, flood
 from sample_network import Link
 from sample_servers import ConfiguredServer, cluster, configured, wait_for
 from server_process import TIMEOUT
@@ -74,9 +74,9 @@ class Prometheus:
         """Waits until an expression has samples, and returns them."""
         return wait_for(f"data of {expression}", lambda: self.query(expression))
 
-    def rules(self) -> list[dict[str, Any]]:
-        """Returns the alert rules with their state."""
-        return [rule for group in self.get("rules")["groups"] for rule in group["rules"]]
+    def rules(self, name: str = "gnatsd") -> list[dict[str, Any]]:
+        """Returns the alert rules of a group with their state."""
+        return [rule for group in self.get("rules")["groups"] if group["name"] == name for rule in group["rules"]]
 
     def expect_firing(self, summaries: set[str]) -> None:
         """Waits until the alerts that fire have exactly these summaries."""
@@ -229,6 +229,27 @@ def check_outage(program: str) -> None:
         print(f"ok  they end {time.monotonic() - start:.0f} s after the repair")
 
 
+def check_streams(program: str) -> None:
+    """Expects valid series for streams, for each of their rules, and an alert for a damaged message."""
+    with tempfile.TemporaryDirectory() as name:
+        folder = pathlib.Path(name)
+        text = f'jetstream {{ store_dir: "{folder}/store" }}, http_authorization {{ token: {TOKEN} }}'
+        with configured(program, text) as server:
+            add_stream(server, "ORDERS", ["first", "the second", "third"])
+            server.process.terminate()
+            server.process.wait(TIMEOUT)
+        for file in filter(pathlib.Path.is_file, folder.rglob("*")):
+            file.write_bytes(file.read_bytes().replace(b"the second", b"the secund"))
+        with configured(program, text) as server, scraping([server], folder) as prometheus:
+            check_format([server])
+            prometheus.expect('jetstream_consumer_num_pending{stream_name="ORDERS"}')
+            for rule in prometheus.rules("gnatsd-streams"):
+                for series in re.findall(r"gnatsd_\w+", rule["query"]):
+                    prometheus.expect(series)
+            assert [alert["metric"]["alertname"] for alert in prometheus.expect("ALERTS")] == ["GnatsdMessagesLost"]
+    print("ok  the rules for streams have their series, and a damaged message causes its alert")
+
+
 def main() -> None:
     """Starts the cluster, its clients and Prometheus, and runs the checks."""
     parser = argparse.ArgumentParser(
@@ -265,6 +286,7 @@ def main() -> None:
             server.reload("")
         prometheus.expect(f"count(gnatsd_varz_connections) == {len(servers)}")
         check_alerts(prometheus, servers, folder)
+        check_streams(program)
     outage.result()
 
 

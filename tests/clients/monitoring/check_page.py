@@ -5,13 +5,14 @@ import functools
 import re
 import signal
 import sys
+import tempfile
 import urllib.parse
 from collections.abc import Iterator
 
 from browser import TIMEOUT_MS, chromium, watch
 from installs import npm_packages
 from playwright.sync_api import Browser, Locator, Page, Response, expect
-from sample_clients import HOSTILE_NAMES, Client, Stream, Traffic, authorization, flood
+from sample_clients import HOSTILE_NAMES, Client, Stream, Traffic, add_stream, authorization, flood
 from sample_servers import cluster, configured, wait_for
 from server_process import Server
 
@@ -347,6 +348,21 @@ def accounts_stay_apart_and_each_text_finds_its_row(browser: Browser, program: s
             expect(titles(page, "connections")).to_have_text(["Büro\\u001b"])
 
 
+def streams_show_their_size_and_consumers_their_backlog(browser: Browser, program: str) -> None:
+    with (
+        tempfile.TemporaryDirectory() as store,
+        configured(program, f'jetstream {{ store_dir: "{store}" }}') as server,
+        opened(browser, server) as page,
+    ):
+        expect(page.locator("#streams")).to_contain_text("There is no stream")
+        add_stream(server, "<b&lt;", ["four"] * 7)
+        expect(titles(page, "streams")).to_have_text(["<b&lt;"])
+        expect(rows(page, "streams")).to_contain_text("280 B")
+        expect(rows(page, "consumers").locator("td").nth(3)).to_have_text("7")
+        assert_accessible(page)
+        assert_fits(page)
+
+
 def page_works_with_a_base_path_and_a_login(browser: Browser, program: str) -> None:
     text = 'http_base_path: "/bus/east", http_authorization { user: ops, password: secret }'
     with (
@@ -369,6 +385,7 @@ CHECKS = [
     failed_polls_have_their_own_states,
     state_names_its_causes,
     accounts_stay_apart_and_each_text_finds_its_row,
+    streams_show_their_size_and_consumers_their_backlog,
     page_works_with_a_base_path_and_a_login,
 ]
 

@@ -133,3 +133,19 @@ class Traffic(contextlib.AbstractContextManager["Traffic"]):
                             if key.data.read():
                                 continue
                         selector.unregister(key.fileobj)
+
+
+def add_stream(server: Server, name: str, payloads: list[str]) -> None:
+    """Creates a JetStream stream on the subject `name` with the consumer `worker`, and stores messages in it."""
+    consumer = {"stream_name": name, "config": {"durable_name": "worker", "ack_policy": "explicit"}}
+    requests = [
+        (f"$JS.API.STREAM.CREATE.{name}", json.dumps({"name": name})),
+        (f"$JS.API.CONSUMER.CREATE.{name}.worker", json.dumps(consumer)),
+        *((name, payload) for payload in payloads),
+    ]
+    with socket.create_connection(("127.0.0.1", server.port), TIMEOUT) as link, link.makefile("rb") as lines:
+        link.sendall(b"SUB answers 1\r\n")
+        for subject, body in requests:
+            link.sendall(f"PUB {subject} answers {len(body.encode())}\r\n{body}\r\n".encode())
+            answer = json.loads(next(line for line in lines if line.startswith(b"{")))
+            assert "error" not in answer, answer

@@ -13,6 +13,7 @@ use super::Source::{
 };
 use super::{Figure, Varz, field};
 use crate::config::Options;
+use crate::monitor::pages::jsz;
 use crate::monitor::shards::sum;
 use crate::monitor::{format, process};
 use crate::text::host_port;
@@ -168,7 +169,10 @@ pub(super) const FIGURES: &[Figure] = &[
     field("gateway", Server(|_| json!({}))),
     field("leaf", Server(|_| json!({}))),
     field("mqtt", Server(|_| json!({}))),
-    field("jetstream", Server(|_| json!({}))),
+    field(
+        "jetstream",
+        Server(|v| jsz::summary(v.request.pages).into()),
+    ),
     field("websocket", Server(websocket)),
     field("ws_connect_urls", Server(websocket_urls)),
     field(

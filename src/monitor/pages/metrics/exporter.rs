@@ -9,10 +9,10 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::exposition::{Exposition, Type};
-use crate::monitor::pages::PageError;
 use crate::monitor::pages::figures::Varz;
 use crate::monitor::pages::subsz::Subsz;
-use crate::monitor::query::LIMIT_DEFAULT;
+use crate::monitor::pages::{PageError, healthz};
+use crate::monitor::query::{LIMIT_DEFAULT, Query};
 use crate::monitor::shards::sum;
 use crate::monitor::survey::{Survey, Usage};
 
@@ -21,7 +21,8 @@ const TEXTS: [&str; 4] = ["server_id", "server_name", "version", "name"];
 /// Fields whose time becomes a number of milliseconds since 1970.
 const TIMES: [&str; 2] = ["start", "config_load_time"];
 /// Help of each series.
-const FIELD_HELP: &str = "Field of a monitoring page, named as by prometheus-nats-exporter.";
+pub(super) const FIELD_HELP: &str =
+    "Field of a monitoring page, named as by prometheus-nats-exporter.";
 /// Series of each account: the end of the name, and the value.
 #[allow(clippy::type_complexity, reason = "the comment above names the parts")]
 const ACCOUNT_SERIES: [(&str, fn(&Usage) -> u64); 9] = [
@@ -72,7 +73,7 @@ pub(super) fn write(
         "server_name",
         &varz.info.server_name.as_str().into(),
     );
-    let (code, status) = if varz.request.pages.health().is_err() {
+    let (code, status) = if healthz::check(varz.request.pages, &Query::default()).is_err() {
         (1, "unavailable")
     } else {
         (0, "ok")

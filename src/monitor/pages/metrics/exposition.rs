@@ -41,6 +41,11 @@ impl Exposition {
         }
     }
 
+    /// Changes the start of the names of the following metrics.
+    pub(super) fn set_prefix(&mut self, prefix: &str) {
+        prefix.clone_into(&mut self.prefix);
+    }
+
     /// Starts a metric, whose series follow. The name of a counter gets the end `_total`. `help`
     /// has neither a line break nor a backslash.
     pub(super) fn metric(&mut self, name: &str, kind: Type, help: &str) -> &mut Self {

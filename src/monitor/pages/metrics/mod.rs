@@ -2,10 +2,12 @@
 //!
 //! The series of the server and of its shards come from the table in `figures.rs`, which also feeds
 //! `/varz`. Those of users, accounts and routes come from [`OWNER_SERIES`]. No label has the id of
-//! a connection or a text that a client can choose, so the number of series is limited.
+//! a connection or a text that a client can choose, so the number of series is limited. The
+//! exception are the names of streams and consumers, of which only the first are listed.
 
 mod exporter;
 mod exposition;
+mod streams;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -128,6 +130,7 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
             out.series(&[("route", name)], rtt.as_secs_f64());
         }
     }
+    streams::write(&mut out, &varz);
     Ok(Content {
         kind: Kind::Other("text/plain; version=0.0.4; charset=utf-8"),
         body: out.into_bytes(),

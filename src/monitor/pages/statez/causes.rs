@@ -42,6 +42,8 @@ pub(super) struct Facts<'a> {
     pub(super) down_routes: &'a [&'a DownRoute],
     /// Last closed connections, newest first.
     pub(super) closed: &'a [ConnSnapshot],
+    /// Kinds and texts of the causes that concern streams.
+    pub(super) of_streams: &'a [(&'static str, String)],
 }
 
 impl Facts<'_> {
@@ -55,6 +57,9 @@ impl Facts<'_> {
                 "lame_duck",
                 "The server is in lame duck mode. It closes its clients and stops.".into(),
             );
+        }
+        for (kind, text) in self.of_streams {
+            add(kind, text.clone());
         }
         let mut missing = self.members.iter().filter_map(describe_missing);
         for text in missing.by_ref().take(NAMED_MEMBERS_MAX) {

@@ -7,6 +7,7 @@ mod causes;
 mod readings;
 mod rows;
 mod search;
+mod streams;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -32,6 +33,7 @@ use causes::{Cause, Facts};
 use readings::{LISTED_MAX, Reading};
 use rows::{ConnRow, Link, OwnerRow, Rates};
 use search::Search;
+use streams::StreamReading;
 
 /// Age from which the sample of a server without clients is renewed. A single page that asks every
 /// second then always gets a new one.
@@ -74,6 +76,7 @@ pub(super) struct SharedSample(Mutex<Option<Arc<Sample>>>);
 #[derive(Debug, Default)]
 struct Sample {
     reading: Reading,
+    streams: StreamReading,
     /// [`Overview`] as JSON.
     overview: Vec<u8>,
     /// [`Lists`] as JSON.
@@ -95,6 +98,8 @@ struct Overview<'a> {
     /// `None` unless accounts are configured.
     accounts: Option<Vec<OwnerRow<'a>>>,
     subjects: Option<Vec<SubjectInfo>>,
+    #[serde(skip_serializing_if = "Value::is_null")]
+    jetstream: Value,
 }
 
 /// Part of the response that a search replaces.
@@ -138,8 +143,8 @@ impl SharedSample {
             Some(last) if now.since(last.reading.at) < last.lifetime() => {
                 return Ok(Arc::clone(last));
             }
-            Some(last) => Sample::take(request, &last.reading)?,
-            None => Sample::take(request, &Reading::default())?,
+            Some(last) => Sample::take(request, last)?,
+            None => Sample::take(request, &Sample::default())?,
         };
         Ok(Arc::clone(last.insert(Arc::new(sample))))
     }
@@ -152,9 +157,9 @@ impl Sample {
         SAMPLE_AGE_MAX.min(SAMPLE_AGE_MIN + SAMPLE_AGE_PER_CLIENT * clients)
     }
 
-    /// Asks the shards. Rates are those since the `previous` reading.
-    fn take(request: &Request<'_>, previous: &Reading) -> Result<Self, PageError> {
-        let shards = &*request.pages.shards;
+    /// Asks the shards. Rates are those since the `last` sample.
+    fn take(request: &Request<'_>, last: &Sample) -> Result<Self, PageError> {
+        let (shards, previous) = (&*request.pages.shards, &last.reading);
         let survey = Survey::take(shards)?;
         let varz = Varz::new(request)?;
         let (mut reading, selected) = Reading::new(previous, &survey, varz.now);
@@ -166,7 +171,9 @@ impl Sample {
         let members = survey.membership.members.iter();
         let open = shards.open_connections(&selected)?;
         let closed = newest(shards.last_closed(CLOSED_MAX, CLOSED_SLOW_MAX)?);
+        let (streams, jetstream) = StreamReading::take(&varz, &last.streams);
         let facts = Facts {
+            of_streams: streams.causes(),
             config: &request.config,
             now: varz.now,
             connections: sum(&varz.reports, |r| r.engine.connections),
@@ -183,6 +190,7 @@ impl Sample {
             server: server(&varz),
             state,
             causes,
+            jetstream,
             totals: totals(&varz),
             shards: shard_rows(&varz),
             routes: routes(request, &survey.loads, previous, &reading)?,
@@ -204,6 +212,7 @@ impl Sample {
         })?;
         Ok(Sample {
             overview,
+            streams,
             lists: lists(request, &reading, &open, &closed)?,
             reading,
         })

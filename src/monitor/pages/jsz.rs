@@ -1,0 +1,270 @@
+//! `/jsz`: the state of JetStream in the form of nats-server 2.15, and its parts in other pages.
+
+use gnatsd_streams::interface::{
+    AccountReport, Durability, Nanos, Report, ReportRequest, StreamReport, Usage,
+};
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+
+use super::{Content, PageError, Pages, Request};
+use crate::config::JETSTREAM_API_LEVEL;
+use crate::jetstream::StreamsHandle;
+use crate::monitor::http::Effort;
+use crate::monitor::query::{InvalidParameter, Query};
+
+/// Most streams, and most consumers, in the pages that are read all the time.
+const WATCHED_MAX: usize = 1000;
+
+/// What the server or an account uses.
+#[derive(Default, Serialize)]
+struct Stats {
+    memory: u64,
+    storage: u64,
+    reserved_memory: u64,
+    reserved_storage: u64,
+    accounts: usize,
+    ha_assets: u64,
+    api: ApiStats,
+}
+
+#[derive(Default, Serialize)]
+struct ApiStats {
+    level: u8,
+    total: u64,
+    errors: u64,
+}
+
+impl Stats {
+    fn new(usage: &Usage, accounts: usize) -> Self {
+        Stats {
+            memory: usage.memory,
+            storage: usage.storage,
+            reserved_memory: usage.reserved_memory,
+            reserved_storage: usage.reserved_storage,
+            accounts,
+            ha_assets: 0,
+            api: ApiStats {
+                level: JETSTREAM_API_LEVEL,
+                total: usage.api_requests,
+                errors: usage.api_errors,
+            },
+        }
+    }
+}
+
+/// Content of the `/jsz` page.
+#[derive(Serialize)]
+struct Jsz<'a> {
+    #[serde(flatten)]
+    stats: Stats,
+    server_id: &'a str,
+    now: String,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    disabled: bool,
+    config: Value,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    limits: Option<Value>,
+    streams: u64,
+    consumers: u64,
+    messages: u64,
+    bytes: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    account_details: Vec<AccountDetail>,
+    total: usize,
+}
+
+#[derive(Serialize)]
+struct AccountDetail {
+    name: String,
+    id: String,
+    #[serde(flatten)]
+    stats: Stats,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    stream_detail: Vec<Value>,
+}
+
+impl AccountDetail {
+    fn new(account: AccountReport, with_config: bool) -> Self {
+        let streams = account.streams.into_iter();
+        AccountDetail {
+            id: account.name.clone(),
+            name: account.name,
+            // Tools read the limits of an account from these fields.
+            stats: Stats {
+                reserved_memory: account.limits.max_memory.unwrap_or(u64::MAX),
+                reserved_storage: account.limits.max_storage.unwrap_or(u64::MAX),
+                ..Stats::new(&account.usage, 0)
+            },
+            stream_detail: streams.map(|it| stream_detail(it, with_config)).collect(),
+        }
+    }
+}
+
+fn stream_detail(mut stream: StreamReport, with_config: bool) -> Value {
+    let mut detail = json!({"name": stream.name, "error": stream.failure});
+    for key in ["created", "cluster", "state", "mirror", "sources"]
+        .into_iter()
+        .chain(with_config.then_some("config"))
+    {
+        detail[key] = stream.info[key].take();
+    }
+    for info in stream
+        .consumers
+        .iter_mut()
+        .flatten()
+        .filter_map(Value::as_object_mut)
+    {
+        info.retain(|key, _| key != "type" && (with_config || key != "config"));
+    }
+    detail["consumer_detail"] = stream.consumers.filter(|all| !all.is_empty()).into();
+    without_nulls(detail)
+}
+
+fn without_nulls(mut object: Value) -> Value {
+    if let Some(fields) = object.as_object_mut() {
+        fields.retain(|_, value| !value.is_null());
+    }
+    object
+}
+
+fn config(streams: &StreamsHandle) -> Value {
+    let options = streams.options();
+    let interval: Option<Nanos> = match options.durability {
+        Durability::Always => None,
+        Durability::Interval(nanos) => Some(nanos),
+    };
+    without_nulls(json!({
+        "max_memory": options.max_memory,
+        "max_storage": options.max_storage,
+        "store_dir": streams.directory().to_string_lossy(),
+        "sync_interval": interval,
+        "sync_always": interval.is_none(),
+        "domain": Some(&options.domain).filter(|domain| !domain.is_empty()),
+        "strict": options.is_strict,
+    }))
+}
+
+fn limits(streams: &StreamsHandle) -> Value {
+    let limits = streams.options().limits;
+    without_nulls(json!({
+        "max_request_batch": limits.max_request_batch,
+        "max_ack_pending": limits.max_ack_pending,
+        "max_duplicate_window": limits.duplicate_window,
+        "default_max_consumers": limits.default_max_consumers,
+    }))
+}
+
+/// Returns the object `jetstream` of `/varz` and STATSZ. It is empty without JetStream, and has no
+/// `stats` if the stream thread does not respond.
+pub(super) fn summary(pages: &Pages) -> Map<String, Value> {
+    let Some(streams) = pages.streams.get() else {
+        return Map::new();
+    };
+    let report = streams.report(&ReportRequest::default());
+    let stats = report.map(|it| ("stats", json!(Stats::new(&it.usage, it.account_count))));
+    let fields = [("config", config(streams)), ("limits", limits(streams))]
+        .into_iter()
+        .chain(stats);
+    fields.map(|(key, value)| (key.to_owned(), value)).collect()
+}
+
+/// Returns the first [`WATCHED_MAX`] streams and consumers.
+pub(super) fn watched(streams: &StreamsHandle) -> Option<Report> {
+    streams.report(&ReportRequest {
+        with_streams: true,
+        with_consumers: true,
+        items_max: Some(WATCHED_MAX),
+        ..ReportRequest::default()
+    })
+}
+
+/// Returns a parameter as text.
+pub(super) fn name_in(query: &Query, parameter: &str) -> Option<String> {
+    query
+        .text(parameter)
+        .map(|name| String::from_utf8_lossy(name).into_owned())
+}
+
+fn selection(query: &Query) -> Result<ReportRequest, InvalidParameter> {
+    let (with_streams, with_consumers) = (query.boolean("streams")?, query.boolean("consumers")?);
+    Ok(ReportRequest {
+        account: name_in(query, "acc"),
+        with_streams: with_streams || with_consumers,
+        with_consumers,
+        ..ReportRequest::default()
+    })
+}
+
+/// Returns the work that the page needs with these parameters.
+pub(super) fn effort(query: &Query) -> Effort {
+    match selection(query).is_ok_and(|it| it.with_streams) {
+        true => Effort::List,
+        false => Effort::Query,
+    }
+}
+
+/// Creates the `/jsz` page.
+pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
+    let (query, streams) = (request.query, request.pages.streams.get());
+    let (with_accounts, selection) = (query.boolean("accounts")?, selection(query)?);
+    query.boolean("direct-consumers")?;
+    let (with_config, window) = (query.boolean("config")?, query.window()?);
+    let is_only_for_leader = query.boolean("leader-only")?;
+    query.boolean("raft")?;
+    query.boolean("stream-leader-only")?;
+    let report = match streams {
+        Some(streams) => streams
+            .report(&selection)
+            .ok_or(PageError::StreamsUnavailable)?,
+        None if is_only_for_leader => {
+            return Err(InvalidParameter(b"filtered response: not leader".to_vec()).into());
+        }
+        None => Report::default(),
+    };
+    let listed = match selection.account {
+        Some(_) => 0..1,
+        None if with_accounts || selection.with_streams => window.start()..window.end(),
+        None => 0..0,
+    };
+    let (usage, accounts) = (
+        report.usage,
+        report
+            .accounts
+            .into_iter()
+            .take(listed.end)
+            .skip(listed.start),
+    );
+    request.json(&Jsz {
+        stats: streams.map_or_else(Stats::default, |_| Stats::new(&usage, report.account_count)),
+        server_id: &request.config.info.server_id,
+        now: request.now(),
+        disabled: streams.is_none(),
+        config: streams.map_or(json!({"max_memory": 0, "max_storage": 0}), |it| config(it)),
+        limits: streams.map(|it| limits(it)),
+        streams: usage.streams,
+        consumers: usage.consumers,
+        messages: usage.messages,
+        bytes: usage.memory + usage.storage,
+        account_details: accounts
+            .map(|it| AccountDetail::new(it, with_config))
+            .collect(),
+        total: report.account_count,
+    })
+}
+
+/// Creates the details of the account in the parameter `acc`.
+pub(super) fn account(request: &Request<'_>) -> Result<Content, PageError> {
+    let disabled = |text: &str| InvalidParameter(text.into());
+    let streams = request
+        .pages
+        .streams
+        .get()
+        .ok_or_else(|| disabled("jetstream not enabled"))?;
+    let report = streams.report(&selection(request.query)?);
+    let account = report.ok_or(PageError::StreamsUnavailable)?.accounts.pop();
+    let account = account.ok_or_else(|| disabled("jetstream not enabled for this account"))?;
+    request.json(&AccountDetail::new(
+        account,
+        request.query.boolean("config")?,
+    ))
+}

@@ -1,0 +1,156 @@
+//! Start, reload and stop of a server with streams, and the check of its store.
+
+use std::fs;
+use std::process::Command;
+
+use rustix::process::Signal;
+
+use super::*;
+use crate::reload::{reload, reload_fails};
+use crate::support::{TIMEOUT, both_drivers, on_shards};
+
+const PULL: &str = "PUB $JS.API.CONSUMER.MSG.NEXT.S.c r 0\r\n\r\n";
+
+#[test]
+fn messages_and_acknowledgements_survive_a_kill_and_a_stop() {
+    on_shards(&[1, 3], |driver, cores| {
+        let store = Store::new();
+        let mut server = store.server(driver).cores(cores).start();
+        fill(&mut login(&server, ""), &["one", "two"]);
+        for payload in ["one", "two"] {
+            server.kill();
+            server = store.server(driver).cores(cores).start();
+            let mut client = login(&server, "");
+            client.send(PULL);
+            let message = client.message();
+            assert_eq!(
+                (&*message.subject, &*message.payload),
+                ("S", payload.as_bytes())
+            );
+            request(&mut client, &message.reply.unwrap(), "+ACK");
+        }
+        let mut client = login(&server, "");
+        client.send(PULL);
+        assert_eq!(
+            request(&mut client, "$JS.API.CONSUMER.INFO.S.c", "")["num_waiting"],
+            1
+        );
+        server.signal(Signal::TERM);
+        assert!(
+            client
+                .message()
+                .headers
+                .starts_with(b"NATS/1.0 409 Server Shutdown")
+        );
+        assert_eq!(server.wait_exit(TIMEOUT), Some(0));
+        assert_eq!(stored(&mut login(&store.server(driver).start(), "")), 2);
+    });
+}
+
+#[test]
+fn second_server_on_a_directory_is_refused() {
+    let store = Store::new();
+    let _first = store.server(Driver::Epoll).start();
+    let mut second = store.server(Driver::Epoll).start_without_waiting();
+    second.wait_log("another server uses this directory", TIMEOUT);
+    assert_eq!(second.wait_exit(TIMEOUT), Some(1));
+}
+
+#[test]
+fn only_a_server_that_stores_streams_has_threads_and_files_for_them() {
+    for (conf, flag, line, stores) in [
+        ("", "-js", "after its sync", true),
+        ("", "-js=false", "Server is ready", false),
+        (
+            "cluster { listen: '127.0.0.1:-1' }",
+            "-js",
+            "a member of a cluster stores nothing",
+            false,
+        ),
+        (
+            "jetstream { key: secret }",
+            "-js",
+            "files cannot be encrypted",
+            false,
+        ),
+    ] {
+        let store = Store::new();
+        let server = store.server(Driver::Epoll).conf(conf).args(&[flag]).start();
+        server.wait_log(line, TIMEOUT);
+        let tasks = fs::read_dir(format!("/proc/{}/task", server.pid()))
+            .unwrap()
+            .flatten();
+        let mut names = tasks.flat_map(|task| fs::read_to_string(task.path().join("comm")));
+        let mut client = login(&server, "");
+        let signs = [
+            names.any(|name| name == "streams\n" || name.starts_with("disk")),
+            store.0.path().read_dir().unwrap().next().is_some(),
+            client.info()["jetstream"] == true,
+            client.info()["api_lvl"] == 1,
+            request(&mut client, "$JS.API.INFO", "").is_object(),
+        ];
+        assert_eq!(signs, [stores; 5], "{conf} {flag}");
+    }
+}
+
+#[test]
+fn reload_changes_limits_accounts_and_the_domain_and_keeps_the_data() {
+    both_drivers(|driver| {
+        let store = Store::new();
+        let server = store.server(driver).cores(2).conf(ACCOUNTS).start();
+        let mut b = login(&server, "b");
+        fill(&mut login(&server, "a"), &["kept"]);
+        fill(&mut b, &[]);
+        assert_eq!(try_stream(&mut b, "T"), 10027);
+        reload(
+            &server,
+            &ACCOUNTS
+                .replace("max_streams: 1", "max_streams: 2")
+                .replace("A {", "NEW {"),
+        );
+        assert_eq!(try_stream(&mut b, "T"), Value::Null);
+        fill(&mut login(&server, "a"), &["new", "account"]);
+        reload(&server, &format!("{ACCOUNTS}\njetstream {{ domain: hub }}"));
+        let mut a = login(&server, "a");
+        crate::support::wait_until(TIMEOUT, "the stream of A", || {
+            request(&mut a, "S", "")["seq"] == 2
+        });
+        assert_eq!(request(&mut a, "$JS.hub.API.INFO", "")["domain"], "hub");
+        reload_fails(
+            &server,
+            &format!("{ACCOUNTS}\njetstream {{ key: k }}"),
+            "not supported for jetstream",
+        );
+    });
+}
+
+#[test]
+fn check_of_the_store_finds_a_changed_byte() {
+    let store = Store::new();
+    let check = || {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_gnatsd"));
+        let output = command
+            .args(["--check-store", "-sd"])
+            .arg(store.0.path())
+            .output()
+            .unwrap();
+        (
+            output.status.code(),
+            String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
+        )
+    };
+    let expect = |code, text| {
+        let found = check();
+        assert!(found.0 == Some(code) && found.1.contains(text), "{found:?}");
+    };
+    expect(1, "Can't check");
+    let mut server = store.server(Driver::Epoll).start();
+    fill(&mut login(&server, ""), &["one", "the second", "three"]);
+    expect(1, "another server");
+    server.signal(Signal::TERM);
+    server.wait_exit(TIMEOUT);
+    expect(0, "Streams: 1, messages: 3, findings: 0");
+    store.damage("the second");
+    expect(1, "messages: 2");
+    assert_eq!(check(), check());
+}

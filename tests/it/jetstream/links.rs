@@ -1,0 +1,86 @@
+//! The way of messages and requests between the shards and the streams.
+
+use rustix::process::Signal;
+
+use super::*;
+use crate::support::{TIMEOUT, on_shards};
+
+#[test]
+fn forged_header_does_not_reach_another_account() {
+    on_shards(&[1, 3], |driver, cores| {
+        let store = Store::new();
+        let server = store.server(driver).cores(cores).conf(ACCOUNTS).start();
+        let mut owner = login(&server, "a");
+        fill(&mut owner, &["secret"]);
+        for (user, code) in [("b", 10059), ("c", 10039), ("s", 10039)] {
+            let mut client = login(&server, user);
+            for name in [
+                "Nats-Request-Info",
+                "nats-request-info",
+                "X-Nats-Request-Info",
+            ] {
+                let headers = format!(
+                    "NATS/1.0\r\n{name}: {}\r\n\r\n",
+                    json!({"acc": "A", "svc": "A"})
+                );
+                client.send(format!(
+                    "HPUB $JS.API.STREAM.PURGE.S r {0} {0}\r\n{headers}\r\n",
+                    headers.len()
+                ));
+                let answer: Value = serde_json::from_slice(&client.message().payload).unwrap();
+                assert_eq!(answer["error"]["err_code"], code, "{user} {name}");
+            }
+        }
+        assert_eq!(stored(&mut owner), 1);
+    });
+}
+
+#[test]
+fn flood_of_many_times_max_pending_is_stored_completely_even_at_a_stop() {
+    on_shards(&[1, 3], |driver, cores| {
+        let store = Store::new();
+        let mut server = store
+            .server(driver)
+            .cores(cores)
+            .conf("max_pending: 16MB")
+            .start();
+        let mut first = login(&server, "");
+        fill(&mut first, &[]);
+        let (mut client, burst) = (
+            login(&server, ""),
+            format!("PUB S 400\r\n{:400}\r\n", "").repeat(1000),
+        );
+        (0..150).for_each(|_| client.send(&burst));
+        client.ping();
+        server.signal(Signal::TERM);
+        assert_eq!(server.wait_exit(TIMEOUT), Some(0));
+        assert_eq!(
+            stored(&mut login(&store.server(driver).start(), "")),
+            150_000,
+            "{}",
+            server.log()
+        );
+    });
+}
+
+#[test]
+fn request_sees_the_messages_before_it() {
+    on_shards(&[1, 3], |driver, cores| {
+        let store = Store::new();
+        let server = store.server(driver).cores(cores).start();
+        let (mut first, mut client) = (login(&server, ""), login(&server, ""));
+        first.send("UNSUB 1\r\n");
+        first.ping();
+        request(
+            &mut client,
+            "$JS.API.STREAM.CREATE.S",
+            r#"{"name":"S","storage":"memory"}"#,
+        );
+        let mut sent = 0;
+        for count in [1, 10, 1000, 200_000, 1] {
+            client.send("PUB S 10\r\n0123456789\r\n".repeat(count));
+            sent += count;
+            assert_eq!(stored(&mut client), sent);
+        }
+    });
+}
