@@ -19,7 +19,7 @@ from playwright.sync_api import Browser, Page, expect
 from server_process import TIMEOUT, Server
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
-PACKAGES = ["@nats-io/nats-core@3.5.0", "esbuild@0.28.2"]
+PACKAGES = ["@nats-io/nats-core@3.5.0", "@nats-io/kv@3.4.0", "esbuild@0.28.2"]
 
 # Connects, subscribes to `to.page`, and answers the requests for `page.reverse`.
 CONNECT = """async (url) => {
@@ -31,6 +31,23 @@ CONNECT = """async (url) => {
         for await (const status of nats.status()) if (status.type === "reconnect") return nats.flush();
     })();
     await nats.flush();
+}"""
+
+# Creates the key-value store `rooms` with three values, and watches the keys `light.*`.
+WATCH = """async () => {
+    const { Kvm } = await import("./nats.js");
+    window.store = await new Kvm(nats).create("rooms", { history: 5 });
+    await store.put("light.hall", "off");
+    await store.put("light.hall", "on");
+    await store.put("door.hall", "open");
+    window.changes = (await store.watch({ key: "light.*" }))[Symbol.asyncIterator]();
+}"""
+
+# Returns the next change that the watcher reports.
+NEXT_CHANGE = """async (seconds) => {
+    const late = new Promise(resolve => setTimeout(resolve, 1000 * seconds, {}));
+    const { value } = await Promise.race([changes.next(), late]);
+    return value && [value.revision, value.operation, value.key, value.string()];
 }"""
 
 
@@ -70,7 +87,8 @@ def web_server(folder: pathlib.Path) -> Iterator[str]:
     modules = npm_packages("websocket", *PACKAGES)
     bundle = [f"{modules}/.bin/esbuild", "--bundle", "--format=esm", "--log-level=error"]
     bundle += [f"--outfile={folder}/nats.js"]
-    subprocess.run(bundle, input=b'export { wsconnect } from "@nats-io/nats-core"', cwd=modules.parent, check=True)
+    exports = b'export { wsconnect } from "@nats-io/nats-core"; export { Kvm } from "@nats-io/kv"'
+    subprocess.run(bundle, input=exports, cwd=modules.parent, check=True)
     shutil.copy(ROOT / "configs/websocket.html", folder)
 
     class Handler(http.server.SimpleHTTPRequestHandler):
@@ -129,6 +147,37 @@ def test_library(browser: Browser, command: list[str], conf: pathlib.Path, origi
     print(f"websocket-browser: nats.js passes with {url.partition(':')[0]}, {keys.rpartition(', ')[2]}")
 
 
+def test_key_value(browser: Browser, command: list[str], conf: pathlib.Path, origin: str) -> None:
+    """Tests that nats.js watches a key-value store, and finds its values after the server was killed."""
+    text = f'jetstream {{ store_dir: "{conf.parent}/store" }}\nwebsocket {{ listen: "127.0.0.1:-1", no_tls: true }}'
+    conf.write_text(text)
+    with Server([*command, "-c", str(conf)]) as server, browser.new_page() as page:
+        def expect_change(*change: object) -> None:
+            found = page.evaluate(NEXT_CHANGE, TIMEOUT)
+            check(found == list(change), f"the watcher reports {change}, not {found}")
+
+        url = url_of(server)
+        page.goto(f"{origin}/websocket.html")
+        page.evaluate(CONNECT, url)
+        page.evaluate(WATCH)
+        expect_change(2, "PUT", "light.hall", "on")
+        tcp = TcpClient(server.port)
+        tcp.publish("$KV.rooms.door.hall", b"closed")
+        tcp.publish("$KV.rooms.light.attic", "grün".encode())
+        expect_change(5, "PUT", "light.attic", "grün")
+        page.evaluate("store.delete('light.hall')")
+        expect_change(6, "DEL", "light.hall", "")
+        page.evaluate("store.purge('light.hall')")
+        expect_change(7, "PURGE", "light.hall", "")
+        conf.write_text(text.replace("127.0.0.1:-1", url.partition("//")[2]))
+        server.start()
+        page.evaluate("() => reconnected")
+        keys = page.evaluate("async () => Array.fromAsync(await store.keys())")
+        check(keys == ["door.hall", "light.attic"], f"the keys survive a kill: {keys}")
+        check(page.evaluate("async () => (await store.get('door.hall')).string()") == "closed", "a value survives")
+    print("websocket-browser: nats.js watches a key-value store")
+
+
 def test_example(browser: Browser, command: list[str], conf: pathlib.Path, origin: str) -> None:
     """Tests the example page with the example configuration, and that a page of another origin is refused."""
     text = (ROOT / "configs/websocket.conf").read_text()
@@ -168,6 +217,7 @@ def main() -> None:
             for security in ["no_tls: true", tls]:
                 for compression in ["false", "true"]:
                     test_library(browser, command, conf, origin, f"{security}, compression: {compression}")
+            test_key_value(browser, command, conf, origin)
             test_example(browser, command, conf, origin)
 
 
