@@ -172,6 +172,30 @@ fn container_image_uses_existing_files_and_notices_a_stopped_server() {
     assert!(!is_healthy());
 }
 
+/// systemd sets `STATE_DIRECTORY` for the unit, and the image sets it itself. Both lose their
+/// temporary files when the server is replaced.
+#[test]
+fn streams_of_the_service_and_the_container_survive_an_upgrade() {
+    assert!(repository_file("configs/gnatsd.service").contains("\nStateDirectory=gnatsd\n"));
+    let volume = "\nENV STATE_DIRECTORY=/var/lib/gnatsd\nVOLUME /var/lib/gnatsd\n";
+    assert!(repository_file("configs/Dockerfile").contains(volume));
+    let state = tempfile::tempdir().unwrap();
+    for sequence in 1..=2 {
+        let temporary = tempfile::tempdir().unwrap();
+        let server = Server::with(Driver::Epoll)
+            .args(&["-js"])
+            .env("STATE_DIRECTORY", state.path())
+            .env("TMPDIR", temporary.path())
+            .start();
+        let mut client = server.raw_client();
+        client.send("SUB r 1\r\nPUB $JS.API.STREAM.CREATE.S r 12\r\n{\"name\":\"S\"}\r\n");
+        client.message();
+        client.send("PUB S r 0\r\n\r\n");
+        let answer: serde_json::Value = serde_json::from_slice(&client.message().payload).unwrap();
+        assert_eq!(answer["seq"], sequence, "{answer}");
+    }
+}
+
 #[test]
 fn flags_of_the_containers_are_valid() {
     let services = repository_file("configs/compose.yaml");
