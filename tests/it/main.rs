@@ -19,6 +19,7 @@ mod shards;
 mod slow;
 mod startup;
 mod stop;
+mod streams_soak;
 mod system;
 mod tidy;
 mod websocket;
