@@ -392,11 +392,14 @@ impl Handshakes {
                 self.end(cid, |handshake| handshake.abort("EOF"));
                 return false;
             }
-            // Behind other steps on the helper threads, the handshake would not end in time.
+            // Behind other steps on the helper threads, or in a crowd that answers slowly, the
+            // handshake would not end in time.
             let time_left = pending.deadline().saturating_duration_since(now);
-            if self.steps_away > 0
-                && time_left < OVERLOAD_WAIT
-                && pending.start + OVERLOAD_WAIT < now
+            let waited = now.saturating_duration_since(pending.start);
+            let is_behind_helpers =
+                self.steps_away > 0 && time_left < OVERLOAD_WAIT && waited > OVERLOAD_WAIT;
+            let others_wait = !self.new.is_empty() || self.places.has_next();
+            if is_behind_helpers || (others_wait && self.places.is_too_late(waited, time_left, now))
             {
                 self.end(cid, Handshake::time_out);
                 return false;

@@ -12,6 +12,8 @@ const PLACES_MAX: usize = 1024;
 /// A shard can start about [`PLACES_MAX`] handshakes in this time, so the handshake rate is limited
 /// by the CPU rather than by slow clients.
 const PLACE_TIMEOUT: Duration = Duration::from_millis(200);
+/// Number of handshakes in progress from which their age predicts the duration of another one.
+const CROWD_MIN: usize = 64;
 
 /// Concurrency limit of handshakes. A **place** is the permission to start TLS, or to read a large
 /// HTTP request.
@@ -46,6 +48,19 @@ impl Places {
         }
     }
 
+    /// Returns whether a handshake that has `waited` would probably not end in its `time_left`.
+    ///
+    /// The median handshake in progress is about half done, and the estimate doubles its duration
+    /// as a margin. Slow clients can raise the estimate, so a handshake is never too late in the
+    /// first half of its time.
+    pub(super) fn is_too_late(&self, waited: Duration, time_left: Duration, now: Instant) -> bool {
+        if waited <= time_left || self.used.len() < CROWD_MIN {
+            return false;
+        }
+        let median = self.used.iter().nth(self.used.len() / 2);
+        median.is_some_and(|&(since, _)| time_left < 4 * now.saturating_duration_since(since))
+    }
+
     /// Returns whether a place is free for a waiting connection.
     pub(super) fn has_next(&self) -> bool {
         self.used.len() < PLACES_MAX && !self.waiting.is_empty()
@@ -67,6 +82,23 @@ impl Places {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn handshake_is_too_late_only_in_a_slow_crowd_and_after_half_of_its_time() {
+        let (start, millis) = (Instant::now(), Duration::from_millis);
+        let is_too_late = |slow, fast, waited| {
+            let mut places = Places::default();
+            for cid in 0..slow + fast {
+                places.take(cid, start + millis(if cid < slow { 0 } else { 490 }));
+            }
+            places.is_too_late(millis(waited), millis(2000 - waited), start + millis(500))
+        };
+        assert!(is_too_late(64, 0, 1001));
+        assert!(!is_too_late(64, 0, 1000));
+        assert!(!is_too_late(63, 0, 1900));
+        assert!(!is_too_late(64, 65, 1900));
+        assert!(is_too_late(64, 65, 1970));
+    }
 
     #[test]
     fn oldest_place_expires_only_while_somebody_waits() {
