@@ -98,7 +98,7 @@ impl<'a> Directives<'a> {
     pub(crate) fn origin(&self) -> Option<(String, u64)> {
         let mut words = self.source.split(|byte| *byte == b' ');
         let (name, sequence) = (words.next()?, wire::number(words.next()?)?);
-        let key = [name, words.next()?, words.next()?].join(&b' ');
+        let key = Vec::from_iter([name].into_iter().chain(words.take(2))).join(&b' ');
         Some((String::from_utf8(key).ok()?, sequence))
             .filter(|_| sequence <= crate::format::SEQUENCE_MAX)
     }

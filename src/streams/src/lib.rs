@@ -6,8 +6,8 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   server > stream > consumer > gate, store > account, files > directives, shared > links >
-//!   api, filter, format, runtime, simulated, wire > interface
+//!   server > stream > consumer, foreign > gate, store > account, files > directives, shared >
+//!   links > api, filter, format, runtime, simulated, wire > interface
 //! ```
 #![forbid(unsafe_code)]
 
@@ -17,6 +17,7 @@ mod consumer;
 mod directives;
 mod files;
 mod filter;
+mod foreign;
 mod format;
 mod gate;
 pub mod interface;
@@ -31,4 +32,6 @@ mod stream;
 mod wire;
 
 pub use files::{Check, check};
+#[cfg(any(test, feature = "simulated"))]
+pub use foreign::fuzzing;
 pub use server::Streams;

@@ -30,11 +30,15 @@ pub(crate) enum Purpose {
     Feed,
     /// The answer to the creation of the consumer for those deliveries.
     FeedAnswer,
+    /// Acknowledgements for the chunks of a backup.
+    Snapshot,
+    /// The chunks of a restore.
+    Restore,
 }
 
 impl Purpose {
     /// All values in their order.
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 10] = [
         Self::Api,
         Self::Publish,
         Self::DirectGet,
@@ -43,6 +47,8 @@ impl Purpose {
         Self::FlowControl,
         Self::Feed,
         Self::FeedAnswer,
+        Self::Snapshot,
+        Self::Restore,
     ];
 }
 

@@ -74,7 +74,11 @@ impl Consumer {
     ) -> Result<Self, Fault> {
         let config = &definition.config;
         let ledger = match stored {
-            Some((position, unacknowledged)) => Ledger::new(position, unacknowledged, true),
+            Some((position, unacknowledged)) => Ledger::new(
+                position,
+                unacknowledged,
+                Self::would_be_stored(config, context.store),
+            ),
             None => Ledger::new(
                 cursor::start(
                     config,
@@ -143,6 +147,14 @@ impl Consumer {
 
     pub(crate) fn definition(&self) -> &ConsumerDefinition {
         &self.definition
+    }
+
+    /// Returns the state for a backup.
+    pub(crate) fn progress(&self) -> (Position, BTreeMap<u64, Unacknowledged>) {
+        (
+            self.ledger.position(),
+            self.ledger.unacknowledged().collect(),
+        )
     }
 
     pub(crate) fn config(&self) -> &ConsumerConfig {

@@ -12,6 +12,6 @@ pub(crate) use builder::Builder;
 pub use check::{Check, check};
 pub(crate) use commit::{Commit, CommitError, JournalWrite, SegmentWrite, erase, restore_reserve};
 pub(crate) use definition::{ConsumerDefinition, StreamDefinition};
-pub(crate) use directory::{Directory, SegmentName};
+pub(crate) use directory::{Directory, ROOT, SegmentName};
 pub(crate) use read::{Found, FoundSegment, Trust, find_streams, list_segment, open};
 pub(crate) use rewrite::{Rewrite, write_index};

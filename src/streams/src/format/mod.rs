@@ -9,7 +9,7 @@ mod tests;
 
 pub(crate) use journal::{Batch, Journal, Position, Unacknowledged};
 pub(crate) use listing::{Ending, Entry, Listing};
-pub(crate) use numbers::Runs;
+pub(crate) use numbers::{Runs, put};
 pub(crate) use record::{
     FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, Record, Records, SEGMENT_BYTES, SEQUENCE_MAX,
     Salt, stored_length,

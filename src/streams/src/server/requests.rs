@@ -34,6 +34,8 @@ enum Handler {
     Server(Value),
     Stream(TaskId),
     NewStream(Box<StreamConfig>),
+    /// A new stream whose backup announces this many bytes.
+    Restore(Box<StreamConfig>, u64),
 }
 
 impl Streams {
@@ -77,6 +79,11 @@ impl Streams {
         let answer = match self.handler(account, &mut request) {
             Ok(Handler::Server(body)) => caller.success(&body),
             Ok(Handler::NewStream(config)) => return self.create(account, caller, *config),
+            Ok(Handler::Restore(config, bytes)) => {
+                return self.spawn_empty(account, *config, |stream| {
+                    stream.start_restore(caller, bytes)
+                });
+            }
             Ok(Handler::Stream(task)) => {
                 if let Some((mailbox, true)) = self.tasks.admit(task, None, false) {
                     return mailbox.push(Command::Api(caller, request));
@@ -113,7 +120,7 @@ impl Streams {
                         .map(|()| Handler::NewStream(Box::new(request.config.clone())))
                 })
             }
-            Request::StreamRestore(_) => Err(ApiError::restore_failed("not supported")),
+            Request::StreamRestore(request) => check_restore(account, request),
             Request::StreamNames(request) => Ok(Handler::Server(list(account, request, false))),
             Request::StreamList(request) => Ok(Handler::Server(list(account, request, true))),
             Request::AccountInfo => {
@@ -148,6 +155,29 @@ impl Streams {
         }
     }
 
+    /// Starts the task of a stream that has no files yet.
+    pub(super) fn spawn_empty(
+        &mut self,
+        account: &Rc<Account>,
+        config: StreamConfig,
+        prepare: impl FnOnce(&mut Stream),
+    ) {
+        let task = self.shared.runtime().next_id();
+        let definition = StreamDefinition {
+            account: account.name().to_owned(),
+            created: self.shared.runtime().now(),
+            config,
+        };
+        self.tasks.spawn(task, |mailbox| {
+            let mut stream = Stream::new(task, mailbox, account.clone(), definition, None);
+            prepare(&mut stream);
+            Box::pin(async move {
+                stream.turn().await;
+                Some(stream)
+            })
+        });
+    }
+
     fn create(&mut self, account: &Rc<Account>, caller: Caller, config: StreamConfig) {
         let runtime = self.shared.runtime();
         let directory = (config.storage == Storage::File)
@@ -169,6 +199,19 @@ impl Streams {
             })
         });
     }
+}
+
+fn check_restore(account: &Account, request: &api::RestoreRequest) -> Result<Handler, ApiError> {
+    let mut new = api::StreamRequest {
+        config: request.config.clone(),
+        pedantic: false,
+    };
+    account.check_config(&mut new)?;
+    if account.streams().contains_key(&new.config.name) {
+        return Err(ApiError::RESTORE_NAME_IN_USE);
+    }
+    account.check_room(&new.config)?;
+    Ok(Handler::Restore(Box::new(new.config), request.state.bytes))
 }
 
 /// Returns a page of the names of an account's streams, or of their details.

@@ -9,6 +9,7 @@ use gnatsd_core::quote::Printable;
 use super::Streams;
 use crate::api::{SECOND, StreamConfig};
 use crate::files::{self, Directory, StreamDefinition, Trust};
+use crate::foreign::{self, ForeignStream};
 use crate::interface::{Nanos, Phase, Usage};
 use crate::runtime::Job;
 use crate::shared::Shared;
@@ -20,10 +21,13 @@ const LOADING_MAX: usize = 32;
 /// Time between two log lines about the progress.
 const PROGRESS_PERIOD: Nanos = 5 * SECOND;
 
+/// Our streams, and those of a nats-server that cannot be imported, with the reasons.
+type Inventory = (Vec<Directory>, Vec<(ForeignStream, String)>);
+
 /// Progress of the start.
 pub(super) enum Start {
-    /// A job lists the directories, and finds out whether the disk has space.
-    Finding(Job<(io::Result<Vec<Directory>>, bool)>),
+    /// A job lists the directories, imports streams, and finds out whether the disk has space.
+    Finding(Job<(io::Result<Inventory>, bool)>),
     Loading {
         waiting: Vec<Directory>,
         running: Rc<Cell<usize>>,
@@ -38,11 +42,13 @@ pub(super) enum Start {
 impl Start {
     pub(super) fn new(shared: &Shared) -> Self {
         let bytes = shared.runtime().scaled(RESERVE_BYTES);
+        let seed = shared.runtime().random();
         Self::Finding(shared.runtime().spawn(move |disk| {
-            (
-                files::find_streams(disk, Trust::AfterSync),
-                files::restore_reserve(disk, bytes),
-            )
+            let found = files::find_streams(disk, Trust::AfterSync).and_then(|mut directories| {
+                let refused = foreign::import_all(disk, &mut directories, seed)?;
+                Ok((directories, refused))
+            });
+            (found, files::restore_reserve(disk, bytes))
         }))
     }
 
@@ -64,6 +70,10 @@ impl Streams {
             self.shared.set_disk_full(!has_space, "");
             let found = found.inspect_err(|error| {
                 log::error!("JetStream is unavailable until a restart: {error}")
+            });
+            let found = found.map(|(directories, refused)| {
+                self.reserve_names(refused);
+                directories
             });
             self.start = found.map_or(Start::Failed, |waiting| Start::Loading {
                 waiting,
@@ -96,6 +106,17 @@ impl Streams {
             && self.shared.links().are_all_confirmed()
         {
             self.phase = Phase::Running;
+        }
+    }
+
+    fn reserve_names(&mut self, refused: Vec<(ForeignStream, String)>) {
+        for (foreign, reason) in refused {
+            let account = self.accounts.find_or_add(&foreign.account, &self.shared);
+            let config = StreamConfig {
+                name: foreign.name.clone(),
+                ..StreamConfig::default()
+            };
+            self.spawn_empty(&account, config, |stream| stream.reserve(foreign, reason));
         }
     }
 

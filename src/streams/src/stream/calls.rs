@@ -61,11 +61,7 @@ impl Stream {
         self.serve().await;
         self.await_room().await;
         self.runtime.pace(3000).await;
-        let (answer, result) = match self
-            .answer(caller.kind, request)
-            .await
-            .map_err(Failure::split)
-        {
+        let (answer, result) = match self.answer(&caller, request).await.map_err(Failure::split) {
             Ok(body) => (Ok(body), Ok(())),
             Err((error, result)) => (Err(error), result),
         };
@@ -73,12 +69,20 @@ impl Stream {
         result
     }
 
-    async fn answer(&mut self, kind: &str, request: Request) -> Result<Vec<u8>, Failure> {
+    async fn answer(&mut self, caller: &Caller, request: Request) -> Result<Vec<u8>, Failure> {
+        let kind = caller.kind;
+        if self.restore.is_some() {
+            refuse_if(
+                matches!(request, Request::StreamCreate(_)),
+                ApiError::STREAM_NAME_IN_USE,
+            )?;
+            return Err(ApiError::STREAM_NOT_FOUND.into());
+        }
         if self.is_offline() && !matches!(request, Request::StreamDelete(_)) {
             self.check_changeable()?;
         }
         let info = match request {
-            Request::Stream(_, call) => return self.answer_call(kind, call).await,
+            Request::Stream(_, call) => return self.answer_call(caller, call).await,
             Request::StreamDelete(_) => {
                 return Ok(self
                     .delete()
@@ -98,7 +102,8 @@ impl Stream {
         Ok(api::response(kind, &info))
     }
 
-    async fn answer_call(&mut self, kind: &str, call: StreamCall) -> Result<Vec<u8>, Failure> {
+    async fn answer_call(&mut self, caller: &Caller, call: StreamCall) -> Result<Vec<u8>, Failure> {
+        let kind = caller.kind;
         let body = match call {
             StreamCall::Info(request) => {
                 return Ok(api::response(kind, &self.detailed_info(&request).await?));
@@ -133,14 +138,12 @@ impl Stream {
                     Vec::from_iter(consumers.map(|consumer| consumer.info(&self.gate))),
                 )
             }
-            StreamCall::Snapshot(_) => {
-                return Err(ApiError::snapshot_failed("not supported").into());
-            }
+            StreamCall::Snapshot(request) => self.start_snapshot(request, &caller.client).await?,
         };
         Ok(api::response(kind, &body))
     }
 
-    async fn info(&mut self) -> Result<StreamInfo, Fault> {
+    pub(super) async fn info(&mut self) -> Result<StreamInfo, Fault> {
         let (state, origins) = (self.state().await?, self.feeds.infos(self.runtime.now()));
         let summary = Summary {
             state,
@@ -238,6 +241,12 @@ impl Stream {
     }
 
     async fn delete(&mut self) -> Result<(), ApiError> {
+        if let Some(foreign) = self.foreign.clone() {
+            let job = self.runtime.spawn(move |disk| foreign.write_receipt(disk));
+            job.wait()
+                .await
+                .map_err(|error| ApiError::stream_delete(error.kind()))?;
+        }
         self.commit_now().await;
         self.await_disk().await;
         if let Some(directory) = self.store.directory().cloned()
@@ -256,7 +265,8 @@ impl Stream {
     }
 
     /// Ends the consumers and subscriptions, and frees the name.
-    fn end(&mut self) {
+    pub(super) fn end(&mut self) {
+        self.abort_snapshots();
         self.close_consumers();
         self.feeds.stop(&mut self.gate);
         self.subscriptions.update(None, &mut self.gate);

@@ -289,9 +289,12 @@ impl Feeds {
     pub(super) fn resume(&mut self, positions: &BTreeMap<String, u64>, gate: &mut Gate) {
         self.stop(gate);
         self.former.clone_from(positions);
-        self.feeds
-            .iter_mut()
-            .for_each(|feed| feed.position = self.former.remove(&feed.key).unwrap_or(0));
+        for feed in &mut self.feeds {
+            // The copies of nats-server 2.9 name only their origin.
+            let origin = feed.key.split(' ').next().unwrap_or_default();
+            let position = self.former.remove(&feed.key);
+            feed.position = position.or_else(|| self.former.remove(origin)).unwrap_or(0);
+        }
     }
 
     /// Notes a copy that recovery has found after the mark.

@@ -8,6 +8,7 @@
 //! | `get.rs`, `calls.rs`, `consumer_calls.rs` | requests |
 //! | `subscriptions.rs`, `feed.rs` | where messages come from |
 //! | `commit.rs`, `recover.rs` | writing and loading |
+//! | `snapshot.rs`, `restore.rs` | backups |
 
 mod calls;
 mod commit;
@@ -19,7 +20,9 @@ mod lifetimes;
 mod mailbox;
 mod publish;
 mod recover;
+mod restore;
 mod retention;
+mod snapshot;
 mod subscriptions;
 
 use std::cell::RefCell;
@@ -34,6 +37,8 @@ use self::feed::Feeds;
 use self::ids::Ids;
 use self::lifetimes::Lifetimes;
 pub(crate) use self::mailbox::{Command, Item, Items, Mailbox};
+use self::restore::Restore;
+use self::snapshot::Snapshot;
 use self::subscriptions::Subscriptions;
 use crate::account::{Account, Summary};
 use crate::api::{
@@ -42,6 +47,7 @@ use crate::api::{
 };
 use crate::consumer::{Consumers, Context};
 use crate::files::{Directory, StreamDefinition};
+use crate::foreign::ForeignStream;
 use crate::gate::Gate;
 use crate::interface::Nanos;
 use crate::links::{Purpose, Route};
@@ -90,6 +96,10 @@ pub(crate) struct Stream {
     lifetimes: Lifetimes,
     feeds: Feeds,
     subscriptions: Subscriptions,
+    snapshots: Vec<Snapshot>,
+    restore: Option<Box<Restore>>,
+    /// The stream of nats-server whose name this offline stream reserves.
+    foreign: Option<ForeignStream>,
     /// The last sequences that were found damaged or missing.
     lost: Vec<u64>,
     /// When all messages are checked for interest, because consumers in memory have vanished.
@@ -153,6 +163,9 @@ impl Stream {
             lifetimes: Lifetimes::default(),
             feeds: Feeds::default(),
             subscriptions: Subscriptions::default(),
+            snapshots: Vec::new(),
+            restore: None,
+            foreign: None,
             lost: Vec::new(),
             interest_check_at: NEVER,
             resume_at: 0,
@@ -260,7 +273,16 @@ impl Stream {
         } else {
             NEVER
         };
-        service.min(ids).min(self.rest_at).min(self.next_commit())
+        let transfers = self
+            .snapshots
+            .iter()
+            .map(Snapshot::timer)
+            .chain(self.restore.as_deref().map(Restore::timer));
+        transfers
+            .fold(service, Nanos::min)
+            .min(ids)
+            .min(self.rest_at)
+            .min(self.next_commit())
     }
 
     /// Handles the input that has arrived and the timers, delivers messages, and starts a commit.
@@ -295,6 +317,12 @@ impl Stream {
             }
         }
         self.used_items = items;
+        if self.restore.is_some() {
+            Box::pin(self.serve_restore()).await;
+        }
+        if !self.snapshots.is_empty() {
+            Box::pin(self.serve_snapshots()).await;
+        }
         if !self.has_ended() {
             self.serve().await;
             self.rest();
@@ -320,13 +348,19 @@ impl Stream {
             }
             Purpose::Feed => return self.copy(route.id, message).await,
             Purpose::FeedAnswer => self.feeds.handle_answer(route.id, message, &mut self.gate),
+            Purpose::Snapshot => self.confirm_chunk(route.id, message),
+            Purpose::Restore => Box::pin(self.receive_chunk(message)).await,
             Purpose::Api => {}
         }
         Ok(())
     }
 
     async fn obey(&mut self, command: Command) -> Result<(), Fault> {
+        if matches!(command, Command::Attach | Command::Drain | Command::Stop) {
+            self.abort_transfers().await;
+        }
         match command {
+            _ if self.has_ended() => {}
             Command::Api(caller, request) => return self.call(caller, request).await,
             Command::Attach => self.attach(),
             Command::CheckInterest => {

@@ -44,6 +44,7 @@ impl Stream {
     }
 
     fn forget_messages(&mut self) {
+        self.abort_snapshots();
         self.store = Store::new(
             self.runtime.clone(),
             self.store.directory().cloned(),
@@ -164,7 +165,12 @@ impl Stream {
                 .await?,
             );
         }
-        consumers.revert_to(stored, &mut context).await
+        consumers.revert_to(stored, &mut context).await?;
+        // Only an import or a restore puts messages into the first batch.
+        if journal.number == 1 && journal.mark > 0 {
+            self.trim().await?;
+        }
+        Ok(())
     }
 
     async fn load_messages(

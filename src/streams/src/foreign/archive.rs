@@ -1,0 +1,213 @@
+//! Archives of backups: tar up to nats-server 2.14, and `NATSARC1` since then.
+//!
+//! An entry of `NATSARC1` has the fields of a message. The entries are `state.json`, each
+//! `consumers/<name>`, the messages, and an empty one.
+
+use std::io::{self, Read, Write};
+
+use serde::{Deserialize, Serialize};
+use snap::write::FrameEncoder;
+
+use super::content::{
+    CONSUMERS_BYTES_MAX, Content, NUMBER_MAX, SavedConsumer, Sink, State, check_message,
+};
+use super::input::{Input, ensure, invalid, open, signed};
+use super::s2::Decoder;
+use super::survey::{Origin, Survey};
+use super::tree::{Visitor, walk_tar};
+use crate::api::{self, StreamConfig, StreamState, Time};
+use crate::files::ConsumerDefinition;
+use crate::format::{Record, put};
+use crate::interface::{Disk, Nanos};
+
+const MAGIC: [u8; 8] = *b"NATSARC1";
+/// The largest `max_payload`, and room for a subject.
+const ENTRY_BYTES_MAX: u64 = 65 << 20;
+
+/// The needed part of `state.json`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Bounds {
+    first_seq: u64,
+    last_seq: u64,
+    last_ts: Time,
+    consumer_count: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct ConsumerEntry<C> {
+    config: C,
+    state: State,
+}
+
+/// Reads a compressed archive of either kind. More than `room` plain bytes give
+/// [`io::ErrorKind::QuotaExceeded`].
+pub(super) fn read(
+    disk: &dyn Disk,
+    path: &str,
+    config: &StreamConfig,
+    room: u64,
+    sink: Sink,
+) -> io::Result<Content> {
+    let plain = || Decoder::new(open(disk, path), room);
+    let mut input = plain();
+    if input.array()? == MAGIC {
+        return read_entries(&mut input, config, sink);
+    }
+    let walk = |visit: Visitor| walk_tar(&mut plain(), visit);
+    let survey = Survey::new(&config.name, Origin::Archive, &walk)?;
+    survey.config()?;
+    survey.copy(config, &walk, sink)
+}
+
+fn read_entry<'a>(input: &mut impl Read, buffer: &'a mut Vec<u8>) -> io::Result<Record<'a>> {
+    let [name, time, sequence, headers, payload] = input.numbers()?;
+    input.load(
+        name.saturating_add(headers).saturating_add(payload),
+        ENTRY_BYTES_MAX,
+        buffer,
+    )?;
+    let (subject, rest) = buffer.split_at(name as usize);
+    let (headers, payload) = rest.split_at(headers as usize);
+    Ok(Record {
+        sequence,
+        time: signed(time),
+        subject,
+        headers,
+        payload,
+        ..Record::default()
+    })
+}
+
+fn read_entries(input: &mut impl Read, config: &StreamConfig, sink: Sink) -> io::Result<Content> {
+    let mut buffer = Vec::new();
+    let entry = read_entry(input, &mut buffer)?;
+    ensure(entry.subject == b"state.json", "expected state.json first")?;
+    let bounds: Bounds = serde_json::from_slice(entry.payload).map_err(invalid)?;
+    let (mut previous, last_sequence) = (bounds.first_seq.saturating_sub(1), bounds.last_seq);
+    ensure(
+        (previous..=NUMBER_MAX).contains(&last_sequence),
+        "invalid sequences in state.json",
+    )?;
+    let mut content = Content {
+        last_sequence,
+        last_time: bounds.last_ts.0.min(NUMBER_MAX.cast_signed()),
+        ..Content::default()
+    };
+    let mut size = 0;
+    for _ in 0..bounds.consumer_count {
+        let entry = read_entry(input, &mut buffer)?;
+        let name = str::from_utf8(entry.subject)
+            .ok()
+            .and_then(|path| path.strip_prefix("consumers/"));
+        let name = name.ok_or_else(|| invalid("expected a consumer"))?;
+        size += entry.length() as u64 + 1024;
+        ensure(size <= CONSUMERS_BYTES_MAX, "the consumers are too large")?;
+        let mut add = || {
+            let saved: ConsumerEntry<&serde_json::value::RawValue> =
+                serde_json::from_slice(entry.payload)?;
+            let definition = ConsumerDefinition {
+                created: entry.time.max(0),
+                config: api::parse(saved.config.get().as_bytes(), false).map_err(invalid)?,
+            };
+            content.add_consumer(name, definition, &saved.state, config)
+        };
+        add().map_err(|error| invalid(format!("consumer {name:?}: {error}")))?;
+    }
+    loop {
+        let record = read_entry(input, &mut buffer)?;
+        if record == Record::default() {
+            content.last_sequence = last_sequence.max(previous);
+            return Ok(content);
+        }
+        check_message(&record)?;
+        ensure(record.sequence > previous, "the messages are out of order")?;
+        previous = record.sequence;
+        sink(record)?;
+    }
+}
+
+/// Writer of `NATSARC1`. It compresses with Snappy, which each reader of S2 accepts.
+pub(crate) struct ArchiveWriter {
+    encoder: FrameEncoder<Vec<u8>>,
+    head: Vec<u8>,
+    taken: usize,
+}
+
+impl ArchiveWriter {
+    /// Starts an archive. As many consumers as the state counts must follow.
+    pub(crate) fn new(state: &StreamState, now: Nanos) -> Self {
+        let mut writer = Self {
+            encoder: FrameEncoder::new(Vec::new()),
+            head: MAGIC.into(),
+            taken: 0,
+        };
+        writer.add_json("state.json", now, state);
+        writer
+    }
+
+    fn add_json(&mut self, name: &str, time: Nanos, value: &impl Serialize) {
+        let payload = &serde_json::to_vec(value).expect("all keys are strings or numbers");
+        self.add_message(Record {
+            time,
+            subject: name.as_bytes(),
+            payload,
+            ..Record::default()
+        });
+    }
+
+    pub(crate) fn add_consumer(&mut self, name: &str, consumer: &SavedConsumer) {
+        let entry = ConsumerEntry {
+            config: &consumer.definition.config,
+            state: State::of(consumer),
+        };
+        self.add_json(
+            &format!("consumers/{name}"),
+            consumer.definition.created,
+            &entry,
+        );
+    }
+
+    pub(crate) fn add_message(&mut self, record: Record) {
+        let parts = [record.subject, record.headers, record.payload];
+        let [name, headers, payload] = parts.map(|part| part.len() as u64);
+        for number in [
+            name,
+            (record.time.max(0) as u64) << 1,
+            record.sequence,
+            headers,
+            payload,
+        ] {
+            put(&mut self.head, number);
+        }
+        for part in [self.head.as_slice()].into_iter().chain(parts) {
+            self.encoder
+                .write_all(part)
+                .expect("a vector takes everything");
+        }
+        self.head.clear();
+    }
+
+    /// Ends the archive.
+    pub(crate) fn finish(&mut self) {
+        self.add_message(Record::default());
+        self.encoder.flush().expect("a vector takes everything");
+    }
+
+    /// Returns the number of compressed bytes that can be taken.
+    pub(crate) fn ready_bytes(&self) -> usize {
+        self.encoder.get_ref().len() - self.taken
+    }
+
+    /// Takes up to `most` compressed bytes.
+    pub(crate) fn take(&mut self, most: usize) -> &[u8] {
+        if self.taken >= self.ready_bytes() {
+            self.encoder
+                .get_mut()
+                .drain(..std::mem::take(&mut self.taken));
+        }
+        let start = self.taken;
+        self.taken += most.min(self.ready_bytes());
+        &self.encoder.get_ref()[start..self.taken]
+    }
+}

@@ -1,0 +1,259 @@
+//! What all formats tell about a stream and its consumers.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use gnatsd_core::subject::tokens;
+use serde::{Deserialize, Serialize};
+
+use super::input::{Input, ensure, invalid, signed};
+use crate::api::{AckPolicy, ConsumerConfig, DeliverPolicy, SECOND, StreamConfig, is_valid_name};
+use crate::files::ConsumerDefinition;
+use crate::format::{Position, Record, Unacknowledged};
+use crate::interface::Nanos;
+
+/// Limit for sequences, counts and times. nats-server uses the bits above it as flags.
+pub(super) const NUMBER_MAX: u64 = (1 << 62) - 1;
+
+/// Limit for the definitions and states of all consumers in an archive.
+pub(super) const CONSUMERS_BYTES_MAX: u64 = 128 << 20;
+
+/// Receiver of messages, in the order of their sequences.
+pub(super) type Sink<'a> = &'a mut dyn FnMut(Record) -> io::Result<()>;
+
+/// A stream without its configuration and messages.
+#[derive(Default)]
+pub(crate) struct Content {
+    pub(crate) last_sequence: u64,
+    pub(crate) last_time: Nanos,
+    pub(crate) consumers: BTreeMap<String, SavedConsumer>,
+    /// How the result may differ from the original.
+    pub(crate) warnings: Vec<String>,
+}
+
+/// A consumer with its progress.
+pub(crate) struct SavedConsumer {
+    pub(crate) definition: ConsumerDefinition,
+    pub(crate) position: Position,
+    pub(crate) unacknowledged: BTreeMap<u64, Unacknowledged>,
+}
+
+/// Checks that a message can be stored, and that its subject is safe in a protocol line.
+pub(super) fn check_message(record: &Record) -> io::Result<()> {
+    let is_token =
+        |token: &[u8]| !token.is_empty() && !token.iter().any(|byte| b" \t\r\n".contains(byte));
+    let largest = record.sequence.max(record.time.cast_unsigned());
+    ensure(
+        tokens(record.subject).all(is_token),
+        "a message has an invalid subject",
+    )?;
+    ensure(
+        largest <= NUMBER_MAX && record.fits(),
+        "a message has an invalid sequence, time or size",
+    )
+}
+
+/// Progress of a consumer in the form of nats-server.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct State {
+    delivered: Sequences,
+    ack_floor: Sequences,
+    pending: BTreeMap<u64, Pending>,
+    /// Number of deliveries after the first one. It stays when `max_deliver` is reached.
+    redelivered: BTreeMap<u64, u64>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Sequences {
+    consumer_seq: u64,
+    stream_seq: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Pending {
+    sequence: u64,
+    timestamp: Nanos,
+}
+
+/// Returns how long a consumer waits for the answer to a delivery.
+fn wait(config: &ConsumerConfig, deliveries: u64) -> Nanos {
+    let step = config.backoff.get(deliveries.saturating_sub(1) as usize);
+    *step.or(config.backoff.last()).unwrap_or(&config.ack_wait)
+}
+
+impl State {
+    /// Decodes a file `o.dat`. It is empty until the consumer has a position.
+    pub(super) fn decode(mut file: &[u8]) -> io::Result<Self> {
+        let mut state = Self::default();
+        if file.is_empty() {
+            return Ok(state);
+        }
+        ensure(file.array()? == [22, 2], "unknown version")?;
+        for place in [&mut state.ack_floor, &mut state.delivered] {
+            [place.consumer_seq, place.stream_seq] = file.numbers()?;
+        }
+        let (floor, count) = (&state.ack_floor, file.unsigned()?);
+        let base = if count > 0 {
+            signed(file.unsigned()?)
+        } else {
+            0
+        };
+        for _ in 0..count {
+            let [stream, consumer, age] = file.numbers()?;
+            let pending = Pending {
+                sequence: consumer.wrapping_add(floor.consumer_seq),
+                timestamp: base.saturating_sub(signed(age)).saturating_mul(SECOND),
+            };
+            state
+                .pending
+                .insert(stream.wrapping_add(floor.stream_seq), pending);
+        }
+        for _ in 0..file.unsigned()? {
+            let [stream, count] = file.numbers()?;
+            state
+                .redelivered
+                .insert(stream.wrapping_add(floor.stream_seq), count);
+        }
+        Ok(state)
+    }
+
+    /// Converts the progress of one of our consumers.
+    pub(super) fn of(consumer: &SavedConsumer) -> Self {
+        let end = || Sequences {
+            consumer_seq: consumer.position.consumer_sequence,
+            stream_seq: consumer.position.stream_sequence,
+        };
+        let mut state = Self {
+            delivered: end(),
+            ack_floor: end(),
+            ..Self::default()
+        };
+        for (&stream, open) in consumer.unacknowledged.iter().rev() {
+            let sequence = open.consumer_sequence;
+            if sequence > 0 {
+                let timestamp = open
+                    .due
+                    .saturating_sub(wait(&consumer.definition.config, open.deliveries))
+                    .max(0);
+                state.pending.insert(
+                    stream,
+                    Pending {
+                        sequence,
+                        timestamp,
+                    },
+                );
+                state.ack_floor = Sequences {
+                    consumer_seq: sequence - 1,
+                    stream_seq: stream - 1,
+                };
+            }
+            let repeats = open.deliveries.saturating_sub((sequence > 0).into());
+            state
+                .redelivered
+                .extend((repeats > 0).then_some((stream, repeats)));
+        }
+        state
+    }
+
+    /// Returns the open deliveries up to the stream sequence `end`.
+    fn unacknowledged(&self, config: &ConsumerConfig, end: u64) -> BTreeMap<u64, Unacknowledged> {
+        let repeats = |stream| {
+            self.redelivered
+                .get(stream)
+                .map_or(0, |&count| count.min(1 << 30))
+        };
+        let exhausted = self.redelivered.keys().filter(|_| config.max_deliver > 0);
+        let exhausted = exhausted.map(|stream| {
+            (
+                *stream,
+                Unacknowledged {
+                    deliveries: repeats(stream).max(1),
+                    ..Unacknowledged::default()
+                },
+            )
+        });
+        let mut all: BTreeMap<_, _> = exhausted.collect();
+        for (stream, pending) in &self.pending {
+            let deliveries = repeats(stream) + 1;
+            let consumer_sequence = pending.sequence.min(self.delivered.consumer_seq).max(1);
+            let due = pending
+                .timestamp
+                .max(0)
+                .saturating_add(wait(config, deliveries));
+            all.insert(
+                *stream,
+                Unacknowledged {
+                    deliveries,
+                    consumer_sequence,
+                    due,
+                },
+            );
+        }
+        all.retain(|stream, _| (1..=end).contains(stream) && config.ack_policy != AckPolicy::None);
+        all
+    }
+}
+
+impl Content {
+    /// Checks and adds a consumer. The last sequence must be known, because no consumer may be
+    /// ahead of it. Limits for new consumers do not apply.
+    pub(super) fn add_consumer(
+        &mut self,
+        name: &str,
+        mut definition: ConsumerDefinition,
+        state: &State,
+        stream: &StreamConfig,
+    ) -> io::Result<()> {
+        ensure(
+            is_valid_name(name) && !self.consumers.contains_key(name),
+            "the name is invalid or used twice",
+        )?;
+        ensure(
+            state.delivered.consumer_seq <= NUMBER_MAX,
+            "the position is invalid",
+        )?;
+        let config = &mut definition.config;
+        if config.direct {
+            // It has fed a mirror or source, which creates a new one.
+            return Ok(());
+        }
+        config.name = name.into();
+        config.num_replicas = config.num_replicas.min(1);
+        let stream = StreamConfig {
+            subjects: stream.subjects.clone(),
+            retention: stream.retention,
+            ..StreamConfig::default()
+        };
+        config
+            .check(false, &Default::default(), &Default::default(), &stream)
+            .map_err(invalid)?;
+        let delivered = state.delivered.stream_seq.min(self.last_sequence);
+        let unacknowledged = state.unacknowledged(config, delivered);
+        let stream_sequence = delivered.max(config.opt_start_seq.saturating_sub(1).min(NUMBER_MAX));
+        let oldest = unacknowledged
+            .iter()
+            .find(|(_, open)| open.consumer_sequence > 0);
+        let wants_last = config.deliver_policy == DeliverPolicy::LastPerSubject
+            && state.delivered.consumer_seq == 0;
+        let position = Position {
+            consumer_sequence: state.delivered.consumer_seq,
+            stream_sequence,
+            floor: state
+                .ack_floor
+                .stream_seq
+                .min(oldest.map_or(stream_sequence, |(oldest, _)| oldest - 1)),
+            only_last_until: if wants_last { self.last_sequence } else { 0 },
+        };
+        self.consumers.insert(
+            name.into(),
+            SavedConsumer {
+                definition,
+                position,
+                unacknowledged,
+            },
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,106 @@
+//! The blocking part of a restore: the archive is collected in a file, and then unpacked.
+
+use std::io::{self, ErrorKind};
+
+use super::archive;
+use super::content::{CONSUMERS_BYTES_MAX, Content, Sink};
+use super::import::build;
+use super::input::ensure;
+use crate::api::ApiError;
+use crate::files::{Directory, ROOT, StreamDefinition};
+use crate::format::Salt;
+use crate::interface::Disk;
+
+/// Size from which a batch of messages for a stream in memory is full.
+const BATCH_BYTES: usize = 512 << 10;
+
+/// The file for an archive. A start removes its directory, as all with this ending.
+#[derive(Clone)]
+pub(crate) struct Upload {
+    directory: String,
+}
+
+/// What the stream must still take over after an archive has been unpacked.
+#[derive(Default)]
+pub(crate) struct Unpacked {
+    /// Encoded records for a stream in memory.
+    pub(crate) batches: Vec<Vec<u8>>,
+    /// Its consumers are those that are not in files.
+    pub(crate) content: Content,
+}
+
+impl Upload {
+    pub(crate) fn new(id: u64) -> Self {
+        Self {
+            directory: format!("{ROOT}/restore-{id:016x}.tmp"),
+        }
+    }
+
+    fn path(&self) -> String {
+        format!("{}/archive", self.directory)
+    }
+
+    pub(crate) fn write(&self, disk: &dyn Disk, offset: u64, chunk: &[u8]) -> io::Result<()> {
+        if offset == 0 {
+            disk.create_directory(&self.directory)?;
+            disk.create(&self.path())?;
+        }
+        disk.write(&self.path(), offset, chunk)
+    }
+
+    pub(crate) fn remove(&self, disk: &dyn Disk) {
+        let _ = disk.remove_directory(&self.directory);
+    }
+
+    /// Unpacks the archive into a new directory, or into memory. If its messages exceed `room`
+    /// bytes, the error is [`ErrorKind::QuotaExceeded`].
+    pub(crate) fn unpack(
+        &self,
+        disk: &dyn Disk,
+        directory: Option<&Directory>,
+        definition: &StreamDefinition,
+        mut room: u64,
+        consumers_max: u64,
+    ) -> io::Result<Unpacked> {
+        // The blocks in a tar archive also have removed messages.
+        let plain_max = room.saturating_mul(4).saturating_add(CONSUMERS_BYTES_MAX);
+        let mut read = |sink: Sink| {
+            let content = archive::read(
+                disk,
+                &self.path(),
+                &definition.config,
+                plain_max,
+                &mut |record| {
+                    let size = match directory {
+                        Some(_) => record.length(),
+                        None => {
+                            16 + record.subject.len() + record.headers.len() + record.payload.len()
+                        }
+                    };
+                    room = room
+                        .checked_sub(size as u64)
+                        .ok_or(ErrorKind::QuotaExceeded)?;
+                    sink(record)
+                },
+            )?;
+            ensure(
+                content.consumers.len() as u64 <= consumers_max,
+                &ApiError::MAX_CONSUMERS.description,
+            )?;
+            Ok(content)
+        };
+        let (mut batches, mut batch) = (Vec::new(), Vec::new());
+        let content = match directory {
+            Some(directory) => build(disk, directory, definition, read)?,
+            None => read(&mut |record| {
+                record.encode(Salt::default(), &mut batch);
+                if batch.len() >= BATCH_BYTES {
+                    batches.push(std::mem::take(&mut batch));
+                }
+                Ok(())
+            })?,
+        };
+        batches.push(batch);
+        Ok(Unpacked { batches, content })
+    }
+}

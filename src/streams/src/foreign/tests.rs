@@ -1,0 +1,288 @@
+//! Tests with generated stores and archives.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+
+use super::block::{ERASED, TOMBSTONE};
+use super::fuzzing::{Files, compress, restore, seal, store, tar};
+use super::{ArchiveWriter, SavedConsumer, import_all, s2};
+use crate::api::{SECOND, StreamState};
+use crate::files::{self, Directory, ROOT, Trust};
+use crate::format::{Record, Unacknowledged};
+use crate::interface::Disk;
+use crate::simulated::{Fault, SimulatedDisk};
+
+/// Returns a block with a record of 32 bytes for each sequence.
+fn block(sequences: &[u64]) -> Vec<u8> {
+    let record = |sequence: &u64| {
+        [
+            &[32, 0, 0, 0][..],
+            &sequence.to_le_bytes(),
+            &[1; 8],
+            b"\x01\0Sx",
+            &[0; 8],
+        ]
+        .concat()
+    };
+    sequences.iter().flat_map(record).collect()
+}
+
+/// Returns a stream with the messages 2, 6 and 7. Only its index knows that 1 and 3 are removed.
+/// Its consumer has delivered the message 6 three times.
+fn sample() -> Files {
+    let files = [
+        ("meta.inf", br#"{"name":"S"}"#.to_vec()),
+        ("msgs/1.blk", block(&[1, 2, 3, 4 | ERASED, 5])),
+        ("msgs/2.blk", block(&[6, 5 | TOMBSTONE, 7, 8 | ERASED])),
+        (
+            "obs/c/meta.inf",
+            br#"{"Name":"c","name":"c","ack_policy":"all"}"#.to_vec(),
+        ),
+        (
+            "obs/c/o.dat",
+            vec![22, 2, 1, 2, 4, 6, 1, 20, 4, 1, 2, 1, 4, 2],
+        ),
+    ];
+    let mut files = seal(files.map(|(path, file)| (path.into(), file)).into());
+    let mut node = [0; 266];
+    node[8] = 0b11_1000;
+    let index: [&[u8]; 7] = [
+        &[11, 2, 3, 96, 2, 0, 8, 0, 1, 1, b'S', 3, 1, 2, 2],
+        &[1, 32, 2, 0, 5, 0, 3, 0],
+        &[22, 2, 1, 0, 0, 0, 3, 0, 0, 0],
+        &node,
+        &[2, 64, 6, 0, 8, 0, 0, 0, 2],
+        &files["msgs/2.blk"][120..],
+        &[0; 8],
+    ];
+    files.insert("msgs/index.db".into(), index.concat());
+    seal(files)
+}
+
+/// Does what a start does. Returns our streams and the reasons of refusals.
+fn start(disk: &SimulatedDisk) -> io::Result<(Vec<Directory>, String)> {
+    let mut directories = files::find_streams(disk, Trust::AfterSync)?;
+    let refused = import_all(disk, &mut directories, 1)?;
+    Ok((
+        directories,
+        refused.into_iter().map(|(_, reason)| reason).collect(),
+    ))
+}
+
+fn sequences(disk: &SimulatedDisk, directory: &Directory) -> Vec<u64> {
+    let names = files::open(disk, directory, Trust::AsTheyAre)
+        .unwrap()
+        .segments;
+    let entries = |name| {
+        files::list_segment(disk, directory, name, Trust::AsTheyAre)
+            .unwrap()
+            .listing
+            .entries
+    };
+    names
+        .into_iter()
+        .flat_map(entries)
+        .map(|entry| entry.sequence)
+        .collect()
+}
+
+fn imported(files: &Files) -> Vec<u64> {
+    let disk = store(files, 0);
+    let (directories, reasons) = start(&disk).unwrap();
+    assert_eq!(reasons, "");
+    sequences(&disk, &directories[0])
+}
+
+fn consumer(disk: &SimulatedDisk, directory: &Directory) -> SavedConsumer {
+    let mut found = files::open(disk, directory, Trust::AsTheyAre).unwrap();
+    let stored = found.journal.consumers.remove("c").unwrap();
+    SavedConsumer {
+        definition: found.consumers.remove(0),
+        position: stored.position,
+        unacknowledged: stored.unacknowledged,
+    }
+}
+
+fn archive(consumer: Option<&SavedConsumer>, messages: &[(u64, &str)], payload: &[u8]) -> Vec<u8> {
+    let state = StreamState {
+        last_seq: 8,
+        consumer_count: consumer.is_some().into(),
+        ..StreamState::default()
+    };
+    let mut writer = ArchiveWriter::new(&state, 1);
+    consumer.inspect(|consumer| writer.add_consumer("c", consumer));
+    for &(sequence, subject) in messages {
+        writer.add_message(Record {
+            sequence,
+            subject: subject.as_bytes(),
+            payload,
+            ..Record::default()
+        });
+    }
+    writer.finish();
+    writer.take(usize::MAX).into()
+}
+
+#[test]
+fn removals_come_from_any_index_and_from_tombstones() {
+    let mut files = sample();
+    assert_eq!(imported(&files), [2, 6, 7]);
+    files.insert("msgs/10.blk".into(), block(&[9, 7 | TOMBSTONE]));
+    files = seal(files);
+    assert_eq!(imported(&files), [2, 6, 9]);
+    files.get_mut("msgs/index.db").unwrap()[3] ^= 1;
+    assert_eq!(imported(&files), [1, 2, 3, 6, 9]);
+    files.insert(
+        "msgs/1.idx".into(),
+        [&[22, 1, 1, 32, 2, 0, 5, 0, 1][..], &[0; 8], &[1]].concat(),
+    );
+    assert_eq!(imported(&files), [2, 6, 9]);
+}
+
+#[test]
+fn compressed_block_is_imported() {
+    let mut files = sample();
+    let file = files.get_mut("msgs/2.blk").unwrap();
+    *file = [
+        b"cmp\x01\x80\x01",
+        &compress(&file[..120])[..],
+        &file[120..],
+    ]
+    .concat();
+    assert_eq!(imported(&files), [2, 6, 7]);
+}
+
+#[test]
+fn repeats_of_s2_are_expanded() {
+    let mut out = Vec::new();
+    assert!(s2::expand(&[20, 4, b'a', b'b', 1, 2, 1, 0, 21, 0, 2], &mut out).is_some());
+    assert_eq!(out, b"ab".repeat(10));
+    assert!(s2::expand(&[4, 1, 0], &mut Vec::new()).is_none());
+}
+
+#[test]
+fn damaged_record_costs_one_message_of_a_store_and_fails_an_archive() {
+    for at in (0..20).chain(22..32) {
+        let mut files = sample();
+        files.get_mut("msgs/2.blk").unwrap()[at] ^= 0x40;
+        assert_eq!(imported(&files), [2, 7], "{at}");
+        assert!(restore(&compress(&tar(&files))).is_err());
+    }
+}
+
+#[test]
+fn interrupted_import_starts_again_and_a_deleted_stream_stays_away() {
+    for (step, loses_power) in (0..).flat_map(|step| [(step, true), (step, false)]) {
+        let disk = store(&sample(), step);
+        let original = disk.files();
+        disk.plan(Fault::Kill, step);
+        let _ = start(&disk);
+        let was_killed = disk.is_killed();
+        if loses_power {
+            disk.lose_power();
+        }
+        disk.revive();
+        let [directory] = start(&disk).unwrap().0.try_into().unwrap();
+        assert_eq!(sequences(&disk, &directory), [2, 6, 7]);
+        directory.delete(&disk).unwrap();
+        disk.lose_unsynced();
+        assert!(start(&disk).unwrap().0.is_empty(), "{step}");
+        assert!(
+            disk.files()
+                .into_iter()
+                .filter(|(path, _)| !path.starts_with(ROOT))
+                .eq(original)
+        );
+        if !was_killed {
+            return assert!(step > 10);
+        }
+    }
+}
+
+#[test]
+fn import_on_a_full_disk_leaves_nothing_and_is_repeated() {
+    let disk = store(&sample(), 0);
+    disk.set_capacity(Some(disk.used_bytes() + 1024));
+    assert!(start(&disk).unwrap().1.contains("cannot import"));
+    assert!(disk.list(ROOT).unwrap().is_empty());
+    disk.set_capacity(None);
+    assert_eq!(start(&disk).unwrap().0.len(), 1);
+}
+
+#[test]
+fn refused_stream_is_named_with_its_reason() {
+    for (path, file, reason) in [
+        ("meta.key", "", "encrypted"),
+        (
+            "meta.inf",
+            r#"{"name":"S","allow_atomic":true}"#,
+            "allow_atomic",
+        ),
+        (
+            "obs/c/meta.inf",
+            r#"{"ack_policy":"flow_control"}"#,
+            "flow_control",
+        ),
+    ] {
+        let mut files = sample();
+        files.insert(path.into(), file.into());
+        let (directories, reasons) = start(&store(&seal(files), 0)).unwrap();
+        assert!(
+            directories.is_empty() && reasons.contains(reason),
+            "{reasons}"
+        );
+    }
+}
+
+#[test]
+fn consumer_keeps_its_state_through_both_archives() {
+    let (disk, directory) = restore(&compress(&tar(&sample()))).unwrap();
+    assert_eq!(sequences(&disk, &directory), [2, 6, 7]);
+    let old = consumer(&disk, &directory);
+    let (disk, directory) = restore(&archive(Some(&old), &[(2, "S"), (6, "S")], b"x")).unwrap();
+    assert_eq!(sequences(&disk, &directory), [2, 6]);
+    let open = Unacknowledged {
+        deliveries: 3,
+        consumer_sequence: 2,
+        due: 39 * SECOND,
+    };
+    for saved in [old, consumer(&disk, &directory)] {
+        assert_eq!(
+            (
+                saved.position.consumer_sequence,
+                saved.position.stream_sequence
+            ),
+            (4, 6)
+        );
+        assert_eq!(saved.unacknowledged, BTreeMap::from([(6, open)]));
+    }
+}
+
+/// `restore` asserts that nothing is left.
+#[test]
+fn bad_archives_are_refused() {
+    let kind = |archive: &[u8]| restore(archive).err().map(|error| error.kind());
+    let good = archive(None, &[(1, "S")], b"x");
+    assert_eq!(kind(&good), None);
+    let mut bad: Vec<_> = (0..good.len())
+        .map(|length| good[..length].to_vec())
+        .collect();
+    bad.push([&good[..14], &[!good[14]], &good[15..]].concat());
+    for second in [(1, "S"), (2, "a\r\nb"), (2, ""), (u64::MAX, "S")] {
+        bad.push(archive(None, &[(1, "S"), second], b""));
+    }
+    for path in ["../x", "/x", "errors.txt"] {
+        bad.push(compress(&tar(&sample()
+            .into_iter()
+            .chain([(path.into(), Vec::new())])
+            .collect())));
+    }
+    bad.push(compress(b"NATSARC1\xff\xff\xff\xff\xff\x7f\0\0\0\0"));
+    for archive in bad {
+        assert_eq!(kind(&archive), Some(ErrorKind::InvalidData), "{archive:?}");
+    }
+    assert_eq!(
+        kind(&archive(None, &[(1, "S")], &vec![0; 1 << 20])),
+        Some(ErrorKind::QuotaExceeded)
+    );
+}
