@@ -13,7 +13,7 @@ const PULL: &str = "PUB $JS.API.CONSUMER.MSG.NEXT.S.c r 0\r\n\r\n";
 
 #[test]
 fn messages_and_acknowledgements_survive_a_kill_and_a_stop() {
-    on_shards(&[1, 3], |driver, cores| {
+    on_shards(&[1, 4], |driver, cores| {
         let store = Store::new();
         let mut server = store.server(driver).cores(cores).start();
         fill(&mut login(&server, ""), &["one", "two"]);

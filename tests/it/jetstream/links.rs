@@ -7,7 +7,7 @@ use crate::support::{TIMEOUT, on_shards};
 
 #[test]
 fn forged_header_does_not_reach_another_account() {
-    on_shards(&[1, 3], |driver, cores| {
+    on_shards(&[1, 4], |driver, cores| {
         let store = Store::new();
         let server = store.server(driver).cores(cores).conf(ACCOUNTS).start();
         let mut owner = login(&server, "a");
@@ -37,7 +37,7 @@ fn forged_header_does_not_reach_another_account() {
 
 #[test]
 fn flood_of_many_times_max_pending_is_stored_completely_even_at_a_stop() {
-    on_shards(&[1, 3], |driver, cores| {
+    on_shards(&[1, 4], |driver, cores| {
         let store = Store::new();
         let mut server = store
             .server(driver)
@@ -65,7 +65,7 @@ fn flood_of_many_times_max_pending_is_stored_completely_even_at_a_stop() {
 
 #[test]
 fn request_sees_the_messages_before_it() {
-    on_shards(&[1, 3], |driver, cores| {
+    on_shards(&[1, 4], |driver, cores| {
         let store = Store::new();
         let server = store.server(driver).cores(cores).start();
         let (mut first, mut client) = (login(&server, ""), login(&server, ""));
