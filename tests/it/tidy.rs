@@ -210,10 +210,11 @@ fn has_word(text: &str, word: &str) -> bool {
 #[test]
 fn core_does_not_use_sockets_clocks_threads_or_files() {
     let mut findings = Vec::new();
-    for source in sources()
-        .iter()
-        .filter(|source| ["src/core/src/", "src/streams/src/"].iter().any(|folder| source.is_product_code_in(folder)))
-    {
+    for source in sources().iter().filter(|source| {
+        ["src/core/src/", "src/streams/src/"]
+            .iter()
+            .any(|folder| source.is_product_code_in(folder))
+    }) {
         for (number, line) in source.code() {
             for (name, alternative) in BANNED_IN_CORE {
                 if has_word(line, name) {

@@ -20,7 +20,7 @@ choices! {
     /// Which messages an acknowledgement covers.
     enum AckPolicy { None = "none", All = "all", Explicit = "explicit" }
     /// The pace of deliveries.
-    enum ReplayPolicy { Instant = "instant", Original = "original" }
+    enum ReplayPolicy { AtOnce = "instant", Original = "original" }
     /// Which pull requests are served.
     enum PriorityPolicy { None = "none", Overflow = "overflow", PinnedClient = "pinned_client" }
 }

@@ -52,6 +52,10 @@ impl Streams {
             .subject
             .strip_prefix(b"$JS.API.")
             .unwrap_or_default();
+        // An import of the API under a prefix also brings the puts to `<prefix>.$KV.…` here.
+        if !call.first().is_some_and(u8::is_ascii_uppercase) {
+            return;
+        }
         let (kind, request) =
             Request::parse(call, message.payload, self.shared.options().is_strict);
         let caller = Caller {
