@@ -378,7 +378,7 @@ impl Stream {
         {
             self.enforce_subject_limit(entry.subject).await?;
         }
-        if self.config.discard == Discard::Old && self.exceeds_limits() {
+        if self.must_discard() {
             self.enforce_limits().await?;
         }
         if record.flags.has(Flags::REMOVES) {

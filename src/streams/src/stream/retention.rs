@@ -2,7 +2,7 @@
 
 use super::lifetimes::Lifetimes;
 use super::{Failure, Stream, refuse_if};
-use crate::api::{ApiError, DeleteRequest, PurgeRequest, Retention};
+use crate::api::{ApiError, DeleteRequest, Discard, PurgeRequest, Retention};
 use crate::filter::Filter;
 use crate::format::{Entry, Flags};
 use crate::store::{Fault, SubjectId};
@@ -48,14 +48,16 @@ impl Stream {
         Ok(())
     }
 
+    /// Returns whether the oldest message must go, because the stream exceeds a limit.
     #[inline]
-    pub(super) fn exceeds_limits(&self) -> bool {
-        self.store.messages() > self.config.max_msgs as u64
-            || self.store.bytes() > self.config.max_bytes as u64
+    pub(super) fn must_discard(&self) -> bool {
+        self.config.discard == Discard::Old
+            && (self.store.messages() > self.config.max_msgs as u64
+                || self.store.bytes() > self.config.max_bytes as u64)
     }
 
     pub(super) async fn enforce_limits(&mut self) -> Result<(), Fault> {
-        while self.exceeds_limits()
+        while self.must_discard()
             && let Some(oldest) = self.store.first().await?
         {
             self.remove(&oldest, Cause::Limit).await;
