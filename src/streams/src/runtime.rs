@@ -77,8 +77,9 @@ impl<T: 'static> Job<T> {
 }
 
 /// Waits until `check` returns a value. It is called whenever the task is woken.
-pub(crate) async fn until<T>(mut check: impl FnMut() -> Option<T>) -> T {
-    poll_fn(|_| check().map_or(Poll::Pending, Poll::Ready)).await
+#[inline]
+pub(crate) fn until<T>(mut check: impl FnMut() -> Option<T>) -> impl Future<Output = T> {
+    poll_fn(move |_| check().map_or(Poll::Pending, Poll::Ready))
 }
 
 impl Runtime {
@@ -120,9 +121,10 @@ impl Runtime {
     }
 
     /// Charges work in units of about 10 ns, and lets other tasks run if the budget is spent.
-    pub(crate) async fn pace(&self, work: usize) {
+    #[inline]
+    pub(crate) fn pace(&self, work: usize) -> impl Future<Output = ()> {
         self.work.set(self.work.get() + work);
-        until(|| (!self.is_budget_spent()).then_some(())).await;
+        until(|| (!self.is_budget_spent()).then_some(()))
     }
 
     /// Returns a number above 0 that no earlier call has returned.

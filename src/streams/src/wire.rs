@@ -113,6 +113,9 @@ impl Message<'_> {
         if self.subject.is_empty() {
             return;
         }
+        out.reserve(
+            self.subject.len() + self.reply.len() + self.headers.len() + self.payload.len() + 32,
+        );
         if !self.headers.is_empty() {
             out.push(b'H');
         }

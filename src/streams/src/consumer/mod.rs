@@ -78,7 +78,7 @@ pub(crate) struct Consumers {
 fn set_subscriptions(id: ConsumerId, config: &ConsumerConfig, is_present: bool, gate: &mut Gate) {
     let subjects = [
         (Purpose::Pull, "$JS.API.CONSUMER.MSG.NEXT", ""),
-        (Purpose::Acknowledgement, "$JS.ACK", ".*.*.*.*.*"),
+        (Purpose::Acknowledgement, "$JS.ACK", ".>"),
         (Purpose::FlowControl, "$JS.FC", ".*"),
     ];
     for (purpose, start, end) in subjects

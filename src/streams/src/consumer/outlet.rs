@@ -5,6 +5,9 @@ use crate::gate::Gate;
 use crate::interface::LinkId;
 use crate::wire::{Headers, Message};
 
+/// Most bytes that are reserved ahead. The allocator maps larger blocks anew each time.
+const RESERVED_BYTES_MAX: usize = 120 << 10;
+
 /// Output of one consumer. Its link is opened with the first message.
 #[derive(Default)]
 pub(super) struct Outlet {
@@ -12,6 +15,8 @@ pub(super) struct Outlet {
     buffer: Vec<u8>,
     /// Highest stream sequence in the output so far.
     revealed: u64,
+    /// Length of the last output, which the next one probably has, too.
+    last_length: usize,
 }
 
 impl Outlet {
@@ -37,6 +42,9 @@ impl Outlet {
             self.flush(gate);
         }
         self.revealed = self.revealed.max(sequence);
+        if self.buffer.is_empty() {
+            self.buffer.reserve(self.last_length);
+        }
     }
 
     /// Notes that the gate has dropped all output that waited.
@@ -66,6 +74,7 @@ impl Outlet {
             let link = *self
                 .link
                 .get_or_insert_with(|| gate.links().open(gate.account().name(), true));
+            self.last_length = self.buffer.len().min(RESERVED_BYTES_MAX);
             gate.deliver(link, Some(std::mem::take(&mut self.buffer)), self.revealed);
         }
     }

@@ -25,11 +25,20 @@ pub(super) fn save_listing(
     }
 }
 
-/// Scans a segment and writes its index file.
-pub(crate) fn write_index(disk: &dyn Disk, directory: &Directory, name: SegmentName) {
-    if let Ok(listing) = read_file(disk, &directory.segment(name))
-        .and_then(|file| Listing::scan(&file, directory.salt()))
-    {
+/// Writes the index file of a segment, which is scanned unless its listing is `known`.
+pub(crate) fn write_index(
+    disk: &dyn Disk,
+    directory: &Directory,
+    name: SegmentName,
+    known: Option<Listing>,
+) {
+    let scan = || {
+        Listing::scan(
+            &read_file(disk, &directory.segment(name))?,
+            directory.salt(),
+        )
+    };
+    if let Ok(listing) = known.map_or_else(scan, Ok) {
         save_listing(disk, directory, name, &listing);
     }
 }

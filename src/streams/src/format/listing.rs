@@ -74,6 +74,21 @@ impl Listing {
         self.name_ends.len() as u32 - 1
     }
 
+    /// Lists entries whose subjects have the numbers of a store, which `name` resolves.
+    pub(crate) fn from_entries<'a>(
+        mut entries: Vec<Entry>,
+        name: impl Fn(u32) -> &'a [u8],
+    ) -> Self {
+        let (mut listing, mut numbers) = (Self::default(), AHashMap::new());
+        for entry in &mut entries {
+            entry.subject = *numbers
+                .entry(entry.subject)
+                .or_insert_with(|| listing.add_subject(name(entry.subject)));
+        }
+        listing.entries = entries;
+        listing
+    }
+
     /// Lists the valid records of a segment.
     pub(crate) fn scan(file: &[u8], salt: Salt) -> io::Result<Self> {
         let has_head = FileKind::Segment.check(file)?;

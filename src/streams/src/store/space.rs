@@ -16,7 +16,7 @@ const SEGMENTS_PER_JOB_MAX: usize = 8;
 
 /// Background work of a store.
 enum Work {
-    Index(Vec<SegmentName>),
+    Index(Vec<(SegmentName, Option<Listing>)>),
     Rewrite(Rewrite),
 }
 
@@ -211,7 +211,7 @@ impl Store {
             .filter(|segment| segment.is_sealed && !segment.is_indexed && !segment.is_sparse());
         let names = Vec::from_iter(unindexed.take(SEGMENTS_PER_JOB_MAX).map(|segment| {
             (segment.is_busy, segment.is_indexed) = (true, true);
-            segment.name
+            (segment.name, segment.listing(&self.subjects))
         }));
         (!names.is_empty()).then_some(Work::Index(names))
     }
@@ -234,9 +234,9 @@ impl Store {
         {
             self.space.job = Some(self.runtime.spawn(move |disk| match work {
                 Work::Index(names) => {
-                    names
-                        .into_iter()
-                        .for_each(|name| files::write_index(disk, &directory, name));
+                    names.into_iter().for_each(|(name, known)| {
+                        files::write_index(disk, &directory, name, known)
+                    });
                     Ok(None)
                 }
                 Work::Rewrite(rewrite) => {
