@@ -68,6 +68,8 @@ pub(crate) struct Caller {
     /// The value of the header `Nats-Request-Info`.
     pub(crate) client: Vec<u8>,
     pub(crate) body: Vec<u8>,
+    /// The purge of an account that this deletion is part of, with the account that has asked.
+    pub(crate) purge: Option<Rc<(Rc<Account>, Caller)>>,
 }
 
 impl Caller {
@@ -270,6 +272,18 @@ impl Account {
 
     /// Answers a request as soon as `pings` are confirmed, and publishes its audit.
     pub(crate) fn answer(&self, caller: &Caller, answer: Answer, pings: Vec<Ping>) {
+        if let Some(purge) = &caller.purge {
+            // The requester takes the first answer: an error, or the success of the last deletion.
+            if answer.is_err() || Rc::strong_count(purge) == 1 {
+                let (account, caller) = &**purge;
+                account.answer(
+                    caller,
+                    answer.and(caller.success(&serde_json::json!({ "initiated": true }))),
+                    pings,
+                );
+            }
+            return;
+        }
         // As in nats-server, reading a message is neither counted nor audited.
         let is_audited = caller.kind != "stream_msg_get" || answer.is_err();
         self.api_requests

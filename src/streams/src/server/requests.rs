@@ -33,6 +33,8 @@ enum Handler {
     /// The answer is known.
     Server(Value),
     Stream(TaskId),
+    /// The streams of this account delete themselves.
+    AllStreams(Rc<Account>),
     NewStream(Box<StreamConfig>),
     /// A new stream whose backup announces this many bytes.
     Restore(Box<StreamConfig>, u64),
@@ -64,6 +66,7 @@ impl Streams {
             subject: message.subject.into(),
             client: directives.request_info.into(),
             body: message.payload.into(),
+            purge: None,
         };
         let error = match request {
             _ if !api::is_level_supported(directives.required_level) => {
@@ -87,6 +90,20 @@ impl Streams {
                 return self.spawn_empty(account, *config, |stream| {
                     stream.start_restore(caller, bytes)
                 });
+            }
+            Ok(Handler::AllStreams(purged)) => {
+                let purge = Rc::new((account.clone(), caller));
+                for (name, listed) in purged.streams().iter() {
+                    let caller = Caller {
+                        purge: Some(purge.clone()),
+                        ..Caller::default()
+                    };
+                    self.tasks.send(
+                        listed.task,
+                        Command::Api(caller, Request::StreamDelete(name.clone())),
+                    );
+                }
+                return;
             }
             Ok(Handler::Stream(task)) => {
                 if let Some((mailbox, true)) = self.tasks.admit(task, None, false) {
@@ -139,19 +156,14 @@ impl Streams {
             Request::AccountPurge(name)
                 if account.name() == self.shared.options().system_account =>
             {
-                if let Some(purged) = self.accounts.find(name) {
-                    for (stream, listed) in purged.streams().iter() {
-                        let caller = Caller {
-                            kind: "stream_delete",
-                            ..Caller::default()
-                        };
-                        self.tasks.send(
-                            listed.task,
-                            Command::Api(caller, Request::StreamDelete(stream.clone())),
-                        );
-                    }
-                }
-                Ok(Handler::Server(json!({ "initiated": true })))
+                let purged = self
+                    .accounts
+                    .find(name)
+                    .filter(|purged| !purged.streams().is_empty());
+                Ok(purged.map_or(
+                    Handler::Server(json!({ "initiated": true })),
+                    Handler::AllStreams,
+                ))
             }
             Request::AccountPurge(_) => Err(ApiError::bad_request(
                 "only the system account may purge an account",
