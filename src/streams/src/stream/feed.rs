@@ -38,6 +38,8 @@ struct Feed {
     transforms: Vec<SubjectTransform>,
     /// Sequence in the origin of the last message that has been copied.
     position: u64,
+    /// Creation time of the origin that `position` belongs to, or 0 if that is unknown.
+    origin_created: u64,
     /// Id of the subscriptions for the current consumer.
     attempt: Option<u64>,
     consumer_sequence: u64,
@@ -97,7 +99,34 @@ impl Feed {
         (self.due, self.error) = (gate.now() + self.retry_delay, error);
     }
 
-    fn start(&mut self, gate: &Gate) {
+    /// Returns the key under which the journal has `origin_created`.
+    fn created_key(&self) -> String {
+        format!("{} created", self.key)
+    }
+
+    /// Starts a source from the beginning if its origin in the same account has been created anew.
+    /// Returns whether the journal must learn of the origin.
+    fn follow_origin(&mut self, gate: &Gate) -> bool {
+        let streams = gate.account().streams();
+        let origin = streams
+            .get(&self.source.name)
+            .filter(|_| self.source.external.is_none());
+        let Some(summary) = origin
+            .map(|listed| listed.summary.borrow())
+            .filter(|summary| summary.created > 0 && !summary.is_offline)
+        else {
+            return false;
+        };
+        let before = std::mem::replace(&mut self.origin_created, summary.created as u64);
+        // An origin that is restored from a backup has older messages, and keeps their sequences.
+        let is_restored = (1..summary.created).contains(&summary.state.first_ts.0);
+        if before != 0 && before != self.origin_created && !is_restored {
+            self.position = 0;
+        }
+        before != self.origin_created
+    }
+
+    fn start(&mut self, gate: &mut Gate) {
         self.stop(gate);
         let (source, id, name) = (
             &self.source,
@@ -159,7 +188,7 @@ impl Feed {
                 config.filter_subjects = filters.iter().map(|filter| (*filter).into()).collect()
             }
         }
-        let (reply, mut out) = (format!("$JSC.R.{name}"), Vec::new());
+        let reply = format!("$JSC.R.{name}");
         for (subject, route) in [&config.deliver_subject, &reply]
             .into_iter()
             .zip(Self::routes(id, gate))
@@ -173,8 +202,7 @@ impl Feed {
             headers: b"",
             payload: body.as_bytes(),
         }
-        .publish(&mut out);
-        gate.links().send(gate.control(), out);
+        .publish(gate.events());
         (self.attempt, self.consumer_sequence, self.due) = (Some(id), 0, gate.now() + SILENCE_MAX);
     }
 
@@ -290,6 +318,9 @@ impl Feeds {
         self.stop(gate);
         self.former.clone_from(positions);
         for feed in &mut self.feeds {
+            feed.origin_created = self.former.remove(&feed.created_key()).unwrap_or(0);
+        }
+        for feed in &mut self.feeds {
             // The copies of nats-server 2.9 name only their origin.
             let origin = feed.key.split(' ').next().unwrap_or_default();
             let position = self.former.remove(&feed.key);
@@ -310,6 +341,9 @@ impl Feeds {
         positions
             .chain(&self.former)
             .for_each(|(key, position)| batch.source(key, *position));
+        for feed in self.feeds.iter().filter(|feed| !feed.is_mirror) {
+            batch.source(&feed.created_key(), feed.origin_created);
+        }
     }
 
     pub(super) fn next_timer(&self) -> Nanos {
@@ -321,13 +355,18 @@ impl Feeds {
     }
 
     /// Creates the consumers that are due. `last` is the last sequence of the own stream.
-    pub(super) fn run_timers(&mut self, last: u64, gate: &mut Gate) {
-        for feed in self.feeds.iter_mut().filter(|feed| feed.due <= gate.now()) {
+    /// Returns whether the requests must wait for the journal.
+    pub(super) fn run_timers(&mut self, last: u64, gate: &mut Gate) -> bool {
+        let (now, mut has_new_origin) = (gate.now(), false);
+        for feed in self.feeds.iter_mut().filter(|feed| feed.due <= now) {
             if feed.is_mirror {
                 feed.position = last;
+            } else {
+                has_new_origin |= feed.follow_origin(gate);
             }
             feed.start(gate);
         }
+        has_new_origin
     }
 
     /// Handles the answer to the creation of a consumer.

@@ -347,7 +347,12 @@ impl Stream {
                 }
             }
             Purpose::Feed => return self.copy(route.id, message).await,
-            Purpose::FeedAnswer => self.feeds.handle_answer(route.id, message, &mut self.gate),
+            Purpose::FeedAnswer => {
+                self.feeds.handle_answer(route.id, message, &mut self.gate);
+                // The origin may have come or gone, and with it its direct gets.
+                self.subscriptions
+                    .update(Some(&self.config), &mut self.gate);
+            }
             Purpose::Snapshot => self.confirm_chunk(route.id, message),
             Purpose::Restore => Box::pin(self.receive_chunk(message)).await,
             Purpose::Api => {}
@@ -414,7 +419,9 @@ impl Stream {
             self.interest_check_at = NEVER;
             Box::pin(self.remove_unneeded()).await?;
         }
-        self.feeds.run_timers(self.store.last(), &mut self.gate);
+        if self.feeds.run_timers(self.store.last(), &mut self.gate) {
+            self.demand_journal();
+        }
         self.consumers.wake_waiting(now);
         loop {
             let (consumers, mut context) = self.with_consumers();

@@ -31,10 +31,11 @@ impl Subscriptions {
                     .map(|subject| (link, subject.clone(), "")),
             );
             // An origin in the same account answers by itself, and is never behind.
-            let mirrored = config
-                .mirror
-                .iter()
-                .filter(|mirror| config.mirror_direct && mirror.external.is_some());
+            let mirrored = config.mirror.iter().filter(|mirror| {
+                config.mirror_direct
+                    && (mirror.external.is_some()
+                        || !gate.account().streams().contains_key(&mirror.name))
+            });
             for name in mirrored
                 .map(|mirror| &mirror.name)
                 .chain(config.allow_direct.then_some(&config.name))
