@@ -352,6 +352,7 @@ def streams_show_their_size_and_consumers_their_backlog(browser: Browser, progra
     with (
         tempfile.TemporaryDirectory() as store,
         configured(program, f'jetstream {{ store_dir: "{store}" }}') as server,
+        Client(server, "watcher"),
         opened(browser, server) as page,
     ):
         expect(page.locator("#streams")).to_contain_text("There is no stream")

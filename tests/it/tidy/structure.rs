@@ -7,9 +7,10 @@ use std::path::Path;
 use super::{TextFile, assert_no_findings, sources};
 
 /// For each workspace package, its source folder and the file that documents its module layers.
-const PACKAGES: [(&str, &str); 5] = [
+const PACKAGES: [(&str, &str); 6] = [
     ("src/", "src/lib.rs"),
     ("src/core/src/", "src/core/src/lib.rs"),
+    ("src/streams/src/", "src/streams/src/lib.rs"),
     ("shards/src/", "shards/src/lib.rs"),
     ("perf/src/", "perf/src/main.rs"),
     ("tests/sim/src/", "tests/sim/src/lib.rs"),
@@ -46,6 +47,7 @@ const HOMES: &[(&str, &[&str])] = &[
     (
         "ahash",
         &[
+            "src/streams/src/",
             "src/core/src/engine/imports/",
             "src/core/src/interest/",
             "src/core/src/permissions",
@@ -79,7 +81,12 @@ const HOMES: &[(&str, &[&str])] = &[
     ),
     (
         "data_encoding",
-        &["src/websocket/upgrade.rs", "src/auth/", "src/http/"],
+        &[
+            "src/streams/src/",
+            "src/websocket/upgrade.rs",
+            "src/auth/",
+            "src/http/",
+        ],
     ),
     ("env_logger", &["src/logging/"]),
     (
@@ -90,7 +97,11 @@ const HOMES: &[(&str, &[&str])] = &[
     ("glommio", &["shards/src/driver/executor.rs"]),
     (
         "hashbrown",
-        &["src/core/src/interest/", "src/core/src/permissions"],
+        &[
+            "src/streams/src/",
+            "src/core/src/interest/",
+            "src/core/src/permissions",
+        ],
     ),
     ("hdrhistogram", &["perf/src/loads/", "perf/src/report.rs"]),
     ("httparse", &["src/http/"]),
@@ -100,7 +111,7 @@ const HOMES: &[(&str, &[&str])] = &[
         &["shards/src/driver/kernel_ring.rs", "shards/src/probe.rs"],
     ),
     ("libc", &["shards/src/"]),
-    ("memchr", &["src/core/src/"]),
+    ("memchr", &["src/streams/src/", "src/core/src/"]),
     ("rustls", &["src/tls/", "perf/src/wire/tls/"]),
     ("rustls_native_certs", &["src/tls/"]),
     ("signal_hook", &["src/run/signals.rs"]),
