@@ -177,7 +177,7 @@ impl Consumer {
     ) -> Result<(), Fault> {
         let filter = Filter::new(config.filters());
         if filter != *self.filter() {
-            // The stream reports removals by the filter, so messages outside of it cannot stay open.
+            // The stream reports removals by the filter, so messages outside it cannot stay open.
             for (sequence, _) in self.ledger.unacknowledged().collect::<Vec<_>>() {
                 let entry = context.store.entry(sequence).await?;
                 if !entry.is_some_and(|entry| {

@@ -221,7 +221,7 @@ impl Streams {
         self.reopen_at = self.reopen_at.min(self.shared.runtime().now() + SECOND);
     }
 
-    /// Lets the consumers ask again if subscriptions have changed. Returns the time of the next call.
+    /// Lets the consumers ask again if subscriptions have changed. Returns when to call again.
     fn check_interest(&mut self, now: Nanos) -> Nanos {
         let (version, (checked, next_at)) =
             (self.shared.links().interest_version(), self.interest_check);

@@ -106,7 +106,7 @@ impl Tasks {
     }
 
     /// Wakes a task for new input, which arrives on `pausable` if that is a link for files. Returns
-    /// its mailbox, and whether that has room. With `is_overflow`, a stream that is behind has none.
+    /// its mailbox, and whether that has room. With `is_overflow`, a stream that lags has none.
     #[inline]
     pub(super) fn admit(
         &mut self,

@@ -41,6 +41,31 @@ impl Stream {
             return Ok(self.consumer_info(id).await);
         }
         refuse_if(action == Action::Update, ApiError::CONSUMER_DOES_NOT_EXIST)?;
+        self.check_room_for(&config)?;
+        self.check_consumer_changeable(&config)?;
+        while config.name.is_empty() || self.consumers.find(&config.name).is_some() {
+            config.name = self.runtime.random_name(8);
+        }
+        if !config.direct {
+            self.gate.advise_of(&config.name, ConsumerEvent::Created);
+        }
+        if config.pause_end() > self.runtime.now() {
+            self.gate
+                .advise_of(&config.name, ConsumerEvent::Pause(config.pause_end()));
+        }
+        let definition = ConsumerDefinition {
+            created: self.runtime.now(),
+            config,
+        };
+        let consumer = Consumer::new(definition, None, &mut self.with_consumers().1).await?;
+        let id = self.consumers.insert(consumer, &mut self.gate);
+        self.store_definition(id);
+        Ok(self.consumer_info(id).await)
+    }
+
+    /// Checks that the limits and the retention policy allow a further consumer.
+    fn check_room_for(&self, config: &ConsumerConfig) -> Result<(), Failure> {
+        let server = self.account.shared().options().limits;
         let limits = [
             self.config.max_consumers.try_into().ok(),
             self.account.limits().max_consumers,
@@ -75,27 +100,9 @@ impl Stream {
                 count > 0 && config.filters().is_empty(),
                 ApiError::WORK_QUEUE_UNFILTERED,
             )?;
-            self.check_partition(&config)?;
+            self.check_partition(config)?;
         }
-        self.check_consumer_changeable(&config)?;
-        while config.name.is_empty() || self.consumers.find(&config.name).is_some() {
-            config.name = self.runtime.random_name(8);
-        }
-        if !config.direct {
-            self.gate.advise_of(&config.name, ConsumerEvent::Created);
-        }
-        if config.pause_end() > self.runtime.now() {
-            self.gate
-                .advise_of(&config.name, ConsumerEvent::Pause(config.pause_end()));
-        }
-        let definition = ConsumerDefinition {
-            created: self.runtime.now(),
-            config,
-        };
-        let consumer = Consumer::new(definition, None, &mut self.with_consumers().1).await?;
-        let id = self.consumers.insert(consumer, &mut self.gate);
-        self.store_definition(id);
-        Ok(self.consumer_info(id).await)
+        Ok(())
     }
 
     fn check_consumer_changeable(&self, config: &ConsumerConfig) -> Result<(), ApiError> {

@@ -166,17 +166,7 @@ impl Feed {
             direct: true,
             ..ConsumerConfig::default()
         };
-        match (self.position, source.opt_start_seq) {
-            (0, 0) if source.opt_start_time.is_none() => {}
-            (0, 0) => {
-                (config.deliver_policy, config.opt_start_time) =
-                    (DeliverPolicy::ByStartTime, source.opt_start_time)
-            }
-            (last, first) => {
-                (config.deliver_policy, config.opt_start_seq) =
-                    (DeliverPolicy::ByStartSequence, first.max(last + 1))
-            }
-        }
+        self.set_start(&mut config);
         // An export can restrict the filter, because it is a part of the subject.
         let mut subject = format!("{api}.CONSUMER.CREATE.{}", source.name);
         match source.filters()[..] {
@@ -204,6 +194,22 @@ impl Feed {
         }
         .publish(gate.events());
         (self.attempt, self.consumer_sequence, self.due) = (Some(id), 0, gate.now() + SILENCE_MAX);
+    }
+
+    /// Lets a new consumer begin after the last copied message, or at the configured start.
+    fn set_start(&self, config: &mut ConsumerConfig) {
+        let source = &self.source;
+        match (self.position, source.opt_start_seq) {
+            (0, 0) if source.opt_start_time.is_none() => {}
+            (0, 0) => {
+                (config.deliver_policy, config.opt_start_time) =
+                    (DeliverPolicy::ByStartTime, source.opt_start_time)
+            }
+            (last, first) => {
+                (config.deliver_policy, config.opt_start_seq) =
+                    (DeliverPolicy::ByStartSequence, first.max(last + 1))
+            }
+        }
     }
 
     /// Handles a message of the consumer. Returns the sequence and time of one that must be copied.

@@ -179,26 +179,9 @@ impl Consumer {
         scratch: &mut Scratch,
     ) -> usize {
         let (config, reply, now) = (&self.definition.config, &mut scratch.reply, gate.now());
-        let pending = self.cursor.remaining() - u64::from(deliveries == 1);
-        reply.truncate(scratch.reply_start);
-        for number in [
-            deliveries,
-            record.sequence,
-            self.ledger.position().consumer_sequence + 1,
-            record.time as u64,
-            pending,
-        ] {
-            reply.push(b'.');
-            put_number(reply, number);
-        }
-        let (
-            Record {
-                mut headers,
-                mut payload,
-                ..
-            },
-            [first_buffer, second_buffer],
-        ) = (record, &mut scratch.headers);
+        self.write_reply(&record, deliveries, reply, scratch.reply_start);
+        let (mut headers, mut payload) = (record.headers, record.payload);
+        let [first_buffer, second_buffer] = &mut scratch.headers;
         if config.headers_only {
             headers = Headers::copy(first_buffer, headers, &[])
                 .number("Msg-Size", payload.len() as u64)
@@ -251,5 +234,22 @@ impl Consumer {
         }
         (self.delivered_at, self.delivered_time) = (now, record.time);
         self.outlet.buffer().len() - start
+    }
+
+    /// Writes the numbers of an acknowledgement subject after the first `start` bytes of `reply`.
+    #[inline]
+    fn write_reply(&self, record: &Record, deliveries: u64, reply: &mut Vec<u8>, start: usize) {
+        let pending = self.cursor.remaining() - u64::from(deliveries == 1);
+        reply.truncate(start);
+        for number in [
+            deliveries,
+            record.sequence,
+            self.ledger.position().consumer_sequence + 1,
+            record.time as u64,
+            pending,
+        ] {
+            reply.push(b'.');
+            put_number(reply, number);
+        }
     }
 }
