@@ -243,7 +243,14 @@ impl Survey {
             });
             result.map(drop)
         })?;
-        let (damaged, missing) = (self.damaged_blocks, index.messages.saturating_sub(count));
+        let missing = index.messages.saturating_sub(count);
+        self.add_warnings(&mut content, is_current, refused, missing);
+        Ok(content)
+    }
+
+    /// Reports an index that is not current, and what the copy lacks.
+    fn add_warnings(&self, content: &mut Content, is_current: bool, refused: u64, missing: u64) {
+        let damaged = self.damaged_blocks;
         let warnings = [
             (
                 !is_current,
@@ -267,7 +274,6 @@ impl Survey {
                 .into_iter()
                 .filter_map(|(holds, text)| holds.then_some(text)),
         );
-        Ok(content)
     }
 
     fn add_consumer(

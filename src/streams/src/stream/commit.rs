@@ -295,20 +295,8 @@ impl Stream {
             .journal
             .as_ref()
             .is_some_and(|write| write.offset == 0);
-        if let Some(interval) = interval.filter(|_| !frees_space && !is_snapshot && !is_sync_due) {
-            commit.is_synced = false;
-            let (_, paths) = self
-                .committer
-                .unsynced
-                .get_or_insert((now.saturating_add(interval), BTreeSet::new()));
-            paths.extend(commit.writes.iter().map(|write| write.path.clone()));
-        } else {
-            commit.unsynced = self
-                .committer
-                .unsynced
-                .take()
-                .map(|(_, paths)| Vec::from_iter(paths));
-        }
+        let interval = interval.filter(|_| !frees_space && !is_snapshot && !is_sync_due);
+        self.plan_sync(&mut commit, interval);
         if promised.is_some() {
             self.gate.begin_commit(self.store.last());
         }
@@ -328,6 +316,25 @@ impl Stream {
             promised,
             bytes,
         });
+    }
+
+    /// Postpones the sync of a commit by up to `interval`, or adds the postponed syncs to it.
+    fn plan_sync(&mut self, commit: &mut Commit, interval: Option<Nanos>) {
+        let now = self.runtime.now();
+        if let Some(interval) = interval {
+            commit.is_synced = false;
+            let (_, paths) = self
+                .committer
+                .unsynced
+                .get_or_insert((now.saturating_add(interval), BTreeSet::new()));
+            paths.extend(commit.writes.iter().map(|write| write.path.clone()));
+        } else {
+            commit.unsynced = self
+                .committer
+                .unsynced
+                .take()
+                .map(|(_, paths)| Vec::from_iter(paths));
+        }
     }
 
     /// Returns all changes that the journal lacks, or a snapshot of the whole state.

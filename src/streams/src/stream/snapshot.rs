@@ -112,17 +112,8 @@ impl Stream {
             state.consumer_count = 0;
         }
         let mut writer = ArchiveWriter::new(&state, now);
-        for consumer in self.consumers.visible().filter(|_| !request.no_consumers) {
-            let (position, unacknowledged) = consumer.progress();
-            self.runtime.pace(300 + 30 * unacknowledged.len()).await;
-            writer.add_consumer(
-                &consumer.config().name,
-                &SavedConsumer {
-                    definition: consumer.definition().clone(),
-                    position,
-                    unacknowledged,
-                },
-            );
+        if !request.no_consumers {
+            self.archive_consumers(&mut writer).await;
         }
         let size = |wanted: i64, default, max| {
             if wanted == 0 {
@@ -173,6 +164,21 @@ impl Stream {
             state: &state,
         });
         Ok(json!({ "config": *self.config, "state": state }))
+    }
+
+    async fn archive_consumers(&self, writer: &mut ArchiveWriter) {
+        for consumer in self.consumers.visible() {
+            let (position, unacknowledged) = consumer.progress();
+            self.runtime.pace(300 + 30 * unacknowledged.len()).await;
+            writer.add_consumer(
+                &consumer.config().name,
+                &SavedConsumer {
+                    definition: consumer.definition().clone(),
+                    position,
+                    unacknowledged,
+                },
+            );
+        }
     }
 
     /// Handles the answer to a chunk.
