@@ -24,6 +24,10 @@ const ROUNDS_MAX: u32 = 16;
 /// Time in which the client of a backup or restore must make its next move.
 pub(super) const PATIENCE: Nanos = 10 * SECOND;
 
+/// Time after which a subscription with wildcards starts a backup, too. That for the responses of
+/// the `nats` command also matches the chunks, but drops them.
+const WILDCARD_DELAY: Nanos = 2 * SECOND;
+
 /// Time between two looks at something that wakes no task.
 pub(super) const POLL_PERIOD: Nanos = 10 * MILLISECOND;
 
@@ -62,13 +66,18 @@ impl Snapshot {
 
     /// Returns whether the client has subscribed, which it may do after the response.
     fn has_receiver(&mut self, gate: &Gate) -> bool {
+        let receivers = if gate.now() - self.started < WILDCARD_DELAY {
+            Receivers::Literal
+        } else {
+            Receivers::Any
+        };
         match self.question.as_ref().and_then(|question| question.get()) {
             Some((true, _)) => self.question = None,
             Some(_) if self.timer <= gate.now() => {
                 self.question = Some(gate.links().ask(
                     self.link,
                     self.subject.as_bytes(),
-                    Receivers::Any,
+                    receivers,
                 ))
             }
             _ => {}
@@ -143,7 +152,7 @@ impl Stream {
         self.snapshots.push(Snapshot {
             client: client.into(),
             started: now,
-            question: Some(links.ask(link, subject.as_bytes(), Receivers::Any)),
+            question: Some(links.ask(link, subject.as_bytes(), Receivers::Literal)),
             link,
             subject,
             reply,
