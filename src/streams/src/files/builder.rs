@@ -108,6 +108,12 @@ impl<'a> Builder<'a> {
         );
     }
 
+    /// Notes how far a source was copied, because its last copies may have been removed.
+    pub(crate) fn add_source(&mut self, key: &str, sequence: u64) {
+        let known = self.sources.entry(key.to_owned()).or_default();
+        *known = sequence.max(*known);
+    }
+
     fn write_file(&self, path: &str, data: &[u8]) -> io::Result<()> {
         self.disk.create(path)?;
         self.disk.write(path, 0, data)?;

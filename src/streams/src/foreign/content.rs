@@ -27,6 +27,8 @@ pub(crate) struct Content {
     pub(crate) last_sequence: u64,
     pub(crate) last_time: Nanos,
     pub(crate) consumers: BTreeMap<String, SavedConsumer>,
+    /// The last copied sequence of each source, if a file has it.
+    pub(super) sources: Vec<(String, u64)>,
     /// How the result may differ from the original.
     pub(crate) warnings: Vec<String>,
 }

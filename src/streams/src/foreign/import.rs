@@ -55,6 +55,9 @@ pub(super) fn build(
             &saved.unacknowledged,
         );
     }
+    for (key, sequence) in &content.sources {
+        builder.add_source(key, *sequence);
+    }
     let unused = definition.config.first_seq.saturating_sub(1);
     let last = if content.last_sequence == 0 {
         unused

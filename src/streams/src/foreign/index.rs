@@ -178,3 +178,19 @@ impl Index {
             })
     }
 }
+
+/// Reads `sources.db`, which has the key and the last copied sequence of each source.
+pub(super) fn read_sources(file: &mut dyn Read) -> io::Result<Vec<(String, u64)>> {
+    let (mut file, mut key, mut sources) = (file.take(1 << 20), Vec::new(), Vec::new());
+    ensure(file.array()? == [1], "unknown version")?;
+    let count = u64::from_le_bytes(file.array()?);
+    file.pass(8)?;
+    for _ in 0..count {
+        let length = file.unsigned()?;
+        file.load(length, u64::MAX, &mut key)?;
+        let [sequence, identity_length] = file.numbers()?;
+        file.pass(identity_length)?;
+        sources.push((String::from_utf8_lossy(&key).into(), sequence & NUMBER_MAX));
+    }
+    Ok(sources)
+}

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 
 use super::block::{Block, ERASED, TOMBSTONE};
 use super::content::{CONSUMERS_BYTES_MAX, Content, NUMBER_MAX, Sink, State, check_message};
-use super::index::{Bitmap, Index};
+use super::index::{Bitmap, Index, read_sources};
 use super::input::{Input, ensure, hasher, invalid};
 use super::tree::Visitor;
 use crate::api::{StreamConfig, Time};
@@ -75,6 +75,7 @@ pub(super) struct Survey {
     /// The indexes of single blocks, which count only without `index`.
     old_index: Index,
     tombstones: Bitmap,
+    sources: Vec<(String, u64)>,
     /// Highest sequence of any record, and its time.
     last: (u64, Nanos),
     /// Number and last hash of the last block.
@@ -132,6 +133,9 @@ impl Survey {
         } else if let Some(number) = number_of(path, ".idx").filter(|_| length > 0) {
             let result = self.old_index.read_part(number, file);
             return self.tolerate(result).map(drop);
+        } else if matches!(path, "sources.db" | "msgs/sources.db") {
+            self.sources = self.tolerate(read_sources(file))?.unwrap_or_default();
+            return Ok(());
         } else if path == "msgs/index.db" {
             self.index = self.tolerate(Index::read(&self.name, file, length))?;
             return Ok(());
@@ -208,6 +212,7 @@ impl Survey {
         let mut content = Content {
             last_sequence,
             last_time: time.clamp(0, NUMBER_MAX.cast_signed()),
+            sources: self.sources.clone(),
             ..Content::default()
         };
         for (name, meta) in self

@@ -140,6 +140,18 @@ fn removals_come_from_any_index_and_from_tombstones() {
 }
 
 #[test]
+fn source_goes_on_after_its_removed_copies() {
+    let mut files = sample();
+    files.insert(
+        "sources.db".into(),
+        [&[1, 1][..], &[0; 15], b"\x05O > >\x09\x01x"].concat(),
+    );
+    let disk = store(&files, 0);
+    let found = files::open(&disk, &start(&disk).unwrap().0[0], Trust::AsTheyAre).unwrap();
+    assert_eq!(found.journal.sources["O > >"], 9);
+}
+
+#[test]
 fn compressed_block_is_imported() {
     let mut files = sample();
     let file = files.get_mut("msgs/2.blk").unwrap();

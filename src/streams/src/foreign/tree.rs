@@ -33,7 +33,10 @@ pub(super) fn walk_directory(disk: &dyn Disk, root: &str, visit: Visitor) -> io:
         !top.iter().any(|name| name == "meta.key"),
         "it is encrypted, so move it by a backup",
     )?;
-    for name in top.iter().filter(|name| name.starts_with("meta.")) {
+    for name in top
+        .iter()
+        .filter(|name| name.starts_with("meta.") || *name == "sources.db")
+    {
         file(name, name)?;
     }
     // A purge that was interrupted counts as done once its new block exists.
