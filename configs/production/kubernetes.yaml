@@ -59,8 +59,9 @@ spec:
             limits: {cpu: "4", memory: 2Gi}
           readinessProbe:
             httpGet: {path: /healthz, port: 8222, scheme: HTTPS}
+          # With this parameter, a server that is still loading streams counts as alive.
           livenessProbe:
-            httpGet: {path: /healthz, port: 8222, scheme: HTTPS}
+            httpGet: {path: "/healthz?js-enabled-only=true", port: 8222, scheme: HTTPS}
             failureThreshold: 6
           # The hook starts the lame duck mode, and has to wait: SIGTERM follows as soon as it returns.
           lifecycle:
