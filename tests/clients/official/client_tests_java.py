@@ -82,8 +82,11 @@ ping_interval: "500ms"
 ping_max: 1000
 """
 
-# Program that the tests start as nats-server.
+# Program that the tests start as nats-server. They run several servers at once without a store_dir,
+# and gnatsd does not share its folder. The second argument is the port or the configuration file.
 PROGRAM = """#!/bin/sh
+export TMPDIR="$TMPDIR/store-$(basename -- "$2")"
+mkdir -p "$TMPDIR"
 case "$1" in
     --config) cat {defaults} >>"$2" ;;
     *) set -- --config {defaults} "$@" ;;
