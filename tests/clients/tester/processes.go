@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -179,10 +180,23 @@ func (n *node) configuration() string {
 func (n *node) write(plan *backend.NodePlan) error {
 	config := backend.File{
 		Path: filepath.Join(plan.Dir, "server.conf"),
-		Data: plan.Config,
+		Data: withDefaultUser(plan),
 		Mode: 0o600,
 	}
 	return writeFiles(n.folder, append(plan.Files, config))
+}
+
+// withDefaultUser returns the configuration of a server. TestJetStreamManagement logs in as a user
+// without a password, which gnatsd allows only for the no_auth_user.
+func withDefaultUser(plan *backend.NodePlan) []byte {
+	text := bytes.Clone(plan.Config)
+	for _, file := range plan.Files {
+		text = append(text, file.Data...)
+	}
+	if bytes.Contains(text, []byte(`{ user: "foo" }`)) && !bytes.Contains(text, []byte("no_auth_user:")) {
+		return append([]byte("no_auth_user: foo\n"), plan.Config...)
+	}
+	return plan.Config
 }
 
 // start starts the process.

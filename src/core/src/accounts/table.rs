@@ -113,10 +113,12 @@ impl Accounts {
         let system = self.system.as_ref().filter(|_| subject.starts_with(b"$"));
         let built_in = system.and_then(|(_, imports)| imports.find(account.role, subject));
         // The error for an account without JetStream must not precede the answer of an exporter.
+        // With an import of INFO, libraries expect no responder for calls without an import.
+        let imports = |subject: &[u8]| account.services.matching(subject).next().is_some();
         let built_in = built_in.filter(|_| {
             account.role != Role::Refused
                 || !subject.starts_with(b"$JS.")
-                || account.services.matching(subject).next().is_none()
+                || !(imports(subject) || imports(b"$JS.API.INFO"))
         });
         account.services.matching(subject).chain(built_in)
     }

@@ -1,6 +1,6 @@
 //! Checks for the mirror and the sources of a stream.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use super::error::{ApiError, refuse};
 use super::names::{
@@ -155,14 +155,18 @@ impl StreamConfig {
         Ok(())
     }
 
-    /// Returns whether this stream copies from one that copies its own subjects back.
+    /// Returns whether this stream copies from one that copies its own subjects back. As in
+    /// nats-server, a second way to an origin counts too, because it would copy each message twice.
     fn has_cycle(&self, lookup: Lookup) -> bool {
-        let (mut waiting, mut seen) = (vec![self], BTreeSet::new());
-        while let Some(config) = waiting.pop() {
+        let (mut waiting, mut seen) = (VecDeque::from([self]), BTreeSet::new());
+        while let Some(config) = waiting.pop_front() {
+            if !seen.insert(&config.name) {
+                continue;
+            }
             for source in config.origins().filter(|source| source.external.is_none()) {
                 let filter = &source.filter_subject;
-                if source.name != self.name {
-                    waiting.extend(lookup(&source.name).filter(|_| seen.insert(&source.name)));
+                if !seen.contains(&source.name) {
+                    waiting.extend(lookup(&source.name));
                 } else if config.mirror.is_some()
                     || filter.is_empty()
                     || config.subjects.iter().any(|own| overlaps(own, filter))
