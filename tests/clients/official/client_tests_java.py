@@ -29,6 +29,7 @@ RESOURCES = FOLDER / "src/test/resources"
 # Features that this server does not have, with a regular expression for the names of their tests.
 LEFT_OUT = {
     "JetStream in a cluster": "JsCluster",
+    "atomic batches": "StreamConfigurationTests#testRoundTrip$",
     "leaf nodes": "#test(ObjectStoreDomains|KeyValueMirrorCrossDomains)$",
     "accounts and JWT": "JWT|Jwt|AuthTests#test(CloseOnReconnectWithSameError|ReconnectAfter|ReconnectWithAuth|"
                         "ThatAuthErrorIsCleared)|testForceReconnectWithAccount",
@@ -42,6 +43,7 @@ CLUSTER = "#test(ReconnectNoIPTLSConnection|ForceReconnect(WithAccount|QueueBeha
 
 # Tests that fail, with the reason.
 KNOWN_FAILURES = {
+    "impl.JetStreamManagementTests#testUpdateStreamInvalids": "max_consumers can change, as since nats-server 2.12.5",
     "client.ConnectTests#testConnectWithHappyEyeballsShortCircuitCoverage": "the test needs the internet",
     "client.PublishTests#testThrowsIfTooBig": "the test expects a reset, but the server closes the connection in order",
     "impl.ReconnectTests#testSocketDataPortTimeout": "the test needs fewer PINGs than a server sends with DEFAULTS",
@@ -84,11 +86,12 @@ ping_max: 1000
 
 # Program that the tests start as nats-server. They run several servers at once without a store_dir,
 # and gnatsd does not share its folder. The second argument is the port or the configuration file.
+# No test uses the user `serviceuonly`, whom gnatsd refuses for having no password.
 PROGRAM = """#!/bin/sh
 export TMPDIR="$TMPDIR/store-$(basename -- "$2")"
 mkdir -p "$TMPDIR"
 case "$1" in
-    --config) cat {defaults} >>"$2" ;;
+    --config) sed -i /serviceuonly/d "$2"; cat {defaults} >>"$2" ;;
     *) set -- --config {defaults} "$@" ;;
 esac
 exec {server} "$@"

@@ -27,11 +27,12 @@ impl Stream {
             ..
         } = request;
         let server = self.account.shared().options().limits;
+        let may_repeat = action != Action::Create || !self.needs_default_threshold(&config);
         config.check(pedantic, &server, &self.account.limits(), &self.config)?;
         if let Some(id) = self.consumers.find(&config.name) {
             let old = self.consumer_info(id).await;
             config.set_pause(old.config.pause_until);
-            if config == *self.consumers.get(id).config() {
+            if may_repeat && config == *self.consumers.get(id).config() {
                 return Ok(old);
             }
             refuse_if(action == Action::Create, ApiError::CONSUMER_EXISTS)?;
@@ -103,6 +104,13 @@ impl Stream {
             self.check_partition(config)?;
         }
         Ok(())
+    }
+
+    /// Returns whether the server chooses `inactive_threshold`. nats-server refuses to create such
+    /// a consumer twice, and nats.java expects that.
+    fn needs_default_threshold(&self, config: &ConsumerConfig) -> bool {
+        let inherited = self.config.consumer_limits.inactive_threshold;
+        config.durable_name.is_empty() && config.inactive_threshold <= 0 && inherited <= 0
     }
 
     fn check_consumer_changeable(&self, config: &ConsumerConfig) -> Result<(), ApiError> {

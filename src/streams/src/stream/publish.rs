@@ -416,9 +416,13 @@ impl Stream {
             return Ok(());
         }
         let directives = Directives::parse(record.headers);
-        let own = directives
-            .rolls_up_subject()
-            .then(|| Filter::literal(record.subject));
+        // As in nats-server, a client's rollup with wildcards removes all that match. The rollup of
+        // a marker or of a schedule replaces only its own subject.
+        let is_pattern = directives.marker_reason.is_empty() && directives.schedule.is_empty();
+        let own = directives.rolls_up_subject().then(|| match is_pattern {
+            true => Filter::new([record.subject]),
+            false => Filter::literal(record.subject),
+        });
         let schedule = directives
             .ends_schedule()
             .then(|| Filter::literal(directives.scheduler));
