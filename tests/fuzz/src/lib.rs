@@ -5,6 +5,7 @@ pub mod server;
 #[allow(dead_code, reason = "only the tests of the engine use all of it")]
 #[path = "../../../src/core/src/engine/tests/sockets.rs"]
 mod sockets;
+pub mod streams;
 
 // `sockets` imports these modules from the root of its crate.
 use gnatsd_core::{auth, client, engine, interest, route};

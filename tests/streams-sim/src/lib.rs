@@ -1,0 +1,28 @@
+//! Simulator of the streams of one server. The README of this crate says what it checks.
+//!
+//! A [`Server`] runs [`Streams`](gnatsd_streams::Streams) on a simulated disk and clock. [`run`]
+//! sends it a random history with faults, and compares it with a model.
+//!
+//! A module imports only modules of lower layers:
+//!
+//! ```text
+//!   tests > history, sample > model > client > server > broker > router > message
+//! ```
+#![forbid(unsafe_code)]
+
+mod broker;
+mod client;
+mod history;
+mod message;
+mod model;
+mod router;
+pub mod sample;
+mod server;
+#[cfg(test)]
+mod tests;
+
+pub use client::time_text;
+pub use history::{MUTANTS, Tally, run};
+pub use message::{Delivery, Message, text_of};
+pub use router::Inbox;
+pub use server::{MILLISECOND, SECOND, Server, Settings};

@@ -1,0 +1,116 @@
+//! Command line program of the simulator of streams.
+
+use std::process::ExitCode;
+use std::time::Instant;
+
+use gnatsd_streams::interface::Mutant;
+use gnatsd_streams_sim::{MUTANTS, Tally, run, sample};
+
+const USAGE: &str = "\
+usage: gnatsd-streams-sim [--seeds N] [--from N] [--failures N] [--mutant NAME]
+       gnatsd-streams-sim --seed N [--mutant NAME] [--trace]
+       gnatsd-streams-sim --write-store DIRECTORY
+
+  --seeds N      number of histories (1000)
+  --from N       the first seed (1)
+  --failures N   stop after this many failed histories (1)
+  --seed N       run only this history
+  --mutant NAME  plant a fault: the run is expected to fail
+  --trace        print all messages, file operations and log lines
+  --write-store  write a sample of the stored format to a new directory";
+
+struct Args {
+    seeds: u64,
+    from: u64,
+    failures_max: u64,
+    mutant: Option<Mutant>,
+    is_traced: bool,
+    store: Option<String>,
+}
+
+/// Adds the log of the streams to the trace.
+struct TraceLog;
+
+impl log::Log for TraceLog {
+    fn enabled(&self, _: &log::Metadata) -> bool {
+        true
+    }
+
+    fn log(&self, record: &log::Record) {
+        println!("  {}: {}", record.level(), record.args());
+    }
+
+    fn flush(&self) {}
+}
+
+fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
+    let mut args = Args {
+        seeds: 1000,
+        from: 1,
+        failures_max: 1,
+        mutant: None,
+        is_traced: false,
+        store: None,
+    };
+    while let Some(word) = words.next() {
+        let mut value = || words.next().ok_or(format!("{word} needs a value"));
+        let number = |text: String| text.parse().map_err(|_| format!("{text} is no number"));
+        match word.as_str() {
+            "--seeds" => args.seeds = number(value()?)?,
+            "--from" => args.from = number(value()?)?,
+            "--failures" => args.failures_max = number(value()?)?,
+            "--seed" => (args.from, args.seeds) = (number(value()?)?, 1),
+            "--trace" => args.is_traced = true,
+            "--write-store" => args.store = Some(value()?),
+            "--mutant" => {
+                let name = value()?;
+                let mutant = MUTANTS.into_iter().find(|it| format!("{it:?}") == name);
+                args.mutant = Some(mutant.ok_or(format!("{name} is none of {MUTANTS:?}"))?);
+            }
+            _ => return Err(format!("{word} is unknown\n{USAGE}")),
+        }
+    }
+    Ok(args)
+}
+
+fn simulate(args: &Args) -> ExitCode {
+    if args.is_traced {
+        log::set_logger(&TraceLog).expect("the first logger");
+        log::set_max_level(log::LevelFilter::Debug);
+    } else {
+        std::panic::set_hook(Box::new(|_| {}));
+    }
+    let (start, mut tally, mut seeds, mut failures) = (Instant::now(), Tally::new(), 0, 0);
+    while seeds < args.seeds && failures < args.failures_max.max(1) {
+        let seed = args.from.wrapping_add(seeds);
+        seeds += 1;
+        if let Err(text) = run(seed, args.mutant, args.is_traced, &mut tally) {
+            println!("seed {seed}: {text}");
+            failures += 1;
+        }
+    }
+    let counts = Vec::from_iter(
+        tally
+            .iter()
+            .map(|(event, count)| format!("{count} {event}")),
+    );
+    println!(
+        "{seeds} seeds, {failures} failed, {:.1?}: {}",
+        start.elapsed(),
+        counts.join(", ")
+    );
+    ExitCode::from(u8::from(failures > 0))
+}
+
+fn main() -> ExitCode {
+    let result = parse(std::env::args().skip(1)).and_then(|args| match &args.store {
+        Some(path) => sample::save(path.as_ref())
+            .map(|()| ExitCode::SUCCESS)
+            .map_err(|error| format!("{path}: {error}")),
+        None => Ok(simulate(&args)),
+    });
+    result.unwrap_or_else(|text| {
+        eprintln!("{text}");
+        ExitCode::from(2)
+    })
+}

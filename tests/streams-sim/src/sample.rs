@@ -1,0 +1,193 @@
+//! A small store with every kind of file and record. Later versions must be able to open it.
+
+use std::path::Path;
+use std::{fs, io};
+
+use gnatsd_streams::simulated::SimulatedDisk;
+use serde_json::{Value, json};
+
+use crate::client::{stream_config, time_text};
+use crate::message::{Message, text_of};
+use crate::server::{SECOND, Server, Settings};
+
+/// Name of the file with the result of [`describe`], beside the streams.
+pub const DESCRIPTION: &str = "expected.json";
+
+fn settings() -> Settings {
+    Settings {
+        size_divisor: 16_384,
+        ..Settings::default()
+    }
+}
+
+/// Adds a stream with full, rewritten and damaged segments, and consumers in every state.
+fn add_log(server: &mut Server) {
+    server.add_stream("LOG", json!({}));
+    for number in 1..=16 {
+        let subject = format!("log.{}", ["even", "odd"][number % 2]);
+        server.store(Message::new(&subject, format!("message {number:<80}")));
+    }
+    server.store(Message::new("log.id", [0, 255, 13, 10]).with("Nats-Msg-Id", "once"));
+    for sequence in [1, 5, 6, 7, 10] {
+        server.api(
+            "STREAM.MSG.DELETE.LOG",
+            json!({"seq": sequence, "no_erase": sequence != 10}),
+        );
+    }
+    server.advance(2 * SECOND);
+    server.stop();
+    for (path, mut content) in server.disk().files() {
+        if let Some(offset) = content.windows(10).position(|it| it == b"message 14") {
+            content[offset] ^= 1;
+            server.disk().put(&path, &content);
+        }
+    }
+    // With the real sizes, no snapshot replaces the following batches of the journal.
+    *server = Server::on_disk(
+        server.disk().clone(),
+        Settings {
+            seed: 1,
+            start: server.now(),
+            ..Settings::default()
+        },
+    );
+    server.read_all("LOG");
+    server.api(
+        "STREAM.UPDATE.LOG",
+        stream_config("LOG", json!({"description": "updated"})),
+    );
+    server.add_consumer("LOG", "deleted", json!({}));
+    server.api("CONSUMER.DELETE.LOG.deleted", Value::Null);
+    server.add_consumer(
+        "LOG",
+        "last",
+        json!({"deliver_policy": "last_per_subject", "filter_subject": "log.*"}),
+    );
+    server.add_consumer(
+        "LOG",
+        "worker",
+        json!({"ack_wait": 600 * SECOND, "max_deliver": 2}),
+    );
+    let open = server.fetch("LOG.worker", 4);
+    server.advance(SECOND);
+    server.acknowledge(&open[0], "+ACK");
+    server.acknowledge(&open[2], "+ACK");
+    server.acknowledge(&open[3], "-NAK");
+    let again = server.fetch("LOG.worker", 1);
+    server.acknowledge(&again[0], "-NAK");
+}
+
+/// Adds a stream with compression, a marker, a lifetime, a schedule and a rollup. Its last messages
+/// are not in the journal yet.
+fn add_keys(server: &mut Server) {
+    let config = json!({
+        "max_msgs_per_subject": 2, "compression": "s2", "allow_rollup_hdrs": true, "allow_msg_ttl": true,
+        "allow_msg_schedules": true, "subject_delete_marker_ttl": 100 * SECOND, "first_seq": 1000,
+    });
+    server.add_stream("KEYS", config);
+    server.store(Message::new("keys.expired", "gone").with("Nats-TTL", 100));
+    server.advance(101 * SECOND);
+    let schedule = format!("@at {}", time_text(server.now() + 300 * SECOND));
+    for message in [
+        Message::new("keys.short", "for a while").with("Nats-TTL", 300),
+        Message::new("keys.timer", "later")
+            .with("Nats-Schedule", schedule)
+            .with("Nats-Schedule-Target", "keys.due"),
+        Message::new("keys.sum", "part"),
+        Message::new("keys.sum", "total").with("Nats-Rollup", "sub"),
+        Message::new("keys.text", "overwritten"),
+        Message::new("keys.text", "older"),
+        Message::new("keys.text", "compressed ".repeat(10)),
+    ] {
+        server.store(message);
+    }
+}
+
+/// Returns the fields of an answer, without those that a restart or a new version changes.
+fn lasting(mut value: Value) -> Value {
+    if let Some(fields) = value.as_object_mut() {
+        fields.retain(|name, _| {
+            !["ts", "type", "last_active", "metadata", "num_waiting"].contains(&name.as_str())
+        });
+        fields.values_mut().for_each(|it| *it = lasting(it.take()));
+    }
+    value
+}
+
+/// Returns the streams of the sample with their messages, and its consumers.
+pub fn describe(server: &mut Server) -> Value {
+    let mut all = json!({});
+    for name in ["LOG", "KEYS", "MIRROR", "SOURCE"] {
+        let messages = server.read_all(name).into_iter().map(|message| {
+            let is_stored = |line: &&str| {
+                line.contains(':')
+                    && !line.starts_with("Nats-Num-Pending")
+                    && !line.starts_with("Nats-Last-Sequence")
+            };
+            let mut lines = Vec::from_iter(message.headers.lines().filter(is_stored));
+            lines.sort_unstable();
+            format!("{}; {}", lines.join("; "), text_of(&message.payload))
+        });
+        all[name]["messages"] = messages.collect();
+        let mut info = lasting(server.api(&format!("STREAM.INFO.{name}"), Value::Null));
+        for part in ["config", "created", "state"] {
+            all[name][part] = info[part].take();
+        }
+    }
+    for name in ["LOG.last", "LOG.worker"] {
+        all[name] = lasting(server.api(&format!("CONSUMER.INFO.{name}"), Value::Null));
+    }
+    all
+}
+
+/// Returns the files that a killed server has left, and its [`DESCRIPTION`] from before the kill.
+pub fn create() -> SimulatedDisk {
+    let mut server = Server::new(settings());
+    add_log(&mut server);
+    let origin = json!({"name": "LOG", "filter_subject": "log.odd"});
+    server.add_stream("MIRROR", json!({"mirror": origin}));
+    server.add_stream("SOURCE", json!({"sources": [origin]}));
+    server.advance(SECOND);
+    server.api("STREAM.PURGE.SOURCE", json!({"keep": 1}));
+    add_keys(&mut server);
+    let description = format!("{:#}\n", describe(&mut server));
+    server.kill();
+    let disk = SimulatedDisk::default();
+    disk.put(DESCRIPTION, description.as_bytes());
+    for (path, content) in server.disk().files() {
+        // The reserve has only zeros, and each start adjusts its length.
+        disk.put(
+            &path,
+            if path.ends_with("/reserve") {
+                &[]
+            } else {
+                &content
+            },
+        );
+    }
+    disk
+}
+
+/// Starts a server on a sample, a few seconds after its kill.
+pub fn open(disk: SimulatedDisk) -> Server {
+    let start = settings().start + 110 * SECOND;
+    Server::on_disk(
+        disk,
+        Settings {
+            seed: 2,
+            start,
+            ..settings()
+        },
+    )
+}
+
+/// Writes a new sample to a directory, which must not exist.
+pub fn save(directory: &Path) -> io::Result<()> {
+    fs::create_dir(directory)?;
+    for (path, content) in create().files() {
+        let path = directory.join(path);
+        fs::create_dir_all(path.parent().unwrap_or(directory))?;
+        fs::write(path, content)?;
+    }
+    Ok(())
+}

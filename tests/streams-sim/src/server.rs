@@ -1,0 +1,444 @@
+//! The streams with a broker, a disk and a clock, and the order in which these take turns.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use gnatsd_streams::Streams;
+use gnatsd_streams::interface::{
+    AccountLimits, DiskJob, DiskResult, Durability, Input, LinkCommand, Mutant, Nanos, Options,
+    Output, Phase, Report, ReportRequest, ServerLimits, Setup,
+};
+use gnatsd_streams::simulated::{Fault, Random, SimulatedDisk};
+
+use crate::broker::Broker;
+use crate::message::Message;
+use crate::router::{Inbox, SYSTEM_ACCOUNT};
+
+/// One millisecond.
+pub const MILLISECOND: Nanos = 1_000_000;
+
+/// One second.
+pub const SECOND: Nanos = 1000 * MILLISECOND;
+
+/// Default time at the start: 2027-01-15T08:00:00Z.
+const START: Nanos = 1_800_000_000 * SECOND;
+
+/// Time that one step of the streams takes.
+const STEP_TIME: Nanos = 1000;
+
+/// Number of turns after which a wait counts as endless.
+const TURNS_MAX: usize = 300_000;
+
+/// Settings of a simulated server.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Decides the order of all events.
+    pub seed: u64,
+    /// The time at the start.
+    pub start: Nanos,
+    /// See [`Setup::size_divisor`].
+    pub size_divisor: usize,
+    /// See [`Setup::mutant`].
+    pub mutant: Option<Mutant>,
+    /// The default options have the accounts `A` and `B`, and sync before each answer.
+    pub options: Options,
+    /// Whether messages and file operations are printed.
+    pub is_traced: bool,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        let accounts = ["A", "B"].map(|name| (name.to_owned(), AccountLimits::default()));
+        Self {
+            seed: 0,
+            start: START,
+            size_divisor: 1,
+            mutant: None,
+            options: Options {
+                system_account: SYSTEM_ACCOUNT.to_owned(),
+                accounts: accounts.into(),
+                max_memory: 1 << 30,
+                max_storage: 1 << 30,
+                durability: Durability::Always,
+                is_strict: true,
+                domain: String::new(),
+                limits: ServerLimits::default(),
+            },
+            is_traced: false,
+        }
+    }
+}
+
+/// What a kill destroys.
+struct Process {
+    streams: Streams,
+    input: Vec<Input>,
+    commands: VecDeque<LinkCommand>,
+    jobs: Vec<DiskJob>,
+    results: Vec<DiskResult>,
+    wake_at: Option<Nanos>,
+}
+
+/// Work of one of the server's threads.
+#[derive(Clone, Copy)]
+enum Turn {
+    Step,
+    Commands,
+    ServeLink,
+    HandOver,
+    RunJob,
+    ReturnResult,
+}
+
+/// Simulated server with one client. It works only during calls such as [`settle`](Self::settle).
+pub struct Server {
+    settings: Settings,
+    disk: Arc<SimulatedDisk>,
+    broker: Broker,
+    process: Option<Process>,
+    random: Random,
+    now: Nanos,
+    /// Relative frequency of each [`Turn`].
+    weights: [u64; 6],
+    is_disk_hanging: bool,
+    /// Account of the client.
+    account: String,
+}
+
+impl Default for Server {
+    fn default() -> Self {
+        Self::new(Settings::default())
+    }
+}
+
+impl Server {
+    /// Starts a server on an empty disk.
+    pub fn new(settings: Settings) -> Self {
+        Self::on_disk(SimulatedDisk::new(settings.seed), settings)
+    }
+
+    /// Starts a server on a disk, and waits until it has loaded the streams.
+    pub fn on_disk(disk: SimulatedDisk, settings: Settings) -> Self {
+        disk.put_directory("streams-gnatsd");
+        if settings.is_traced {
+            disk.trace();
+        }
+        let mut server = Self {
+            disk: Arc::new(disk),
+            broker: Broker::new(settings.is_traced),
+            process: None,
+            random: Random::new(!settings.seed),
+            now: settings.start,
+            weights: [1; 6],
+            is_disk_hanging: false,
+            account: "A".to_owned(),
+            settings,
+        };
+        server.start();
+        server
+    }
+
+    /// Returns the disk.
+    pub fn disk(&self) -> &SimulatedDisk {
+        &self.disk
+    }
+
+    /// Returns the simulated time.
+    pub fn now(&self) -> Nanos {
+        self.now
+    }
+
+    /// Returns whether the process runs. A [`Fault::Kill`] of the disk ends it, too.
+    pub fn is_alive(&self) -> bool {
+        self.process.is_some()
+    }
+
+    /// Prints a line of the trace.
+    pub fn note(&self, text: std::fmt::Arguments) {
+        if self.settings.is_traced {
+            println!("== {:.6} {text}", (self.now - START) as f64 / 1e9);
+        }
+    }
+
+    /// Starts the process, and waits until it has loaded the streams or is killed.
+    pub fn start(&mut self) {
+        assert!(!self.is_alive(), "the server runs already");
+        self.note(format_args!("start"));
+        let setup = Setup {
+            disk: self.disk.clone(),
+            seed: [(); 4].map(|()| self.random.number()),
+            server_name: "simulated".to_owned(),
+            size_divisor: self.settings.size_divisor,
+            mutant: self.settings.mutant,
+        };
+        self.process = Some(Process {
+            streams: Streams::new(setup, self.settings.options.clone()),
+            input: Vec::new(),
+            commands: VecDeque::new(),
+            jobs: Vec::new(),
+            results: Vec::new(),
+            wake_at: Some(self.now),
+        });
+        self.await_phase(Phase::Running);
+    }
+
+    fn await_phase(&mut self, phase: Phase) {
+        let is_reached = self.run_until(10 * SECOND, |server| {
+            server
+                .process
+                .as_ref()
+                .is_none_or(|it| it.streams.phase() >= phase)
+        });
+        assert!(is_reached, "the streams do not reach the phase {phase:?}");
+    }
+
+    fn push(&mut self, input: Input) {
+        if let Some(process) = &mut self.process {
+            process.input.push(input);
+        }
+    }
+
+    /// Ends the process at once. Each waiting job has done a random number of its operations.
+    pub fn kill(&mut self) {
+        let Some(process) = self.process.take() else {
+            return;
+        };
+        self.note(format_args!("the process ends"));
+        for job in process.jobs {
+            self.disk.revive();
+            self.disk.plan(Fault::Kill, self.random.below(6));
+            job.run(&*self.disk);
+        }
+        self.disk.revive();
+        self.broker.drop_links();
+    }
+
+    /// Stops the process in order. Returns `false` if it was killed before the end.
+    pub fn stop(&mut self) -> bool {
+        self.note(format_args!("stop"));
+        self.push(Input::Drain);
+        self.await_phase(Phase::Drained);
+        self.run_until(0, |server| {
+            let has_commands = server
+                .process
+                .as_ref()
+                .is_some_and(|it| !it.commands.is_empty());
+            !has_commands && server.broker.ready_links().next().is_none()
+        });
+        self.broker.drop_links();
+        self.push(Input::Stop);
+        self.await_phase(Phase::Stopped);
+        let is_clean = self.is_alive();
+        self.kill();
+        is_clean
+    }
+
+    /// Stops and starts the process. All that is not synced then is lost.
+    pub fn restart(&mut self) {
+        self.stop();
+        self.crash();
+    }
+
+    /// Kills the process, loses all that is not synced, and starts again.
+    pub fn crash(&mut self) {
+        self.kill();
+        self.disk.lose_unsynced();
+        self.start();
+    }
+
+    /// Changes the options.
+    pub fn reload(&mut self, change: impl FnOnce(&mut Options)) {
+        change(&mut self.settings.options);
+        self.push(Input::Options(Box::new(self.settings.options.clone())));
+        self.settle();
+    }
+
+    /// Returns all details for monitoring. Panics if the process does not run.
+    pub fn report(&self) -> Report {
+        let process = self.process.as_ref().expect("a running server");
+        process.streams.report(&ReportRequest {
+            with_streams: true,
+            with_consumers: true,
+            ..ReportRequest::default()
+        })
+    }
+
+    /// Stops or resumes all disk jobs.
+    pub fn set_disk_hanging(&mut self, is_hanging: bool) {
+        self.is_disk_hanging = is_hanging;
+    }
+
+    /// Stops or resumes the throttled links, as a lagging subscriber does.
+    pub fn set_lagging(&mut self, is_lagging: bool) {
+        self.broker.set_lagging(is_lagging);
+    }
+
+    /// Returns the number of published bytes that the streams have not handled or queued yet.
+    pub fn backlog_bytes(&self) -> usize {
+        self.broker.backlog_bytes()
+    }
+
+    /// Returns whether a step has taken all published messages.
+    pub(crate) fn is_input_taken(&self) -> bool {
+        self.backlog_bytes() == 0 && self.process.as_ref().is_none_or(|it| it.input.is_empty())
+    }
+
+    /// Makes some threads much slower than others.
+    pub(crate) fn shuffle_speeds(&mut self) {
+        self.weights = [(); 6].map(|()| self.random.pick(&[1, 8, 8, 40]));
+    }
+
+    fn choose_turn(&mut self) -> Option<Turn> {
+        let process = self.process.as_ref()?;
+        let is_due = process.wake_at.is_some_and(|time| time <= self.now);
+        let has_links = process.streams.phase() < Phase::Stopping;
+        let turns = [
+            (Turn::Step, is_due || !process.input.is_empty()),
+            (Turn::Commands, has_links && !process.commands.is_empty()),
+            (Turn::ServeLink, self.broker.ready_links().next().is_some()),
+            (Turn::HandOver, has_links && self.broker.is_hand_over_due()),
+            (
+                Turn::RunJob,
+                !self.is_disk_hanging && !process.jobs.is_empty(),
+            ),
+            (Turn::ReturnResult, !process.results.is_empty()),
+        ];
+        let (mut chosen, mut total) = (None, 0);
+        for ((turn, is_possible), weight) in turns.into_iter().zip(self.weights) {
+            if is_possible {
+                total += weight;
+                if self.random.below(total) < weight {
+                    chosen = Some(turn);
+                }
+            }
+        }
+        chosen
+    }
+
+    /// Lets one thread work. Returns `false` if all are idle.
+    pub(crate) fn turn(&mut self) -> bool {
+        let (Some(turn), Some(process)) = (self.choose_turn(), &mut self.process) else {
+            return false;
+        };
+        let random = &mut self.random;
+        match turn {
+            Turn::Step => {
+                self.now += STEP_TIME;
+                let mut output = Output::default();
+                process
+                    .streams
+                    .step(self.now, &mut process.input, &mut output);
+                process.commands.extend(output.links);
+                process.jobs.extend(output.jobs);
+                process.wake_at = output.wake_at;
+            }
+            Turn::Commands => process
+                .commands
+                .drain(..)
+                .for_each(|it| self.broker.command(it)),
+            Turn::ServeLink => {
+                let link = random.pick(&Vec::from_iter(self.broker.ready_links()));
+                self.broker
+                    .serve(self.now, link, random.pick(&[1, 100, usize::MAX]));
+            }
+            Turn::HandOver => {
+                let bytes_max = if random.chance(15) {
+                    random.index(300)
+                } else {
+                    256 << 10
+                };
+                process.input.push(self.broker.hand_over(bytes_max, random));
+            }
+            Turn::RunJob => {
+                let job = process.jobs.swap_remove(random.index(process.jobs.len()));
+                process.results.push(job.run(&*self.disk));
+                if self.disk.is_killed() {
+                    self.kill();
+                }
+            }
+            Turn::ReturnResult => {
+                let result = process
+                    .results
+                    .swap_remove(random.index(process.results.len()));
+                process.input.push(Input::Disk(result));
+            }
+        }
+        true
+    }
+
+    /// Works until `is_done` holds, and returns `true`. Returns `false` if the server is idle after
+    /// `duration`. Panics if it never gets idle.
+    pub fn run_until(
+        &mut self,
+        duration: Nanos,
+        mut is_done: impl FnMut(&mut Self) -> bool,
+    ) -> bool {
+        let end = self.now + duration;
+        for _ in 0..TURNS_MAX {
+            if is_done(self) {
+                return true;
+            }
+            if !self.turn() {
+                if self.now >= end || !self.is_alive() {
+                    return false;
+                }
+                let wake_at = self.process.as_ref().and_then(|it| it.wake_at);
+                self.now = wake_at.map_or(end, |time| time.min(end));
+            }
+        }
+        panic!("the streams never get idle");
+    }
+
+    /// Works until only timers are left.
+    pub fn settle(&mut self) {
+        self.advance(0);
+    }
+
+    /// Works for a duration.
+    pub fn advance(&mut self, duration: Nanos) {
+        self.run_until(duration, |_| false);
+    }
+
+    /// Moves the clock while no thread works.
+    pub fn skip(&mut self, duration: Nanos) {
+        self.now += duration;
+    }
+
+    /// Selects the account for the next operations of the client. It is `A` at first.
+    pub fn use_account(&mut self, account: &str) {
+        account.clone_into(&mut self.account);
+    }
+
+    /// Subscribes to a subject. A queue group may follow after a space.
+    pub fn subscribe(&mut self, subject: &str) -> Inbox {
+        let (subject, queue) = subject.split_once(' ').unwrap_or((subject, ""));
+        self.broker.subscribe(&self.account, subject, queue)
+    }
+
+    /// Ends a subscription.
+    pub fn unsubscribe(&mut self, inbox: Inbox) {
+        self.broker.unsubscribe(inbox);
+    }
+
+    /// Returns the messages that a subscription has received since the last call.
+    pub fn take(&mut self, inbox: Inbox) -> Vec<Message> {
+        self.broker.take(inbox)
+    }
+
+    pub(crate) fn has_received(&self, inbox: Inbox) -> bool {
+        self.broker.has_received(inbox)
+    }
+
+    /// Publishes a message.
+    pub fn send(&mut self, message: &Message) {
+        self.broker.publish(self.now, &self.account, None, message);
+    }
+
+    /// Publishes a message with a new reply subject, and returns the subscription for that.
+    pub fn ask(&mut self, mut message: Message) -> Inbox {
+        message.reply = format!("_INBOX.{:010x}", self.random.number() >> 24);
+        let inbox = self.subscribe(&message.reply);
+        self.send(&message);
+        inbox
+    }
+}

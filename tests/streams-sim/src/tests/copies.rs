@@ -1,0 +1,70 @@
+//! Mirrors and sources.
+
+use super::*;
+
+#[test]
+fn mirror_keeps_sequences_and_times() {
+    let mut server = with_stream(json!({}));
+    server.fill(1..=3);
+    server.api("STREAM.MSG.DELETE.S", json!({"seq": 2}));
+    server.add_stream("M", json!({"mirror": {"name": "S"}}));
+    server.fill([4]);
+    server.advance(SECOND);
+    let [origin, mirror] = ["S", "M"].map(|name| server.read_all(name));
+    assert_eq!(texts(&mirror), ["1", "3", "4"]);
+    for name in ["Nats-Sequence", "Nats-Time-Stamp", "Nats-Subject"] {
+        assert_eq!(origin[1].header(name), mirror[1].header(name));
+    }
+    assert_eq!(server.api("STREAM.INFO.M", Value::Null)["mirror"]["lag"], 0);
+}
+
+#[test]
+fn mirror_waits_for_its_origin() {
+    let mut server = Server::default();
+    server.add_stream("M", json!({"mirror": {"name": "S"}}));
+    server.advance(10 * SECOND);
+    server.add_stream("S", json!({}));
+    server.fill([1]);
+    server.advance(60 * SECOND);
+    assert_eq!(server.payloads("M"), ["1"]);
+}
+
+#[test]
+fn sources_filter_and_transform() {
+    let mut server = with_stream(json!({}));
+    server.add_stream("T", json!({}));
+    for subject in ["s.a", "s.a", "s.b", "t.a", "t.b"] {
+        server.put(subject, "");
+    }
+    let sources = json!([
+        {"name": "S", "filter_subject": "s.a", "opt_start_seq": 2},
+        {"name": "T", "subject_transforms": [{"src": "t.b", "dest": "moved"}]},
+    ]);
+    server.add_stream("ALL", json!({"sources": sources}));
+    server.advance(SECOND);
+    let info = server.api("STREAM.INFO.ALL", json!({"subjects_filter": ">"}));
+    assert_eq!(info["state"]["subjects"], json!({"s.a": 1, "moved": 1}));
+    assert!(
+        server.read_all("ALL")[0]
+            .header("Nats-Stream-Source")
+            .is_some()
+    );
+}
+
+#[test]
+fn purged_copy_does_not_fetch_its_messages_again() {
+    for config in [
+        json!({"mirror": {"name": "S"}}),
+        json!({"sources": [{"name": "S"}]}),
+    ] {
+        let mut server = with_stream(json!({}));
+        server.add_stream("M", config);
+        server.fill(1..=2);
+        server.advance(SECOND);
+        server.api("STREAM.PURGE.M", Value::Null);
+        server.crash();
+        server.fill([3]);
+        server.advance(SECOND);
+        assert_eq!(server.payloads("M"), ["3"]);
+    }
+}

@@ -1,0 +1,47 @@
+//! Random histories, and the planted faults that they must find.
+
+use gnatsd_tiers::by_tier;
+
+use crate::{MUTANTS, Tally, run};
+
+#[test]
+fn histories_keep_all_promises() {
+    let mut tally = Tally::new();
+    for seed in 1..=by_tier(100, 2000) {
+        assert_eq!(run(seed, None, false, &mut tally), Ok(()), "seed {seed}");
+    }
+    for event in [
+        "changed bytes",
+        "compared copies",
+        "cut or removed files",
+        "deleted streams",
+        "drained consumers",
+        "failed syncs",
+        "full disks",
+        "kills during recovery",
+        "power failures",
+        "unanswered changes",
+    ] {
+        assert!(tally.get(event) >= Some(&5), "few {event}: {tally:?}");
+    }
+}
+
+#[test]
+fn each_mutant_is_found() {
+    let fails = |seed, mutant| run(seed, mutant, false, &mut Tally::new()).is_err();
+    for mutant in MUTANTS {
+        let is_found = (1..=2000).any(|seed| fails(seed, Some(mutant)) && !fails(seed, None));
+        assert!(is_found, "{mutant:?}");
+    }
+}
+
+#[test]
+fn seed_repeats_its_history() {
+    for seed in 1..=by_tier(5, 100) {
+        let mut tallies = [Tally::new(), Tally::new()];
+        for tally in &mut tallies {
+            run(seed, None, false, tally).unwrap();
+        }
+        assert_eq!(tallies[0], tallies[1], "seed {seed}");
+    }
+}
