@@ -81,6 +81,11 @@ impl<'a> Directives<'a> {
         self.schedule_next == b"purge" && !self.scheduler.is_empty()
     }
 
+    /// Returns whether the message follows an expired message or a schedule.
+    pub(crate) fn is_successor(&self) -> bool {
+        !self.marker_reason.is_empty() || self.ends_schedule()
+    }
+
     /// Returns the flags for the fields that have an effect in a stream.
     pub(crate) fn flags(&self, config: &StreamConfig) -> Flags {
         let is_timed = (config.allow_msg_ttl && !self.ttl.is_empty())

@@ -122,6 +122,10 @@ impl Gate {
         self.committed = sequence;
     }
 
+    pub(crate) fn committed(&self) -> u64 {
+        self.committed
+    }
+
     pub(crate) fn is_committed(&self, sequence: u64) -> bool {
         sequence <= self.committed || self.runtime().mutant() == Some(Mutant::ConsumerAhead)
     }

@@ -169,6 +169,8 @@ pub(crate) struct StoredConsumer {
     pub(crate) definition: Vec<u8>,
     pub(crate) position: Position,
     pub(crate) unacknowledged: BTreeMap<u64, Unacknowledged>,
+    /// Whether a batch is missing. It may have had open messages, which a later position would skip.
+    is_frozen: bool,
 }
 
 /// The result of all batches of a journal.
@@ -203,7 +205,13 @@ impl Journal {
             let (place, record) = found?;
             (copies, end) = (copies + 1, place.end);
             if record.sequence > journal.number {
-                journal.missing_batches += record.sequence - journal.number - 1;
+                if record.sequence > journal.number + 1 {
+                    journal.missing_batches += record.sequence - journal.number - 1;
+                    journal
+                        .consumers
+                        .values_mut()
+                        .for_each(|consumer| consumer.is_frozen = true);
+                }
                 journal.number = record.sequence;
                 let mut reader = Reader(record.payload);
                 while !reader.0.is_empty() {
@@ -241,6 +249,7 @@ impl Journal {
                 let mut undefined = StoredConsumer::default();
                 self.consumers
                     .get_mut(reader.text()?)
+                    .filter(|consumer| !consumer.is_frozen)
                     .unwrap_or(&mut undefined)
                     .apply(reader)?;
             }

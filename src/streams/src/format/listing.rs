@@ -68,6 +68,12 @@ impl Listing {
         self.name_ends.len()
     }
 
+    /// Leaves out all that follows a sequence.
+    pub(crate) fn hide_after(&mut self, sequence: u64) {
+        self.entries.retain(|entry| entry.sequence <= sequence);
+        self.ending = Ending::Torn;
+    }
+
     fn add_subject(&mut self, subject: &[u8]) -> u32 {
         self.names.extend_from_slice(subject);
         self.name_ends.push(self.names.len() as u32);

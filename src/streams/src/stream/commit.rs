@@ -147,6 +147,15 @@ impl Stream {
         self.committer.is_journal_demanded = self.is_writing();
     }
 
+    /// Adds the decisions of a recovery to the next commit. Right after a failed write they are no
+    /// promise, because the next failure would start another recovery.
+    pub(super) fn record_recovery(&mut self) {
+        self.committer.journal_due = Some(0);
+        if self.committer.retry_at <= self.runtime.now() {
+            self.demand_journal();
+        }
+    }
+
     /// Returns whether promises wait for the next commit.
     pub(super) fn has_uncommitted_changes(&self) -> bool {
         self.store.unwritten_bytes() > 0 || self.committer.is_journal_demanded

@@ -98,6 +98,22 @@ impl Lifetimes {
 }
 
 impl Stream {
+    /// Runs [`expire`](Self::expire). If a message leaves before older ones, its removal is written
+    /// before the next message. Recovery would otherwise count it, and a limit would take another.
+    pub(super) async fn expire_durably(&mut self) -> Result<(), Fault> {
+        let (config, before) = (&self.config, self.store.messages());
+        let has_limits = config.max_msgs_per_subject > 1
+            || (config.discard == api::Discard::Old
+                && (config.max_msgs > 0 || config.max_bytes > 0));
+        let is_at_risk = has_limits && !self.lifetimes.timed.is_empty();
+        self.expire().await?;
+        if is_at_risk && self.store.messages() < before && self.check_accepting().is_ok() {
+            self.demand_journal();
+            self.commit_now().await;
+        }
+        Ok(())
+    }
+
     /// Removes the expired messages, and stores the scheduled ones that are due.
     pub(super) async fn expire(&mut self) -> Result<(), Fault> {
         let (now, max_age) = (self.runtime.now(), self.config.max_age);

@@ -413,7 +413,7 @@ impl Stream {
     async fn try_to_serve(&mut self) -> Result<(), Fault> {
         let now = self.runtime.now();
         if self.lifetimes.next_timer() <= now {
-            Box::pin(self.expire()).await?;
+            Box::pin(self.expire_durably()).await?;
         }
         if self.interest_check_at <= now {
             self.interest_check_at = NEVER;

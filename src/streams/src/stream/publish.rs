@@ -373,6 +373,10 @@ impl Stream {
         record: Record<'_>,
     ) -> Result<(), Fault> {
         self.remember(record);
+        // A marker or a scheduled message takes the place of its cause, and displaces no other.
+        if record.flags.has(Flags::REMOVES) && Directives::parse(record.headers).is_successor() {
+            self.roll_up(record).await?;
+        }
         if self.store.subjects().get(entry.subject).count > self.config.max_msgs_per_subject as u64
             && !self.config.discard_new_per_subject
         {

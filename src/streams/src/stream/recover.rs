@@ -196,7 +196,13 @@ impl Stream {
         while let Some((name, job)) = jobs.next() {
             // The disk lists the next segment meanwhile.
             jobs.peek();
-            let segment = job.wait().await.map_err(Fault::Disk)?;
+            let mut segment = job.wait().await.map_err(Fault::Disk)?;
+            if trust == Trust::AsTheyAre {
+                // After a failed sync, later records may be only in the page cache.
+                segment
+                    .listing
+                    .hide_after(self.gate.committed().max(journal.mark));
+            }
             self.load_segment(
                 name,
                 &segment,
@@ -234,8 +240,8 @@ impl Stream {
         for sequence in findings.damaged {
             self.lose(Fault::Damaged(sequence)).await?;
         }
-        if findings.has_gap {
-            self.demand_journal();
+        if findings.has_gap || findings.lost.count() > 0 {
+            self.record_recovery();
         }
         Ok(())
     }
