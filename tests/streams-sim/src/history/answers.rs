@@ -112,26 +112,31 @@ impl World<'_> {
     }
 
     /// Ends the wait for the last request. Only the confirmation of an acknowledgement and a direct
-/// get may be dropped, and only after an error of the disk.
-fn give_up(&mut self) {
-let (pending, now) = (self.pending.pop().expect("a request"), self.server.now());
-let may_be_dropped = pending.event.is_none_or(|index| {
-let event = self.stream(&pending.stream).ledger.event(index);
-event.end = now;
-matches!(event.change, Change::Acknowledge { .. })
-});
-assert!(may_be_dropped && self.has_disk_errors(), "a request gets no answer");
-self.server.unsubscribe(pending.inbox);
-}
+    /// get may be dropped, and only after an error of the disk.
+    fn give_up(&mut self) {
+        let (pending, now) = (self.pending.pop().expect("a request"), self.server.now());
+        let may_be_dropped = pending.event.is_none_or(|index| {
+            let event = self.stream(&pending.stream).ledger.event(index);
+            event.end = now;
+            matches!(event.change, Change::Acknowledge { .. })
+        });
+        assert!(
+            may_be_dropped && self.has_disk_errors(),
+            "a request gets no answer"
+        );
+        self.server.unsubscribe(pending.inbox);
+    }
 
-/// Waits for all answers, but not for the work that follows them.
+    /// Waits for all answers, but not for the work that follows them.
     pub(super) fn await_answers(&mut self) {
         self.collect();
         while let Some(&Pending { inbox, .. }) = self.pending.last() {
             let is_answered = self
                 .server
                 .run_until(5 * SECOND, |it| it.has_received(inbox));
-            if !is_answered && self.server.is_alive() { self.give_up(); }
+            if !is_answered && self.server.is_alive() {
+                self.give_up();
+            }
             self.collect();
         }
     }

@@ -90,7 +90,12 @@ impl World<'_> {
                 continue;
             }
             // A temporary file is dropped after a failed sync.
-            let mut paths = failed_syncs.iter().filter(|path| !path.contains(".tmp"));
+            let exists = |path: &str| {
+                self.server.disk().list(path).is_ok() || self.server.disk().length(path).is_ok()
+            };
+            let mut paths = failed_syncs
+                .iter()
+                .filter(|path| !path.contains(".tmp") && exists(path));
             if paths.any(|path| stream_of(path) == Some(&name)) {
                 self.count("failed syncs");
                 assert!(!self.probe(&name), "{name} goes on after a failed sync");
@@ -223,6 +228,7 @@ impl World<'_> {
                 .expect("a sound disk");
             offset = 0;
         }
+        content.extend([0; 6]);
         let starts = content[offset..].windows(6);
         1 + starts
             .filter(|it| it[0] == PAYLOAD_MARK || it == b"MaxAge")

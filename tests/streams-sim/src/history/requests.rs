@@ -122,7 +122,8 @@ impl World<'_> {
                 (replaces, due) = (Some(timer.clone()), Some(time));
                 Message::new(&timer, message.payload)
                     .with("Nats-Schedule", format!("@at {}", time_text(time)))
-                    .with("Nats-Schedule-Target", subject).with("Nats-Rollup", "sub")
+                    .with("Nats-Schedule-Target", subject)
+                    .with("Nats-Rollup", "sub")
             }
             _ => message,
         };

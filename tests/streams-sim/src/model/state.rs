@@ -131,17 +131,19 @@ impl State {
                 self.limit(&subject, limit, Truth::Yes, |_| 1);
             }
         }
-        self.enforce_totals();
-}
+        if !self.rules.discards_new {
+            self.enforce_totals();
+        }
+        self.items.retain(|item| item.presence != Truth::No);
+    }
 
-fn enforce_totals(&mut self) {
-if let Some(limit) = self.rules.max_messages {
+    fn enforce_totals(&mut self) {
+        if let Some(limit) = self.rules.max_messages {
             self.limit(">", limit, Truth::Yes, |_| 1);
         }
         if let Some(limit) = self.rules.max_bytes {
             self.limit(">", limit, Truth::Yes, |item| item.size);
         }
-        self.items.retain(|item| item.presence != Truth::No);
     }
 
     /// Only an observation waits for the timers of the server, so only it is sure of an expiry.
@@ -204,22 +206,27 @@ if let Some(limit) = self.rules.max_messages {
             .iter_mut()
             .for_each(|it| it.is_upcoming &= sequence.is_none());
         self.items.push(item);
-// As in nats-server, a rollup follows the limits.
-self.enforce_rules();
-if let Some(filter) = &publication.replaces {
-for older in self.items.iter_mut().filter(|it| it.sequence != sequence) {
-older.remove(older.matches(filter).min(Truth::between(sequence.is_some(), true)));
-}
-}
+        // As in nats-server, a rollup follows the limits.
+        self.enforce_rules();
+        if let Some(filter) = &publication.replaces {
+            for older in self.items.iter_mut().filter(|it| it.sequence != sequence) {
+                older.remove(
+                    older
+                        .matches(filter)
+                        .min(Truth::between(sequence.is_some(), true)),
+                );
+            }
+        }
     }
 
     /// Learns the messages that the server has added by itself.
-    fn observe(&mut self, observation: &Observation) {
+    fn observe(&mut self, observation: &Observation, now: Nanos) {
         for item in self.items.iter_mut().filter(|item| item.stored.is_none()) {
             item.is_upcoming = false;
             if let Some(message) = item.sequence.and_then(|it| observation.messages.get(&it)) {
                 let time = message.header("Nats-Time-Stamp").and_then(parse_time);
-                item.stored = Some([time.expect("a time"); 2]);
+                // A mirror keeps the time of the origin, so its copy may arrive expired.
+                item.stored = Some([time.expect("a time"), now]);
                 item.lifetime = lifetime(message).filter(|_| self.rules.origin.is_none());
                 item.presence = Truth::Yes;
             }
@@ -253,7 +260,10 @@ older.remove(older.matches(filter).min(Truth::between(sequence.is_some(), true))
                 }
             }
             Change::Delete(sequence) => self.delete(*sequence, truth),
-            Change::Update(rules) => { self.rules = rules.clone(); self.enforce_totals(); }
+            Change::Update(rules) => {
+                self.rules = rules.clone();
+                self.enforce_totals();
+            }
             Change::AddConsumer {
                 name,
                 filter,
@@ -279,7 +289,7 @@ older.remove(older.matches(filter).min(Truth::between(sequence.is_some(), true))
                     self.delete(*sequence, truth);
                 }
             }
-            Change::Observe(observation) => self.observe(observation),
+            Change::Observe(observation) => self.observe(observation, event.end),
         }
         self.expire(event);
         self.enforce_rules();

@@ -1,5 +1,6 @@
 //! Changes that must happen exactly once, with a crash at each of their file operations.
 
+use gnatsd_streams::interface::Durability;
 use gnatsd_streams::simulated::Fault;
 use gnatsd_tiers::by_tier;
 
@@ -111,4 +112,40 @@ fn deleted_stream_is_whole_or_leaves_no_message_in_a_file() {
             assert_eq!(server.read_all("S").len(), 3);
         }
     });
+}
+
+#[test]
+fn expired_message_does_not_count_against_a_limit_in_recovery() {
+    let prepare = |server: &mut Server| {
+        server.add_stream("S", json!({"max_msgs": 2, "allow_msg_ttl": true}));
+        server.fill([1]);
+        server.store(Message::new("s.a", "2").with("Nats-TTL", 3));
+        server.advance(3100 * MILLISECOND);
+        server.send(&Message::new("s.a", "3"));
+    };
+    crash_everywhere(prepare, |server| assert_eq!(server.payloads("S")[0], "1"));
+}
+
+#[test]
+fn gap_in_an_unsynced_journal_lets_no_consumer_skip() {
+    for seed in 0..by_tier(10, 100) {
+        let mut settings = Settings {
+            seed,
+            ..Settings::default()
+        };
+        settings.options.durability = Durability::Interval(60 * SECOND);
+        let mut server = Server::new(settings);
+        server.add_stream("S", json!({}));
+        server.fill(1..=30);
+        server.add_consumer("S", "C", json!({}));
+        for _ in 0..30 {
+            server.fetch("S.C", 1);
+            server.advance(200 * MILLISECOND);
+        }
+        server.kill();
+        server.disk().lose_power();
+        server.start();
+        server.advance(31 * SECOND);
+        assert_eq!(server.fetch("S.C", 99).len(), 30, "seed {seed}");
+    }
 }

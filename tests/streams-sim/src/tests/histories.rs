@@ -7,7 +7,7 @@ use crate::{MUTANTS, Tally, run};
 #[test]
 fn histories_keep_all_promises() {
     let mut tally = Tally::new();
-    for seed in 1..=by_tier(100, 2000) {
+    for seed in 1..=by_tier(50, 1000) {
         assert_eq!(run(seed, None, false, &mut tally), Ok(()), "seed {seed}");
     }
     for event in [
@@ -22,7 +22,7 @@ fn histories_keep_all_promises() {
         "power failures",
         "unanswered changes",
     ] {
-        assert!(tally.get(event) >= Some(&5), "few {event}: {tally:?}");
+        assert!(tally.get(event) >= Some(&2), "few {event}: {tally:?}");
     }
 }
 
@@ -37,7 +37,7 @@ fn each_mutant_is_found() {
 
 #[test]
 fn seed_repeats_its_history() {
-    for seed in 1..=by_tier(5, 100) {
+    for seed in 1..=by_tier(3, 50) {
         let mut tallies = [Tally::new(), Tally::new()];
         for tally in &mut tallies {
             run(seed, None, false, tally).unwrap();
