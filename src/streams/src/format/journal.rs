@@ -169,7 +169,7 @@ pub(crate) struct StoredConsumer {
     pub(crate) definition: Vec<u8>,
     pub(crate) position: Position,
     pub(crate) unacknowledged: BTreeMap<u64, Unacknowledged>,
-    /// Whether a batch is missing. It may have had open messages, which a later position would skip.
+    /// Whether a batch is missing. A later position would skip its open messages.
     is_frozen: bool,
 }
 

@@ -131,13 +131,14 @@ impl State {
                 self.limit(&subject, limit, Truth::Yes, |_| 1);
             }
         }
-        if !self.rules.discards_new {
-            self.enforce_totals();
-        }
+        self.enforce_totals();
         self.items.retain(|item| item.presence != Truth::No);
     }
 
     fn enforce_totals(&mut self) {
+        if self.rules.discards_new {
+            return;
+        }
         if let Some(limit) = self.rules.max_messages {
             self.limit(">", limit, Truth::Yes, |_| 1);
         }
