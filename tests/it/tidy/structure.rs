@@ -7,13 +7,14 @@ use std::path::Path;
 use super::{TextFile, assert_no_findings, sources};
 
 /// For each workspace package, its source folder and the file that documents its module layers.
-const PACKAGES: [(&str, &str); 6] = [
+const PACKAGES: [(&str, &str); 7] = [
     ("src/", "src/lib.rs"),
     ("src/core/src/", "src/core/src/lib.rs"),
     ("src/streams/src/", "src/streams/src/lib.rs"),
     ("shards/src/", "shards/src/lib.rs"),
     ("perf/src/", "perf/src/main.rs"),
     ("tests/sim/src/", "tests/sim/src/lib.rs"),
+    ("tests/streams-sim/src/", "tests/streams-sim/src/lib.rs"),
 ];
 
 /// Maximum number of lines in a function, from its signature to its closing brace.

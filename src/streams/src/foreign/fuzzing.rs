@@ -131,6 +131,7 @@ pub fn go_store(input: &[u8]) {
     files.retain(|path, _| {
         let mut parts = path.rsplit('/').enumerate();
         path.len() < 100
+            && !path.contains('\0')
             && parts.all(|(at, part)| {
                 part.starts_with(|first| first != '.') && part.contains('.') == (at == 0)
             })

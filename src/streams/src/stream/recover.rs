@@ -180,11 +180,8 @@ impl Stream {
         names: &[SegmentName],
         trust: Trust,
     ) -> Result<(), Fault> {
-        let (runtime, mut findings, mut is_expected) = (
-            self.runtime.clone(),
-            Findings::default(),
-            journal.expected.tester(),
-        );
+        let (runtime, mut findings) = (self.runtime.clone(), Findings::default());
+        let mut is_expected = journal.expected.tester();
         let list = |&name| {
             let directory = directory.clone();
             (
