@@ -118,6 +118,11 @@ impl RealDisk {
         // Updating the access time can wait for the disk. Only the owner of a file may omit that.
         let opened = match open(flags | OFlags::NOATIME) {
             Err(Errno::PERM) => open(flags),
+            // Clients have taken all descriptors. That must not look like a failed sync.
+            Err(Errno::MFILE | Errno::NFILE) => {
+                self.files.close_some();
+                open(flags)
+            }
             other => other,
         };
         opened.map(File::from).map_err(|e| with_quota(e.into()))

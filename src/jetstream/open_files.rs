@@ -112,6 +112,14 @@ impl OpenFiles {
         self.lock().find(path, Access::Read).map(|file| read(file))
     }
 
+    /// Closes the files that are needed least.
+    pub(super) fn close_some(&self) {
+        let mut state = self.lock();
+        let evicted = (!state.files.is_empty()).then(|| state.evict());
+        drop(state);
+        drop(evicted);
+    }
+
     /// Closes the file at `path`, or all below it. Call this after it was renamed or removed.
     pub(super) fn forget(&self, path: &str) {
         // `0` is the character after `/`.

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use gnatsd_core::subject::tokens;
 use serde::{Deserialize, Serialize};
 
 use super::input::{Input, ensure, invalid, signed};
@@ -42,11 +41,11 @@ pub(crate) struct SavedConsumer {
 
 /// Checks that a message can be stored, and that its subject is safe in a protocol line.
 pub(super) fn check_message(record: &Record) -> io::Result<()> {
-    let is_token =
-        |token: &[u8]| !token.is_empty() && !token.iter().any(|byte| b" \t\r\n".contains(byte));
+    // An empty token is allowed, because a wildcard of a stream matches it.
+    let has_blank = record.subject.iter().any(|byte| b" \t\r\n".contains(byte));
     let largest = record.sequence.max(record.time.cast_unsigned());
     ensure(
-        tokens(record.subject).all(is_token),
+        !record.subject.is_empty() && !has_blank,
         "a message has an invalid subject",
     )?;
     ensure(
