@@ -133,7 +133,7 @@ impl Survey {
         } else if let Some(number) = number_of(path, ".idx").filter(|_| length > 0) {
             let result = self.old_index.read_part(number, file);
             return self.tolerate(result).map(drop);
-        } else if matches!(path, "sources.db" | "msgs/sources.db") {
+        } else if path == "sources.db" {
             self.sources = self.tolerate(read_sources(file))?.unwrap_or_default();
             return Ok(());
         } else if path == "msgs/index.db" {

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::snapshot::{PATIENCE, POLL_PERIOD};
 use super::{Failure, Stream, refuse_if};
 use crate::account::Caller;
-use crate::api::{self, ApiError, Discard, Storage, StreamEvent, StreamInfo};
+use crate::api::{self, ApiError, Storage, StreamEvent, StreamInfo};
 use crate::consumer::Consumer;
 use crate::directives::Directives;
 use crate::files::{self, Directory, Trust};
@@ -61,10 +61,7 @@ impl Stream {
                 self.enforce_all_subject_limits().await?;
             }
         }
-        if self.config.discard == Discard::Old {
-            self.enforce_limits().await?;
-        }
-        Ok(())
+        self.enforce_limits().await
     }
 
     fn restore_route(&self) -> Route {
