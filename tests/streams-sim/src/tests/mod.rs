@@ -4,6 +4,7 @@
 
 mod acknowledgements;
 mod advisories;
+mod backups;
 mod copies;
 mod crashes;
 mod direct_gets;
