@@ -359,6 +359,7 @@ mod tests {
         let files = ConfigFiles::create().unwrap();
         let folder = files.folder.path().to_owned();
         let demands = Demands {
+            streams: None,
             requires_tls: true,
             user: User::Policy(7),
             websocket: Some(Mode::Deflate),
