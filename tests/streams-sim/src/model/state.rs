@@ -163,7 +163,7 @@ impl State {
                 .min()
                 .unwrap_or(Nanos::MAX);
             let due = item.due.unwrap_or(Nanos::MAX);
-            let [earliest, latest] = stored.map(|time| time.saturating_add(age).min(due));
+            let [earliest, latest] = stored.map(|time| time.saturating_add(age).min(due.max(time)));
             let is_over = is_observed && latest < event.start - EXPIRY_DELAY_MAX;
             item.remove(Truth::between(is_over, earliest <= event.end));
         }
@@ -178,6 +178,8 @@ impl State {
             is_upcoming: true,
             ..Item::default()
         });
+        // It may arrive before another message expires.
+        self.enforce_rules();
     }
 
     /// Stores a published message. Without a sequence, it is only possibly stored.

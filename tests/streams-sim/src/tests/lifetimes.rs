@@ -91,3 +91,12 @@ fn deleted_schedule_does_not_fire() {
     server.advance(5 * SECOND);
     assert_eq!(server.state("S")["last_seq"], 1);
 }
+
+#[test]
+fn scheduled_message_displaces_only_its_schedule() {
+    let mut server = with_stream(json!({"allow_msg_schedules": true, "max_msgs": 2}));
+    server.fill([1]);
+    server.store(scheduled(&server, 2, "due"));
+    server.advance(5 * SECOND);
+    assert_eq!(server.payloads("S"), ["1", "due"]);
+}
