@@ -8,6 +8,7 @@ use crate::api::{
     self, ApiError, InfoRequest, LIST_PAGE, NAMES_PAGE, Page, Request, SUBJECTS_PAGE, StreamCall,
     StreamEvent, StreamInfo, StreamRequest,
 };
+use crate::consumer::Consumer;
 use crate::files::{self, Builder, Trust};
 use crate::filter::Filter;
 use crate::store::Fault;
@@ -61,11 +62,18 @@ impl Stream {
         self.serve().await;
         self.await_room().await;
         self.runtime.pace(3000).await;
+        let starts_stored_push = matches!(&request, Request::Stream(_, StreamCall::ConsumerCreate(call))
+            if call.config.is_push() && Consumer::would_be_stored(&call.config, &self.store));
         let (answer, result) = match self.answer(&caller, request).await.map_err(Failure::split) {
             Ok(body) => (Ok(body), Ok(())),
             Err((error, result)) => (Err(error), result),
         };
         self.gate.answer(caller, answer);
+        // Libraries expect the answer before the first deliveries of a new consumer.
+        if starts_stored_push && result.is_ok() {
+            self.commit_now().await;
+        }
+        self.gate.flush(self.has_uncommitted_changes());
         result
     }
 
