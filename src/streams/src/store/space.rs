@@ -1,7 +1,8 @@
 //! Freeing the space of removed messages, and writing index files.
 //!
 //! A commit *plans* this work, and its batch has all removals so far. The work starts after the
-//! commit, so no message leaves the files before the journal says that it is removed.
+//! commit, so no message leaves the files before the journal says that it is removed. The commit is
+//! always synced, because recovery believes an index without reading its segment.
 
 use std::ops::Range;
 
@@ -188,9 +189,7 @@ impl Store {
         if has_room && self.space.job.is_none() {
             self.space.planned = self.choose_work();
         }
-        !commit.garbage.is_empty()
-            || !commit.erasures.is_empty()
-            || matches!(self.space.planned, Some(Work::Rewrite(_)))
+        !commit.garbage.is_empty() || !commit.erasures.is_empty() || self.space.planned.is_some()
     }
 
     fn choose_work(&mut self) -> Option<Work> {

@@ -287,7 +287,13 @@ impl World<'_> {
     }
 
     fn check_space(&mut self, name: &str) {
-        let files = self.server.disk().files().into_iter();
+        // If a removal has failed, the files of a deleted stream stay until the next start.
+        let files = self
+            .server
+            .disk()
+            .files()
+            .into_iter()
+            .filter(|(path, _)| !path.contains(".tmp/"));
         let segments =
             files.filter(|(path, _)| stream_of(path) == Some(name) && path.contains(".seg"));
         let used: usize = segments.map(|(_, content)| content.len()).sum();
