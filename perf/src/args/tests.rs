@@ -157,7 +157,7 @@ fn every_shape_of_the_help_text_exists() {
     });
     let names: Vec<String> = listed
         .flat_map(|part| part.split(", "))
-        .map(|name| name.trim().replace("RxN", "9x9"))
+        .map(|name| name.trim().replace("RxN", "9x9").replace("JOB", "pull"))
         .map(|name| name.trim_end_matches('N').to_owned())
         .collect();
     assert!(names.len() >= 15, "{names:?}");
