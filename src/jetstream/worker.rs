@@ -1,7 +1,7 @@
 //! The stream thread, which feeds the streams with their input and carries out their output.
 //!
-//! It sleeps by parking, which costs no system call while there is work. Whoever sends it
-//! something unparks it.
+//! The thread parks when it is idle, and each sender unparks it. This costs no system call while
+//! there is work.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;

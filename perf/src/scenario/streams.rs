@@ -16,7 +16,7 @@ pub(crate) struct Stored {
 pub(crate) enum Job {
     /// Two publishers with 500 messages in flight each.
     Publish,
-    /// The same with a stream in memory.
+    /// Two publishers with 500 messages in flight each, to a stream in memory.
     Memory,
     /// This number of publishers, which wait for each acknowledgement.
     Waiting(usize),
@@ -28,11 +28,11 @@ pub(crate) enum Job {
     Queue,
     /// Four clients overwrite random keys, with 16 requests in flight each.
     Put,
-    /// The same clients read random keys.
+    /// Four clients read random keys, with 16 requests in flight each.
     Get,
     /// The server starts with a million subjects, after an orderly stop.
     Start,
-    /// The same after a kill.
+    /// The server starts with a million subjects, after a kill.
     Recover,
 }
 

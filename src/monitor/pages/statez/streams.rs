@@ -17,7 +17,7 @@ const REFUSAL_TIME: Duration = Duration::from_secs(60);
 /// Share of a limit of the server from which its use is a cause, in percent.
 const LIMIT_PERCENT: u64 = 90;
 
-/// What is known about the streams at one time.
+/// State of the streams at one time, for the live page.
 #[derive(Debug, Default)]
 pub(super) struct StreamReading {
     at: Time,

@@ -16,7 +16,7 @@ objects! {
     /// Request for the next messages of a consumer. 0 means that a field is not set.
     #[serde(deny_unknown_fields)]
     pub struct PullRequest {
-        /// It is at least 1.
+        /// The number of requested messages, at least 1.
         batch: i64,
         expires: Nanos,
         max_bytes: i64,
@@ -26,7 +26,7 @@ objects! {
         min_pending: i64,
         min_ack_pending: i64,
         id: String,
-        /// It is refused.
+        /// The server lacks this feature, and refuses a request that sets it.
         priority: i64,
     };
 

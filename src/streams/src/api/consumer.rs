@@ -63,7 +63,7 @@ objects! {
         priority_groups: Vec<String>,
         priority_policy: PriorityPolicy,
         priority_timeout: Nanos,
-        /// It is refused.
+        /// The server lacks this feature, and refuses a request that sets it.
         sourcing: bool,
     };
 }

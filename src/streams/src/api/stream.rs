@@ -59,7 +59,7 @@ objects! {
         allow_msg_schedules: bool,
         persist_mode: PersistMode,
         metadata: Metadata,
-        /// It is refused, as are the fields below.
+        /// The server refuses counters, atomic and fast batches, and templates.
         allow_msg_counter: bool,
         allow_atomic: bool,
         allow_batched: bool,
@@ -88,7 +88,7 @@ objects! {
         filter_subject: String,
         subject_transforms: Vec<TransformConfig>,
         external: Option<External>,
-        /// It is refused.
+        /// The server lacks this feature, and refuses a request that sets it.
         consumer: Metadata,
     };
 

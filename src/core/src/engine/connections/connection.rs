@@ -85,7 +85,7 @@ pub(super) enum FinalRead {
     },
 }
 
-/// Who is behind a connection.
+/// Owner of a connection: an outside peer, or a part of this server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     /// A client or another server.
