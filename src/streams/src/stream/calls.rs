@@ -243,6 +243,16 @@ impl Stream {
         if self.config.retention != old.retention {
             self.remove_unneeded().await?;
         }
+        if self.config.subject_delete_marker_ttl > 0 {
+            // A marker removes its message, so it must not reach the disk before the new `max_age`.
+            let updated = self.config.clone();
+            self.commit_now().await;
+            self.check_changeable()?;
+            refuse_if(
+                self.config != updated,
+                ApiError::store_failed("the stream cannot write its files"),
+            )?;
+        }
         self.expire().await?;
         self.gate.advise(StreamEvent::Updated);
         Ok(self.info().await?)
