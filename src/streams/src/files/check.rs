@@ -78,16 +78,7 @@ fn check_stream(
             findings.push(format!("{path} is damaged"));
         }
     }
-    let known = 1..journal.mark + 1;
-    let explained = Runs::from_unordered(
-        journal
-            .expected
-            .gaps(known.clone())
-            .iter()
-            .chain(intact.iter())
-            .collect(),
-    );
-    for run in explained.gaps(known).iter() {
+    for run in journal.missing(&intact).iter() {
         findings.push(match run.end - run.start {
             1 => format!("message {} is damaged or missing", run.start),
             _ => format!(

@@ -30,7 +30,7 @@ pub(crate) struct Commit {
     pub(crate) writes: Vec<SegmentWrite>,
     pub(crate) journal: Option<JournalWrite>,
     pub(crate) is_synced: bool,
-    /// Segments of earlier commits that are synced now, with the journal and the directory.
+    /// Segments of earlier commits that are synced first, with the journal and the directory.
     pub(crate) unsynced: Option<Vec<Arc<str>>>,
     /// Records to overwrite after the journal has their removal, by segment and offset.
     pub(crate) erasures: Vec<(SegmentName, u32)>,
@@ -144,6 +144,7 @@ impl Commit {
         if let Some(paths) = &self.unsynced {
             paths.iter().try_for_each(|path| self.sync(disk, path))?;
             self.sync_directory(disk)?;
+            self.sync(disk, &self.directory.journal())?;
         }
         for SegmentWrite {
             path,
@@ -171,25 +172,21 @@ impl Commit {
     }
 
     fn write_journal(&self, disk: &dyn Disk) -> Result<(), CommitError> {
-        if self.journal.is_none() && self.unsynced.is_none() {
+        let Some(JournalWrite { offset, data }) = &self.journal else {
             return Ok(());
-        }
+        };
         let path = self.directory.journal();
-        match &self.journal {
-            Some(JournalWrite { offset: 0, data }) => {
-                let new = format!("{path}{TEMPORARY}");
-                disk.create(&new)
-                    .and_then(|()| disk.write(&new, 0, data))
-                    .map_err(CommitError::Write)?;
-                self.sync(disk, &new)?;
-                disk.rename(&new, &path).map_err(CommitError::Write)?;
-                return self.sync_directory(disk);
-            }
-            Some(JournalWrite { offset, data }) => disk
-                .write(&path, *offset, data)
-                .map_err(CommitError::Write)?,
-            None => {}
+        if *offset == 0 {
+            let new = format!("{path}{TEMPORARY}");
+            disk.create(&new)
+                .and_then(|()| disk.write(&new, 0, data))
+                .map_err(CommitError::Write)?;
+            self.sync(disk, &new)?;
+            disk.rename(&new, &path).map_err(CommitError::Write)?;
+            return self.sync_directory(disk);
         }
+        disk.write(&path, *offset, data)
+            .map_err(CommitError::Write)?;
         if self.is_synced {
             self.sync(disk, &path)
         } else {

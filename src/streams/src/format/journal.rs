@@ -51,6 +51,8 @@ pub(crate) struct Unacknowledged {
 pub(crate) struct Batch {
     body: Vec<u8>,
     has_definition: bool,
+    /// Number of batches directly before this one that are not synced.
+    unsynced: u32,
 }
 
 impl Batch {
@@ -68,6 +70,11 @@ impl Batch {
     /// Returns whether the batch creates, updates or deletes a stream or a consumer.
     pub(crate) fn has_definition(&self) -> bool {
         self.has_definition
+    }
+
+    /// Notes that a power failure can keep this batch and take the `count` batches before it.
+    pub(crate) fn follow_unsynced(&mut self, count: u32) {
+        self.unsynced = count;
     }
 
     /// Adds the definition of the stream as JSON.
@@ -150,6 +157,7 @@ impl Batch {
         let start = out.len();
         Record {
             sequence: number,
+            time: self.unsynced.into(),
             payload: &self.body,
             ..Record::default()
         }
@@ -200,32 +208,59 @@ impl Journal {
     pub(crate) fn decode(file: &[u8], salt: Salt) -> io::Result<Self> {
         let has_head = FileKind::Journal.check(file)?;
         let (mut journal, mut removed) = (Self::default(), Vec::new());
-        let (mut copies, mut end) = (0, FILE_HEAD_BYTES);
-        for found in Records::new(file, salt) {
-            let (place, record) = found?;
-            (copies, end) = (copies + 1, place.end);
-            if record.sequence > journal.number {
-                if record.sequence > journal.number + 1 {
-                    journal.missing_batches += record.sequence - journal.number - 1;
-                    journal
-                        .consumers
-                        .values_mut()
-                        .for_each(|consumer| consumer.is_frozen = true);
-                }
-                journal.number = record.sequence;
-                let mut reader = Reader(record.payload);
-                while !reader.0.is_empty() {
-                    journal
-                        .apply(&mut reader, &mut removed)
-                        .ok_or_else(|| unknown("entry of the journal"))?;
-                }
-            }
+        let records = Records::new(file, salt).collect::<io::Result<Vec<_>>>()?;
+        // The numbers of dropped batches are used again.
+        for rising in records.chunk_by(|(_, a), (_, b)| a.sequence <= b.sequence) {
+            journal.apply_batches(rising.iter().map(|(_, record)| record), &mut removed)?;
         }
+        let (copies, end) = (
+            records.len() as u64,
+            records
+                .last()
+                .map_or(FILE_HEAD_BYTES, |(place, _)| place.end),
+        );
         journal.expected = Runs::from_unordered(removed).gaps(1..journal.mark + 1);
         journal.length = file.len() as u64;
         journal.has_flaws =
             !has_head || copies != journal.number.saturating_mul(2) || end != file.len();
         Ok(journal)
+    }
+
+    /// Applies batches up to a gap that a power failure has left. The later ones are dropped, so
+    /// that recovery repeats the limits and rollups from there. Any other gap is damage.
+    fn apply_batches<'a>(
+        &mut self,
+        batches: impl Iterator<Item = &'a Record<'a>> + Clone,
+        removed: &mut Vec<Range<u64>>,
+    ) -> io::Result<()> {
+        let first_unsynced = |batch: &Record| batch.sequence.saturating_sub(batch.time as u64);
+        let synced_below = batches.clone().map(first_unsynced).max().unwrap_or(0);
+        for batch in batches {
+            match batch.sequence.checked_sub(self.number + 1) {
+                None => continue,
+                Some(0) => {}
+                Some(_) if self.number + 1 >= synced_below => break,
+                Some(missing) => {
+                    self.missing_batches += missing;
+                    let consumers = self.consumers.values_mut();
+                    consumers.for_each(|consumer| consumer.is_frozen = true);
+                }
+            }
+            self.number = batch.sequence;
+            let mut reader = Reader(batch.payload);
+            while !reader.0.is_empty() {
+                self.apply(&mut reader, removed)
+                    .ok_or_else(|| unknown("entry of the journal"))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the sequences up to the mark that are neither removed nor `present`.
+    pub(crate) fn missing(&self, present: &Runs) -> Runs {
+        let known = 1..self.mark + 1;
+        let removed = self.expected.gaps(known.clone());
+        Runs::from_unordered(removed.iter().chain(present.iter()).collect()).gaps(known)
     }
 
     fn apply(&mut self, reader: &mut Reader, removed: &mut Vec<Range<u64>>) -> Option<()> {

@@ -98,3 +98,26 @@ fn changed_byte_costs_the_journal_nothing() {
         assert_eq!(journal.expected.iter().collect::<Vec<_>>(), [3..5, 8..10]);
     }
 }
+
+#[test]
+fn gap_among_unsynced_batches_ends_the_journal() {
+    // Each batch has its number, the count of unsynced ones before it, and its mark.
+    let decode = |batches: &[(u64, u32, u64)]| {
+        let encode = |&(number, unsynced, mark)| {
+            let mut batch = Batch::default();
+            batch.progress(mark, 1, &Runs::default());
+            batch.follow_unsynced(unsynced);
+            batch.encode(number, SALT)
+        };
+        let file = Vec::from_iter(batches.iter().flat_map(encode));
+        let journal = Journal::decode(&file, SALT).unwrap();
+        assert!(journal.has_flaws);
+        (journal.mark, journal.missing_batches)
+    };
+    let torn = [(1, 0, 10), (3, 1, 30), (4, 2, 40)];
+    assert_eq!(decode(&torn), (10, 0));
+    let continued = [&torn[..], &[(2, 0, 41), (3, 0, 42)]].concat();
+    assert_eq!(decode(&continued), (42, 0));
+    let damaged_after_sync = [&torn[..], &[(5, 0, 50)]].concat();
+    assert_eq!(decode(&damaged_after_sync), (50, 1));
+}

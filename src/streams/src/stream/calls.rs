@@ -253,7 +253,9 @@ impl Stream {
                 ApiError::store_failed("the stream cannot write its files"),
             )?;
         }
-        self.expire().await?;
+        while let Err(fault) = self.expire().await {
+            self.lose(fault).await?;
+        }
         self.gate.advise(StreamEvent::Updated);
         Ok(self.info().await?)
     }

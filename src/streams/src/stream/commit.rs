@@ -50,6 +50,8 @@ pub(super) struct Committer {
     /// Definitions for the next write to the journal.
     batch: Batch,
     journal_number: u64,
+    /// Number of batches since the last sync.
+    unsynced_batches: u32,
     journal_length: u64,
     /// Length at which the journal is replaced by a snapshot.
     journal_length_max: u64,
@@ -292,19 +294,15 @@ impl Stream {
                 .unsynced
                 .as_ref()
                 .is_some_and(|(due, _)| *due <= now);
+        let interval = interval.filter(|_| !frees_space && !is_sync_due);
         if frees_space
             || committer.is_journal_demanded
             || committer.needs_snapshot
             || (has_limits && committer.has_unrepeatable_removals)
             || committer.journal_due.is_some_and(|due| due <= now)
         {
-            commit.journal = Some(self.next_batch(&commit.directory, was_full));
+            commit.journal = Some(self.next_batch(&commit.directory, was_full, interval.is_none()));
         }
-        let is_snapshot = commit
-            .journal
-            .as_ref()
-            .is_some_and(|write| write.offset == 0);
-        let interval = interval.filter(|_| !frees_space && !is_snapshot && !is_sync_due);
         self.plan_sync(&mut commit, interval);
         if promised.is_some() {
             self.gate.begin_commit(self.store.last());
@@ -330,14 +328,17 @@ impl Stream {
     /// Postpones the sync of a commit by up to `interval`, or adds the postponed syncs to it.
     fn plan_sync(&mut self, commit: &mut Commit, interval: Option<Nanos>) {
         let now = self.runtime.now();
-        if let Some(interval) = interval {
+        let is_snapshot = commit.journal.as_ref().is_some_and(|it| it.offset == 0);
+        if let Some(interval) = interval.filter(|_| !is_snapshot) {
             commit.is_synced = false;
+            self.committer.unsynced_batches += u32::from(commit.journal.is_some());
             let (_, paths) = self
                 .committer
                 .unsynced
                 .get_or_insert((now.saturating_add(interval), BTreeSet::new()));
             paths.extend(commit.writes.iter().map(|write| write.path.clone()));
         } else {
+            self.committer.unsynced_batches = 0;
             commit.unsynced = self
                 .committer
                 .unsynced
@@ -347,7 +348,12 @@ impl Stream {
     }
 
     /// Returns all changes that the journal lacks, or a snapshot of the whole state.
-    fn next_batch(&mut self, directory: &Directory, is_disk_full: bool) -> JournalWrite {
+    fn next_batch(
+        &mut self,
+        directory: &Directory,
+        is_disk_full: bool,
+        is_synced: bool,
+    ) -> JournalWrite {
         let mut batch = std::mem::take(&mut self.committer.batch);
         let is_long = self.committer.journal_length > self.committer.journal_length_max;
         let is_snapshot =
@@ -360,6 +366,8 @@ impl Stream {
             ) = Default::default();
             batch.define_stream(&self.definition().encode());
             batch.lost(&self.lost);
+        } else if !is_synced {
+            batch.follow_unsynced(self.committer.unsynced_batches);
         }
         self.store.write_progress(&mut batch, is_snapshot);
         self.consumers.write(&mut batch, is_snapshot);

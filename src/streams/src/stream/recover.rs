@@ -218,22 +218,8 @@ impl Stream {
                 .map_err(Fault::Disk)?;
         }
         self.store.restore_last(journal.mark, journal.last_time);
-        let known = 1..journal.mark + 1;
-        let explained = Runs::from_unordered(
-            journal
-                .expected
-                .gaps(known.clone())
-                .iter()
-                .chain(findings.present.iter())
-                .collect(),
-        );
-        self.report_loss(
-            &explained
-                .gaps(known)
-                .iter()
-                .chain(findings.lost.iter())
-                .collect(),
-        );
+        let missing = journal.missing(&findings.present);
+        self.report_loss(&missing.iter().chain(findings.lost.iter()).collect());
         for sequence in findings.damaged {
             self.lose(Fault::Damaged(sequence)).await?;
         }
