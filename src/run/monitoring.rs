@@ -49,6 +49,20 @@ impl Monitor {
         self.forget_missing_members();
     }
 
+    /// Returns when the last configuration took effect on all shards.
+    pub(super) fn load_time(&self) -> Time {
+        self.config.read().loaded
+    }
+
+    /// Shows that a reload is in effect. Scripts wait for this time to change.
+    pub(super) fn set_load_time(&self, loaded: Time) {
+        let old = self.config.read();
+        self.config.replace(ActiveConfig {
+            loaded,
+            ..(*old).clone()
+        });
+    }
+
     /// Ends the warnings about members of the cluster that an operator has removed.
     fn forget_missing_members(&self) {
         // If there are routes, the last shard owns them.

@@ -225,7 +225,12 @@ impl Server {
         );
         let config = shard_config(prepared, id, &bound, self.shards);
         self.config = Arc::new(self.with_other_servers(config));
-        let active = active_config(prepared, &self.config.engine, &bound, self.clock.now());
+        let active = active_config(
+            prepared,
+            &self.config.engine,
+            &bound,
+            self.monitor.load_time(),
+        );
         self.monitor.reconfigure(active);
         // The thread for the old configuration must end first.
         drop(self.certificates.take());
@@ -262,6 +267,7 @@ impl Server {
         {
             jetstream.reconfigure(options);
         }
+        self.monitor.set_load_time(self.clock.now());
         info!("Reloaded server configuration");
         self.system.reconfigure();
         self.reloads.answer(&Ok(()));
