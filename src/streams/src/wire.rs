@@ -42,7 +42,13 @@ pub(crate) fn number(digits: &[u8]) -> Option<u64> {
 /// Appends a decimal number.
 #[inline]
 pub(crate) fn put_number(out: &mut Vec<u8>, number: impl itoa::Integer) {
-    out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+    // A copy of a few bytes is much faster if the compiler knows their number.
+    match *itoa::Buffer::new().format(number).as_bytes() {
+        [a] => out.push(a),
+        [a, b] => out.extend_from_slice(&[a, b]),
+        [a, b, c] => out.extend_from_slice(&[a, b, c]),
+        ref digits => out.extend_from_slice(digits),
+    }
 }
 
 /// Removes the last word of a line, and returns it as a number.
@@ -132,7 +138,9 @@ impl Message<'_> {
         }
         put_number(out, self.headers.len() + self.payload.len());
         out.extend_from_slice(b"\r\n");
-        out.extend_from_slice(self.headers);
+        if !self.headers.is_empty() {
+            out.extend_from_slice(self.headers);
+        }
         out.extend_from_slice(self.payload);
         out.extend_from_slice(b"\r\n");
     }

@@ -15,7 +15,7 @@ const SCAN_STEP: usize = 256;
 
 impl Store {
     /// Returns the entry of a message if it exists and is in memory.
-    #[inline]
+    #[inline(always)]
     fn resident(&mut self, sequence: u64) -> Option<Entry> {
         let segment = self.segments.get_mut(self.segment_of(sequence))?;
         segment.used_at = self.runtime.now();

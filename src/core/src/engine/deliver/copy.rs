@@ -604,7 +604,9 @@ fn push_encoded(
         let start = match stream {
             None => [start, &[], &[], prefix],
             Some((_, subject)) => {
-                let before_sid = memchr::memrchr(b' ', &prefix[..prefix.len() - 1]);
+                let before_sid = prefix[..prefix.len() - 1]
+                    .iter()
+                    .rposition(|&byte| byte == b' ');
                 [
                     b"HMSG ",
                     subject,

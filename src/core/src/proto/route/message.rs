@@ -72,8 +72,12 @@ pub fn split_stream_reply(reply: &[u8]) -> Option<(&[u8], &[u8])> {
     if !reply.starts_with(STREAM_REPLY_PREFIX) {
         return None;
     }
-    let last_dot = memchr::memchr_iter(b'.', reply).nth(STREAM_REPLY_DOTS_MIN - 1)?;
-    let at = last_dot + memchr::memchr(b'@', &reply[last_dot..])?;
+    let (mut dots, mut counted) = (0, 0);
+    let at = memchr::memchr_iter(b'@', reply).find(|&at| {
+        dots += memchr::memchr_iter(b'.', &reply[counted..at]).count();
+        counted = at;
+        dots >= STREAM_REPLY_DOTS_MIN
+    })?;
     Some((&reply[..at], &reply[at + 1..])).filter(|(_, subject)| !subject.is_empty())
 }
 
