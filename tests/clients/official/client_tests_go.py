@@ -59,7 +59,6 @@ CLUSTER = (
 # Tests that fail, with the reason.
 KNOWN_FAILURES = {
     "core.TestOptions": "the server must start again within 0.1 s, which a busy machine exceeds",
-    "core.TestJetStreamSubscribeContextCancel": "its handler races with Subscribe, and often wins with nats-server too",
 }
 
 # Time limit for one test.

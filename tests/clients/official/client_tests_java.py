@@ -43,10 +43,8 @@ CLUSTER = "#test(ReconnectNoIPTLSConnection|ForceReconnect(WithAccount|QueueBeha
 
 # Tests that fail, with the reason.
 KNOWN_FAILURES = {
-    "impl.JetStreamManagementTests#testUpdateStreamInvalids": "max_consumers can change, as since nats-server 2.12.5",
     "client.ConnectTests#testConnectWithHappyEyeballsShortCircuitCoverage": "the test needs the internet",
     "client.PublishTests#testThrowsIfTooBig": "the test expects a reset, but the server closes the connection in order",
-    "impl.JetStreamPubTests#testPublishExpectations": "half an expectation is refused, as since nats-server 2.12",
     "impl.ReconnectTests#testSocketDataPortTimeout": "the test needs fewer PINGs than a server sends with DEFAULTS",
 }
 

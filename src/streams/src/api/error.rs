@@ -162,7 +162,6 @@ constants! {
     SCHEDULE_TARGET_INVALID = 400 10190 "message schedules target is invalid";
     SCHEDULE_TTL_INVALID = 400 10191 "message schedules invalid per-message TTL";
     SCHEDULE_ROLLUP_INVALID = 400 10192 "message schedules invalid rollup";
-    MISSING_SUBJECT_SEQUENCE = 400 10193 "missing sequence for expected last sequence per subject";
     GROUP_WITHOUT_POLICY = 400 10196 "consumer can not have priority groups when policy is none";
     TIMEOUT_WITHOUT_POLICY = 400 10197 "PinnedTTL cannot be set when PriorityPolicy is none";
     SCHEDULE_SOURCE_INVALID = 400 10203 "message schedules source is invalid";

@@ -235,6 +235,7 @@ impl StreamConfig {
         let is_queue = |config: &Self| config.retention == Retention::WorkQueue;
         refuse! {
             self.name != old.name => invalid("stream configuration name must match original"),
+            self.max_consumers != old.max_consumers => cannot("change MaxConsumers"),
             self.storage != old.storage => cannot("change storage type"),
             is_queue(self) != is_queue(old) => cannot("change retention policy to/from workqueue"),
             old.sealed && !self.sealed => cannot("unseal a sealed stream"),

@@ -444,6 +444,15 @@ impl Consumer {
         }
     }
 
+    /// Lets a push consumer with a backlog deliver nothing before `time`.
+    pub(crate) fn hold_backlog(&mut self, time: Nanos) {
+        if let Mode::Push(push) = &mut self.mode
+            && self.cursor.remaining() > 0
+        {
+            push.start_at(time);
+        }
+    }
+
     pub(crate) fn unpin(&mut self, gate: &mut Gate) {
         if let Mode::Pull(pulls) = &mut self.mode {
             pulls.unpin("admin", &self.definition.config, gate);

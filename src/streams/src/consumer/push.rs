@@ -45,6 +45,8 @@ pub(super) struct Push {
     sent_at: Nanos,
     /// Time at which the rate limit has paid for all deliveries.
     paid_at: Nanos,
+    /// Earliest time of the first delivery.
+    starts_at: Nanos,
 }
 
 /// Returns how long `bytes` take at the rate limit, or 0 without one.
@@ -67,13 +69,18 @@ impl Push {
         self.is_bound() && self.flow.unconfirmed <= self.flow.window()
     }
 
-    /// Returns the time from which the rate limit allows the next message.
+    pub(super) fn start_at(&mut self, time: Nanos) {
+        self.starts_at = time;
+    }
+
+    /// Returns the time from which the next message may leave.
     #[inline]
     pub(super) fn allowed_at(&self, config: &ConsumerConfig) -> Nanos {
         if config.rate_limit_bps == 0 {
-            0
+            self.starts_at
         } else {
-            self.paid_at - duration(BURST_BYTES, config)
+            self.starts_at
+                .max(self.paid_at - duration(BURST_BYTES, config))
         }
     }
 

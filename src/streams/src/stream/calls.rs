@@ -8,13 +8,17 @@ use crate::api::{
     self, ApiError, InfoRequest, LIST_PAGE, NAMES_PAGE, Page, Request, SUBJECTS_PAGE, StreamCall,
     StreamEvent, StreamInfo, StreamRequest,
 };
-use crate::consumer::Consumer;
 use crate::files::{self, Builder, Trust};
 use crate::filter::Filter;
+use crate::interface::Nanos;
 use crate::store::Fault;
 
 /// Most sequences in the list of deleted messages.
 const DELETED_MAX: usize = 1_000_000;
+
+/// Time by which the answer precedes the backlog of a stored push consumer. nats.go otherwise calls
+/// the handler before `Subscribe` has returned.
+const ANSWER_LEAD: Nanos = api::MILLISECOND;
 
 impl Stream {
     /// Writes the directory of a new stream, and answers the request for it.
@@ -62,16 +66,16 @@ impl Stream {
         self.serve().await;
         self.await_room().await;
         self.runtime.pace(3000).await;
-        let starts_stored_push = matches!(&request, Request::Stream(_, StreamCall::ConsumerCreate(call))
-            if call.config.is_push() && Consumer::would_be_stored(&call.config, &self.store));
         let (answer, result) = match self.answer(&caller, request).await.map_err(Failure::split) {
             Ok(body) => (Ok(body), Ok(())),
             Err((error, result)) => (Err(error), result),
         };
         self.gate.answer(caller, answer);
-        // Libraries expect the answer before the first deliveries of a new consumer.
-        if starts_stored_push && result.is_ok() {
+        if let Some(id) = self.new_push_consumer.take() {
             self.commit_now().await;
+            if let Some(consumer) = self.consumers.wake(id) {
+                consumer.hold_backlog(self.runtime.now() + ANSWER_LEAD);
+            }
         }
         self.gate.flush(self.has_uncommitted_changes());
         result

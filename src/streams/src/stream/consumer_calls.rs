@@ -54,12 +54,14 @@ impl Stream {
             self.gate
                 .advise_of(&config.name, ConsumerEvent::Pause(config.pause_end()));
         }
+        let is_stored_push = config.is_push() && Consumer::would_be_stored(&config, &self.store);
         let definition = ConsumerDefinition {
             created: self.runtime.now(),
             config,
         };
         let consumer = Consumer::new(definition, None, &mut self.with_consumers().1).await?;
         let id = self.consumers.insert(consumer, &mut self.gate);
+        self.new_push_consumer = is_stored_push.then_some(id);
         self.store_definition(id);
         Ok(self.consumer_info(id).await)
     }

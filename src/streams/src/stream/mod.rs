@@ -45,7 +45,7 @@ use crate::api::{
     ApiError, Compression, ConsumerInfo, Lost, SECOND, StreamConfig, StreamState, SubjectTransform,
     Time,
 };
-use crate::consumer::{Consumers, Context};
+use crate::consumer::{ConsumerId, Consumers, Context};
 use crate::files::{Directory, StreamDefinition};
 use crate::foreign::ForeignStream;
 use crate::gate::Gate;
@@ -90,6 +90,8 @@ pub(crate) struct Stream {
     committer: Committer,
     gate: Gate,
     consumers: Consumers,
+    /// The stored push consumer that the current request has created.
+    new_push_consumer: Option<ConsumerId>,
     /// Messages that consumers are done with, and that retention may remove.
     done: Vec<u64>,
     ids: Ids,
@@ -158,6 +160,7 @@ impl Stream {
             committer: Committer::default(),
             gate: Gate::new(account.clone(), &config.name),
             consumers: Consumers::default(),
+            new_push_consumer: None,
             done: Vec::new(),
             ids: Ids::default(),
             lifetimes: Lifetimes::default(),

@@ -178,12 +178,8 @@ impl Stream {
                 && Ttl::parse(directives.ttl).is_ok_and(|ttl| ttl != Ttl::Unset),
             ApiError::TTL_DISABLED,
         )?;
-        if directives.expected_subject_sequence.is_empty() {
-            refuse_if(
-                !expected_subject.is_empty(),
-                ApiError::MISSING_SUBJECT_SEQUENCE,
-            )?;
-        } else {
+        // As in nats-server 2.11, a subject without a sequence expects nothing.
+        if !directives.expected_subject_sequence.is_empty() {
             let last = self
                 .store
                 .last_by_subject(if expected_subject.is_empty() {
