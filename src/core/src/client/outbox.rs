@@ -214,10 +214,14 @@ impl ChunkPool {
         // `Vec::from` moves the content to the start of the buffer, so little content must be left.
         // `truncate(0)` could free the buffer.
         bytes.truncate(1);
-        let mut buffer = Vec::from(bytes);
+        self.keep_message_buffer(bytes.into());
+    }
+
+    /// Keeps a buffer for the next large message, or frees it.
+    pub fn keep_message_buffer(&mut self, mut buffer: Vec<u8>) {
         buffer.clear();
         let messages = &mut self.messages;
-        if buffer.capacity() <= MESSAGE_BUFFER_BYTES_MAX
+        if (LARGE_CHUNK_BYTES..=MESSAGE_BUFFER_BYTES_MAX).contains(&buffer.capacity())
             && messages.chunks.len() < messages.chunks_max
         {
             messages.chunks.push(buffer);
@@ -392,17 +396,18 @@ impl Outbox {
         sid: &[u8],
         tail: &[u8],
     ) {
-        let out = &mut self.tail;
         let len =
             start.len() + subject.len() + 1 + sid.len() + usize::from(!sid.is_empty()) + tail.len();
-        if out.capacity() - out.len() < len {
+        if self.tail.capacity() - self.tail.len() < len && !self.start_small(pool, len) {
             let blank = &b" "[..sid.len().min(1)];
             return self.push_parts(pool, len, [start, subject, b" ", sid, blank, tail]);
         }
         self.pending += len;
+        let out = &mut self.tail;
         // A copy of a few bytes is much faster if the compiler knows their number.
         match *start {
             [a, b, c, d] => out.extend_from_slice(&[a, b, c, d]),
+            [a, b, c, d, e, f, g, h] => out.extend_from_slice(&[a, b, c, d, e, f, g, h]),
             _ => out.extend_from_slice(start),
         }
         out.extend_from_slice(subject);
@@ -423,16 +428,20 @@ impl Outbox {
     #[inline(never)]
     fn push_parts(&mut self, pool: &mut ChunkPool, len: usize, parts: [&[u8]; 6]) {
         self.pending += len;
-        if !self.is_busy && len <= SMALL_CHUNK_BYTES && self.tail.capacity() == 0 {
-            self.tail = pool.take(SMALL_CHUNK_BYTES);
-            parts
-                .iter()
-                .for_each(|part| self.tail.extend_from_slice(part));
-        } else {
-            parts
-                .iter()
-                .for_each(|part| self.push_across_chunks(pool, part));
+        for part in parts {
+            self.push_across_chunks(pool, part);
         }
+    }
+
+    /// Gives a quiet outbox its first buffer if `len` bytes fit into a small one. Returns whether
+    /// it has.
+    #[inline(always)]
+    fn start_small(&mut self, pool: &mut ChunkPool, len: usize) -> bool {
+        let is_small = !self.is_busy && len <= SMALL_CHUNK_BYTES && self.tail.capacity() == 0;
+        if is_small {
+            self.tail = pool.take(SMALL_CHUNK_BYTES);
+        }
+        is_small
     }
 
     /// Appends a reference to `body`, leaving out its first `skipped` bytes.
@@ -463,9 +472,7 @@ impl Outbox {
     /// first message always takes this path.
     #[inline(never)]
     fn push_to_new_chunk(&mut self, pool: &mut ChunkPool, head: &[u8], rest: &[u8]) {
-        let is_small = !self.is_busy && head.len() + rest.len() <= SMALL_CHUNK_BYTES;
-        if is_small && self.tail.capacity() == 0 {
-            self.tail = pool.take(SMALL_CHUNK_BYTES);
+        if self.start_small(pool, head.len() + rest.len()) {
             self.tail.extend_from_slice(head);
             self.tail.extend_from_slice(rest);
         } else {

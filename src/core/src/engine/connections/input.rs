@@ -232,15 +232,15 @@ impl InputBuffers {
     /// Returns whether sharing the operation `op` is faster than copying it. `shards` are the other
     /// shards that may get it.
     ///
-    /// Copies go into reused memory, which shared buffers often are not. A single copy is therefore
-    /// faster up to twice the size of a large operation. Local receivers also get copies if `op`
-    /// fills only a small part of its buffer, because it would have to be copied to be shared.
+    /// A buffer returns late from another shard, so a single copy into reused memory is faster up
+    /// to twice the size of a large operation. Local receivers get copies if `op` fills only a
+    /// small part of its buffer, because it would have to be copied to be shared.
     pub(crate) fn is_worth_sharing(&self, op: &[u8], shards: ShardSet, limits: &Limits) -> bool {
-        let is_twice_as_large = op.len() / 2 >= limits.large_message_bytes;
+        let is_large = op.len() >= limits.large_message_bytes;
         match shards.iter().count() {
-            0 => is_twice_as_large && self.can_share(op),
-            1 => is_twice_as_large,
-            _ => op.len() >= limits.large_message_bytes,
+            0 => is_large && self.can_share(op),
+            1 => op.len() / 2 >= limits.large_message_bytes,
+            _ => is_large,
         }
     }
 
@@ -303,14 +303,16 @@ impl InputBuffers {
         held.0 = input;
     }
 
-    /// Keeps the buffer of a large operation for the next one, to avoid an allocation.
-    pub(crate) fn recycle_large(&mut self, mut input: Vec<u8>) {
+    /// Keeps the buffer of a large operation for the next one, to avoid an allocation. Returns the
+    /// buffer that is left over.
+    pub(crate) fn recycle_large(&mut self, mut input: Vec<u8>) -> Vec<u8> {
         let capacity = input.capacity();
         if capacity > self.spare_large.capacity() && capacity <= MESSAGE_BUFFER_BYTES_MAX {
             input.clear();
-            self.spare_large = input;
+            mem::swap(&mut self.spare_large, &mut input);
         }
         self.was_large_used = true;
+        input
     }
 
     /// Prepares for receiving a large operation of `needed` bytes. If the reusable buffer for large
@@ -319,7 +321,7 @@ impl InputBuffers {
         if self.spare_large.capacity() < needed
             && let Some(buffer) = pool.take_message_buffer()
         {
-            self.recycle_large(buffer);
+            pool.keep_message_buffer(self.recycle_large(buffer));
         }
     }
 
@@ -344,13 +346,21 @@ impl Connections {
     pub(crate) fn keep_input(&mut self, cx: &mut Context, key: ConnKey, rest: &[u8]) {
         let connection = self.table.at(key);
         cx.quota.charge(rest.len() / STORED_BYTES_PER_WORK);
-        if rest.len() > PARTIAL_INPUT_COPIED_BYTES_MAX && connection.input_needed > rest.len() {
-            // The rest of this large operation will be appended.
-            self.input
-                .refill_spare(self.output.pool(), connection.input_needed);
+        let needed = connection.input_needed.max(rest.len());
+        if needed > PARTIAL_INPUT_COPIED_BYTES_MAX {
+            self.input.refill_spare(self.output.pool(), needed);
             connection.input = self.input.hold_large(rest);
         } else {
             self.input.hold(&mut connection.input, rest);
+        }
+    }
+
+    /// Keeps the buffer of handled input for the next large operations. Several connections can
+    /// receive one at the same time, and new memory would cost a page fault for each 4 KiB.
+    pub(crate) fn recycle_input(&mut self, mut buffer: Vec<u8>) {
+        if buffer.capacity() > PARTIAL_INPUT_COPIED_BYTES_MAX {
+            buffer = self.input.recycle_large(buffer);
+            self.output.pool().keep_message_buffer(buffer);
         }
     }
 

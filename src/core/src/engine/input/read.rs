@@ -5,7 +5,6 @@ use super::publish::{Operation, handle_publish};
 use super::translated::handle_translated;
 use super::{Handled, links, operations, publish};
 use crate::client::CloseReason;
-use crate::client::outbox::MESSAGE_BUFFER_BYTES_MAX;
 use crate::engine::connections::{
     CatchUp, Farewell, INTERNAL_LIMITS, PARTIAL_INPUT_COPIED_BYTES_MAX, Wait,
 };
@@ -179,9 +178,7 @@ impl Engine {
         {
             let input = buffers.take(&mut connection.input);
             self.prepare_input(edge);
-            if let Some(buffer) = self.handle_owned_input(edge, key, input) {
-                self.parts.connections.input_mut().recycle_large(buffer);
-            }
+            self.handle_owned_input(edge, key, input);
         }
         (received, asked)
     }
@@ -198,17 +195,12 @@ impl Engine {
         }
     }
 
-    /// Handles input in a buffer of its own, and returns that buffer if it can be reused.
+    /// Handles input in a buffer of its own.
     ///
     /// If nothing was handled, the connection keeps the buffer. If it contains a large message, the
     /// receivers may keep it.
     #[inline(never)]
-    fn handle_owned_input(
-        &mut self,
-        edge: &mut impl Edge,
-        key: ConnKey,
-        input: Vec<u8>,
-    ) -> Option<Vec<u8>> {
+    fn handle_owned_input(&mut self, edge: &mut impl Edge, key: ConnKey, input: Vec<u8>) {
         let handle = |engine: &mut Engine, edge: &mut _, input: &[u8]| {
             let at = engine.handle_input(edge, key, input);
             if (1..input.len()).contains(&at) {
@@ -222,25 +214,24 @@ impl Engine {
         let (at, input) = if input.len() >= self.parts.cx.config.limits.large_message_bytes {
             let input = self.parts.connections.input_mut().begin_sharing(input);
             let at = handle(self, edge, &input);
-            (
-                at,
-                self.parts
-                    .connections
-                    .input_mut()
-                    .end_sharing(input, at == 0)?,
-            )
+            let Some(input) = self
+                .parts
+                .connections
+                .input_mut()
+                .end_sharing(input, at == 0)
+            else {
+                return;
+            };
+            (at, input)
         } else {
             (handle(self, edge, &input), input)
         };
         let connections = &mut self.parts.connections;
         if at == 0 && !input.is_empty() {
             connections[key].input = connections.input_mut().hold_buffer(input);
-        } else if input.capacity() > MESSAGE_BUFFER_BYTES_MAX {
-            connections.output_mut().pool().retire(input);
         } else {
-            return Some(input);
+            connections.recycle_input(input);
         }
-        None
     }
 
     /// Handles operations until `input` has no complete one, the connection must wait, or its share

@@ -252,3 +252,23 @@ fn huge_buffer_is_freed_over_several_turns() {
         assert!((7..12).contains(&turns), "{turns}");
     }
 }
+
+#[test]
+fn publishers_that_take_turns_reuse_their_buffers() {
+    let mut s = Shards::new(1, 8);
+    let [reader, first, second] = [0; 3].map(|_| s.connect(0, ""));
+    s.send(reader, "SUB a 1\r\n");
+    let tail = format!("200000\r\n{}\r\n", payload(200_000));
+    for is_reused in [false, true, true] {
+        for publisher in [first, second] {
+            s.send(publisher, format!("PUB a {}", &tail[..30_000]));
+            let capacity = s.test_shard(0).connection(publisher.1).input.capacity();
+            assert_eq!(capacity > tail.len(), is_reused);
+            s.send(publisher, &tail[30_000..150_000]);
+        }
+        for publisher in [first, second] {
+            s.send(publisher, &tail[150_000..]);
+            assert!(s.received(reader) == format!("MSG a 1 {tail}"));
+        }
+    }
+}
