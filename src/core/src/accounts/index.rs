@@ -26,6 +26,16 @@ impl<T> Entry<T> {
         &self.pattern[..self.prefix_len]
     }
 
+    /// Returns whether the pattern matches a subject that begins with its prefix.
+    fn matches_rest_of(&self, subject: &[u8]) -> bool {
+        // The rest starts at the last separator, because the next token may be empty.
+        let start = self.prefix_len.saturating_sub(1);
+        match self.prefix_len == self.pattern.len() {
+            true => self.prefix_len == subject.len(),
+            false => matches(&self.pattern[start..], &subject[start..]),
+        }
+    }
+
     fn generality(&self) -> impl Iterator<Item = u8> {
         tokens(&self.pattern).map(generality)
     }
@@ -64,7 +74,7 @@ impl<T> PatternIndex<T> {
         subject: &'s [u8],
     ) -> impl Iterator<Item = &'a T> + use<'a, 's, T> {
         self.with_prefix_of(subject)
-            .filter(move |entry| matches(&entry.pattern, subject))
+            .filter(move |entry| entry.matches_rest_of(subject))
             .map(|entry| &entry.value)
     }
 

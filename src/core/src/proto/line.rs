@@ -100,6 +100,10 @@ pub(super) fn parse_general<'a>(
 /// Returns the protocol verb at the start of `buf` and its length. Returns `None` if more bytes are
 /// needed to identify the verb.
 fn match_verb(buf: &[u8]) -> Result<Option<(Verb, usize)>, ParseError> {
+    if let Some((verb, name, _)) = VERBS.iter().find(|(_, name, _)| buf.starts_with(name)) {
+        return Ok(Some((*verb, name.len())));
+    }
+    // The verb has small letters, or is incomplete or unknown.
     let mut best = 0;
     let mut state = 0;
     for &(verb, name, states) in &VERBS {
