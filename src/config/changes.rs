@@ -265,6 +265,7 @@ impl Changes {
             // No option sets this value.
             turn_work: _,
             large_message_bytes: _,
+            match_cache: _,
         } = new;
         let duration = duration_text;
         self.value(

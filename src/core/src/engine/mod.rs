@@ -117,7 +117,7 @@ impl Engine {
             "shard {shard} of {shards}"
         );
         let cx = Context::new(&setup, now);
-        let mut interest = Interest::new(setup.hash_seed);
+        let mut interest = Interest::with_limits(setup.hash_seed, cx.config.limits.match_cache);
         if shards > 1 {
             interest.record_changes();
         }

@@ -26,9 +26,14 @@ impl AccountCounts {
     #[inline]
     pub(super) fn of(&mut self, account: AccountId) -> &mut SubCounts {
         if self.0.len() <= account.index() {
-            self.0.resize(account.index() + 1, SubCounts::default());
+            self.add(account);
         }
         &mut self.0[account.index()]
+    }
+
+    #[cold]
+    fn add(&mut self, account: AccountId) {
+        self.0.resize(account.index() + 1, SubCounts::default());
     }
 }
 
@@ -49,6 +54,7 @@ impl Interest {
     }
 
     /// Returns a number that grows with each change of the interest of any shard.
+    #[inline]
     pub(crate) fn version(&self) -> u64 {
         self.counts.changes
     }

@@ -188,12 +188,15 @@ struct Outgoing {
     bytes: Vec<u8>,
     /// Number of changes of wildcard subjects and queue groups in `bytes`.
     texts: usize,
+    /// Number of changes since the start. It wraps around.
+    changes: u32,
 }
 
 impl Outgoing {
     #[inline]
     fn push(&mut self, change: InterestChange<'_>) {
         self.texts += usize::from(matches!(change, InterestChange::Text { .. }));
+        self.changes = self.changes.wrapping_add(1);
         change.write(&mut self.bytes);
     }
 }
@@ -428,6 +431,12 @@ impl Announced {
     /// Returns the number of subscription changes that have not been encoded yet.
     pub(super) fn pending(&self) -> usize {
         self.pending.len()
+    }
+
+    /// Returns whether a shard that has applied this many `changes` knows all current interest.
+    #[inline]
+    pub(super) fn is_complete_after(&self, changes: u32) -> bool {
+        self.outgoing.changes == changes && self.pending() == 0
     }
 
     /// Encodes up to `limit` pending subscription changes with their latest values. Stops early

@@ -105,6 +105,9 @@ impl Interest {
             Receivers::Set(result) => result,
             Receivers::One(id) => self.build_simple(account, subject, &[id], ShardSet::NONE),
             Receivers::Shards(shards) => self.build_simple(account, subject, &[], shards),
+            Receivers::Pattern(shard, _) => {
+                self.build_simple(account, subject, &[], ShardSet::one(shard))
+            }
         }
     }
 
@@ -180,6 +183,9 @@ impl Interest {
                     _ if !sub.is_plain() => {}
                     Owner::Conn(_) if shards.is_empty() => return Some(Receivers::One(id)),
                     Owner::Conn(_) => {}
+                    Owner::Shard { shard, .. } if shards.is_empty() => {
+                        return Some(Receivers::Pattern(shard, self.remotes.label(shard, id)));
+                    }
                     Owner::Shard { shard, .. } => {
                         shards.insert(shard);
                         return Some(Receivers::Shards(shards));

@@ -9,9 +9,10 @@
 
 use super::announced::InterestChange;
 use super::hash::{fold, spread};
+use super::labels::Label;
 use super::match_set::Receiver;
 use super::split_table::{Hashed, SplitTable};
-use super::subs::{AccountId, ConnSubs, Owner};
+use super::subs::{AccountId, ConnSubs, Owner, SubId};
 use super::{Interest, SidKey};
 use crate::meter::REMOTE_CHANGE_WORK;
 use crate::shard_set::ShardSet;
@@ -38,11 +39,24 @@ pub(super) struct RemoteInterest {
     /// Index of other shards' wildcard and queue subscriptions, keyed by shard, account, subject
     /// and queue group.
     texts: SplitTable<SidKey>,
-    /// Subscription records mirrored from other shards, with one list per shard.
-    shards: Vec<ConnSubs>,
+    shards: Vec<RemoteShard>,
+}
+
+#[derive(Debug, Default)]
+struct RemoteShard {
+    /// Copies of its patterns and queue groups.
+    subs: ConnSubs,
+    /// Number of its changes that have been applied. It wraps around.
+    changes: u32,
 }
 
 impl RemoteInterest {
+    /// Returns the label for the `copy` of a pattern of `shard`.
+    #[inline]
+    pub(super) fn label(&self, shard: u16, copy: SubId) -> Label {
+        Label::new(copy, self.shards[usize::from(shard)].changes)
+    }
+
     /// Returns the shards (threads) that have a non-queue subscription to the literal subject with
     /// this hash.
     ///
@@ -108,7 +122,13 @@ impl Interest {
             self.remotes.preload(batch);
         }
         self.counts.changes += 1;
+        let shards = &mut self.remotes.shards;
+        if shards.len() <= usize::from(from) {
+            shards.resize_with(usize::from(from) + 1, RemoteShard::default);
+        }
+        let mut changes = shards[usize::from(from)].changes;
         while let Some(change) = InterestChange::read(&mut batch) {
+            changes = changes.wrapping_add(1);
             self.meter.charge(REMOTE_CHANGE_WORK);
             match change {
                 InterestChange::Literal {
@@ -123,6 +143,7 @@ impl Interest {
                 } => self.apply_text(from, account, subject, queue, weight),
             }
         }
+        self.remotes.shards[usize::from(from)].changes = changes;
         debug_assert!(batch.is_empty(), "a batch of interest is malformed");
     }
 
@@ -178,17 +199,13 @@ impl Interest {
         if let Some(SidKey { sub: id, .. }) = found {
             let sub = self
                 .subs
-                .remove(&mut self.remotes.shards[usize::from(from)], id);
+                .remove(&mut self.remotes.shards[usize::from(from)].subs, id);
             self.remove_from_indexes(id, &sub);
         }
         if weight == 0 {
             return;
         }
-        let shards = &mut self.remotes.shards;
-        if shards.len() <= usize::from(from) {
-            shards.resize_with(usize::from(from) + 1, ConnSubs::default);
-        }
-        let of_shard = &mut shards[usize::from(from)];
+        let of_shard = &mut self.remotes.shards[usize::from(from)].subs;
         let id = self
             .subs
             .insert(account, owner, of_shard, subject, b"", queue);

@@ -240,7 +240,7 @@ impl Interest {
         let (set, meter) = match receivers {
             Receivers::Set(found) => (self.cache.set(found.slot), &mut self.meter),
             Receivers::One(id) => return self.subs[id].conn() == conn,
-            Receivers::Shards(_) => return false,
+            Receivers::Shards(_) | Receivers::Pattern(..) => return false,
         };
         let is_own = |target: &Target| target.conn == conn;
         set.plain.position(meter, is_own).is_some() || {

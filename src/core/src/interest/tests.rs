@@ -2,6 +2,7 @@
 //!
 //! Random sequences of operations are tested in [`plain_list`] and [`replicas`].
 
+mod labels;
 mod plain_list;
 mod replicas;
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use gnatsd_core::auth::{AuthRules, User};
 use gnatsd_core::engine::{EngineConfig, Limits};
+use gnatsd_core::interest::CacheLimits;
 use gnatsd_core::permissions::{AccessLists, Entry, Permissions, Rules};
 use gnatsd_core::proto::info::ServerInfo;
 
@@ -36,6 +37,14 @@ fn large_message_bytes(seed: u64, scenario: &Scenario) -> usize {
     }
 }
 
+/// Returns the limits of the match cache. With a third of the seeds, it steps aside as it does for
+/// changing subjects, and messages cross the shards with labels.
+fn match_cache(seed: u64) -> CacheLimits {
+    let mut limits = CacheLimits::default();
+    limits.simple_sets_max *= usize::from(seed % 3 != 2);
+    limits
+}
+
 /// Prefix of the server name in INFO. The number of configuration changes is appended to it.
 pub(super) const SERVER_NAME: &str = "r";
 
@@ -54,6 +63,7 @@ pub(crate) fn config(seed: u64, scenario: &Scenario, history: &History) -> Engin
             // The schedule may keep a client from reading for a long time.
             write_deadline: Duration::from_secs(3_600),
             turn_work: turn_work(seed, scenario),
+            match_cache: match_cache(seed),
             large_message_bytes: large_message_bytes(seed, scenario),
             pending_bytes_max: scenario
                 .pending_bytes_max

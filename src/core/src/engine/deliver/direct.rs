@@ -7,7 +7,7 @@ use crate::engine::connections::Connection;
 use crate::engine::parts::{Parts, send_batches};
 use crate::engine::peers::{Envelope, Permit};
 use crate::engine::schedule::policy::early_flush_bytes;
-use crate::interest::{Receivers, Sub};
+use crate::interest::{MatchRef, Receivers, Sub};
 use crate::meter::DELIVERY_WORK;
 use crate::proto::route::write::LineStart;
 use crate::shard_set::ShardSet;
@@ -196,7 +196,38 @@ fn line_parts<'a, 'b>(
     }
 }
 
-/// Delivers a message that has no receiver on this shard and no queue group. Returns whether it
+/// Delivers the message of a route if its only receivers are the members of a queue group on one
+/// other shard. Returns whether it has.
+#[inline(always)]
+fn send_to_only_group<'a, F: Feed<'a>>(
+    parts: &mut Parts,
+    edge: &mut impl Edge,
+    found: MatchRef,
+    message: &Envelope<'a>,
+    feed: &mut F,
+) -> bool {
+    let (set, _) = parts.interest.matched(found);
+    if F::REACH == Reach::OtherShards
+        && !message.groups.is_empty()
+        && !set.may_deliver_twice()
+        && let Some(shard) = set.groups[0].only_remote_shard()
+        && is_only_sent(message, ShardSet::one(shard))
+    {
+        let bytes = parts
+            .peers
+            .push_copy(shard, &{ *message }, false, message.groups);
+        parts.cx.quota.charge(bytes);
+        parts.cx.stats.crossed_out += 1;
+        feed.consume(message);
+        if parts.peers.has_full_batch() {
+            send_batches(parts, edge);
+        }
+        return true;
+    }
+    false
+}
+
+/// Delivers a message that has no receiver on this shard and needs no choice. Returns whether it
 /// has.
 ///
 /// # Cost
@@ -216,14 +247,20 @@ pub(super) fn send_to_shards_only<'a, F: Feed<'a>>(
     let is_elsewhere = match receivers {
         Receivers::Set(found) => {
             let (set, _) = parts.interest.matched(found);
-            set.groups.is_empty() && (set.plain.is_empty() || !has_here)
+            match set.groups.is_empty() {
+                true => set.plain.is_empty() || !has_here,
+                false => return send_to_only_group(parts, edge, found, message, feed),
+            }
         }
         Receivers::One(_) => !has_here,
-        Receivers::Shards(_) => true,
+        Receivers::Shards(_) | Receivers::Pattern(..) => true,
     };
     let is_simple = F::REACH != Reach::ThisShard && is_elsewhere && is_only_sent(message, shards);
     if !is_simple {
         return false;
+    }
+    if let Receivers::Pattern(shard, label) = receivers {
+        parts.peers.push_label(shard, label);
     }
     for shard in shards.iter() {
         let bytes = match message.is_plain() {

@@ -30,7 +30,7 @@ fn pick(parts: &mut Parts, origin: Origin, found: Receivers) {
     let mut keys = [None; RECEIVERS_MAX];
     match found {
         Receivers::One(sub) => keys[0] = Some(interest.sub(sub).conn()),
-        Receivers::Shards(_) => {}
+        Receivers::Shards(_) | Receivers::Pattern(..) => {}
         Receivers::Set(found) => {
             let (set, rng) = (interest.matched(found).0, cx.flows.rng());
             // Each plain subscription gets as many messages as a whole queue group.

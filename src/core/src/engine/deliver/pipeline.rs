@@ -14,7 +14,7 @@ use crate::engine::parts::{Parts, send_batches};
 use crate::engine::peers::{Envelope, FullLane, Needs, Peers, Permit};
 use crate::engine::refs::Source;
 use crate::engine::{Edge, Mutant};
-use crate::interest::{AccountId, Receivers};
+use crate::interest::{AccountId, Label, Receivers};
 use crate::meter::CHOICE_WORK;
 use crate::permissions::ReplyCopy;
 use crate::proto::Run;
@@ -66,6 +66,26 @@ impl Deliveries {
                 .interest
                 .match_within(account, subject, hint, parts.cx.quota.search_work());
         result.map_err(|search| self.held.suspend_search(parts, source, search))
+    }
+
+    /// Like [`find_receivers`](Self::find_receivers), for a message from another shard. Its
+    /// `label` can replace the search.
+    #[inline(always)]
+    pub(crate) fn find_labelled(
+        &mut self,
+        parts: &mut Parts,
+        (from, label): (u16, Option<Label>),
+        account: AccountId,
+        subject: &[u8],
+    ) -> Result<Receivers, Blocked> {
+        if let Some(known) = label.and_then(|label| parts.interest.find_labelled(from, label)) {
+            return Ok(known);
+        }
+        let found = self.find_receivers(parts, Source::Lane(from), account, subject)?;
+        if let Some(label) = label {
+            parts.interest.learn_label(from, label, found);
+        }
+        Ok(found)
     }
 
     /// Like [`find_receivers`](Self::find_receivers), for a message that has passed a service

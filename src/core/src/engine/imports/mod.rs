@@ -223,7 +223,7 @@ fn publish(
 pub(crate) fn has_receivers(parts: &mut Parts, found: Receivers) -> bool {
     match found {
         Receivers::Set(found) => !parts.interest.matched(found).0.is_empty(),
-        Receivers::One(_) => true,
+        Receivers::One(_) | Receivers::Pattern(..) => true,
         Receivers::Shards(shards) => !shards.is_empty(),
     }
 }

@@ -180,6 +180,7 @@ impl Engine {
         let mut preloaded = if needs_preload { 0 } else { u64::MAX };
         let mut message = feed.reader.placeholder();
         loop {
+            let label = feed.reader.read_label();
             if !feed.reader.read(&mut message) {
                 match handle_other((imports, deliveries), parts, edge, from, feed.reader) {
                     true => continue,
@@ -203,7 +204,7 @@ impl Engine {
                 imports.note_request(parts, &{ message });
                 deliveries.find_own_receivers(parts, source, account, subject)
             } else {
-                deliveries.find_receivers(parts, source, account, subject)
+                deliveries.find_labelled(parts, (from, label), account, subject)
             };
             let Ok(found) = found else {
                 feed.reader.unread();

@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use crate::interest::CacheLimits;
+
 /// Connection limits and timeouts, plus the event loop's work budget.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
@@ -43,6 +45,8 @@ pub struct Limits {
     pub turn_work: usize,
     /// Size in bytes from which the receivers of a message may share it instead of getting copies.
     pub large_message_bytes: usize,
+    /// Size of the cache of match results. Only its value at the start counts.
+    pub match_cache: CacheLimits,
 }
 
 impl Default for Limits {
@@ -61,6 +65,7 @@ impl Default for Limits {
             slow_fast_publishers: true,
             turn_work: 2 * 1024 * 1024,
             large_message_bytes: 128 * 1024,
+            match_cache: CacheLimits::default(),
         }
     }
 }

@@ -164,7 +164,7 @@ impl<'a> Envelope<'a> {
     }
 
     /// Splits the protocol line into its words.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn line(&self) -> Line<'a> {
         let line = &self.tail[..self.line_len()];
         // The sizes are too short for `memrchr`.

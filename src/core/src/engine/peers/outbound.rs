@@ -6,7 +6,7 @@ use crate::bytes::bytes_equal;
 use crate::engine::refs::{ConnRef, Origin};
 use crate::engine::schedule::policy::BATCH_BYTES_MAX;
 use crate::engine::{Batch, Edge, Lane};
-use crate::interest::AccountId;
+use crate::interest::{AccountId, Label};
 use crate::proto::Run;
 use crate::shard_set::ShardSet;
 
@@ -160,6 +160,12 @@ impl Outbound {
             self.full.insert(to);
         }
         len - before
+    }
+
+    /// Appends the label of a message, which must follow at once.
+    #[inline(always)]
+    pub(super) fn push_label(&mut self, to: u16, label: Label) {
+        records::push_label(&mut self.batches[usize::from(to)].content.bytes, label);
     }
 
     /// Appends any message, and returns the number of new bytes.

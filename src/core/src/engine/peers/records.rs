@@ -19,6 +19,7 @@
 //! started      9 | cid u64 | lengths | sid | subject | queue | account u32     a new subscription
 //! ended       10 | cid u64 | lengths | sid                     a subscription has ended
 //! detour      11 | kind | message, shared or imported          see `Detour`; always as forwarded
+//! label       12 | label u64                                   `Label` of the next message
 //! ```
 //!
 //! All numbers are little-endian. In a message, `subject`, `tail` and `body` are lengths in bytes.
@@ -36,7 +37,7 @@ use super::requests::RequestId;
 use crate::bytes::take;
 use crate::engine::Batch;
 use crate::engine::refs::{ConnRef, Origin};
-use crate::interest::{AccountId, ClientChange, client_changes};
+use crate::interest::{AccountId, ClientChange, Label, client_changes};
 use crate::proto::{Run, RunLens, RunShape};
 use crate::shard_set::ShardSet;
 
@@ -49,6 +50,7 @@ const IMPORTED: u8 = 6;
 const UNANSWERED: u8 = 7;
 const NOTICE: u8 = 8;
 const DETOUR: u8 = 11;
+const LABEL: u8 = 12;
 
 /// Length of the part of a message record that is always there, in bytes.
 const MESSAGE_HEAD_BYTES: usize = 14;
@@ -164,6 +166,13 @@ pub(super) fn push_publisher(out: &mut Vec<u8>, conn: ConnRef, account: AccountI
     let mut record = [PUBLISHER; 13];
     record[1..9].copy_from_slice(&conn.bits().to_le_bytes());
     record[9..].copy_from_slice(&account.0.to_le_bytes());
+    out.extend_from_slice(&record);
+}
+
+#[inline]
+pub(super) fn push_label(out: &mut Vec<u8>, label: Label) {
+    let mut record = [LABEL; 9];
+    record[1..].copy_from_slice(&label.to_bytes());
     out.extend_from_slice(&record);
 }
 
@@ -356,6 +365,18 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Returns the label of the next message, if it has one. This precedes [`read`](Self::read).
+    #[inline(always)]
+    pub(crate) fn read_label(&mut self) -> Option<Label> {
+        match self.rest.split_first_chunk::<9>()? {
+            ([LABEL, label @ ..], rest) if self.run.is_none() => {
+                self.rest = rest;
+                Some(Label::from_bytes(*label))
+            }
+            _ => None,
+        }
+    }
+
     /// Replaces `message` with the next one. For a run, this is its first message that was not
     /// [consumed](Self::consume). Returns `false` at another kind of record, and at the end.
     ///
@@ -394,6 +415,7 @@ impl<'a> Reader<'a> {
         let (mut reader, mut message) = (self.clone(), self.placeholder());
         std::iter::from_fn(move || {
             reader.run = None;
+            reader.read_label();
             let has_next = reader.read(&mut message);
             has_next.then_some((message.account, message.subject))
         })
@@ -464,7 +486,7 @@ impl<'a> Reader<'a> {
     fn read_similar(&mut self, message: &mut Envelope<'a>) -> bool {
         let flags = self.flags | SAME_SUBJECT;
         let is_similar = flags & FORWARDED == 0
-            && self.rest.starts_with(&[MESSAGE, flags])
+            && matches!(*self.rest, [MESSAGE, next, ..] if next == flags)
             && self.has_form_of(message) == Some(true);
         is_similar && self.read_message(message).is_some()
     }
@@ -533,7 +555,7 @@ impl<'a> Reader<'a> {
 
     #[inline(always)]
     fn read_message(&mut self, message: &mut Envelope<'a>) -> Option<()> {
-        let bytes = &mut self.rest;
+        let bytes = &mut { self.rest };
         let head: [u8; MESSAGE_HEAD_BYTES] = take_array(bytes)?;
         let len_at = |at: usize| {
             u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]) as usize
@@ -569,10 +591,12 @@ impl<'a> Reader<'a> {
                 bytes: take(bytes, count * HASH_BYTES)?,
             };
         }
-        if !has(SAME_SUBJECT) {
-            self.subject = take(bytes, len_at(2))?;
-        }
-        (message.subject, message.tail) = (self.subject, take(bytes, len_at(6))?);
+        let subject = match has(SAME_SUBJECT) {
+            true => self.subject,
+            false => take(bytes, len_at(2))?,
+        };
+        (message.subject, message.tail) = (subject, take(bytes, len_at(6))?);
+        (self.subject, self.rest) = (subject, *bytes);
         Some(())
     }
 

@@ -7,7 +7,7 @@ use super::{Detour, Envelope, Peers, Unanswered};
 use crate::engine::context::Context;
 use crate::engine::refs::Origin;
 use crate::engine::{Batch, Edge, Lane, Mutant};
-use crate::interest::{ClientChanges, Interest};
+use crate::interest::{ClientChanges, Interest, Label};
 use crate::proto::Run;
 use crate::shard_set::ShardSet;
 
@@ -23,6 +23,12 @@ const FULL_INTEREST_BATCHES: usize = 8;
 const CHANGES_PER_BATCH: usize = 512;
 
 impl Peers {
+    /// Adds the label of a message to the batch for shard `to`. The message must follow at once.
+    #[inline(always)]
+    pub(crate) fn push_label(&mut self, to: u16, label: Label) {
+        self.outbound.push_label(to, label);
+    }
+
     /// Adds a message to the batch for shard `to`, and returns the number of new bytes. The caller
     /// must have [reserved](Self::reserve) room.
     #[inline]
