@@ -145,6 +145,12 @@ fn run_s7(driver: Driver, cores: usize, per_second: u64) {
     // Tables and buffers reach their final size first, so that they do not count as lost memory.
     let warm_up = long(Duration::from_millis(500), Duration::from_secs(5));
     churn.run(per_second, warm_up);
+    // The pages of a receive buffer count from their first use, which a pause of this thread can
+    // cause at any time.
+    for client in &mut churn.clients {
+        client.send(format!("PUB nobody 1000\r\n{:1000}\r\n", "").repeat(long(1, 1000)));
+        client.ping();
+    }
     wait_until(LIMIT, "the first ones gone", || subscriptions() == held);
     let base = server.rss_bytes();
 
