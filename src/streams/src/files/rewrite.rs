@@ -77,12 +77,13 @@ impl Rewrite {
     }
 
     fn copy(&self, disk: &dyn Disk, directory: &Directory) -> io::Result<Vec<u8>> {
-        let mut new = FileKind::Segment.head();
+        let (mut new, mut last) = (FileKind::Segment.head(), 0);
         for (name, kept) in &self.sources {
             let (old, mut is_kept) = (read_file(disk, &directory.segment(*name))?, kept.tester());
             for found in Records::new(&old, directory.salt()) {
                 let (place, record) = found?;
-                if is_kept(record.sequence) {
+                if record.sequence > last && is_kept(record.sequence) {
+                    last = record.sequence;
                     new.extend_from_slice(&old[place]);
                 }
             }

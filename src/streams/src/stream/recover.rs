@@ -192,7 +192,7 @@ impl Stream {
         let mut jobs = names.iter().map(list).peekable();
         while let Some((name, job)) = jobs.next() {
             // The disk lists the next segment meanwhile.
-            jobs.peek();
+            let following = jobs.peek().map(|(name, _)| *name);
             let mut segment = job.wait().await.map_err(Fault::Disk)?;
             if trust == Trust::AsTheyAre {
                 // After a failed sync, later records may be only in the page cache.
@@ -201,7 +201,7 @@ impl Stream {
                     .hide_after(self.gate.committed().max(journal.mark));
             }
             self.load_segment(
-                name,
+                (name, following),
                 &segment,
                 journal.mark,
                 &mut is_expected,
@@ -231,7 +231,7 @@ impl Stream {
 
     async fn load_segment(
         &mut self,
-        name: SegmentName,
+        (name, following): (SegmentName, Option<SegmentName>),
         segment: &FoundSegment,
         mark: u64,
         is_expected: &mut impl FnMut(u64) -> bool,
@@ -290,6 +290,7 @@ impl Stream {
         if listing.ending == Ending::Damaged
             && next == self.store.last().max(mark) + 1
             && !is_mirror
+            && following.is_none_or(|following| following.first != next)
         {
             findings.lost.push(next..next + 1);
             self.store.skip_to(next, 0);

@@ -149,3 +149,47 @@ fn gap_in_an_unsynced_journal_lets_no_consumer_skip() {
         assert_eq!(server.fetch("S.C", 99).len(), 30, "seed {seed}");
     }
 }
+
+#[test]
+fn overwritten_value_stays_away_if_the_power_takes_a_part_of_the_journal() {
+    for seed in 0..by_tier(20, 200) {
+        let durability = Durability::Interval(120 * SECOND);
+        let mut settings = Settings {
+            seed,
+            ..Settings::default()
+        };
+        settings.options.durability = durability;
+        let mut server = Server::new(settings);
+        server.add_stream("S", json!({"max_msgs_per_subject": 1}));
+        server.put("s.oldest", "stays");
+        for _ in 0..30 {
+            server.put("s.key", "value");
+            server.advance(2 * SECOND);
+        }
+        server.crash();
+        let state = &server.api("STREAM.INFO.S", Value::Null)["state"];
+        assert_eq!(
+            state["messages"],
+            state["num_subjects"].as_u64().unwrap_or(0),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn stray_bytes_behind_a_full_segment_cost_no_message() {
+    let mut server = Server::new(Settings {
+        size_divisor: 16_384,
+        ..Settings::default()
+    });
+    server.add_stream("S", json!({}));
+    let full = "x".repeat(600);
+    server.put("s.a", &full);
+    server.put("s.a", "next");
+    server.kill();
+    let mut files = server.disk().files().into_iter();
+    let (path, content) = files.find(|(path, _)| path.ends_with(".seg")).unwrap();
+    server.disk().put(&path, &[&content[..], &[1; 40]].concat());
+    server.start();
+    assert_eq!(server.payloads("S"), [&full, "next"]);
+}
