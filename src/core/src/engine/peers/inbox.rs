@@ -286,6 +286,12 @@ impl Peers {
         }
     }
 
+    /// Wakes a shard with the next batches, by repeating a notice that changes nothing.
+    pub(super) fn wake(&mut self, shard: u16) {
+        let bytes = self.inbox.lanes[usize::from(shard)].requested_bytes;
+        self.notices.set_batch_bytes(shard, bytes);
+    }
+
     /// Handles the notice that shard `from` wants batches of `bytes`.
     pub(crate) fn set_batch_bytes(&mut self, from: u16, bytes: usize) {
         self.outbound.set_full_bytes(from, bytes);

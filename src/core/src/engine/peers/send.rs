@@ -21,6 +21,9 @@ pub(super) const INTEREST_BATCH_BYTES: usize = 2 * 1024;
 const FULL_INTEREST_BATCHES: usize = 8;
 /// Most removals and new sizes of queue groups in one batch.
 const CHANGES_PER_BATCH: usize = 512;
+/// Shard with the links of the streams. A few interest changes wake no shard, but a push consumer
+/// waits there for its subscriber.
+const LINK_SHARD: u16 = 0;
 
 impl Peers {
     /// Adds the label of a message to the batch for shard `to`. The message must follow at once.
@@ -213,6 +216,9 @@ impl Peers {
         let has_credits = !cx.is_mutant(Mutant::NoCredits);
         if interest.outgoing_len() > 0 || self.may_send_removals(cx, interest, edge) {
             self.push_interest(interest, edge, has_credits);
+            if cx.config.info.jetstream && self.own != LINK_SHARD {
+                self.wake(LINK_SHARD);
+            }
         }
         if self.notices.push_warnings(edge) {
             self.outbound.record_lane_change();

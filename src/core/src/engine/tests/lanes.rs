@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use super::sockets::LaneEnds;
 use super::test_shard::{TestShard, config, millis, setup};
-use crate::engine::{EngineConfig, Limits, Move, Setup};
+use crate::engine::{EngineConfig, Lane, Lanes, Limits, Move, Setup};
 use crate::interest::ConnKey;
 use crate::shard_set::ShardSet;
 
@@ -515,4 +515,19 @@ fn receiver_adjusts_the_batch_size() {
     assert_eq!(s.received(narrow).matches("MSG").count(), 1000);
     s.send(publisher, publishes("bar", 1000));
     assert!(send_threshold_bytes(&s) > first);
+}
+
+#[test]
+fn subscription_wakes_only_the_shard_of_the_streams() {
+    for has_streams in [false, true] {
+        let mut config = config();
+        config.info.jetstream = has_streams;
+        let mut s = Shards::configured(3, 8, &config);
+        let client = s.connect(1, "");
+        let shard = s.test_shard(1);
+        shard.send(client.1, "SUB a 1\r\n");
+        // Any batch in a lane for messages wakes its receiver.
+        let wakes = [0, 2].map(|to| shard.sockets.room(to, Lane::Data) < 8);
+        assert_eq!(wakes, [has_streams, false]);
+    }
 }
