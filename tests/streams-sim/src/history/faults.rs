@@ -131,6 +131,14 @@ impl World<'_> {
                 self.server.disk().lose_power();
                 is_cache_lost = true;
             }
+            // An interrupted start can deliver messages, so the model must know the losses by then.
+            for stream in self.streams.values_mut() {
+                stream.ledger.doubt_unconfirmed(time);
+                if is_cache_lost && self.sync_interval.is_some() {
+                    stream.ledger.doubt_all(time);
+                    stream.is_ahead_of_origin = true;
+                }
+            }
             if self.random.chance(75) {
                 break;
             }
@@ -140,13 +148,6 @@ impl World<'_> {
             self.server.settle();
             self.server.kill();
             self.collect();
-        }
-        for stream in self.streams.values_mut() {
-            stream.ledger.doubt_unconfirmed(time);
-            if is_cache_lost && self.sync_interval.is_some() {
-                stream.ledger.doubt_all(time);
-                stream.is_ahead_of_origin = true;
-            }
         }
         self.server.skip(self.random.pick(&[0, 0, 0, 4 * SECOND]));
         self.start();
