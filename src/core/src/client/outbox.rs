@@ -398,7 +398,7 @@ impl Outbox {
     ) {
         let len =
             start.len() + subject.len() + 1 + sid.len() + usize::from(!sid.is_empty()) + tail.len();
-        if self.tail.capacity() - self.tail.len() < len && !self.start_small(pool, len) {
+        if self.tail.capacity() - self.tail.len() < len && !self.take_small_buffer(pool, len) {
             let blank = &b" "[..sid.len().min(1)];
             return self.push_parts(pool, len, [start, subject, b" ", sid, blank, tail]);
         }
@@ -433,10 +433,10 @@ impl Outbox {
         }
     }
 
-    /// Gives a quiet outbox its first buffer if `len` bytes fit into a small one. Returns whether
-    /// it has.
+    /// Takes a small buffer from the pool for the next `len` bytes. Returns `false` if they would
+    /// not fit, if the outbox already has a buffer, or if its recent output needed a large one.
     #[inline(always)]
-    fn start_small(&mut self, pool: &mut ChunkPool, len: usize) -> bool {
+    fn take_small_buffer(&mut self, pool: &mut ChunkPool, len: usize) -> bool {
         let is_small = !self.is_busy && len <= SMALL_CHUNK_BYTES && self.tail.capacity() == 0;
         if is_small {
             self.tail = pool.take(SMALL_CHUNK_BYTES);
@@ -472,7 +472,7 @@ impl Outbox {
     /// first message always takes this path.
     #[inline(never)]
     fn push_to_new_chunk(&mut self, pool: &mut ChunkPool, head: &[u8], rest: &[u8]) {
-        if self.start_small(pool, head.len() + rest.len()) {
+        if self.take_small_buffer(pool, head.len() + rest.len()) {
             self.tail.extend_from_slice(head);
             self.tail.extend_from_slice(rest);
         } else {

@@ -21,8 +21,8 @@ const ROWS: usize = 1024;
 pub struct Label(u64);
 
 impl Label {
-    /// `copy` is the sender's record of the pattern, after it has applied this many `changes` of
-    /// the pattern's shard.
+    /// Creates a label from the id of the sender's `copy` of the pattern, and the number of
+    /// `changes` that the sender has applied from the pattern's shard.
     #[inline]
     pub(super) fn new(copy: SubId, changes: u32) -> Self {
         Label(u64::from(changes) << 32 | u64::from(copy.0))
@@ -38,7 +38,8 @@ impl Label {
         Label(u64::from_le_bytes(bytes))
     }
 
-    /// Shards give similar ids to their copies, so each starts at another row.
+    /// Returns the row for this label of shard `from`. Shards use similar ids, so each has an
+    /// offset.
     #[inline]
     fn row_index(self, from: u16) -> usize {
         (self.0 as u32 as usize + usize::from(from) * 397) % ROWS
@@ -67,7 +68,8 @@ impl Interest {
             .then_some(Receivers::One(row.receiver))
     }
 
-    /// Remembers what a search has `found` for such a message, if it holds for the next ones.
+    /// Remembers the receiver that a search has `found` for a message with a `label`, if it is the
+    /// only one and shard `from` knew all interest of this shard.
     #[inline]
     pub(crate) fn learn_label(&mut self, from: u16, label: Label, found: Receivers) {
         if let (Receivers::One(receiver), Some(announced)) = (found, &self.announced)

@@ -444,7 +444,7 @@ impl Consumer {
         }
     }
 
-    /// Lets a push consumer with a backlog deliver nothing before `time`.
+    /// Delays the deliveries of a push consumer until `time`, if messages already wait for it.
     pub(crate) fn hold_backlog(&mut self, time: Nanos) {
         if let Mode::Push(push) = &mut self.mode
             && self.cursor.remaining() > 0

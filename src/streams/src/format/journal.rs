@@ -72,7 +72,7 @@ impl Batch {
         self.has_definition
     }
 
-    /// Notes that a power failure can keep this batch and take the `count` batches before it.
+    /// Records that the `count` batches before this one are not synced yet.
     pub(crate) fn follow_unsynced(&mut self, count: u32) {
         self.unsynced = count;
     }

@@ -197,7 +197,7 @@ fn line_parts<'a, 'b>(
 }
 
 /// Delivers the message of a route if its only receivers are the members of a queue group on one
-/// other shard. Returns whether it has.
+/// other shard. Returns `false` for any other message.
 #[inline(always)]
 fn send_to_only_group<'a, F: Feed<'a>>(
     parts: &mut Parts,
@@ -227,8 +227,8 @@ fn send_to_only_group<'a, F: Feed<'a>>(
     false
 }
 
-/// Delivers a message that has no receiver on this shard and needs no choice. Returns whether it
-/// has.
+/// Delivers a message that has no receiver on this shard and needs no choice among shards. Returns
+/// `false` for any other message.
 ///
 /// # Cost
 /// Each copy is charged.

@@ -286,7 +286,8 @@ impl Peers {
         }
     }
 
-    /// Wakes a shard with the next batches, by repeating a notice that changes nothing.
+    /// Wakes `shard` at the next send. Any batch in a lane for messages does that, so this repeats
+    /// the request for the current batch size.
     pub(super) fn wake(&mut self, shard: u16) {
         let bytes = self.inbox.lanes[usize::from(shard)].requested_bytes;
         self.notices.set_batch_bytes(shard, bytes);

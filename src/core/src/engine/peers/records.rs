@@ -365,7 +365,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the label of the next message, if it has one. This precedes [`read`](Self::read).
+    /// Returns the label of the next message, if it has one. Call it before [`Self::read`].
     #[inline(always)]
     pub(crate) fn read_label(&mut self) -> Option<Label> {
         match self.rest.split_first_chunk::<9>()? {
@@ -555,6 +555,7 @@ impl<'a> Reader<'a> {
 
     #[inline(always)]
     fn read_message(&mut self, message: &mut Envelope<'a>) -> Option<()> {
+        // A copy of the slice can stay in registers.
         let bytes = &mut { self.rest };
         let head: [u8; MESSAGE_HEAD_BYTES] = take_array(bytes)?;
         let len_at = |at: usize| {

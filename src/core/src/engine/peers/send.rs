@@ -21,8 +21,7 @@ pub(super) const INTEREST_BATCH_BYTES: usize = 2 * 1024;
 const FULL_INTEREST_BATCHES: usize = 8;
 /// Most removals and new sizes of queue groups in one batch.
 const CHANGES_PER_BATCH: usize = 512;
-/// Shard with the links of the streams. A few interest changes wake no shard, but a push consumer
-/// waits there for its subscriber.
+/// Shard through which the streams send and receive messages.
 const LINK_SHARD: u16 = 0;
 
 impl Peers {
@@ -216,6 +215,7 @@ impl Peers {
         let has_credits = !cx.is_mutant(Mutant::NoCredits);
         if interest.outgoing_len() > 0 || self.may_send_removals(cx, interest, edge) {
             self.push_interest(interest, edge, has_credits);
+            // Interest alone does not wake a shard, but a push consumer may wait for this change.
             if cx.config.info.jetstream && self.own != LINK_SHARD {
                 self.wake(LINK_SHARD);
             }
