@@ -10,6 +10,7 @@ use crate::api::{
 };
 use crate::interface::{AccountLimits, LinkId, Nanos, Usage};
 use crate::links::Ping;
+use crate::prefixes::Prefixes;
 use crate::runtime::{Share, TaskId};
 use crate::shared::{Shared, Totals};
 use crate::wire;
@@ -95,6 +96,7 @@ pub(crate) struct Account {
     limits: Cell<Option<AccountLimits>>,
     links: Cell<Option<AccountLinks>>,
     streams: RefCell<BTreeMap<String, Listed>>,
+    prefixes: RefCell<Prefixes>,
     totals: [Totals; 2],
     api_requests: Cell<u64>,
     api_errors: Cell<u64>,
@@ -108,6 +110,7 @@ impl Account {
             limits: Cell::new(None),
             links: Cell::new(None),
             streams: RefCell::default(),
+            prefixes: RefCell::default(),
             totals: Default::default(),
             api_requests: Cell::new(0),
             api_errors: Cell::new(0),
@@ -190,6 +193,10 @@ impl Account {
         reserved
             .iter_mut()
             .for_each(|share| share.set(config.max_bytes.max(0) as u64));
+        self.unlist(&config.name);
+        self.prefixes
+            .borrow_mut()
+            .add(&config.name, &config.subjects);
         self.streams.borrow_mut().insert(
             config.name.clone(),
             Listed {
@@ -202,7 +209,11 @@ impl Account {
     }
 
     pub(crate) fn unlist(&self, name: &str) {
-        self.streams.borrow_mut().remove(name);
+        if let Some(old) = self.streams.borrow_mut().remove(name) {
+            self.prefixes
+                .borrow_mut()
+                .remove(name, &old.config.subjects);
+        }
     }
 
     /// Applies the defaults to the configuration of a request, and checks it by itself.
@@ -249,7 +260,9 @@ impl Account {
                 Storage::Memory => ApiError::MEMORY_EXCEEDED,
             });
         }
-        config.check_overlap(streams.values().map(|listed| &*listed.config))
+        let prefixes = self.prefixes.borrow();
+        let names = prefixes.candidates(&config.subjects).into_iter();
+        config.check_overlap(names.map(|name| &*streams[name].config))
     }
 
     /// Adds what the account uses to `usage`.

@@ -7,7 +7,7 @@
 //!
 //! ```text
 //!   server > stream > consumer, foreign > gate, store > account, files > directives, shared >
-//!   links > api, filter, format, runtime, simulated, wire > interface
+//!   links, prefixes > api, filter, format, runtime, simulated, wire > interface
 //! ```
 #![forbid(unsafe_code)]
 
@@ -22,6 +22,7 @@ mod format;
 mod gate;
 pub mod interface;
 mod links;
+mod prefixes;
 mod runtime;
 mod server;
 mod shared;

@@ -90,3 +90,21 @@ fn account_gets_its_streams_back_after_two_reloads() {
     server.fill([2]);
     assert_eq!(server.pulled(json!(2)), ["1", "2"]);
 }
+
+#[test]
+fn subjects_are_free_after_an_update_or_a_deletion() {
+    let mut server = with_stream(json!({}));
+    assert_eq!(server.stream_code("T", json!({"subjects": ["s.a"]})), 10065);
+    server.update(json!({"subjects": ["u.*.b"]}));
+    assert_eq!(server.stream_code("T", json!({"subjects": ["s.a"]})), 0);
+    assert_eq!(server.stream_code("U", json!({})), 10065);
+    server.api("STREAM.DELETE.S", Value::Null);
+    assert_eq!(server.stream_code("U", json!({})), 0);
+}
+
+#[test]
+fn update_cannot_change_the_limit_for_consumers() {
+    let mut server = with_stream(json!({"max_consumers": 1}));
+    let config = stream_config("S", json!({"max_consumers": 2}));
+    assert_eq!(server.code(Message::api("STREAM.UPDATE.S", &config)), 10052);
+}

@@ -193,3 +193,13 @@ fn reserved_and_own_subjects_are_no_destination() {
         );
     }
 }
+
+#[test]
+fn backlog_of_a_new_consumer_follows_the_answer_after_a_pause() {
+    let mut server = with_stream(json!({}));
+    server.fill([1]);
+    let inbox = push(&mut server, json!({}));
+    server.advance(MILLISECOND / 2);
+    assert!(!server.has_received(inbox));
+    assert_eq!(server.texts(inbox), ["1"]);
+}
