@@ -25,6 +25,7 @@ pub(crate) struct Shared {
     api_link: Cell<LinkId>,
     totals: [Totals; 2],
     cached_entries: Rc<Cell<u64>>,
+    copied_bytes: Rc<Cell<u64>>,
     unpacking: Rc<Cell<u64>>,
     is_disk_full: Cell<bool>,
     lost_messages: Cell<u64>,
@@ -40,6 +41,7 @@ impl Shared {
             api_link: Cell::new(LinkId(0)),
             totals: Default::default(),
             cached_entries: Rc::default(),
+            copied_bytes: Rc::default(),
             unpacking: Rc::default(),
             is_disk_full: Cell::new(false),
             lost_messages: Cell::new(0),
@@ -87,6 +89,11 @@ impl Shared {
     /// Returns a new store's part of the cache of entries.
     pub(crate) fn cache_share(&self) -> Share {
         Share::new(&self.cached_entries)
+    }
+
+    /// Returns a new store's part of the bytes in copies of segments.
+    pub(crate) fn copy_share(&self) -> Share {
+        Share::new(&self.copied_bytes)
     }
 
     /// Returns a part of the number of archives that are being unpacked.

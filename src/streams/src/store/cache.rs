@@ -108,6 +108,7 @@ impl Store {
     /// Frees the memory and the space that only a busy store needs.
     pub(crate) fn rest(&mut self) {
         (self.spare, self.payload, self.window) = Default::default();
+        self.drop_copies();
         let exceeds_cache = self.evict_down_to(0, None);
         if let Some(last) = self.segments.back() {
             let is_large = last.entries.len() >= self.runtime.scaled(IDLE_ENTRIES_MAX);

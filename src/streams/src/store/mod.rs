@@ -10,10 +10,12 @@
 //! | `search.rs` | finding and counting messages |
 //! | `cache.rs` | loading and evicting entries |
 //! | `read.rs` | reading the bytes of a message |
+//! | `copies.rs` | keeping segments in memory for gets |
 //! | `write.rs` | the store's part of a commit |
 //! | `space.rs` | freeing the space of removed messages |
 
 mod cache;
+mod copies;
 mod read;
 mod search;
 mod segment;
@@ -34,6 +36,7 @@ use crate::files::{Directory, FoundSegment, SegmentName};
 use crate::format::{Ending, Entry, FileKind, Flags, Record, SEGMENT_BYTES, Salt};
 use crate::interface::Nanos;
 use crate::runtime::{Runtime, Share};
+use crate::shared::Shared;
 
 /// Length at which a segment in memory is full. It is small because a removal frees no memory
 /// until much of the segment is removed.
@@ -76,11 +79,14 @@ pub(crate) struct Store {
     window: Window,
     /// This store's part of the entries in the cache.
     cached: Share,
+    /// This store's part of the bytes in copies of segments.
+    copied: Share,
     space: Space,
 }
 
 impl Store {
-    pub(crate) fn new(runtime: Rc<Runtime>, directory: Option<Directory>, cached: Share) -> Self {
+    pub(crate) fn new(shared: &Shared, directory: Option<Directory>) -> Self {
+        let runtime = shared.runtime().clone();
         Self {
             segment_bytes: runtime.scaled(if directory.is_some() {
                 SEGMENT_BYTES
@@ -104,7 +110,8 @@ impl Store {
             spare: Vec::new(),
             payload: Vec::new(),
             window: Window::default(),
-            cached,
+            cached: shared.cache_share(),
+            copied: shared.copy_share(),
             space: Space::default(),
         }
     }

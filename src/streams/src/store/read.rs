@@ -1,4 +1,4 @@
-//! Reading messages. The page cache of the system is the cache, so a store needs only one buffer.
+//! Reading messages: from memory, or through one buffer from the page cache of the system.
 
 use super::{Fault, Store};
 use crate::format::{Entry, Flags, Record};
@@ -35,11 +35,14 @@ impl Store {
         let is_in_window = window.segment_number == segment.name.number
             && window.start <= offset
             && end <= window.start + window.length;
-        if offset < end && !is_in_window && !self.fill_window(place, offset, end) {
+        let is_copied = offset < end && end <= segment.copy.len();
+        if offset < end && !is_copied && !is_in_window && !self.fill_window(place, offset, end) {
             Box::pin(self.fill_window_from_disk(place)).await?;
         }
-        let record = match self.segments[place].buffered(offset) {
+        let segment = &self.segments[place];
+        let record = match segment.buffered(offset) {
             Some(bytes) => Record::decode_unverified(bytes),
+            None if is_copied => Record::decode(&segment.copy[offset..], self.salt()),
             None => Record::decode(self.window.from(offset), self.salt()),
         };
         match record.filter(|record| record.sequence == entry.sequence) {

@@ -36,6 +36,10 @@ pub(super) struct Segment {
     pub(super) unwritten: Vec<u8>,
     /// The bytes before `unwritten`, while a commit writes them.
     pub(super) in_flight: Option<Arc<Vec<u8>>>,
+    /// The first bytes of the file, if gets read it often.
+    pub(super) copy: Vec<u8>,
+    /// Number of gets from the file since `copy` has last grown.
+    pub(super) gets: usize,
     /// Whether no more records are appended.
     pub(super) is_sealed: bool,
     /// Whether the index file has been written.
@@ -60,6 +64,8 @@ impl Segment {
             live_bytes: 0,
             unwritten: Vec::new(),
             in_flight: None,
+            copy: Vec::new(),
+            gets: 0,
             is_sealed: false,
             is_indexed: false,
             is_busy: false,

@@ -73,7 +73,7 @@ impl Store {
         if self.directory.is_none() {
             return segment.unwritten[entry.offset as usize..][..entry.length as usize].fill(0);
         }
-        segment.is_indexed = false;
+        (segment.is_indexed, segment.copy) = (false, Vec::new());
         self.space.erasures.push((segment.name, entry.offset));
         self.space.request();
     }
@@ -186,6 +186,7 @@ impl Store {
             !is_garbage
         });
         self.evict(None);
+        self.count_copies();
         if has_room && self.space.job.is_none() {
             self.space.planned = self.choose_work();
         }

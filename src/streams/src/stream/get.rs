@@ -49,14 +49,16 @@ impl Stream {
         request: &GetRequest,
         last_by_subject: &[u8],
     ) -> Result<Option<Entry>, Fault> {
-        if !last_by_subject.is_empty() {
-            return self.store.last_by_subject(last_by_subject).await;
-        }
-        let from = self.start_of(request).await?;
-        match request.next_by_subj.as_str() {
-            "" => self.store.entry(from).await,
-            pattern => self.store.next(from, &Filter::new([pattern])).await,
-        }
+        let entry = if last_by_subject.is_empty() {
+            let from = self.start_of(request).await?;
+            match request.next_by_subj.as_str() {
+                "" => self.store.entry(from).await?,
+                pattern => self.store.next(from, &Filter::new([pattern])).await?,
+            }
+        } else {
+            self.store.last_by_subject(last_by_subject).await?
+        };
+        Ok(entry.inspect(|entry| self.store.note_get(entry)))
     }
 
     /// Answers `STREAM.MSG.GET`.

@@ -156,7 +156,7 @@ impl Stream {
             used: account
                 .totals(config.storage)
                 .map(|totals| Share::new(&totals.used)),
-            store: Store::new(runtime.clone(), directory, account.shared().cache_share()),
+            store: Store::new(account.shared(), directory),
             committer: Committer::default(),
             gate: Gate::new(account.clone(), &config.name),
             consumers: Consumers::default(),

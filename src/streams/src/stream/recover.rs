@@ -45,11 +45,7 @@ impl Stream {
 
     fn forget_messages(&mut self) {
         self.abort_snapshots();
-        self.store = Store::new(
-            self.runtime.clone(),
-            self.store.directory().cloned(),
-            self.account.shared().cache_share(),
-        );
+        self.store = Store::new(self.account.shared(), self.store.directory().cloned());
         (self.ids, self.lifetimes, self.done) = Default::default();
     }
 

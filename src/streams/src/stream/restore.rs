@@ -235,11 +235,7 @@ impl Stream {
             .await
             .map_err(|error| self.restore_error(error))?;
         if let Some((found, directory)) = files {
-            self.store = Store::new(
-                self.runtime.clone(),
-                Some(directory),
-                self.account.shared().cache_share(),
-            );
+            self.store = Store::new(self.account.shared(), Some(directory));
             self.recover(found, Trust::AsTheyAre).await;
             self.check_changeable()?;
         }

@@ -80,3 +80,27 @@ fn nobody_responds_without_allow_direct() {
     server.update(json!({"allow_direct": false}));
     assert_eq!(texts(&get(&mut server, &json!({"seq": 1}))), ["503"]);
 }
+
+#[test]
+fn frequent_gets_read_no_file_until_the_stream_has_been_idle() {
+    let mut server = with_stream(json!({"max_msgs_per_subject": 1}));
+    let mut values = Vec::from_iter((0..20).map(|key| format!("{key:9000}")));
+    for (key, value) in values.iter().enumerate() {
+        server.put(&format!("s.{key}"), value);
+    }
+    let read_bytes = |server: &mut Server, values: &[String], rounds: usize| {
+        let before = server.disk().counts().read_bytes;
+        for (key, value) in values.iter().enumerate().rev().cycle().take(20 * rounds) {
+            let request = Message::api(&format!("DIRECT.GET.S.s.{key}"), &Value::Null);
+            assert_eq!(server.request(request).text(), *value);
+        }
+        server.disk().counts().read_bytes - before
+    };
+    assert!(read_bytes(&mut server, &values, 50) > 0);
+    assert_eq!(read_bytes(&mut server, &values, 1), 0);
+    values[3] = "new".to_owned();
+    server.put("s.3", "new");
+    assert!(read_bytes(&mut server, &values, 1) < 9000);
+    server.advance(60 * SECOND);
+    assert!(read_bytes(&mut server, &values, 1) > 19 * 9000);
+}

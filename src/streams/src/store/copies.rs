@@ -1,0 +1,59 @@
+//! Copies in memory of the segments that gets read often.
+//!
+//! Gets jump around in a file, so each of them needs a system call. The copy of a segment grows
+//! with the gets that it could not answer, so a few gets cost no memory, and none waits long.
+
+use super::Store;
+use crate::format::Entry;
+
+/// Most bytes in the copies of all stores.
+const COPIED_BYTES_MAX: usize = 32 << 20;
+
+/// Bytes by which a copy grows at a time.
+const STEP_BYTES: usize = 128 << 10;
+
+/// Number of gets from the file that take about as long as one step.
+const GETS_PER_STEP: usize = 128;
+
+impl Store {
+    /// Notes that a get will read a message, and extends the copy of its segment if that is due.
+    pub(crate) fn note_get(&mut self, entry: &Entry) {
+        let place = self.segment_of(entry.sequence);
+        let segment = &mut self.segments[place];
+        let (start, end) = (segment.copy.len(), segment.written_end());
+        if !(start..end).contains(&(entry.offset as usize)) {
+            return;
+        }
+        segment.gets += 1;
+        if segment.gets < self.runtime.scaled(GETS_PER_STEP) {
+            return;
+        }
+        segment.gets = 0;
+        let step = self.runtime.scaled(STEP_BYTES).min(end - start);
+        let used = (self.copied.others() + self.copied.own()) as usize;
+        if used + step > self.runtime.scaled(COPIED_BYTES_MAX) {
+            return;
+        }
+        let copy = &mut segment.copy;
+        copy.reserve_exact(step);
+        copy.resize(start + step, 0);
+        let count = self
+            .runtime
+            .read_if_cached(&segment.path, start as u64, &mut copy[start..]);
+        copy.truncate(start + count);
+        self.count_copies();
+    }
+
+    /// Updates this store's part of the budget.
+    pub(super) fn count_copies(&mut self) {
+        let sizes = self.segments.iter().map(|segment| segment.copy.capacity());
+        self.copied.set(sizes.sum::<usize>() as u64);
+    }
+
+    pub(super) fn drop_copies(&mut self) {
+        for segment in &mut self.segments {
+            (segment.copy, segment.gets) = Default::default();
+        }
+        self.copied.set(0);
+    }
+}
