@@ -28,6 +28,7 @@ pub(crate) struct JournalWrite {
 pub(crate) struct Commit {
     pub(crate) directory: Directory,
     pub(crate) writes: Vec<SegmentWrite>,
+    /// The batch for the journal, until it has been written with success.
     pub(crate) journal: Option<JournalWrite>,
     pub(crate) is_synced: bool,
     /// Segments of earlier commits that are synced first, with the journal and the directory.
@@ -97,7 +98,7 @@ pub(crate) fn erase(
 
 impl Commit {
     /// Writes the commit. Also returns whether the disk was full, so that the reserve is gone.
-    pub(crate) fn run(&self, disk: &dyn Disk) -> (Result<(), CommitError>, bool) {
+    pub(crate) fn run(&mut self, disk: &dyn Disk) -> (Result<(), CommitError>, bool) {
         let mut is_full = false;
         let mut make_room = |result: &Result<(), CommitError>| {
             let lacks_room = matches!(result, Err(CommitError::Write(error)) if error.kind() == ErrorKind::StorageFull);
@@ -113,7 +114,10 @@ impl Commit {
             }
         }
         let result = match result {
-            Ok(()) => self.clean_up(disk),
+            Ok(()) => {
+                self.journal = None;
+                self.clean_up(disk)
+            }
             Err(CommitError::Write(error)) => Err(self
                 .undo(disk)
                 .map_or_else(CommitError::Sync, |()| CommitError::Write(error))),

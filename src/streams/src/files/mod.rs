@@ -13,5 +13,5 @@ pub use check::{Check, check};
 pub(crate) use commit::{Commit, CommitError, JournalWrite, SegmentWrite, erase, restore_reserve};
 pub(crate) use definition::{ConsumerDefinition, StreamDefinition};
 pub(crate) use directory::{Directory, ROOT, SegmentName};
-pub(crate) use read::{Found, FoundSegment, Trust, find_streams, list_segment, open};
+pub(crate) use read::{Found, FoundSegment, Trust, find_streams, list_segment, open, open_until};
 pub(crate) use rewrite::{Rewrite, write_index};

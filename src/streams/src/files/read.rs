@@ -68,6 +68,16 @@ pub(crate) fn find_streams(disk: &dyn Disk, trust: Trust) -> io::Result<Vec<Dire
 
 /// Reads the journal of a stream, and finds its segments.
 pub(crate) fn open(disk: &dyn Disk, directory: &Directory, trust: Trust) -> io::Result<Found> {
+    open_until(disk, directory, trust, None)
+}
+
+/// Works like [`open`], but ignores what the journal has from the offset `end` on.
+pub(crate) fn open_until(
+    disk: &dyn Disk,
+    directory: &Directory,
+    trust: Trust,
+    end: Option<u64>,
+) -> io::Result<Found> {
     let path = directory.journal();
     let read = || -> io::Result<Found> {
         if trust == Trust::AfterSync {
@@ -75,7 +85,9 @@ pub(crate) fn open(disk: &dyn Disk, directory: &Directory, trust: Trust) -> io::
             disk.sync(&path)?;
             disk.drop_cache(&path)?;
         }
-        let journal = Journal::decode(&read_file(disk, &path)?, directory.salt())?;
+        let mut file = read_file(disk, &path)?;
+        file.truncate(end.map_or(file.len(), |end| end as usize));
+        let journal = Journal::decode(&file, directory.salt())?;
         if journal.definition.is_empty() {
             return Err(io::Error::new(
                 ErrorKind::InvalidData,

@@ -70,6 +70,8 @@ pub(super) struct Committer {
     refuses_until_retry: bool,
     /// The error for all changes, after a failed sync or while the stream is offline.
     refusal: Option<ApiError>,
+    /// Offset of the batch whose sync has failed. A restart may undo it, so it must have no effect.
+    failed_batch: Option<u64>,
 }
 
 impl Committer {
@@ -88,8 +90,13 @@ impl Committer {
             retry_at: self.retry_at,
             refuses_until_retry: self.refuses_until_retry,
             refusal: self.refusal.take(),
+            failed_batch: self.failed_batch,
             ..Self::default()
         };
+    }
+
+    pub(super) fn failed_batch(&self) -> Option<u64> {
+        self.failed_batch
     }
 
     pub(super) fn batch(&mut self) -> &mut Batch {
@@ -106,6 +113,7 @@ impl Committer {
     pub(super) fn refuse(&mut self, error: ApiError) {
         *self = Self {
             refusal: Some(error),
+            failed_batch: self.failed_batch,
             flight: self.flight.take(),
             ..Self::default()
         };
@@ -423,6 +431,11 @@ impl Stream {
                 }
                 Err(failure) => {
                     let refusal = self.note_error(&failure);
+                    if !self.is_writing() {
+                        let offset = commit.journal.as_ref().map(|write| write.offset);
+                        // A snapshot has the offset 0, and leaves no older batches to go back to.
+                        self.committer.failed_batch = offset.filter(|offset| *offset > 0);
+                    }
                     // Without a promise, the stream keeps its state and writes it later.
                     if promised.is_some() || commit.unsynced.is_some() || !self.is_writing() {
                         *error = Some(refusal);

@@ -70,9 +70,10 @@ impl Stream {
             Trust::AsTheyAre
         };
         if let Some(directory) = self.store.directory().cloned() {
+            let end = self.committer.failed_batch();
             let found = self
                 .runtime
-                .spawn(move |disk| files::open(disk, &directory, trust))
+                .spawn(move |disk| files::open_until(disk, &directory, trust, end))
                 .wait()
                 .await;
             self.recover(found, trust).await;

@@ -129,6 +129,20 @@ fn failed_sync_makes_one_stream_read_only_until_a_restart() {
 }
 
 #[test]
+fn mirror_copies_a_message_whose_removal_was_not_synced() {
+    let mut server = with_stream(json!({}));
+    server.fill(1..=3);
+    server.advance(10 * SECOND);
+    server.disk().plan(Fault::Sync, 0);
+    let removal = Message::api("STREAM.MSG.DELETE.S", &json!({"seq": 2}));
+    assert_eq!(server.code(removal), 10077);
+    assert_eq!(server.payloads("S"), ["1", "2", "3"]);
+    server.add_stream("M", json!({"subjects": [], "mirror": {"name": "S"}}));
+    server.advance(SECOND);
+    assert_eq!(server.payloads("M"), ["1", "2", "3"]);
+}
+
+#[test]
 fn erased_message_is_in_no_file() {
     let mut server = with_stream(json!({}));
     for payload in ["before", "secret", "behind"] {
