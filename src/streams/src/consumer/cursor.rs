@@ -102,10 +102,12 @@ impl Cursor {
         }
     }
 
-    /// Notes that a matching message has left the stream.
+    /// Notes that a matching message has left the stream. Returns whether it was still to come.
     #[inline]
-    pub(super) fn note_removed(&mut self, sequence: u64) {
-        self.remaining -= u64::from(sequence >= self.next || self.initial.remove(&sequence));
+    pub(super) fn note_removed(&mut self, sequence: u64) -> bool {
+        let was_ahead = sequence >= self.next || self.initial.remove(&sequence);
+        self.remaining -= u64::from(was_ahead);
+        was_ahead
     }
 
     /// Notes that all messages have left the stream.

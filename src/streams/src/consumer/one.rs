@@ -55,6 +55,8 @@ pub(crate) struct Consumer {
     ledger: Ledger,
     mode: Mode,
     outlet: Outlet,
+    /// Whether a message may have been removed ahead of the cursor since the last deliveries.
+    may_skip: bool,
     delivered_at: Nanos,
     /// Stored time of the message that was delivered last.
     delivered_time: Nanos,
@@ -100,6 +102,7 @@ impl Consumer {
                 Mode::Pull(Box::default())
             },
             outlet: Outlet::default(),
+            may_skip: true,
             delivered_at: 0,
             delivered_time: 0,
             acknowledged_at: 0,
@@ -267,7 +270,7 @@ impl Consumer {
     /// Notes that a matching message has left the stream. Returns its state if it was open.
     #[inline]
     pub(super) fn note_removed(&mut self, sequence: u64) -> Option<Unacknowledged> {
-        self.cursor.note_removed(sequence);
+        self.may_skip |= self.cursor.note_removed(sequence);
         self.ledger.close(sequence)
     }
 

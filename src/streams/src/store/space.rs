@@ -66,6 +66,13 @@ impl Store {
         self.space.request_with_first();
     }
 
+    /// Returns whether no record follows that of a message.
+    pub(crate) fn is_last_record(&self, entry: &Entry) -> bool {
+        self.segments
+            .back()
+            .is_some_and(|segment| segment.last == entry.sequence)
+    }
+
     /// Overwrites a removed message, in a file with the next commit. No background job may run.
     pub(crate) fn erase(&mut self, entry: &Entry) {
         let place = self.segment_of(entry.sequence);

@@ -215,6 +215,10 @@ impl Stream {
         self.remove(&entry, Cause::Single).await;
         if !request.no_erase {
             self.store.erase(&entry);
+            if self.config.mirror.is_some() && self.store.is_last_record(&entry) {
+                // Recovery would take the zeros before the next copy for a torn write.
+                self.store.seal();
+            }
         }
         self.demand_journal();
         Ok(())

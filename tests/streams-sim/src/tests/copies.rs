@@ -1,5 +1,7 @@
 //! Mirrors and sources.
 
+use gnatsd_streams::simulated::Fault;
+
 use super::*;
 
 #[test]
@@ -67,4 +69,36 @@ fn purged_copy_does_not_fetch_its_messages_again() {
         server.advance(SECOND);
         assert_eq!(server.payloads("M"), ["3"]);
     }
+}
+
+#[test]
+fn mirror_keeps_the_copies_behind_an_erased_one() {
+    let mut server = with_stream(json!({}));
+    server.fill(1..=2);
+    server.add_stream("M", json!({"mirror": {"name": "S"}}));
+    server.advance(2 * SECOND);
+    server.api("STREAM.MSG.DELETE.M", json!({"seq": 2}));
+    server.api("STREAM.PURGE.S", json!({"seq": 5}));
+    server.fill([5]);
+    server.advance(10 * MILLISECOND);
+    server.api("STREAM.PURGE.S", Value::Null);
+    server.crash();
+    assert_eq!(server.payloads("M"), ["1", "5"]);
+}
+
+#[test]
+fn mirror_gets_a_value_whose_replacement_is_not_written() {
+    let mut server = with_stream(json!({"max_msgs_per_subject": 1}));
+    server.put("s.a", "old");
+    server.put("s.b", "other");
+    server.set_disk_hanging(true);
+    server.send(&Message::new("s.a", "new"));
+    server.settle();
+    server.add_stream("M", json!({"storage": "memory", "mirror": {"name": "S"}}));
+    server.advance(SECOND);
+    assert_eq!(server.state("M")["last_seq"], 0);
+    server.disk().plan(Fault::Write, 0);
+    server.set_disk_hanging(false);
+    server.advance(10 * SECOND);
+    assert_eq!(server.payloads("M"), ["old", "other"]);
 }

@@ -97,6 +97,10 @@ impl Consumer {
             scratch.reply.extend_from_slice(part.as_bytes());
         }
         scratch.reply_start = scratch.reply.len();
+        if std::mem::take(&mut self.may_skip) && self.config().direct {
+            // A mirror never goes back, so it skips a message only when its successor is committed.
+            self.outlet.reveal(context.store.last(), context.gate);
+        }
         let mut room = self.outlet.room(context.gate);
         while self.is_in_use() {
             let limit = self.config().max_ack_pending;
