@@ -46,8 +46,6 @@ KNOWN_FAILURES = {
     "client.ConnectTests#testConnectWithHappyEyeballsShortCircuitCoverage": "the test needs the internet",
     "client.PublishTests#testThrowsIfTooBig": "the test expects a reset, but the server closes the connection in order",
     "impl.ReconnectTests#testSocketDataPortTimeout": "the test needs fewer PINGs than a server sends with DEFAULTS",
-    "impl.SimplificationTests#testConsumeWithHandler":
-        "a race in the client, also with nats-server: stop() drops the queued messages if all have arrived",
 }
 
 # Time limit for one test, and for all tests of a class in seconds.

@@ -28,7 +28,7 @@ pub(crate) struct JournalWrite {
 pub(crate) struct Commit {
     pub(crate) directory: Directory,
     pub(crate) writes: Vec<SegmentWrite>,
-    /// The batch for the journal, until it has been written with success.
+    /// The batch for the journal. After a run, it is still here only if it was not committed.
     pub(crate) journal: Option<JournalWrite>,
     pub(crate) is_synced: bool,
     /// Segments of earlier commits that are synced first, with the journal and the directory.

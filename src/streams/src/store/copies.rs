@@ -1,7 +1,7 @@
-//! Copies in memory of the segments that gets read often.
+//! Copies in memory of the segments that have many get requests.
 //!
-//! Gets jump around in a file, so each of them needs a system call. The copy of a segment grows
-//! with the gets that it could not answer, so a few gets cost no memory, and none waits long.
+//! Such requests read at random offsets, so each needs a system call. A copy holds the start of its
+//! file, and grows in steps while requests miss it.
 
 use super::Store;
 use crate::format::Entry;
@@ -9,10 +9,10 @@ use crate::format::Entry;
 /// Most bytes in the copies of all stores.
 const COPIED_BYTES_MAX: usize = 32 << 20;
 
-/// Bytes by which a copy grows at a time.
+/// Bytes by which a copy grows at a time. All other streams wait during this read.
 const STEP_BYTES: usize = 128 << 10;
 
-/// Number of gets from the file that take about as long as one step.
+/// Number of misses before each step, so that occasional requests cost no memory.
 const GETS_PER_STEP: usize = 128;
 
 impl Store {
@@ -21,7 +21,7 @@ impl Store {
         let place = self.segment_of(entry.sequence);
         let segment = &mut self.segments[place];
         let (start, end) = (segment.copy.len(), segment.written_end());
-        if !(start..end).contains(&(entry.offset as usize)) {
+        if entry.offset as usize >= end || segment.is_copied(entry) {
             return;
         }
         segment.gets += 1;

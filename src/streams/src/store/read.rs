@@ -35,7 +35,7 @@ impl Store {
         let is_in_window = window.segment_number == segment.name.number
             && window.start <= offset
             && end <= window.start + window.length;
-        let is_copied = offset < end && end <= segment.copy.len();
+        let is_copied = segment.is_copied(entry);
         if offset < end && !is_copied && !is_in_window && !self.fill_window(place, offset, end) {
             Box::pin(self.fill_window_from_disk(place)).await?;
         }

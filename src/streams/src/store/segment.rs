@@ -36,9 +36,9 @@ pub(super) struct Segment {
     pub(super) unwritten: Vec<u8>,
     /// The bytes before `unwritten`, while a commit writes them.
     pub(super) in_flight: Option<Arc<Vec<u8>>>,
-    /// The first bytes of the file, if gets read it often.
+    /// The first bytes of the file, if it has many get requests.
     pub(super) copy: Vec<u8>,
-    /// Number of gets from the file since `copy` has last grown.
+    /// Number of get requests that have missed `copy` since its last step.
     pub(super) gets: usize,
     /// Whether no more records are appended.
     pub(super) is_sealed: bool,
@@ -120,6 +120,13 @@ impl Segment {
     /// Returns the offset up to which the file has the records.
     pub(super) fn written_end(&self) -> usize {
         self.end - self.unwritten.len() - self.in_flight.as_ref().map_or(0, |bytes| bytes.len())
+    }
+
+    /// Returns whether `copy` has the whole record of a message.
+    #[inline]
+    pub(super) fn is_copied(&self, entry: &Entry) -> bool {
+        let (offset, length) = (entry.offset as usize, entry.length as usize);
+        offset < self.copy.len() && self.written_end().min(offset + length) <= self.copy.len()
     }
 
     /// Returns the bytes from `offset` on if they are still in memory.

@@ -66,7 +66,7 @@ impl Store {
         self.space.request_with_first();
     }
 
-    /// Returns whether no record follows that of a message.
+    /// Returns whether a message is the last record in the last segment.
     pub(crate) fn is_last_record(&self, entry: &Entry) -> bool {
         self.segments
             .back()

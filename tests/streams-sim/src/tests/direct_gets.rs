@@ -104,3 +104,29 @@ fn frequent_gets_read_no_file_until_the_stream_has_been_idle() {
     server.advance(60 * SECOND);
     assert!(read_bytes(&mut server, &values, 1) > 19 * 9000);
 }
+
+#[test]
+fn streams_share_the_memory_for_frequent_gets() {
+    // The divisor leaves 32 KiB, which holds the messages of one stream but not of both.
+    let mut server = Server::new(Settings {
+        size_divisor: 1024,
+        ..Settings::default()
+    });
+    let reads_files = [("S", "s.a"), ("T", "t.a")].map(|(name, subject)| {
+        server.add_stream(name, json!({}));
+        for _ in 0..24 {
+            server.put(subject, &"x".repeat(1000));
+        }
+        let mut before = 0;
+        for _ in 0..40 {
+            before = server.disk().counts().read_bytes;
+            for sequence in (1..=24).rev() {
+                let request =
+                    Message::api(&format!("DIRECT.GET.{name}"), &json!({"seq": sequence}));
+                assert_eq!(server.request(request).payload.len(), 1000);
+            }
+        }
+        server.disk().counts().read_bytes > before
+    });
+    assert_eq!(reads_files, [false, true]);
+}

@@ -98,7 +98,8 @@ impl Consumer {
         }
         scratch.reply_start = scratch.reply.len();
         if std::mem::take(&mut self.may_skip) && self.config().direct {
-            // A mirror never goes back, so it skips a message only when its successor is committed.
+            // A crash could undo the message that has displaced the skipped one. A mirror never
+            // goes back, so its deliveries wait for that commit.
             self.outlet.reveal(context.store.last(), context.gate);
         }
         let mut room = self.outlet.room(context.gate);
