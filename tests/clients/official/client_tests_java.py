@@ -41,7 +41,8 @@ JETSTREAM = r"JetStream|JsCluster|KeyValue|ObjectStore|Simplification|^api\.|Pub
 # Regular expression for the names of the tests that need a cluster.
 CLUSTER = "#test(ReconnectNoIPTLSConnection|ForceReconnect(WithAccount|QueueBehaviorCheck)?|RunInJsCluster)$"
 
-# Tests that fail, with the reason.
+# Tests that fail, with the reason. testConsumeWithHandler is not among them, but often needs several
+# attempts, also with nats-server: the client's stop() drops queued messages if all have arrived.
 KNOWN_FAILURES = {
     "client.ConnectTests#testConnectWithHappyEyeballsShortCircuitCoverage": "the test needs the internet",
     "client.PublishTests#testThrowsIfTooBig": "the test expects a reset, but the server closes the connection in order",
