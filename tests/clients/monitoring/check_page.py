@@ -146,10 +146,11 @@ def empty_server_explains_how_to_connect(browser: Browser, program: str) -> None
 
 def files_are_small_and_modules_compute(browser: Browser, program: str) -> None:
     with configured(program) as server, opened(browser, server) as page:
-        answers: list[Response] = []
-        page.on("response", lambda answer: answers.append(answer))
+        urls: set[str] = set()
+        page.on("request", lambda request: urls.add(request.url))
         page.reload()
-        size = sum(len(answer.body()) for answer in list(answers) if "statez" not in answer.url)
+        # The files are fetched again, because Chromium does not keep the body of every answer.
+        size = sum(len(page.request.get(url).body()) for url in list(urls) if "statez" not in url)
         assert 50_000 < size <= SIZE_MAX, size
         print(f"    the page has {size} bytes")
         names = ["format", "chart", "table", "history"]
