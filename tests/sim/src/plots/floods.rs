@@ -1,9 +1,20 @@
 //! Plots with fast publishers, and with subscribers that stop reading for a while.
 
 use super::PlotBuilder;
-use crate::scenario::{Action, random_kind, sub};
+use crate::history::ConnKind;
+use crate::scenario::{Action, ClientId, random_kind, sub};
 
 impl PlotBuilder<'_> {
+    /// Adds a publisher. Most start when the readers begin to pause, and the others while the
+    /// readers subscribe.
+    fn flooder(&mut self, kind: ConnKind) -> ClientId {
+        let client = self.client(kind);
+        if !self.rng.once_in(3) {
+            self.wait_until_idle(&[client]);
+        }
+        client
+    }
+
     /// Adds fast publishers, and subscribers that sometimes stop reading.
     pub(super) fn flood(&mut self) -> &'static str {
         let mut all_clients = Vec::new();
@@ -31,7 +42,7 @@ impl PlotBuilder<'_> {
         let is_large = self.rng.once_in(3);
         for n in 0..self.rng.between(1, 3) {
             let kind = random_kind(self.rng);
-            let client = self.client(kind);
+            let client = self.flooder(kind);
             let messages = if is_large {
                 self.rng.between(3, 8)
             } else {
@@ -66,8 +77,10 @@ impl PlotBuilder<'_> {
             kind.may_be_cut = true;
             let client = self.client(kind);
             readers.push(client);
-            let pattern = self.name("f.*");
-            self.push_action(client, sub(pattern));
+            // With several copies of each message, even a large socket becomes full.
+            for pattern in &["f.*", "f.>", "*.*", ">"][..self.rng.between(1, 4)] {
+                self.push_action(client, sub(self.name(pattern)));
+            }
         }
         self.wait_until_idle(&readers);
         for &client in &readers {
@@ -80,7 +93,7 @@ impl PlotBuilder<'_> {
         for n in 0..self.rng.between(1, 3) {
             let mut kind = random_kind(self.rng);
             kind.verbose = false;
-            let client = self.client(kind);
+            let client = self.flooder(kind);
             for _ in 0..self.rng.between(20, 100) {
                 let len = self.rng.between(50, max / 8);
                 let subject = self.name(&format!("f.{n}"));

@@ -110,7 +110,7 @@ fn add_service_plot(scenario: &mut Scenario, rng: &mut Rng, shards: usize, seed:
 /// Adds one to four random traffic patterns to a scenario.
 fn add_random_plots(scenario: &mut Scenario, rng: &mut Rng, shards: usize) {
     // This plot changes a limit for all connections, so it runs alone.
-    if rng.once_in(25) {
+    if rng.once_in(15) {
         let name = PlotBuilder {
             prefix: "p0".to_owned(),
             scenario: &mut *scenario,
