@@ -216,6 +216,7 @@ impl Ledger {
     /// Replaces the events with a state that is known to be durable.
     pub(crate) fn rebase(&mut self, state: State) {
         (self.base, self.base_last) = (state, self.last());
+        self.base.find_orphans();
         self.events.clear();
         (self.losses_left, self.has_lost_effects) = (0, false);
     }

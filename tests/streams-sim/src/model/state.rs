@@ -27,6 +27,8 @@ struct Item {
     due: Option<Nanos>,
     /// The server adds the message by itself, and may not have done so yet.
     is_upcoming: bool,
+    /// A crash has taken its only consumer. It may stay while mirrors and sources reconnect.
+    is_orphan: bool,
 }
 
 impl Item {
@@ -112,8 +114,16 @@ impl State {
     fn interest_in(&self, item: &Item) -> Truth {
         let needs = self.consumers.values().map(|consumer| consumer.needs(item));
         match self.rules.retention {
-            Retention::Interest => needs.max().unwrap_or_default(),
+            Retention::Interest => needs.fold(Truth::between(false, item.is_orphan), Truth::max),
             _ => Truth::Yes,
+        }
+    }
+
+    /// Marks the messages that no consumer needs after a start.
+    pub(super) fn find_orphans(&mut self) {
+        for index in 0..self.items.len() {
+            let interest = self.interest_in(&self.items[index]);
+            self.items[index].is_orphan |= interest == Truth::No;
         }
     }
 
@@ -202,7 +212,7 @@ impl State {
             stored: Some([event.start, event.end]),
             lifetime: lifetime(&publication.message),
             due: publication.due,
-            is_upcoming: false,
+            ..Item::default()
         };
         item.remove(self.interest_in(&item).negated());
         self.items

@@ -167,3 +167,16 @@ fn change_to_interest_removes_what_no_consumer_needs() {
     server.update(json!({"retention": "interest"}));
     assert_eq!(server.payloads("S"), ["2"]);
 }
+
+#[test]
+fn message_outlives_a_crashed_consumer_by_ten_seconds() {
+    let mut server = with_stream(json!({"retention": "interest"}));
+    server.add_consumer("S", "C", json!({"mem_storage": true}));
+    server.fill([1]);
+    server.crash();
+    server.advance(9 * SECOND);
+    assert_eq!(server.state("S")["consumer_count"], 0);
+    assert_eq!(server.payloads("S"), ["1"]);
+    server.advance(2 * SECOND);
+    assert_eq!(server.payloads("S"), NOTHING);
+}
