@@ -10,8 +10,10 @@
 //!
 //! Otherwise the subject is searched for again, so a label never changes who gets a message.
 
+use super::admission::SIMPLE_WORK;
 use super::subs::SubId;
 use super::{Interest, Receivers};
+use crate::meter::MATCH_WORK;
 
 /// Number of labels that a shard remembers. A new one replaces the content of its row.
 const ROWS: usize = 1024;
@@ -53,6 +55,8 @@ struct Row {
     /// [`Interest::version`] at the time of the search.
     version: u64,
     receiver: SubId,
+    /// Work of the search.
+    work: usize,
 }
 
 /// Receivers of recent labels. It is empty until the first use.
@@ -61,11 +65,16 @@ pub(super) struct Labels(Vec<Option<Row>>);
 
 impl Interest {
     /// Returns the receivers of a message with a `label` of shard `from`, if they are known.
+    ///
+    /// This is charged like the search. Moves weigh traffic by its work, and would otherwise
+    /// overlook the messages that cross.
     #[inline(always)]
-    pub(crate) fn find_labelled(&self, from: u16, label: Label) -> Option<Receivers> {
+    pub(crate) fn find_labelled(&mut self, from: u16, label: Label) -> Option<Receivers> {
         let row = self.labels.0.get(label.row_index(from))?.as_ref()?;
-        (row.label == label && row.from == from && row.version == self.version())
-            .then_some(Receivers::One(row.receiver))
+        (row.label == label && row.from == from && row.version == self.version()).then(|| {
+            self.meter.charge(row.work);
+            Receivers::One(row.receiver)
+        })
     }
 
     /// Remembers the receiver that a search has `found` for a message with a `label`, if it is the
@@ -82,6 +91,7 @@ impl Interest {
                 label,
                 version,
                 receiver,
+                work: self.meter.work().clamp(MATCH_WORK, SIMPLE_WORK),
             });
         }
     }

@@ -62,10 +62,15 @@ fn label_gives_the_receiver_of_a_search() {
                     continue;
                 };
                 let found = search(&mut receiver, account, &subject);
+                receiver.take_work();
                 let Some(known) = receiver.find_labelled(0, label) else {
                     receiver.learn_label(0, label, found);
                     continue;
                 };
+                assert!(
+                    receiver.take_work() >= crate::meter::MATCH_WORK,
+                    "step {step}"
+                );
                 let mut sid = |it| receiver.only_receiver(it).map(|sub| sub.sid().to_vec());
                 assert_eq!(sid(known), sid(found), "step {step}");
                 spared += 1;
