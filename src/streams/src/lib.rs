@@ -6,7 +6,7 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   server > stream > consumer, foreign > gate, store > account, files > directives, shared >
+//!   server > stream > consumer, go_format > gate, store > account, files > directives, shared >
 //!   links, prefixes > api, filter, format, runtime, simulated, wire > interface
 //! ```
 #![forbid(unsafe_code)]
@@ -17,9 +17,9 @@ mod consumer;
 mod directives;
 mod files;
 mod filter;
-mod foreign;
 mod format;
 mod gate;
+mod go_format;
 pub mod interface;
 mod links;
 mod prefixes;
@@ -34,5 +34,5 @@ mod wire;
 
 pub use files::{Check, check};
 #[cfg(any(test, feature = "simulated"))]
-pub use foreign::fuzzing;
+pub use go_format::fuzzing;
 pub use server::Streams;

@@ -9,7 +9,7 @@ use gnatsd_core::quote::Printable;
 use super::Streams;
 use crate::api::{SECOND, StreamConfig};
 use crate::files::{self, Directory, StreamDefinition, Trust};
-use crate::foreign::{self, ForeignStream};
+use crate::go_format::{self, GoStream};
 use crate::interface::{Nanos, Phase, Usage};
 use crate::runtime::Job;
 use crate::shared::Shared;
@@ -22,7 +22,7 @@ const LOADING_MAX: usize = 32;
 const PROGRESS_PERIOD: Nanos = 5 * SECOND;
 
 /// Our streams, and those of a nats-server that cannot be imported, with the reasons.
-type Inventory = (Vec<Directory>, Vec<(ForeignStream, String)>);
+type Inventory = (Vec<Directory>, Vec<(GoStream, String)>);
 
 /// Progress of the start.
 pub(super) enum Start {
@@ -45,7 +45,7 @@ impl Start {
         let seed = shared.runtime().random();
         Self::Finding(shared.runtime().spawn(move |disk| {
             let found = files::find_streams(disk, Trust::AfterSync).and_then(|mut directories| {
-                let refused = foreign::import_all(disk, &mut directories, seed)?;
+                let refused = go_format::import_all(disk, &mut directories, seed)?;
                 Ok((directories, refused))
             });
             (found, files::restore_reserve(disk, bytes))
@@ -109,14 +109,14 @@ impl Streams {
         }
     }
 
-    fn reserve_names(&mut self, refused: Vec<(ForeignStream, String)>) {
-        for (foreign, reason) in refused {
-            let account = self.accounts.find_or_add(&foreign.account, &self.shared);
+    fn reserve_names(&mut self, refused: Vec<(GoStream, String)>) {
+        for (go_stream, reason) in refused {
+            let account = self.accounts.find_or_add(&go_stream.account, &self.shared);
             let config = StreamConfig {
-                name: foreign.name.clone(),
+                name: go_stream.name.clone(),
                 ..StreamConfig::default()
             };
-            self.spawn_empty(&account, config, |stream| stream.reserve(foreign, reason));
+            self.spawn_empty(&account, config, |stream| stream.reserve(go_stream, reason));
         }
     }
 

@@ -265,8 +265,10 @@ impl Stream {
     }
 
     async fn delete(&mut self) -> Result<(), ApiError> {
-        if let Some(foreign) = self.foreign.clone() {
-            let job = self.runtime.spawn(move |disk| foreign.write_receipt(disk));
+        if let Some(go_stream) = self.go_stream.clone() {
+            let job = self
+                .runtime
+                .spawn(move |disk| go_stream.write_receipt(disk));
             job.wait()
                 .await
                 .map_err(|error| ApiError::stream_delete(error.kind()))?;

@@ -47,8 +47,8 @@ use crate::api::{
 };
 use crate::consumer::{ConsumerId, Consumers, Context};
 use crate::files::{Directory, StreamDefinition};
-use crate::foreign::ForeignStream;
 use crate::gate::Gate;
+use crate::go_format::GoStream;
 use crate::interface::Nanos;
 use crate::links::{Purpose, Route};
 use crate::runtime::{NEVER, Runtime, Share, TaskId};
@@ -101,7 +101,7 @@ pub(crate) struct Stream {
     snapshots: Vec<Snapshot>,
     restore: Option<Box<Restore>>,
     /// The stream of nats-server whose name this offline stream reserves.
-    foreign: Option<ForeignStream>,
+    go_stream: Option<GoStream>,
     /// The last sequences that were found damaged or missing.
     lost: Vec<u64>,
     /// When all messages are checked for interest, because consumers in memory have vanished.
@@ -168,7 +168,7 @@ impl Stream {
             subscriptions: Subscriptions::default(),
             snapshots: Vec::new(),
             restore: None,
-            foreign: None,
+            go_stream: None,
             lost: Vec::new(),
             interest_check_at: NEVER,
             resume_at: 0,

@@ -14,8 +14,8 @@ use crate::consumer::Consumer;
 use crate::directives::Directives;
 use crate::files::{self, Directory, Trust};
 use crate::filter::Filter;
-use crate::foreign::{ForeignStream, Unpacked, Upload};
 use crate::format::Record;
+use crate::go_format::{GoStream, Unpacked, Upload};
 use crate::interface::Nanos;
 use crate::links::{Purpose, Route};
 use crate::runtime::Share;
@@ -42,9 +42,9 @@ impl Restore {
 
 impl Stream {
     /// Keeps the name of a stream that could not be imported, until a client deletes it.
-    pub(crate) fn reserve(&mut self, foreign: ForeignStream, reason: String) {
+    pub(crate) fn reserve(&mut self, go_stream: GoStream, reason: String) {
         self.go_offline(&io::Error::other(reason));
-        self.foreign = Some(foreign);
+        self.go_stream = Some(go_stream);
     }
 
     /// Removes what exceeds the limits. Files from elsewhere can have such messages.

@@ -27,5 +27,5 @@ mod tree;
 
 pub(crate) use archive::ArchiveWriter;
 pub(crate) use content::SavedConsumer;
-pub(crate) use import::{ForeignStream, import_all};
+pub(crate) use import::{GoStream, import_all};
 pub(crate) use restore::{Unpacked, Upload};

@@ -18,14 +18,14 @@ use crate::files::{self, Builder, Directory, ROOT, StreamDefinition, Trust};
 use crate::interface::Disk;
 
 /// Directory of nats-server, below the store directory.
-const FOREIGN_ROOT: &str = "jetstream";
+const GO_ROOT: &str = "jetstream";
 
 /// Number of copied bytes after which the progress is logged.
 const PROGRESS_BYTES: u64 = 1 << 30;
 
 /// A stream in the store of nats-server.
 #[derive(Clone, Debug)]
-pub(crate) struct ForeignStream {
+pub(crate) struct GoStream {
     pub(crate) account: String,
     pub(crate) name: String,
 }
@@ -68,9 +68,9 @@ pub(super) fn build(
     Ok(content)
 }
 
-impl ForeignStream {
+impl GoStream {
     fn path(&self) -> String {
-        format!("{FOREIGN_ROOT}/{}/streams/{}", self.account, self.name)
+        format!("{GO_ROOT}/{}/streams/{}", self.account, self.name)
     }
 
     fn receipt(&self) -> String {
@@ -124,7 +124,7 @@ impl ForeignStream {
 }
 
 /// Returns the streams of nats-server that have no receipt.
-fn find(disk: &dyn Disk) -> io::Result<Vec<ForeignStream>> {
+fn find(disk: &dyn Disk) -> io::Result<Vec<GoStream>> {
     let names = |path: &str| {
         list(disk, path).unwrap_or_else(|error| {
             log::error!("Cannot look for streams of nats-server in {path:?}: {error}");
@@ -132,13 +132,13 @@ fn find(disk: &dyn Disk) -> io::Result<Vec<ForeignStream>> {
         })
     };
     let mut streams = Vec::new();
-    for account in names(FOREIGN_ROOT) {
-        let names = names(&format!("{FOREIGN_ROOT}/{account}/streams")).into_iter();
+    for account in names(GO_ROOT) {
+        let names = names(&format!("{GO_ROOT}/{account}/streams")).into_iter();
         // nats-server puts a dot before the name of a stream that it deletes.
         streams.extend(
             names
                 .filter(|name| is_valid_name(name))
-                .map(|name| ForeignStream {
+                .map(|name| GoStream {
                     account: account.clone(),
                     name,
                 }),
@@ -154,7 +154,7 @@ fn find(disk: &dyn Disk) -> io::Result<Vec<ForeignStream>> {
         disk.sync_directory(&receipts())?;
         let count = total - streams.len();
         log::info!(
-            "{count} streams of nats-server in {FOREIGN_ROOT:?} were taken over earlier, and are not read again"
+            "{count} streams of nats-server in {GO_ROOT:?} were taken over earlier, and are not read again"
         );
     }
     Ok(streams)
@@ -186,7 +186,7 @@ pub(crate) fn import_all(
     disk: &dyn Disk,
     directories: &mut Vec<Directory>,
     seed: u64,
-) -> io::Result<Vec<(ForeignStream, String)>> {
+) -> io::Result<Vec<(GoStream, String)>> {
     let (streams, mut refused) = (find(disk)?, Vec::new());
     if streams.is_empty() {
         return Ok(refused);
