@@ -15,7 +15,7 @@ use rustix::process::{Resource, getrlimit};
 
 use super::open_files::{Access, OpenFiles};
 
-/// Directory in the store directory that has our files. Nothing outside of it is ever changed.
+/// Name of the directory that has our files. Nothing outside of it is ever changed.
 pub(super) const OWN_DIRECTORY: &str = "streams-gnatsd";
 /// Permissions of new directories.
 pub(super) const DIRECTORY_MODE: u32 = 0o700;
@@ -48,8 +48,10 @@ pub struct SyncStats {
 #[derive(Debug)]
 pub(super) struct RealDisk {
     root: PathBuf,
+    /// The directory in which [`OWN_DIRECTORY`] really lies. For the streams, that is `root`.
+    own_parent: PathBuf,
     /// The locked [`OWN_DIRECTORY`]. The lock lasts as long as any thread can write.
-    _lock: File,
+    lock: File,
     files: OpenFiles,
     /// Whether the files are in memory, where reads never wait but `RWF_NOWAIT` is refused.
     is_in_memory: bool,
@@ -67,12 +69,13 @@ fn with_quota(error: io::Error) -> io::Error {
 }
 
 impl RealDisk {
-    pub(super) fn new(root: PathBuf, lock: File) -> Self {
+    pub(super) fn new(root: PathBuf, own_parent: PathBuf, lock: File) -> Self {
         let allowed = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         RealDisk {
             root,
+            own_parent,
             is_in_memory: rustix::fs::fstatfs(&lock).is_ok_and(|it| it.f_type == TMPFS_MAGIC),
-            _lock: lock,
+            lock,
             files: OpenFiles::new((allowed / 4).clamp(1, OPEN_FILES_MAX) as usize),
             syncs: Default::default(),
             sync_nanos: AtomicU64::new(0),
@@ -97,6 +100,7 @@ impl RealDisk {
         let is_inside = !path.starts_with('/') && path.split('/').all(|part| part != "..");
         let is_own = path.split('/').next() == Some(OWN_DIRECTORY);
         match is_inside && (is_own || access != Access::Write) {
+            true if is_own => Ok(self.own_parent.join(path)),
             true => Ok(self.root.join(path)),
             false => Err(io::Error::new(
                 ErrorKind::InvalidInput,
@@ -148,6 +152,11 @@ impl Disk for RealDisk {
         entries
             .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
             .collect()
+    }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        let space = rustix::fs::fstatvfs(&self.lock)?;
+        Ok(space.f_bavail.saturating_mul(space.f_frsize))
     }
 
     fn create_directory(&self, directory: &str) -> io::Result<()> {
@@ -264,7 +273,8 @@ mod tests {
 
     fn disk() -> (RealDisk, tempfile::TempDir) {
         let folder = tempfile::tempdir().unwrap();
-        let disk = RealDisk::new(folder.path().into(), File::open(folder.path()).unwrap());
+        let root = folder.path();
+        let disk = RealDisk::new(root.into(), root.into(), File::open(root).unwrap());
         disk.create_directory(OWN_DIRECTORY).unwrap();
         (disk, folder)
     }

@@ -8,13 +8,15 @@
 //!
 //! - `worker` is the stream thread. It never waits for the disk, and no shard waits for it.
 //! - `pool` has the disk threads. `disk` makes their calls, on the files in `open_files`.
-//! - `store` creates and locks the directory. `handle` is what other threads can ask.
+//! - `place` finds, creates and locks the directory, and `store` opens it.
+//! - `handle` is what other threads can ask.
 //!
 //! All these threads descend from the main thread, so they may use every CPU of the process.
 
 mod disk;
 mod handle;
 mod open_files;
+mod place;
 mod pool;
 mod store;
 mod worker;
@@ -33,6 +35,7 @@ use crate::shard::links::LinkControl;
 use crate::text::{duration_text, error_text};
 pub use disk::{SYNC_LIMITS, SyncStats};
 pub use handle::StreamsHandle;
+pub use place::Place;
 pub use store::{Store, check};
 
 /// Longest wait of a stopping server for the last answers of the streams.

@@ -1,22 +1,24 @@
-//! The store directory: creates and locks it, and derives the default limits from it.
+//! The store directory: opens it, and derives the default limits from it.
 
-use std::fs::{self, DirBuilder, File, TryLockError};
-use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 
 use gnatsd_streams::Check;
-use gnatsd_streams::interface::Options;
+use gnatsd_streams::interface::{Disk, Options};
 use log::{info, warn};
 
-use super::disk::{DIRECTORY_MODE, OWN_DIRECTORY, RealDisk};
+use super::disk::RealDisk;
+use super::place::Place;
 use crate::config::{JetStreamOptions, Prepared};
 use crate::system_memory;
 use crate::text::error_text;
 
 /// Memory in bytes that is assumed if the system does not tell its size.
 const UNKNOWN_MEMORY_BYTES: usize = 256 * 1024 * 1024;
+/// Most servers that run at the same time without a store directory.
+const TEMPORARY_STORES_MAX: usize = 1000;
 
 /// Store directory that no other server uses.
 #[derive(Debug)]
@@ -32,24 +34,26 @@ impl Store {
     /// # Errors
     /// Returns a fatal error message for the caller to log.
     pub fn open(options: &JetStreamOptions) -> Result<Self, String> {
-        let root = options.directory();
-        let own = root.join(OWN_DIRECTORY);
-        let open = || {
-            create_durably(&std::path::absolute(&own)?)?;
-            let (disk, space) = (lock(&root)?, rustix::fs::statvfs(&own)?);
-            let free = space.f_bavail.saturating_mul(space.f_frsize);
-            Ok(Store {
-                disk: Arc::new(disk),
-                available_bytes: free.saturating_add(bytes_below(&own)),
-            })
-        };
-        let store =
-            open().map_err(|e| format!("Can't start JetStream in {own:?}: {}", error_text(&e)))?;
+        let (place, disk) = take_place(options)?;
+        let own = place.own();
+        let free = disk
+            .free_bytes()
+            .map_err(|e| format!("Can't start JetStream in {own:?}: {}", error_text(&e)))?;
         info!("JetStream stores its files in {own:?}");
+        if place.is_outside() {
+            warn!(
+                "This store lies outside of {:?}. A volume, copy or removal of that directory does \
+                 not include it",
+                place.shared()
+            );
+        }
         if options.lasting_directory().is_none() {
             warn!("JetStream uses a temporary directory, which a reboot may empty. Set store_dir");
         }
-        Ok(store)
+        Ok(Store {
+            disk: Arc::new(disk),
+            available_bytes: free.saturating_add(bytes_below(&own)),
+        })
     }
 
     pub(super) fn disk(&self) -> &Arc<RealDisk> {
@@ -89,14 +93,64 @@ impl Store {
     }
 }
 
+/// Creates and locks our directory. Only the temporary default gives way if it is in use.
+fn take_place(options: &JetStreamOptions) -> Result<(Place, RealDisk), String> {
+    let first = options.directory();
+    let mut root = first.clone();
+    let mut number = 1;
+    loop {
+        let taken = Place::find(&root).and_then(|place| {
+            place.create()?;
+            Ok((place.lock()?, place))
+        });
+        match taken {
+            Ok((disk, place)) => {
+                if root != first {
+                    warn!("Another server uses {first:?}, so JetStream takes {root:?}");
+                }
+                return Ok((place, disk));
+            }
+            Err(error)
+                if error.kind() == ErrorKind::ResourceBusy
+                    && options.lasting_directory().is_none()
+                    && number < TEMPORARY_STORES_MAX =>
+            {
+                number += 1
+            }
+            Err(error) => {
+                let remedy = match error.kind() {
+                    ErrorKind::PermissionDenied => access_remedy(&root),
+                    _ => String::new(),
+                };
+                let error = error_text(&error);
+                return Err(format!(
+                    "Can't start JetStream in {root:?}: {error}{remedy}"
+                ));
+            }
+        }
+        root = first.join(format!("server-{number}"));
+    }
+}
+
+/// Returns the advice for a store directory that belongs to another user.
+fn access_remedy(root: &Path) -> String {
+    let user = rustix::process::geteuid().as_raw();
+    format!(
+        ". User {user} must be able to read and write there, also in the files of nats-server. Run \
+         the server as their owner, or run: chown -R {user} {root:?}"
+    )
+}
+
 /// Verifies all records below `root` without a change, and writes the findings and a summary to
 /// `out`. Returns whether there are no findings.
 ///
 /// # Errors
 /// Returns a message if there is no store, or if a server uses it.
 pub fn check(root: &Path, out: &mut impl io::Write) -> Result<bool, String> {
-    let own = root.join(OWN_DIRECTORY);
-    let disk = lock(root).map_err(|e| format!("Can't check {own:?}: {}", error_text(&e)))?;
+    let failure = |error| format!("Can't check {root:?}: {}", error_text(&error));
+    let place = Place::find(root).map_err(failure)?;
+    let disk = place.lock().map_err(failure)?;
+    let own = place.own();
     let Check {
         streams,
         messages,
@@ -110,36 +164,6 @@ pub fn check(root: &Path, out: &mut impl io::Write) -> Result<bool, String> {
         let _ = writeln!(out, "{}", line.replace(char::is_control, "?"));
     }
     Ok(count == 0)
-}
-
-/// Locks our directory in `root` until the result is dropped or the process ends.
-fn lock(root: &Path) -> io::Result<RealDisk> {
-    let directory = File::open(root.join(OWN_DIRECTORY))?;
-    match directory.try_lock() {
-        Ok(()) => Ok(RealDisk::new(std::path::absolute(root)?, directory)),
-        Err(TryLockError::WouldBlock) => {
-            Err(io::Error::other("another server uses this directory"))
-        }
-        Err(TryLockError::Error(error)) => Err(error),
-    }
-}
-
-/// Creates a directory and its parents, so that they survive a power failure.
-fn create_durably(path: &Path) -> io::Result<()> {
-    // An empty directory may be that of a start which was killed before its syncs.
-    if fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some()) {
-        return Ok(());
-    }
-    DirBuilder::new()
-        .recursive(true)
-        .mode(DIRECTORY_MODE)
-        .create(path)?;
-    // This user has not added a name to a directory that it may not change.
-    let rights = rustix::fs::Access::READ_OK | rustix::fs::Access::WRITE_OK;
-    let mut changed = path
-        .ancestors()
-        .take_while(|it| rustix::fs::access(*it, rights).is_ok());
-    changed.try_for_each(|directory| File::open(directory)?.sync_all())
 }
 
 /// Returns the size of the files below a directory in bytes, as far as they can be listed.

@@ -84,12 +84,9 @@ ping_interval: "500ms"
 ping_max: 1000
 """
 
-# Program that the tests start as nats-server. They run several servers at once without a store_dir,
-# and gnatsd does not share its folder. The second argument is the port or the configuration file.
+# Program that the tests start as nats-server.
 # No test uses the user `serviceuonly`, whom gnatsd refuses for having no password.
 PROGRAM = """#!/bin/sh
-export TMPDIR="$TMPDIR/store-$(basename -- "$2")"
-mkdir -p "$TMPDIR"
 case "$1" in
     --config) sed -i /serviceuonly/d "$2"; cat {defaults} >>"$2" ;;
     *) set -- --config {defaults} "$@" ;;

@@ -57,6 +57,45 @@ fn second_server_on_a_directory_is_refused() {
 }
 
 #[test]
+fn servers_without_a_directory_each_get_a_temporary_one() {
+    let temporary = TempDir::new().unwrap();
+    let start = || {
+        let builder = Server::with(Driver::Epoll).args(&["-js"]);
+        builder.env("TMPDIR", temporary.path()).start()
+    };
+    let mut servers = [start(), start(), start()];
+    for (count, server) in servers.iter().enumerate() {
+        fill(&mut login(server, ""), &["x"; 3][..=count]);
+    }
+    servers[2].wait_log("so JetStream takes", TIMEOUT);
+    servers[1].kill();
+    assert_eq!(stored(&mut login(&start(), "")), 2);
+}
+
+#[test]
+fn new_store_lies_inside_of_jetstream_and_an_old_one_stays_outside() {
+    let store = Store::new();
+    let inside = store.0.path().join("jetstream/$G/streams-gnatsd");
+    let outside = store.0.path().join("streams-gnatsd");
+    let mut server = store.server(Driver::Epoll).start();
+    fill(&mut login(&server, ""), &["one"]);
+    server.kill();
+    assert_eq!(store.0.path().read_dir().unwrap().count(), 1);
+
+    fs::rename(&inside, &outside).unwrap();
+    let mut server = store.server(Driver::Epoll).start();
+    server.wait_log("This store lies outside of", TIMEOUT);
+    assert_eq!(stored(&mut login(&server, "")), 1);
+    server.kill();
+    assert!(!inside.exists());
+
+    fs::create_dir(&inside).unwrap();
+    let mut server = store.server(Driver::Epoll).start_without_waiting();
+    server.wait_log("there are two stores", TIMEOUT);
+    assert_eq!(server.wait_exit(TIMEOUT), Some(1));
+}
+
+#[test]
 fn only_a_server_that_stores_streams_has_threads_and_files_for_them() {
     for (conf, flag, line, stores) in [
         ("", "-js", "after its sync", true),

@@ -15,6 +15,9 @@ pub trait Disk: Send + Sync {
     /// Returns the names in a directory, in any order.
     fn list(&self, directory: &str) -> io::Result<Vec<String>>;
 
+    /// Returns the number of bytes by which our files can still grow.
+    fn free_bytes(&self) -> io::Result<u64>;
+
     /// Creates a directory. It is no error if the directory exists.
     fn create_directory(&self, directory: &str) -> io::Result<()>;
 

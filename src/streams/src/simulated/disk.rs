@@ -237,6 +237,10 @@ impl Disk for SimulatedDisk {
         Ok(names)
     }
 
+    fn free_bytes(&self) -> io::Result<u64> {
+        Ok(self.state().len_max(0) as u64)
+    }
+
     fn create_directory(&self, directory: &str) -> io::Result<()> {
         let mut state = self.change(format_args!("create directory {directory}"))?;
         state.tree.create_directory(directory)

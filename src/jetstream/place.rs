@@ -1,0 +1,115 @@
+//! Where our files lie in a store directory.
+//!
+//! Operators mount, copy and remove `<store_dir>/jetstream`, so a new store lies inside of it.
+//! nats-server takes each directory there for an account, but ignores a further one in that of the
+//! account `$G`. A store that lies directly in the store directory stays there.
+
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use super::disk::{DIRECTORY_MODE, OWN_DIRECTORY, RealDisk};
+
+/// The directory of nats-server in a store directory.
+const SHARED_DIRECTORY: &str = "jetstream";
+
+/// The place of our directory, which may not exist yet.
+#[derive(Debug)]
+pub struct Place {
+    root: PathBuf,
+    /// The directory that contains ours.
+    parent: PathBuf,
+}
+
+impl Place {
+    /// Finds the place in the store directory `root`.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be searched, or has two stores.
+    pub fn find(root: &Path) -> io::Result<Self> {
+        let root = std::path::absolute(root)?;
+        let within = root.join(SHARED_DIRECTORY).join("$G");
+        let [outside, inside] = [&root, &within].map(|parent| parent.join(OWN_DIRECTORY));
+        let parent = match (exists(&outside)?, exists(&inside)?) {
+            (true, true) => {
+                return Err(io::Error::other(format!(
+                    "there are two stores, {outside:?} and {inside:?}. Move the one that you do \
+                     not want out of the store directory"
+                )));
+            }
+            (true, false) => root.clone(),
+            (false, _) => within,
+        };
+        Ok(Self { root, parent })
+    }
+
+    /// Returns our directory.
+    pub fn own(&self) -> PathBuf {
+        self.parent.join(OWN_DIRECTORY)
+    }
+
+    /// Returns the directory that operators know from nats-server.
+    pub fn shared(&self) -> PathBuf {
+        self.root.join(SHARED_DIRECTORY)
+    }
+
+    /// Returns whether our directory lies outside of the [`shared`](Self::shared) one.
+    pub(super) fn is_outside(&self) -> bool {
+        self.parent == self.root
+    }
+
+    /// Creates our directory if necessary.
+    ///
+    /// # Errors
+    /// Returns the error of the system.
+    pub fn create(&self) -> io::Result<()> {
+        create_durably(&self.own())
+    }
+
+    /// Locks our directory until the result is dropped or the process ends. If another process has
+    /// the lock, the error is [`ErrorKind::ResourceBusy`].
+    pub(super) fn lock(&self) -> io::Result<RealDisk> {
+        let directory = File::open(self.own())?;
+        match directory.try_lock() {
+            Ok(()) => Ok(RealDisk::new(
+                self.root.clone(),
+                self.parent.clone(),
+                directory,
+            )),
+            Err(TryLockError::WouldBlock) => Err(io::Error::new(
+                ErrorKind::ResourceBusy,
+                "another server uses this directory",
+            )),
+            Err(TryLockError::Error(error)) => Err(error),
+        }
+    }
+}
+
+/// Returns whether a name exists. A link to a missing volume counts, so that no store replaces it.
+fn exists(path: &Path) -> io::Result<bool> {
+    match fs::symlink_metadata(path) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            Ok(false)
+        }
+        result => result.map(|_| true),
+    }
+}
+
+/// Creates a directory and its parents, so that they survive a power failure.
+fn create_durably(path: &Path) -> io::Result<()> {
+    // An empty directory may be that of a start which was killed before its syncs.
+    if fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some()) {
+        return Ok(());
+    }
+    DirBuilder::new()
+        .recursive(true)
+        .mode(DIRECTORY_MODE)
+        .create(path)?;
+    // This user has not added a name to a directory that it may not change.
+    let rights = rustix::fs::Access::READ_OK | rustix::fs::Access::WRITE_OK;
+    let mut changed = path
+        .ancestors()
+        .take_while(|it| rustix::fs::access(*it, rights).is_ok());
+    changed.try_for_each(|directory| File::open(directory)?.sync_all())
+}
