@@ -20,6 +20,10 @@ const LOADING: &str = "EXTEND_TIMEOUT_USEC=30000000\nSTATUS=Loading streams";
 /// Fatal error after a panic of the stream thread or of a disk thread.
 pub(super) const FAILED: &str = "a thread of JetStream has failed";
 
+/// Fatal error that follows the lines with the causes and their remedies.
+const NOT_TAKEN_OVER: &str =
+    "Can't start JetStream: the streams of nats-server cannot be taken over";
+
 /// How the wait for the streams has ended.
 pub(super) enum Load {
     /// Clients can be served. A signal may have asked for a reload meanwhile.
@@ -48,9 +52,11 @@ impl Server {
         let (phases, notices) = (self.stream_phases(), tick(NOTICE_INTERVAL));
         loop {
             select! {
-                recv(phases) -> phase => {
-                    return phase.map(|_| Load::Done { wants_reload }).map_err(|_| FAILED.into());
-                }
+                recv(phases) -> phase => return match phase {
+                    Ok(Phase::Stopped) => Err(NOT_TAKEN_OVER.into()),
+                    Ok(_) => Ok(Load::Done { wants_reload }),
+                    Err(_) => Err(FAILED.into()),
+                },
                 recv(self.signals) -> signal => match signal {
                     Ok(Signal::Hangup) => wants_reload = true,
                     Ok(Signal::User1) => log.reopen(),

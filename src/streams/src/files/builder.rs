@@ -128,6 +128,14 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
+    /// Notes messages that should exist, after all others were added. Recovery then misses them,
+    /// and reports them as lost.
+    pub(crate) fn add_lost(&mut self, lost: &Runs) {
+        if lost.iter().next().is_some() {
+            self.stored = Runs::from_unordered(self.stored.iter().chain(lost.iter()).collect());
+        }
+    }
+
     /// Makes the stream exist. Its last message may have been removed, so the caller names it.
     pub(crate) fn finish(mut self, last_sequence: u64, last_time: Nanos) -> io::Result<()> {
         if !self.segment.is_empty() {

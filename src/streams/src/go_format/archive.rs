@@ -10,6 +10,7 @@ use snap::write::FrameEncoder;
 
 use super::content::{
     CONSUMERS_BYTES_MAX, Content, NUMBER_MAX, SavedConsumer, Sink, State, check_message,
+    feeds_a_copy,
 };
 use super::input::{Input, ensure, invalid, open, signed};
 use super::s2::Decoder;
@@ -106,6 +107,9 @@ fn read_entries(input: &mut impl Read, config: &StreamConfig, sink: Sink) -> io:
         let mut add = || {
             let saved: ConsumerEntry<&serde_json::value::RawValue> =
                 serde_json::from_slice(entry.payload)?;
+            if feeds_a_copy(saved.config.get().as_bytes()) {
+                return Ok(());
+            }
             let definition = ConsumerDefinition {
                 created: entry.time.max(0),
                 config: api::parse(saved.config.get().as_bytes(), false).map_err(invalid)?,

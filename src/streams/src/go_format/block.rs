@@ -14,7 +14,10 @@ pub(super) const ERASED: u64 = 1 << 63;
 pub(super) const TOMBSTONE: u64 = 1 << 62;
 /// Bit in a length: the message has headers.
 const HAS_HEADERS: u32 = 1 << 31;
-const BLOCK_BYTES_MAX: u64 = 80 << 20;
+/// Start of a compressed block.
+pub(super) const COMPRESSED: [u8; 4] = *b"cmp\x01";
+const RECORD_BYTES_MIN: usize = 30;
+pub(super) const BLOCK_BYTES_MAX: u64 = 80 << 20;
 /// Number of bytes of a block that may be hashed in vain, in search of the next valid record.
 const SEARCH_BYTES_MAX: usize = 1 << 30;
 
@@ -22,6 +25,26 @@ const SEARCH_BYTES_MAX: usize = 1 << 30;
 pub(super) struct Block {
     bytes: Vec<u8>,
     hasher: HighwayHasher,
+    /// Whether damage has ended the decompression early.
+    is_cut: bool,
+}
+
+/// Bytes between valid records.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Damage {
+    /// Most records that may have been there. It is 0 if there is no damage.
+    pub(super) records_max: u64,
+    /// Whether it is more than the beginning of a record, which an interrupted write leaves.
+    pub(super) has_whole_record: bool,
+}
+
+impl Damage {
+    fn of(bytes: &[u8]) -> Self {
+        Self {
+            records_max: bytes.len().div_ceil(RECORD_BYTES_MIN) as u64,
+            has_whole_record: split(bytes).is_some(),
+        }
+    }
 }
 
 impl Block {
@@ -36,6 +59,7 @@ impl Block {
         Ok(Self {
             bytes,
             hasher: hasher(&format!("{stream}-{number}")),
+            is_cut: false,
         })
     }
 
@@ -43,14 +67,15 @@ impl Block {
     pub(super) fn expand(&mut self) {
         if let Some((mut packed, end)) = self
             .bytes
-            .strip_prefix(b"cmp\x01")
+            .strip_prefix(&COMPRESSED)
             .and_then(<[u8]>::split_last_chunk::<8>)
-            && let Ok(size) = packed.unsigned()
+            // This is the plain length, or the compressed one if nats-server 2.11 has written it.
+            && packed.unsigned().is_ok()
             && packed.starts_with(b"\xff\x06\0\0")
         {
             let mut plain = Vec::new();
-            // A shortened block does not end with a valid record, so the scan reports the error.
-            let _ = Decoder::new(packed, size.min(BLOCK_BYTES_MAX)).read_to_end(&mut plain);
+            let result = Decoder::new(packed, BLOCK_BYTES_MAX).read_to_end(&mut plain);
+            self.is_cut = result.is_err();
             plain.extend(end);
             self.bytes = plain;
         }
@@ -61,27 +86,38 @@ impl Block {
         self.bytes.last_chunk().copied().unwrap_or_default()
     }
 
-    /// Visits the valid records, and returns whether there is nothing else. Without `is_tolerant`,
-    /// it stops at the first damage.
+    /// Visits the valid records, each with the damage before it, and returns the damage after the
+    /// last one. Without `is_tolerant`, it stops at the first damage.
     pub(super) fn scan(
         &self,
         is_tolerant: bool,
-        mut visit: impl FnMut(Record) -> io::Result<()>,
-    ) -> io::Result<bool> {
-        let (mut rest, mut searched, mut is_intact) = (self.bytes.as_slice(), 0, true);
-        while !rest.is_empty() && searched < SEARCH_BYTES_MAX && (is_intact || is_tolerant) {
-            if let Some((record, length, hash)) = split(rest) {
+        mut visit: impl FnMut(Record, Damage) -> io::Result<()>,
+    ) -> io::Result<Damage> {
+        let mut valid_end = 0;
+        let mut at = 0;
+        let mut searched = 0;
+        while at < self.bytes.len()
+            && searched < SEARCH_BYTES_MAX
+            && (at == valid_end || is_tolerant)
+        {
+            if let Some((record, length, hash)) = split(&self.bytes[at..]) {
                 if hash == checksum(&self.hasher, &record) {
-                    visit(record)?;
-                    rest = &rest[length..];
+                    visit(record, Damage::of(&self.bytes[valid_end..at]))?;
+                    at += length;
+                    valid_end = at;
                     continue;
                 }
                 searched += length;
             }
-            is_intact = false;
-            rest = &rest[1..];
+            at += 1;
         }
-        Ok(is_intact)
+        Ok(match self.is_cut {
+            true => Damage {
+                records_max: BLOCK_BYTES_MAX / RECORD_BYTES_MIN as u64,
+                has_whole_record: true,
+            },
+            false => Damage::of(&self.bytes[valid_end..]),
+        })
     }
 }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::input::{Input, ensure, invalid, signed};
 use crate::api::{AckPolicy, ConsumerConfig, DeliverPolicy, SECOND, StreamConfig, is_valid_name};
 use crate::files::ConsumerDefinition;
-use crate::format::{Position, Record, Unacknowledged};
+use crate::format::{Position, Record, Runs, Unacknowledged};
 use crate::interface::Nanos;
 
 /// Limit for sequences, counts and times. nats-server uses the bits above it as flags.
@@ -28,6 +28,10 @@ pub(crate) struct Content {
     pub(crate) consumers: BTreeMap<String, SavedConsumer>,
     /// The last copied sequence of each source, if a file has it.
     pub(super) sources: Vec<(String, u64)>,
+    /// The messages that were read from blocks.
+    pub(super) copied: Runs,
+    /// The messages that should exist, but are damaged or missing.
+    pub(super) lost: Runs,
     /// How the result may differ from the original.
     pub(crate) warnings: Vec<String>,
 }
@@ -52,6 +56,13 @@ pub(super) fn check_message(record: &Record) -> io::Result<()> {
         largest <= NUMBER_MAX && record.fits(),
         "a message has an invalid sequence, time or size",
     )
+}
+
+/// Returns whether the JSON of a consumer describes one that has fed a mirror or source. These
+/// create a new one. nats-server 2.15 adds a durable one to work queues and interest streams.
+pub(super) fn feeds_a_copy(config: &[u8]) -> bool {
+    let config: serde_json::Value = serde_json::from_slice(config).unwrap_or_default();
+    config["direct"] == true || config["sourcing"] == true || config["ack_policy"] == "flow_control"
 }
 
 /// Progress of a consumer in the form of nats-server.
@@ -216,10 +227,6 @@ impl Content {
             "the position is invalid",
         )?;
         let config = &mut definition.config;
-        if config.direct {
-            // It has fed a mirror or source, which creates a new one.
-            return Ok(());
-        }
         config.name = name.into();
         config.num_replicas = config.num_replicas.min(1);
         let stream = StreamConfig {

@@ -1,168 +1,36 @@
-//! Taking over the streams in the store of a nats-server, whose files are only read.
+//! Taking over the store of a nats-server at a start.
 //!
-//! An empty *receipt* file tells that a stream must not be imported again. It is durable before
-//! clients can delete the stream. A stream without a receipt is tried at each start.
+//! | nats-server's stream | we have one of that name | we have none |
+//! | --- | --- | --- |
+//! | matches its receipt | ours is served | it stays deleted |
+//! | differs, or has no receipt | the start is refused | it is imported |
+//! | cannot be read | the start is refused | the start is refused |
+//!
+//! A stream that cannot be imported keeps its name reserved, and each start tries it again.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
 
-use data_encoding::HEXLOWER;
-use sha2::{Digest, Sha256};
-
-use super::content::{Content, Sink};
-use super::input::invalid;
-use super::survey::{Origin, Survey};
-use super::tree::{Visitor, list, walk_directory};
-use crate::api::{Storage, StreamConfig, is_valid_name};
-use crate::files::{self, Builder, Directory, ROOT, StreamDefinition, Trust};
+use super::go_stream::{GoStream, Status};
+use super::receipt::ReceiptFile;
+use crate::api::StreamConfig;
+use crate::files::{self, Directory, Trust};
 use crate::interface::Disk;
 
-/// Directory of nats-server, below the store directory.
-const GO_ROOT: &str = "jetstream";
+/// Space in bytes that an import leaves free, for the reserve and the first changes.
+const SPARE_BYTES: u64 = 2 << 20;
 
-/// Number of copied bytes after which the progress is logged.
-const PROGRESS_BYTES: u64 = 1 << 30;
-
-/// A stream in the store of nats-server.
-#[derive(Clone, Debug)]
-pub(crate) struct GoStream {
-    pub(crate) account: String,
-    pub(crate) name: String,
+/// Our streams in one account.
+#[derive(Default)]
+struct Own {
+    configs: Vec<StreamConfig>,
+    /// The paths of their directories, by the names of the streams.
+    paths: BTreeMap<String, String>,
 }
 
-fn receipts() -> String {
-    format!("{ROOT}/imported")
-}
-
-/// Writes a new stream with the messages that `read` produces. The consumers with `mem_storage`
-/// remain in the result.
-pub(super) fn build(
-    disk: &dyn Disk,
-    directory: &Directory,
-    definition: &StreamDefinition,
-    read: impl FnOnce(Sink) -> io::Result<Content>,
-) -> io::Result<Content> {
-    let mut builder = Builder::new(disk, directory.clone(), definition.clone())?;
-    let mut content = read(&mut |record| builder.add_message(record))?;
-    for (name, saved) in content
-        .consumers
-        .extract_if(.., |_, saved| !saved.definition.config.mem_storage)
-    {
-        builder.add_consumer(
-            &name,
-            &saved.definition,
-            saved.position,
-            &saved.unacknowledged,
-        );
-    }
-    for (key, sequence) in &content.sources {
-        builder.add_source(key, *sequence);
-    }
-    let unused = definition.config.first_seq.saturating_sub(1);
-    let last = if content.last_sequence == 0 {
-        unused
-    } else {
-        content.last_sequence
-    };
-    builder.finish(last, content.last_time)?;
-    Ok(content)
-}
-
-impl GoStream {
-    fn path(&self) -> String {
-        format!("{GO_ROOT}/{}/streams/{}", self.account, self.name)
-    }
-
-    fn receipt(&self) -> String {
-        HEXLOWER.encode(&Sha256::digest(self.path()))
-    }
-
-    /// Makes sure that no later start imports the stream.
-    pub(crate) fn write_receipt(&self, disk: &dyn Disk) -> io::Result<()> {
-        let path = format!("{}/{}", receipts(), self.receipt());
-        disk.create_directory(&receipts())?;
-        disk.sync_directory(ROOT)?;
-        disk.create(&path)?;
-        disk.sync(&path)?;
-        disk.sync_directory(&receipts())
-    }
-
-    /// Copies the stream. `others` are the streams that its account had before this start.
-    fn import(&self, disk: &dyn Disk, id: u64, others: &[StreamConfig]) -> io::Result<Directory> {
-        let path = self.path();
-        let walk = |visit: Visitor| walk_directory(disk, &path, visit);
-        let survey = Survey::new(&self.name, Origin::Store, &walk)?;
-        let (mut config, created) = survey.config()?;
-        config.storage = Storage::File;
-        config
-            .check(false, &Default::default(), &Default::default(), |_| None)
-            .map_err(invalid)?;
-        config.check_overlap(others).map_err(invalid)?;
-        let definition = StreamDefinition {
-            account: self.account.clone(),
-            created,
-            config,
-        };
-        let directory = Directory::new(&self.account, &self.name, id);
-        let (mut messages, mut bytes, mut logged) = (0_u64, 0, 0);
-        let content = build(disk, &directory, &definition, |sink| {
-            survey.copy(&definition.config, &walk, &mut |record| {
-                (messages, bytes) = (messages + 1, bytes + record.length() as u64);
-                if bytes / PROGRESS_BYTES > logged {
-                    logged += 1;
-                    log::info!("Import of {path:?} has copied {logged} GiB");
-                }
-                sink(record)
-            })
-        })?;
-        for warning in content.warnings {
-            log::warn!("Import of {path:?}: {warning}");
-        }
-        log::info!("Imported {path:?} with {messages} messages");
-        Ok(directory)
-    }
-}
-
-/// Returns the streams of nats-server that have no receipt.
-fn find(disk: &dyn Disk) -> io::Result<Vec<GoStream>> {
-    let names = |path: &str| {
-        list(disk, path).unwrap_or_else(|error| {
-            log::error!("Cannot look for streams of nats-server in {path:?}: {error}");
-            Vec::new()
-        })
-    };
-    let mut streams = Vec::new();
-    for account in names(GO_ROOT) {
-        let names = names(&format!("{GO_ROOT}/{account}/streams")).into_iter();
-        // nats-server puts a dot before the name of a stream that it deletes.
-        streams.extend(
-            names
-                .filter(|name| is_valid_name(name))
-                .map(|name| GoStream {
-                    account: account.clone(),
-                    name,
-                }),
-        );
-    }
-    if streams.is_empty() {
-        return Ok(streams);
-    }
-    let (done, total) = (BTreeSet::from_iter(list(disk, &receipts())?), streams.len());
-    streams.retain(|stream| !done.contains(&stream.receipt()));
-    if streams.len() < total {
-        // A killed server may have left a receipt that is not synced.
-        disk.sync_directory(&receipts())?;
-        let count = total - streams.len();
-        log::info!(
-            "{count} streams of nats-server in {GO_ROOT:?} were taken over earlier, and are not read again"
-        );
-    }
-    Ok(streams)
-}
-
-/// Returns the configurations of our streams, by account.
-fn configs(disk: &dyn Disk, directories: &[Directory]) -> BTreeMap<String, Vec<StreamConfig>> {
-    let mut configs: BTreeMap<_, Vec<_>> = BTreeMap::new();
+/// Returns our streams, by account.
+fn own_streams(disk: &dyn Disk, directories: &[Directory]) -> BTreeMap<String, Own> {
+    let mut accounts: BTreeMap<_, Own> = BTreeMap::new();
     for directory in directories {
         let (account, name) = directory.names();
         let (account, config) = match files::open(disk, directory, Trust::AsTheyAre) {
@@ -175,42 +43,129 @@ fn configs(disk: &dyn Disk, directories: &[Directory]) -> BTreeMap<String, Vec<S
                 },
             ),
         };
-        configs.entry(account).or_default().push(config);
+        let own = accounts.entry(account).or_default();
+        own.paths
+            .insert(config.name.clone(), directory.path().into());
+        own.configs.push(config);
     }
-    configs
+    accounts
 }
 
-/// Imports all streams without a receipt, and adds them to `directories`. Returns those that
-/// cannot be imported, with the reasons. `seed` must be random.
+/// Adds the remedy to an error that keeps us from reading the store of nats-server.
+fn unreadable(error: io::Error) -> io::Error {
+    io::Error::other(format!(
+        "Cannot look for streams of nats-server: {error}. Let the user of this server read all of \
+         \"jetstream\" in the store directory (chown -R), or move the streams of nats-server away"
+    ))
+}
+
+/// Returns the streams that must be imported. Fails if one of them would replace one of ours.
+fn select(
+    disk: &dyn Disk,
+    streams: Vec<GoStream>,
+    own: &BTreeMap<String, Own>,
+) -> io::Result<Vec<GoStream>> {
+    let total = streams.len();
+    let mut selected = Vec::new();
+    let mut conflicts = 0;
+    for stream in streams {
+        let path = stream.path();
+        let about = |error| unreadable(io::Error::other(format!("{path:?}: {error}")));
+        let ours = own
+            .get(&stream.account)
+            .and_then(|own| own.paths.get(&stream.name));
+        if ours.is_some() {
+            stream.receipt_file().confirm(disk)?;
+        }
+        let (ours, reason) = match (stream.status(disk).map_err(about)?, ours) {
+            (Status::Unchanged, _) => continue,
+            (_, None) => {
+                selected.push(stream);
+                continue;
+            }
+            _ if !stream.is_defined(disk).map_err(about)? => continue,
+            (Status::New, Some(ours)) => (ours, "This server has its own stream with the name of"),
+            (Status::Changed, Some(ours)) => (ours, "Since its import, nats-server has changed"),
+        };
+        conflicts += 1;
+        log::error!(
+            "{reason} {path:?}. To keep the stream of this server, move that directory out of the \
+             store directory. To import that of nats-server, move {ours:?} out"
+        );
+    }
+    if conflicts > 0 {
+        return Err(io::Error::other(format!(
+            "{conflicts} stream(s) have two different copies. Choose one of each, and start again"
+        )));
+    }
+    if selected.len() < total {
+        let count = total - selected.len();
+        log::info!("{count} stream(s) of nats-server were taken over earlier");
+    }
+    Ok(selected)
+}
+
+/// Returns the bytes that the disk lacks for the copies of all `streams`.
+fn missing_bytes(disk: &dyn Disk, streams: &[GoStream]) -> io::Result<u64> {
+    let free = disk.free_bytes()?;
+    let missing = |size: fn(&GoStream, &dyn Disk) -> io::Result<u64>| {
+        // A stream with an error is not copied.
+        let sizes = streams.iter().map(|stream| size(stream, disk).unwrap_or(0));
+        sizes
+            .fold(SPARE_BYTES, u64::saturating_add)
+            .saturating_sub(free)
+    };
+    if streams.is_empty() || missing(GoStream::bytes_max) == 0 {
+        return Ok(0);
+    }
+    log::info!("Measuring the streams of nats-server, to see whether their copies fit");
+    Ok(missing(GoStream::measure))
+}
+
+/// Imports the streams of nats-server, and adds them to `directories`. Returns those that cannot be
+/// imported, with the reasons. `seed` must be random.
+///
+/// # Errors
+/// After an error, the server must not start. The message names the remedy.
 pub(crate) fn import_all(
     disk: &dyn Disk,
     directories: &mut Vec<Directory>,
     seed: u64,
 ) -> io::Result<Vec<(GoStream, String)>> {
-    let (streams, mut refused) = (find(disk)?, Vec::new());
+    let mut refused = Vec::new();
+    let streams = GoStream::find(disk).map_err(unreadable)?;
     if streams.is_empty() {
         return Ok(refused);
     }
-    let (configs, total) = (configs(disk, directories), streams.len());
+    ReceiptFile::sync_all(disk)?;
+    let own = own_streams(disk, directories);
+    let streams = select(disk, streams, &own)?;
+    let total = streams.len();
+    let missing = missing_bytes(disk, &streams)?;
     for (number, stream) in (1_u64..).zip(streams) {
-        let (path, others) = (
-            stream.path(),
-            configs.get(&stream.account).map_or(&[][..], Vec::as_slice),
-        );
-        if others.iter().any(|other| other.name == stream.name) {
-            log::warn!("{path:?} is not imported, because the account has a stream with its name");
+        let path = stream.path();
+        let others = own.get(&stream.account).map_or(&[][..], |own| &own.configs);
+        // Copying only some would fill the disk, and so also stop a return to nats-server.
+        let result = if missing > 0 {
+            Err(io::Error::other(format!(
+                "the disk lacks {} MiB for the copies of {total} stream(s). Add space and restart",
+                missing.div_ceil(1 << 20)
+            )))
         } else {
             log::info!("Importing {path:?} from nats-server ({number} of {total})");
             let id = ahash::RandomState::with_seeds(seed, 0, 0, 0).hash_one(number);
-            match stream.import(disk, id, others) {
-                Ok(directory) => directories.push(directory),
-                Err(error) => {
-                    refused.push((stream, format!("cannot import {path:?}: {error}")));
-                    continue;
-                }
+            stream.import(disk, id, others)
+        };
+        match result {
+            Ok(directory) => {
+                directories.push(directory);
+                stream.receipt_file().confirm(disk)?;
             }
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                return Err(unreadable(io::Error::other(format!("{path:?}: {error}"))));
+            }
+            Err(error) => refused.push((stream, format!("cannot import {path:?}: {error}"))),
         }
-        stream.write_receipt(disk)?;
     }
     Ok(refused)
 }

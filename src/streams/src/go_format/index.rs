@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, BufReader, Read};
+use std::ops::Range;
 
 use highway::{HighwayHash, HighwayHasher};
 
 use super::content::NUMBER_MAX;
 use super::input::{Input, ensure, hasher, signed};
+use crate::format::Runs;
 use crate::interface::Nanos;
 
 /// Limit for the number of blocks of a stream.
@@ -34,6 +36,16 @@ impl Bitmap {
         self.0
             .get(&(sequence / 64))
             .is_some_and(|bits| bits >> (sequence % 64) & 1 == 1)
+    }
+
+    pub(super) fn runs(&self) -> Runs {
+        let words = self.0.iter().filter(|(at, _)| **at <= NUMBER_MAX / 64);
+        let sequences = words.flat_map(|(at, bits)| {
+            (0..64)
+                .filter(move |bit| bits >> bit & 1 == 1)
+                .map(move |bit| at * 64 + bit)
+        });
+        sequences.map(|sequence| sequence..sequence + 1).collect()
     }
 
     /// Adds a stored tree, whose nodes each have a first sequence, bits and a height.
@@ -166,6 +178,22 @@ impl Index {
     fn add_block(&mut self, number: u64, first: u64, last: u64) -> io::Result<()> {
         self.blocks.insert(number, (first, last));
         ensure(self.blocks.len() <= BLOCKS_MAX, "too many blocks")
+    }
+
+    /// Returns the sequences that each block had, including removed ones.
+    pub(super) fn ranges(&self) -> impl Iterator<Item = Range<u64>> {
+        let blocks = self.blocks.values();
+        blocks.map(|&(first, last)| first..last.min(self.last_sequence) + 1)
+    }
+
+    /// Returns the sequences that had been removed, in any order.
+    pub(super) fn removed(&self) -> Vec<Range<u64>> {
+        let covered = match self.is_complete {
+            true => self.last_sequence + 1,
+            false => self.ranges().next().map_or(0, |range| range.start),
+        };
+        let outside = Runs::from_unordered(self.ranges().collect()).gaps(1..covered);
+        outside.iter().chain(self.deleted.runs().iter()).collect()
     }
 
     /// Returns whether a record of a block had been removed.

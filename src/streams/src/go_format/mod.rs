@@ -4,20 +4,25 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `import.rs`, `restore.rs` | making a stream from a store or an archive |
+//! | `import.rs`, `go_stream.rs`, `receipt.rs` | taking over a store: all streams, one, and its record |
+//! | `restore.rs`, `build.rs` | unpacking an archive, and writing a stream from either origin |
 //! | `archive.rs` | reading both kinds of archives, and writing the newer one |
 //! | `survey.rs`, `tree.rs` | the files of one stream, in a directory or a tar archive |
-//! | `block.rs`, `index.rs`, `content.rs` | messages, their removals, and consumers |
+//! | `block.rs`, `index.rs`, `loss.rs`, `content.rs` | messages, their removals and losses, and consumers |
 //! | `s2.rs`, `input.rs` | compression, numbers and checksums |
 
 mod archive;
 mod block;
+mod build;
 mod content;
 #[cfg(any(test, feature = "simulated"))]
 pub mod fuzzing;
+mod go_stream;
 mod import;
 mod index;
 mod input;
+mod loss;
+mod receipt;
 mod restore;
 mod s2;
 mod survey;
@@ -27,5 +32,6 @@ mod tree;
 
 pub(crate) use archive::ArchiveWriter;
 pub(crate) use content::SavedConsumer;
-pub(crate) use import::{GoStream, import_all};
+pub(crate) use go_stream::GoStream;
+pub(crate) use import::import_all;
 pub(crate) use restore::{Unpacked, Upload};

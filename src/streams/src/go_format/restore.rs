@@ -3,8 +3,8 @@
 use std::io::{self, ErrorKind};
 
 use super::archive;
+use super::build::build;
 use super::content::{CONSUMERS_BYTES_MAX, Content, Sink};
-use super::import::build;
 use super::input::ensure;
 use crate::api::ApiError;
 use crate::files::{Directory, ROOT, StreamDefinition};

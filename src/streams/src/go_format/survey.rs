@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
+use std::ops::Range;
 
 use data_encoding::HEXLOWER;
 use highway::HighwayHash;
@@ -12,9 +13,12 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::block::{Block, ERASED, TOMBSTONE};
-use super::content::{CONSUMERS_BYTES_MAX, Content, NUMBER_MAX, Sink, State, check_message};
+use super::content::{
+    CONSUMERS_BYTES_MAX, Content, NUMBER_MAX, Sink, State, check_message, feeds_a_copy,
+};
 use super::index::{Bitmap, Index, read_sources};
 use super::input::{Input, ensure, hasher, invalid};
+use super::loss::{Suspects, unexplained};
 use super::tree::Visitor;
 use crate::api::{StreamConfig, Time};
 use crate::files::ConsumerDefinition;
@@ -39,6 +43,8 @@ struct Meta {
     json: Vec<u8>,
     checksum: Vec<u8>,
     state: Vec<u8>,
+    /// Whether one of the files was too large to be read.
+    is_incomplete: bool,
 }
 
 #[derive(Deserialize)]
@@ -48,13 +54,17 @@ struct Created {
 }
 
 impl Meta {
-    /// Returns the configuration and the time of the creation.
-    fn parse<T: DeserializeOwned>(&self, key: &str) -> io::Result<(T, Nanos)> {
+    fn verify(&self, key: &str) -> io::Result<()> {
         let hash = hasher(key).hash64(&self.json).to_le_bytes();
         ensure(
             HEXLOWER.encode(&hash).as_bytes() == self.checksum,
             "meta.inf is missing, damaged or has another name",
-        )?;
+        )
+    }
+
+    /// Returns the configuration and the time of the creation.
+    fn parse<T: DeserializeOwned>(&self) -> io::Result<(T, Nanos)> {
+        ensure(!self.is_incomplete, "one of its files is too large")?;
         let created: Created = serde_json::from_slice(&self.json).map_err(invalid)?;
         Ok((
             serde_json::from_slice(&self.json).map_err(invalid)?,
@@ -80,7 +90,7 @@ pub(super) struct Survey {
     last: (u64, Nanos),
     /// Number and last hash of the last block.
     end: (u64, [u8; 8]),
-    damaged_blocks: u64,
+    suspects: Suspects,
 }
 
 fn number_of(path: &str, ending: &str) -> Option<u64> {
@@ -106,7 +116,8 @@ impl Survey {
 
     /// Returns the unchecked configuration and the time of the creation.
     pub(super) fn config(&self) -> io::Result<(StreamConfig, Nanos)> {
-        let (config, created): (StreamConfig, _) = self.meta.parse(&self.name)?;
+        self.meta.verify(&self.name)?;
+        let (config, created): (StreamConfig, _) = self.meta.parse()?;
         ensure(config.name == self.name, "stream names do not match")?;
         Ok((config, created))
     }
@@ -161,6 +172,10 @@ impl Survey {
             self.origin == Origin::Store || self.meta_bytes <= CONSUMERS_BYTES_MAX,
             "the consumers are too large",
         )?;
+        if length > limit && self.origin == Origin::Store {
+            meta.is_incomplete = true;
+            return Ok(());
+        }
         file.load(length, limit, buffer)
     }
 
@@ -182,16 +197,30 @@ impl Survey {
             self.origin == Origin::Store,
         );
         self.end = (number, block.last_hash());
-        let is_intact = block.scan(is_tolerant, |record| {
+        let rest = block.scan(is_tolerant, |record, damage| {
             let sequence = record.sequence & NUMBER_MAX;
             self.last = self.last.max((sequence, record.time));
+            self.suspects.add_damage(damage);
             if record.sequence & TOMBSTONE != 0 {
-                self.tombstones.insert(sequence)?;
+                return self.tombstones.insert(sequence);
             }
+            self.suspects.add_record(sequence);
             Ok(())
         })?;
-        self.damaged_blocks += u64::from(!is_intact);
-        ensure(is_intact || is_tolerant, "a record is damaged")
+        self.suspects.add_damage(rest);
+        ensure(
+            is_tolerant || !self.suspects.has_damage(),
+            "a record is damaged",
+        )
+    }
+
+    fn index(&self) -> &Index {
+        self.index.as_ref().unwrap_or(&self.old_index)
+    }
+
+    /// Returns whether nats-server has added no record since it has written its index.
+    pub(super) fn has_current_index(&self) -> bool {
+        self.index().end == self.end || self.last.0 == 0 && !self.suspects.has_damage()
     }
 
     /// Makes the second pass. The caller must apply the limits of the stream afterwards.
@@ -201,8 +230,8 @@ impl Survey {
         walk: Walk,
         sink: Sink,
     ) -> io::Result<Content> {
-        let index = self.index.as_ref().unwrap_or(&self.old_index);
-        let is_current = index.end == self.end || self.last.0 == 0;
+        let index = self.index();
+        let is_current = self.has_current_index();
         // A backup gets its index last. That can lack a value whose successor the blocks lack.
         let is_usable = is_current
             || self.index.is_none()
@@ -210,25 +239,22 @@ impl Survey {
             || index.last_sequence <= self.last.0;
         let (last_sequence, time) = self.last.max((index.last_sequence, index.last_time));
         let mut content = Content {
-            last_sequence,
+            last_sequence: match is_current {
+                true => last_sequence,
+                false => last_sequence.max(self.suspects.last()).min(NUMBER_MAX),
+            },
             last_time: time.clamp(0, NUMBER_MAX.cast_signed()),
             sources: self.sources.clone(),
             ..Content::default()
         };
-        for (name, meta) in self
-            .consumers
-            .iter()
-            .filter(|(_, meta)| !meta.json.is_empty())
-        {
-            let result = self.add_consumer(name, meta, config, &mut content);
-            result.map_err(|error| invalid(format!("consumer {name:?}: {error}")))?;
-        }
-        let (mut previous, mut count, mut refused) = (0, 0, 0);
+        self.add_consumers(config, &mut content)?;
+        let mut previous = 0;
+        let mut refused = Vec::new();
         walk(&mut |path, file, length| {
             let Some(number) = number_of(path, ".blk") else {
                 return Ok(());
             };
-            let result = self.block(number, file, length)?.scan(true, |record| {
+            let result = self.block(number, file, length)?.scan(true, |record, _| {
                 let sequence = record.sequence;
                 let is_removed = sequence == 0
                     || sequence & (ERASED | TOMBSTONE) != 0
@@ -240,45 +266,69 @@ impl Survey {
                 let checked = check_message(&record)
                     .and(ensure(sequence > previous, "the messages are out of order"));
                 if self.tolerate(checked)?.is_none() {
-                    refused += 1;
+                    refused.push(sequence..sequence + 1);
                     return Ok(());
                 }
-                (previous, count) = (sequence, count + 1);
+                previous = sequence;
+                content.copied.push(sequence..sequence + 1);
                 sink(record)
             });
             result.map(drop)
         })?;
-        let missing = index.messages.saturating_sub(count);
-        self.add_warnings(&mut content, is_current, refused, missing);
+        self.add_losses(&mut content, refused);
         Ok(content)
     }
 
-    /// Reports an index that is not current, and what the copy lacks.
-    fn add_warnings(&self, content: &mut Content, is_current: bool, refused: u64, missing: u64) {
-        let damaged = self.damaged_blocks;
-        let warnings = [
-            (
-                !is_current,
+    /// Notes what the copy lacks. `wanted` has the messages that were invalid.
+    fn add_losses(&self, content: &mut Content, mut wanted: Vec<Range<u64>>) {
+        let index = self.index();
+        if !self.has_current_index() {
+            content.warnings.push(
                 "its index is missing or outdated, so removed messages may have returned".into(),
-            ),
-            (
-                damaged > 0,
-                format!("damaged records in {damaged} block(s) were left out"),
-            ),
-            (
-                refused > 0,
-                format!("{refused} invalid message(s) were left out"),
-            ),
-            (
-                is_current && missing > 0,
-                format!("{missing} message(s) of its index are missing"),
-            ),
-        ];
-        content.warnings.extend(
-            warnings
-                .into_iter()
-                .filter_map(|(holds, text)| holds.then_some(text)),
-        );
+            );
+        } else if index.messages > content.copied.count() {
+            wanted.extend(index.ranges());
+        }
+        if self.suspects.has_damage() {
+            content
+                .warnings
+                .push("damaged records were left out".into());
+            wanted.extend(self.suspects.ranges(content.last_sequence));
+        }
+        if wanted.is_empty() {
+            return;
+        }
+        let mut explained = index.removed();
+        explained.extend(self.tombstones.runs().iter().chain(content.copied.iter()));
+        let lost = unexplained(wanted, explained, content.last_sequence);
+        match (lost.count(), self.origin) {
+            (0, _) => {}
+            (_, Origin::Store) => content.lost = lost,
+            // The stream was in use, so its limits may have removed them.
+            (count, Origin::Archive) => content
+                .warnings
+                .push(format!("{count} message(s) of its index are missing")),
+        }
+    }
+
+    /// Adds the consumers. In a store, one that is damaged or refused is left out.
+    fn add_consumers(&self, stream: &StreamConfig, content: &mut Content) -> io::Result<()> {
+        for (name, meta) in &self.consumers {
+            let is_absent = meta.json.is_empty() && self.origin == Origin::Archive;
+            if is_absent || feeds_a_copy(&meta.json) {
+                continue;
+            }
+            if let Err(error) = self.add_consumer(name, meta, stream, content) {
+                ensure(
+                    self.origin == Origin::Store,
+                    &format!("consumer {name:?}: {error}"),
+                )?;
+                content.warnings.push(format!(
+                    "consumer {name:?} is lost, and must be created again: {error}"
+                ));
+            }
+        }
+        Ok(())
     }
 
     fn add_consumer(
@@ -288,8 +338,17 @@ impl Survey {
         stream: &StreamConfig,
         content: &mut Content,
     ) -> io::Result<()> {
-        let (config, created) = meta.parse(&format!("{}/{name}", self.name))?;
+        // nats-server writes the checksum last, and loads a consumer without it.
+        if !meta.checksum.is_empty() {
+            meta.verify(&format!("{}/{name}", self.name))?;
+        }
+        let (config, created) = meta.parse()?;
         let state = self.tolerate(State::decode(&meta.state))?;
+        if meta.checksum.is_empty() {
+            content.warnings.push(format!(
+                "consumer {name:?} has no checksum, and is taken as it is"
+            ));
+        }
         if state.is_none() {
             content.warnings.push(format!(
                 "consumer {name:?} has a damaged state and starts again"

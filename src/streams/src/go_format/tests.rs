@@ -230,11 +230,6 @@ fn refused_stream_is_named_with_its_reason() {
             r#"{"name":"S","allow_atomic":true}"#,
             "allow_atomic",
         ),
-        (
-            "obs/c/meta.inf",
-            r#"{"ack_policy":"flow_control"}"#,
-            "flow_control",
-        ),
     ] {
         let mut files = sample();
         files.insert(path.into(), file.into());

@@ -58,6 +58,7 @@ pub enum Phase {
     Drained,
     /// [`Input::Stop`] has arrived.
     Stopping,
-    /// Everything is on the disk.
+    /// Everything is on the disk. Directly after `Loading`, it means that the store of a
+    /// nats-server cannot be taken over, and that the log has the remedy.
     Stopped,
 }

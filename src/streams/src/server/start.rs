@@ -21,8 +21,9 @@ const LOADING_MAX: usize = 32;
 /// Time between two log lines about the progress.
 const PROGRESS_PERIOD: Nanos = 5 * SECOND;
 
-/// Our streams, and those of a nats-server that cannot be imported, with the reasons.
-type Inventory = (Vec<Directory>, Vec<(GoStream, String)>);
+/// Our streams, and those of a nats-server that cannot be imported, with the reasons. It is `None`
+/// if the server must not start, because the store of that nats-server needs the operator.
+type Inventory = Option<(Vec<Directory>, Vec<(GoStream, String)>)>;
 
 /// Progress of the start.
 pub(super) enum Start {
@@ -44,9 +45,10 @@ impl Start {
         let bytes = shared.runtime().scaled(RESERVE_BYTES);
         let seed = shared.runtime().random();
         Self::Finding(shared.runtime().spawn(move |disk| {
-            let found = files::find_streams(disk, Trust::AfterSync).and_then(|mut directories| {
-                let refused = go_format::import_all(disk, &mut directories, seed)?;
-                Ok((directories, refused))
+            let found = files::find_streams(disk, Trust::AfterSync).map(|mut directories| {
+                let refused = go_format::import_all(disk, &mut directories, seed)
+                    .inspect_err(|error| log::error!("{error}"));
+                Some((directories, refused.ok()?))
             });
             (found, files::restore_reserve(disk, bytes))
         }))
@@ -67,6 +69,10 @@ impl Streams {
         if let Start::Finding(job) = &self.start
             && let Some((found, has_space)) = job.take()
         {
+            let Some(found) = found.transpose() else {
+                self.phase = Phase::Stopped;
+                return;
+            };
             self.shared.set_disk_full(!has_space, "");
             let found = found.inspect_err(|error| {
                 log::error!("JetStream is unavailable until a restart: {error}")

@@ -1,0 +1,234 @@
+//! One stream in the store of a nats-server, whose files are only read.
+
+use std::io::{self, ErrorKind};
+
+use super::block::{BLOCK_BYTES_MAX, COMPRESSED};
+use super::build::build;
+use super::content::{Content, Sink};
+use super::input::{Input, invalid};
+use super::receipt::{Entry, Receipt, ReceiptFile, stamp};
+use super::survey::{Origin, Survey};
+use super::tree::{Visitor, list, walk_directory};
+use crate::api::{Compression, Storage, StreamConfig, is_valid_name};
+use crate::files::{Directory, StreamDefinition};
+use crate::interface::Disk;
+
+/// Directory of nats-server, below the store directory.
+const GO_ROOT: &str = "jetstream";
+
+/// Number of copied bytes after which the progress is logged.
+const PROGRESS_BYTES: u64 = 1 << 30;
+
+/// Room for the directory, the journal and the receipt of a stream, in bytes.
+const STREAM_BYTES: u64 = 32 << 10;
+
+/// Room for a message in an index, in bytes.
+const INDEX_ENTRY_BYTES: u64 = 10;
+
+/// A stream in the store of nats-server.
+#[derive(Clone, Debug)]
+pub(crate) struct GoStream {
+    pub(crate) account: String,
+    pub(crate) name: String,
+}
+
+/// How a stream compares with its receipt.
+#[derive(PartialEq, Eq)]
+pub(super) enum Status {
+    /// It has no receipt.
+    New,
+    Unchanged,
+    Changed,
+}
+
+/// A stream after the first pass over its files.
+struct Reader<'a> {
+    disk: &'a dyn Disk,
+    path: String,
+    stamp: String,
+    survey: Survey,
+    definition: StreamDefinition,
+}
+
+impl Reader<'_> {
+    /// Makes the second pass.
+    fn read(&self, sink: Sink) -> io::Result<(Content, Receipt)> {
+        let config = &self.definition.config;
+        let walk = |visit: Visitor| walk_directory(self.disk, &self.path, visit);
+        let mut times = 0_i64;
+        let content = self.survey.copy(config, &walk, &mut |record| {
+            times = times.wrapping_add(record.time);
+            sink(record)
+        })?;
+        let is_exact = self.survey.has_current_index();
+        let receipt = Receipt::new(self.stamp.clone(), config, &content, times, is_exact);
+        Ok((content, receipt))
+    }
+}
+
+impl GoStream {
+    /// Returns all streams of nats-server.
+    pub(super) fn find(disk: &dyn Disk) -> io::Result<Vec<Self>> {
+        let names = |path: &str| {
+            list(disk, path)
+                .map_err(|error| io::Error::new(error.kind(), format!("{path:?}: {error}")))
+        };
+        let mut streams = Vec::new();
+        // The top of a file system has this directory, which only root can read.
+        for account in names(GO_ROOT)?
+            .into_iter()
+            .filter(|name| name != "lost+found")
+        {
+            for name in names(&format!("{GO_ROOT}/{account}/streams"))? {
+                // nats-server puts a dot before the name of a stream that it deletes.
+                if is_valid_name(&name) {
+                    let account = account.clone();
+                    streams.push(Self { account, name });
+                }
+            }
+        }
+        Ok(streams)
+    }
+
+    pub(super) fn path(&self) -> String {
+        format!("{GO_ROOT}/{}/streams/{}", self.account, self.name)
+    }
+
+    pub(super) fn receipt_file(&self) -> ReceiptFile {
+        ReceiptFile::new(&self.path())
+    }
+
+    /// Makes sure that no later start imports the stream.
+    pub(crate) fn write_receipt(&self, disk: &dyn Disk) -> io::Result<()> {
+        self.receipt_file().write_final(disk)
+    }
+
+    fn open<'a>(&self, disk: &'a dyn Disk) -> io::Result<Reader<'a>> {
+        let path = self.path();
+        let stamp = stamp(disk, &path)?;
+        let walk = |visit: Visitor| walk_directory(disk, &path, visit);
+        let survey = Survey::new(&self.name, Origin::Store, &walk)?;
+        let (mut config, created) = survey.config()?;
+        config.storage = Storage::File;
+        config
+            .check(false, &Default::default(), &Default::default(), |_| None)
+            .map_err(invalid)?;
+        let definition = StreamDefinition {
+            account: self.account.clone(),
+            created,
+            config,
+        };
+        Ok(Reader {
+            disk,
+            path,
+            stamp,
+            survey,
+            definition,
+        })
+    }
+
+    /// Returns whether the directory still has the definition of a stream.
+    pub(super) fn is_defined(&self, disk: &dyn Disk) -> io::Result<bool> {
+        Ok(list(disk, &self.path())?
+            .iter()
+            .any(|name| name == "meta.inf"))
+    }
+
+    /// Compares the stream with its receipt.
+    pub(super) fn status(&self, disk: &dyn Disk) -> io::Result<Status> {
+        let file = self.receipt_file();
+        let receipt = match file.read(disk)? {
+            Entry::Missing => return Ok(Status::New),
+            Entry::Imported(receipt) if self.is_defined(disk)? => receipt,
+            Entry::Imported(_) | Entry::Final => return Ok(Status::Unchanged),
+        };
+        let compare = || {
+            if stamp(disk, &self.path())? == receipt.stamp {
+                return Ok(Status::Unchanged);
+            }
+            log::info!("Comparing {:?} with what was imported", self.path());
+            let (_, current) = self.open(disk)?.read(&mut |_| Ok(()))?;
+            if !receipt.covers(&current) {
+                return Ok(Status::Changed);
+            }
+            // After an error, the next start only has to compare again.
+            let _ = file.write(disk, &current);
+            io::Result::Ok(Status::Unchanged)
+        };
+        match compare() {
+            Err(error) if error.kind() == ErrorKind::InvalidData => Ok(Status::Changed),
+            status => status,
+        }
+    }
+
+    /// Returns a size in bytes that the copy does not exceed. This does not read the messages.
+    pub(super) fn bytes_max(&self, disk: &dyn Disk) -> io::Result<u64> {
+        let mut bytes = STREAM_BYTES;
+        walk_directory(disk, &self.path(), &mut |_, file, length| {
+            let is_compressed = file.array().is_ok_and(|head| head == COMPRESSED);
+            let plain = if is_compressed {
+                BLOCK_BYTES_MAX
+            } else {
+                length
+            };
+            // An index repeats the subjects, and a journal has everything twice.
+            bytes = bytes.saturating_add(plain.saturating_mul(4));
+            Ok(())
+        })?;
+        Ok(bytes)
+    }
+
+    /// Reads all messages, and returns about the size of the copy in bytes.
+    pub(super) fn measure(&self, disk: &dyn Disk) -> io::Result<u64> {
+        let reader = self.open(disk)?;
+        let is_plain = reader.definition.config.compression == Compression::None;
+        let mut bytes = STREAM_BYTES;
+        let mut buffer = Vec::new();
+        reader.read(&mut |record| {
+            let length = match is_plain {
+                true => record.length(),
+                false => record.compressed(&mut buffer).length(),
+            };
+            bytes += length as u64 + INDEX_ENTRY_BYTES;
+            Ok(())
+        })?;
+        Ok(bytes)
+    }
+
+    /// Copies the stream, and prepares its receipt. `others` are the streams that its account had
+    /// before this start.
+    pub(super) fn import(
+        &self,
+        disk: &dyn Disk,
+        id: u64,
+        others: &[StreamConfig],
+    ) -> io::Result<Directory> {
+        let reader = self.open(disk)?;
+        let path = &reader.path;
+        reader
+            .definition
+            .config
+            .check_overlap(others)
+            .map_err(invalid)?;
+        let directory = Directory::new(&self.account, &self.name, id);
+        let mut bytes = 0;
+        let content = build(disk, &directory, &reader.definition, |sink| {
+            let (content, receipt) = reader.read(&mut |record| {
+                let before = bytes / PROGRESS_BYTES;
+                bytes += record.length() as u64;
+                if bytes / PROGRESS_BYTES > before {
+                    log::info!("Import of {path:?} has copied {} GiB", before + 1);
+                }
+                sink(record)
+            })?;
+            self.receipt_file().prepare(disk, &receipt)?;
+            Ok(content)
+        })
+        .inspect_err(|_| self.receipt_file().withdraw(disk))?;
+        for warning in &content.warnings {
+            log::warn!("Import of {path:?}: {warning}");
+        }
+        log::info!("Imported {path:?} with {} messages", content.copied.count());
+        Ok(directory)
+    }
+}
