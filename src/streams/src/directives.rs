@@ -88,8 +88,9 @@ impl<'a> Directives<'a> {
 
     /// Returns the flags for the fields that have an effect in a stream.
     pub(crate) fn flags(&self, config: &StreamConfig) -> Flags {
-        let is_timed = (config.allow_msg_ttl && !self.ttl.is_empty())
-            || (config.allow_msg_schedules && !self.schedule.is_empty());
+        // A copy can have a lifetime before an update turns on `allow_msg_ttl`.
+        let is_timed =
+            !self.ttl.is_empty() || (config.allow_msg_schedules && !self.schedule.is_empty());
         let removes = self.rolls_up_subject() || self.rolls_up_all() || self.ends_schedule();
         Flags::ID.when(!self.id.is_empty())
             | Flags::TIMED.when(is_timed)
@@ -99,11 +100,16 @@ impl<'a> Directives<'a> {
     /// Returns the key of the source that the message was copied from, and its sequence there.
     ///
     /// The field has the name of the source, the sequence, the filters, the destinations and the
-    /// original subject. The key is the name with the filters and destinations.
+    /// original subject. The key is the name with the filters and destinations. A destination can
+    /// have blanks, and older releases of nats-server leave out the last parts.
     pub(crate) fn origin(&self) -> Option<(String, u64)> {
         let mut words = self.source.split(|byte| *byte == b' ');
         let (name, sequence) = (words.next()?, wire::number(words.next()?)?);
-        let key = Vec::from_iter([name].into_iter().chain(words.take(2))).join(&b' ');
+        let mut parts = Vec::from_iter([name].into_iter().chain(words));
+        if parts.len() > 3 {
+            parts.pop();
+        }
+        let key = parts.join(&b' ');
         Some((String::from_utf8(key).ok()?, sequence))
             .filter(|_| sequence <= crate::format::SEQUENCE_MAX)
     }

@@ -1,5 +1,7 @@
 //! Filters of subjects, and an index that finds the filters that match a subject.
 
+use std::collections::BTreeSet;
+
 use ahash::AHashMap;
 use gnatsd_core::subject::{has_wildcard, matches, tokens};
 
@@ -9,6 +11,13 @@ pub(crate) struct Filter {
     /// The patterns in sorted order.
     patterns: Vec<Box<[u8]>>,
     is_literal: bool,
+    /// Work of comparing a subject with each pattern.
+    patterns_work: usize,
+}
+
+/// Returns the most work of comparing a subject with a pattern.
+fn match_work(pattern: &[u8]) -> usize {
+    2 + pattern.len() / 4
 }
 
 impl Filter {
@@ -29,6 +38,7 @@ impl Filter {
         patterns.dedup();
         Self {
             is_literal: !patterns.iter().any(|pattern| has_wildcard(pattern)),
+            patterns_work: patterns.iter().map(|pattern| match_work(pattern)).sum(),
             patterns,
         }
     }
@@ -38,6 +48,7 @@ impl Filter {
         Self {
             patterns: vec![subject.into()],
             is_literal: true,
+            patterns_work: 0,
         }
     }
 
@@ -55,7 +66,7 @@ impl Filter {
         1 + if self.is_literal {
             1
         } else {
-            2 * self.patterns.len()
+            self.patterns_work
         }
     }
 
@@ -85,7 +96,7 @@ pub(crate) struct FilterIndex {
     /// Owners of the patterns that continue with `>`.
     rest: Vec<u64>,
     /// Owners of the patterns that are too long for the tree, with their remaining tokens.
-    deep: Vec<(u64, Box<[u8]>)>,
+    deep: BTreeSet<(u64, Box<[u8]>)>,
     any: Option<Box<Self>>,
     children: AHashMap<Box<[u8]>, Self>,
 }
@@ -120,8 +131,8 @@ impl FilterIndex {
             return update(&mut self.exact);
         };
         match split(pattern) {
-            _ if depth == DEPTH_MAX && is_present => self.deep.push((id, pattern.into())),
-            _ if depth == DEPTH_MAX => self.deep.retain(|(other, _)| *other != id),
+            _ if depth == DEPTH_MAX && is_present => drop(self.deep.insert((id, pattern.into()))),
+            _ if depth == DEPTH_MAX => drop(self.deep.remove(&(id, pattern.into()))),
             (b">", _) => update(&mut self.rest),
             (b"*", rest) => {
                 self.any
@@ -147,35 +158,40 @@ impl FilterIndex {
         self.is_leaf() && self.exact.is_empty() && self.rest.is_empty() && self.deep.is_empty()
     }
 
-    /// Fills `ids` with the owners whose filters match, each of them once.
-    pub(crate) fn find(&self, subject: &[u8], ids: &mut Vec<u64>) {
+    /// Fills `ids` with the owners whose filters match, each of them once. Returns the work.
+    pub(crate) fn find(&self, subject: &[u8], ids: &mut Vec<u64>) -> usize {
         ids.clear();
-        self.collect(Some(subject), ids);
+        let work = self.collect(Some(subject), ids) + ids.len();
         if ids.len() > 1 {
             ids.sort_unstable();
             ids.dedup();
         }
+        work
     }
 
-    fn collect(&self, subject: Option<&[u8]>, ids: &mut Vec<u64>) {
+    fn collect(&self, subject: Option<&[u8]>, ids: &mut Vec<u64>) -> usize {
+        let mut work = 3;
         let Some(subject) = subject else {
-            return ids.extend(&self.exact);
+            ids.extend(&self.exact);
+            return work;
         };
         ids.extend(&self.rest);
-        ids.extend(
-            self.deep
-                .iter()
-                .filter(|(_, pattern)| matches(pattern, subject))
-                .map(|(id, _)| id),
-        );
+        for (id, pattern) in &self.deep {
+            ids.extend(matches(pattern, subject).then_some(id));
+            work += match_work(pattern);
+        }
         if !self.is_leaf() {
             let (token, rest) = split(subject);
-            self.any
+            for child in self
+                .any
                 .as_deref()
                 .into_iter()
                 .chain(self.children.get(token))
-                .for_each(|child| child.collect(rest, ids));
+            {
+                work += child.collect(rest, ids) + token.len() / 16;
+            }
         }
+        work
     }
 }
 

@@ -68,6 +68,14 @@ fn number(text: &[u8]) -> Option<i64> {
 }
 
 impl PullRequest {
+    /// Returns the header fields that tell a client the unused rest of the request.
+    pub fn pending_fields(&self) -> [(&'static str, u64); 2] {
+        [
+            ("Pending-Messages", self.batch as u64),
+            ("Pending-Bytes", self.max_bytes as u64),
+        ]
+    }
+
     /// Parses a pull, and checks it against the configuration of its consumer.
     pub fn parse(body: &[u8], config: &ConsumerConfig) -> Result<Self, String> {
         let bad = |reason: &str| {

@@ -4,8 +4,15 @@ use std::slice;
 
 use super::json::{choices, objects};
 use super::level::{self, Metadata};
+use super::stream::Retention;
 use super::time::Time;
 use crate::interface::Nanos;
+
+/// Keys in the metadata for the time at which a source or a mirror has last seen its origin.
+const SEEN_KEYS: [&str; 2] = ["_nats.src.seen", "_nats.mirror.seen"];
+
+/// Most messages that a mirror or source gets before it has confirmed their copies.
+const UNCONFIRMED_COPIES_MAX: i64 = 4096;
 
 choices! {
     /// Where a consumer starts.
@@ -63,7 +70,7 @@ objects! {
         priority_groups: Vec<String>,
         priority_policy: PriorityPolicy,
         priority_timeout: Nanos,
-        /// The server lacks this feature, and refuses a request that sets it.
+        /// The consumer belongs to a mirror or source of this server, and must be `direct`.
         sourcing: bool,
     };
 }
@@ -104,6 +111,30 @@ impl ConsumerConfig {
         self.pause_until = until;
         let is_new = self.pause_end() != 0 || self.priority_policy != PriorityPolicy::None;
         level::make_stored(&mut self.metadata, is_new.into());
+    }
+
+    /// Tells the origin of a mirror or source a time at which the stream of its copies existed.
+    pub fn set_origin_seen(&mut self, time: Nanos, is_mirror: bool) {
+        self.metadata
+            .insert(SEEN_KEYS[usize::from(is_mirror)].into(), time.to_string());
+    }
+
+    /// Returns the arguments of [`set_origin_seen`](Self::set_origin_seen), if it was called.
+    pub fn origin_seen(&self) -> Option<(Nanos, bool)> {
+        [false, true].into_iter().find_map(|is_mirror| {
+            let time = self.metadata.get(SEEN_KEYS[usize::from(is_mirror)])?;
+            Some((time.parse().ok()?, is_mirror))
+        })
+    }
+
+    /// Lets the consumer of a mirror or source keep each message until its copy is confirmed, if
+    /// the retention policy depends on that.
+    pub fn adapt_to(&mut self, retention: Retention) {
+        if self.sourcing && retention != Retention::Limits {
+            self.ack_policy = AckPolicy::All;
+            self.ack_wait = Nanos::MAX;
+            self.max_ack_pending = UNCONFIRMED_COPIES_MAX;
+        }
     }
 
     /// Returns a copy with the metadata that responses have.

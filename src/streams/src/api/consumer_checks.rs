@@ -6,12 +6,15 @@ use super::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy, PriorityPolicy};
 use super::error::{ApiError, refuse};
 use super::level;
 use super::names::{
-    DESCRIPTION_BYTES_MAX, NAME_BYTES_MAX, are_nested, covers, find_overlap,
+    Comparisons, DESCRIPTION_BYTES_MAX, NAME_BYTES_MAX, are_nested, covers, find_overlap,
     is_reserved_destination, is_valid_group, is_valid_name, is_valid_pattern, is_visible,
 };
 use super::stream::{Retention, StreamConfig};
 use super::time::{GoDuration, MILLISECOND, SECOND};
 use crate::interface::{AccountLimits, ServerLimits};
+
+/// Default of `inactive_threshold` for a consumer that is not durable.
+const EPHEMERAL_THRESHOLD: i64 = 5 * SECOND;
 
 /// Converts a limit of the options to one of a configuration, where 0 means none.
 fn signed(limit: Option<u64>) -> i64 {
@@ -66,8 +69,30 @@ impl ConsumerConfig {
         self.check_start()?;
         self.check_extras()?;
         let is_ephemeral = !self.is_durable();
-        fill(&mut self.inactive_threshold, is_ephemeral, 5 * SECOND);
+        fill(
+            &mut self.inactive_threshold,
+            is_ephemeral,
+            EPHEMERAL_THRESHOLD,
+        );
+        if self.sourcing {
+            // The stream's threshold could end between two attempts, or hold messages for hours.
+            self.inactive_threshold = EPHEMERAL_THRESHOLD;
+        }
+        self.adapt_to(stream.retention);
         Ok(())
+    }
+
+    /// Returns whether some subject matches the filters of both consumers.
+    pub fn shares_messages_with(&self, other: &Self) -> Result<bool, ApiError> {
+        let count = self.filters().len();
+        if count == 0 || other.filters().is_empty() {
+            return Ok(true);
+        }
+        let all = Vec::from_iter(self.filters().iter().chain(other.filters()));
+        Ok(find_overlap(&all, &mut Comparisons::default(), |a, b| {
+            (a < count) != (b < count)
+        })?
+        .is_some())
     }
 
     fn raise_negatives(&mut self, is_pedantic: bool) -> Result<(), ApiError> {
@@ -147,7 +172,7 @@ impl ConsumerConfig {
             self.num_replicas < 0 => ApiError::NEGATIVE_REPLICAS,
             self.backoff.iter().any(|&wait| wait < 0) => ApiError::NEGATIVE_BACKOFF,
             self.ack_wait < 0 => ApiError::NEGATIVE_ACK_WAIT,
-            self.sourcing => ApiError::consumer_create("sourcing is not supported"),
+            self.sourcing && !self.direct => ApiError::consumer_create("sourcing is not supported"),
             usize::try_from(self.max_deliver).is_ok_and(|max| self.backoff.len() > max) =>
                 ApiError::LONG_BACKOFF,
             self.description.len() > DESCRIPTION_BYTES_MAX =>
@@ -185,12 +210,13 @@ impl ConsumerConfig {
 
     fn check_filters(&self) -> Result<(), ApiError> {
         let filters = self.filters();
+        let is_nested = |a: usize, b: usize| are_nested(&filters[a], &filters[b]);
         refuse! {
             !self.filter_subject.is_empty() && !self.filter_subjects.is_empty() =>
                 ApiError::BOTH_FILTER_FIELDS,
             filters.iter().any(String::is_empty) => ApiError::EMPTY_FILTER,
             !filters.iter().all(is_valid_pattern) => ApiError::invalid_config("invalid subject"),
-            find_overlap(filters, |a, b| are_nested(&filters[a], &filters[b]))?.is_some() =>
+            find_overlap(filters, &mut Comparisons::default(), is_nested)?.is_some() =>
                 ApiError::FILTERS_OVERLAP,
         }
         Ok(())
@@ -253,6 +279,7 @@ impl ConsumerConfig {
             self.deliver_policy != old.deliver_policy => fixed("deliver policy"),
             self.mem_storage != old.mem_storage => fixed("storage type"),
             self.direct != old.direct => fixed("direct"),
+            self.sourcing != old.sourcing => fixed("sourcing"),
             self.opt_start_seq != old.opt_start_seq => fixed("start sequence"),
             self.opt_start_time != old.opt_start_time => fixed("start time"),
             self.ack_policy != old.ack_policy => fixed("ack policy"),

@@ -81,6 +81,7 @@ constants! {
     MAX_CONSUMERS = 400 10026 "maximum consumers limit reached";
     MAX_STREAMS = 400 10027 "maximum number of streams reached";
     MEMORY_EXCEEDED = 500 10028 "insufficient memory resources available";
+    ORIGIN_CREATED_ANEW = 500 10029 "the origin was created anew, and uses the sequences of the copies again";
     MIRROR_MESSAGE_SIZE = 400 10030 "stream mirror must have max message size >= source";
     MIRROR_WITH_SOURCES = 400 10031 "stream mirrors can not also contain other sources";
     MIRROR_WITH_SUBJECTS = 400 10034 "stream mirrors can not contain subjects";
@@ -88,6 +89,7 @@ constants! {
     NO_MESSAGE_FOUND = 404 10037 "no message found";
     NOT_EMPTY_REQUEST = 400 10038 "expected an empty request payload";
     NOT_ENABLED_FOR_ACCOUNT = 503 10039 "JetStream not enabled for account";
+    ORIGIN_SILENT = 500 10045 "the origin sends neither messages nor heartbeats";
     SOURCE_MESSAGE_SIZE = 400 10046 "stream source must have max message size >= target";
     STORAGE_EXCEEDED = 500 10047 "insufficient storage resources available";
     MESSAGE_TOO_LARGE = 400 10054 "message size exceeds maximum allowed";
@@ -168,6 +170,7 @@ constants! {
     BATCH_DISABLED = 400 10205 "batch publish is disabled";
     SCHEDULER_INVALID = 400 10212 "message schedules invalid scheduler";
     SCHEDULE_TIME_ZONE_INVALID = 400 10223 "message schedules time zone is invalid";
+    FAST_BATCH_DISABLED = 400 10205 "batch publish is disabled";
     SOURCE_HEADER_NOT_ALLOWED = 400 10227 "message stream source header is not allowed";
 }
 

@@ -14,8 +14,18 @@ pub type Metadata = BTreeMap<String, String>;
 
 /// Returns whether the server satisfies a value of the header `Nats-Required-Api-Level`.
 pub fn is_level_supported(value: &[u8]) -> bool {
+    is_at_most(value, API_LEVEL)
+}
+
+/// Works like [`is_level_supported`] for the creation or update of a stream. The checks of the
+/// configuration know each field up to level 4, and refuse those that the server lacks.
+pub fn is_stream_level_supported(value: &[u8]) -> bool {
+    is_at_most(value, 4)
+}
+
+fn is_at_most(value: &[u8], highest: i64) -> bool {
     let level = String::from_utf8_lossy(value).parse::<i64>();
-    value.is_empty() || level.is_ok_and(|level| level <= API_LEVEL)
+    value.is_empty() || level.is_ok_and(|level| level <= highest)
 }
 
 /// Gives metadata the form in which it is stored and compared.

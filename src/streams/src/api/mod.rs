@@ -34,7 +34,7 @@ pub use consumer::{AckPolicy, ConsumerConfig, DeliverPolicy, PriorityPolicy, Rep
 pub use error::ApiError;
 pub use gnatsd_core::accounts::SubjectTransform;
 pub use json::{REQUEST_BYTES_MAX, parse};
-pub use level::{API_LEVEL, Metadata, VERSION, is_level_supported};
+pub use level::{API_LEVEL, Metadata, VERSION, is_level_supported, is_stream_level_supported};
 pub use names::{
     covers, is_reserved_destination, is_valid_literal, is_valid_name, is_valid_pattern, overlaps,
 };
@@ -43,9 +43,9 @@ pub use request::{
     Request, RestoreRequest, SnapshotRequest, StreamCall, StreamRequest,
 };
 pub use response::{
-    AccountInfo, ConsumerInfo, LIST_PAGE, Lost, NAMES_PAGE, Page, PauseInfo, PriorityGroupInfo,
-    SUBJECTS_PAGE, SequenceInfo, SourceInfo, StoredMessage, StreamInfo, StreamState,
-    error_response, response,
+    AccountInfo, ClusterInfo, ConsumerInfo, LIST_PAGE, Lost, NAMES_PAGE, Page, PauseInfo,
+    PriorityGroupInfo, SUBJECTS_PAGE, SequenceInfo, SourceInfo, StoredMessage, StreamInfo,
+    StreamState, error_response, response,
 };
 pub use stream::{
     Compression, ConsumerLimits, Discard, External, PersistMode, Placement, Republish, Retention,

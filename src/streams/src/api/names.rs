@@ -7,7 +7,7 @@ use super::error::{ApiError, refuse};
 pub(super) const NAME_BYTES_MAX: usize = 255;
 pub(super) const DESCRIPTION_BYTES_MAX: usize = 4096;
 const SUBJECT_BYTES_MAX: usize = 4096;
-/// Limit for the work on one list of patterns, in compared bytes.
+/// Limit for the work of one check of patterns, in compared bytes.
 const COMPARED_BYTES_MAX: usize = 64 << 20;
 
 /// Returns whether a text has neither blanks nor control characters.
@@ -72,27 +72,38 @@ pub(super) fn are_nested(a: &str, b: &str) -> bool {
     covers(a, b) || covers(b, a)
 }
 
+/// The work that a check of patterns has done, in compared bytes.
+#[derive(Default)]
+pub(super) struct Comparisons(usize);
+
+impl Comparisons {
+    /// Works like [`overlaps`]. It is an error if the check has compared too much.
+    pub(super) fn overlap(&mut self, a: &str, b: &str) -> Result<bool, ApiError> {
+        self.0 += a.len() + b.len() + 1;
+        refuse! {
+            self.0 > COMPARED_BYTES_MAX =>
+                ApiError::invalid_config("too many subjects with wildcards"),
+        }
+        Ok(overlaps(a, b))
+    }
+}
+
 /// Returns the positions of two overlapping patterns that `is_wanted` accepts, the lower one first.
 ///
 /// Only patterns that agree up to a wildcard are compared. It is an error if these are too many.
 pub(super) fn find_overlap(
     patterns: &[impl AsRef<str>],
+    comparisons: &mut Comparisons,
     is_wanted: impl Fn(usize, usize) -> bool,
 ) -> Result<Option<(usize, usize)>, ApiError> {
     let text = |at: usize| patterns[at].as_ref();
     let prefix = |at| text(at).split(['*', '>']).next().unwrap_or_default();
     let mut sorted: Vec<_> = (0..patterns.len()).map(|at| (prefix(at), at)).collect();
     sorted.sort_unstable();
-    let mut work = 0;
     for (rank, &(prefix, a)) in sorted.iter().enumerate() {
         let followers = sorted[rank + 1..].iter();
         for &(_, b) in followers.take_while(|other| other.0.starts_with(prefix)) {
-            work += text(a).len() + text(b).len() + 1;
-            refuse! {
-                work > COMPARED_BYTES_MAX =>
-                    ApiError::invalid_config("too many subjects with wildcards"),
-            }
-            if overlaps(text(a), text(b)) && is_wanted(a, b) {
+            if comparisons.overlap(text(a), text(b))? && is_wanted(a, b) {
                 return Ok(Some((a.min(b), a.max(b))));
             }
         }

@@ -235,7 +235,10 @@ impl Body<'_> {
         if let Value::Object(fields) = &mut value {
             fields.retain(|key, _| !key.eq_ignore_ascii_case("pedantic"));
         }
-        let config: StreamConfig = json::convert(&value, self.is_strict)?;
+        let mut config: StreamConfig = json::convert(&value, self.is_strict)?;
+        // `nats bench` asks for batches that it does not use. The answer shows that they are off.
+        config.allow_atomic = false;
+        config.allow_batched = false;
         refuse!(config.name != name => ApiError::STREAM_MISMATCH);
         Ok(Box::new(StreamRequest { config, pedantic }))
     }

@@ -19,6 +19,8 @@ use crate::interface::{AccountLimits, Nanos, Usage};
 pub const NAMES_PAGE: usize = 1024;
 /// Number of streams or consumers in a page.
 pub const LIST_PAGE: usize = 256;
+/// Bytes from which a page of streams or consumers ends early.
+const LIST_PAGE_BYTES: usize = 4 << 20;
 /// Number of subjects in a page.
 pub const SUBJECTS_PAGE: usize = 100_000;
 
@@ -53,10 +55,15 @@ objects! {
         ts: Time,
     } if_set {
         domain: String,
+        /// Only `STREAM.INFO` has it.
+        cluster: Option<ClusterInfo>,
         mirror: Option<SourceInfo>,
         sources: Vec<SourceInfo>,
         did_create: bool,
     };
+
+    /// The server that has a stream.
+    pub struct ClusterInfo { leader: String, };
 
     /// What a stream holds.
     pub struct StreamState {
@@ -174,6 +181,26 @@ impl Page {
     /// Returns the body of a response that has the items of the page in `field`.
     pub fn with(self, field: &str, items: impl Serialize) -> Value {
         json!({ "total": self.total, "offset": self.offset, "limit": self.limit, field: items })
+    }
+
+    /// Works like [`with`](Self::with) for items that can be large. If the page ends early, its
+    /// `limit` is the number of its items.
+    pub fn with_details(
+        mut self,
+        field: &str,
+        items: impl Iterator<Item = impl Serialize>,
+    ) -> Value {
+        let mut bytes = 0;
+        let mut taken = Vec::new();
+        for item in items {
+            if bytes >= LIST_PAGE_BYTES {
+                self.limit = taken.len();
+                break;
+            }
+            bytes += serde_json::to_vec(&item).map_or(0, |json| json.len());
+            taken.push(item);
+        }
+        self.with(field, taken)
     }
 }
 

@@ -1,11 +1,11 @@
 //! Checks for the mirror and the sources of a stream.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::error::{ApiError, refuse};
 use super::names::{
-    NAME_BYTES_MAX, are_nested, covers, find_overlap, is_reserved_destination, is_valid_literal,
-    is_valid_name, is_valid_pattern, overlaps,
+    Comparisons, NAME_BYTES_MAX, are_nested, covers, find_overlap, is_reserved_destination,
+    is_valid_literal, is_valid_name, is_valid_pattern,
 };
 use super::stream::{Source, StreamConfig, TransformConfig};
 
@@ -69,6 +69,8 @@ impl StreamConfig {
         lookup: Lookup,
     ) -> Result<(), ApiError> {
         self.check_mirror(is_pedantic, lookup)?;
+        // All sources share one limit.
+        let comparisons = &mut Comparisons::default();
         let mut identities = BTreeSet::new();
         for source in &self.sources {
             refuse! {
@@ -79,15 +81,16 @@ impl StreamConfig {
             }
             source.check(ApiError::source_filter, ApiError::source_transform)?;
             let filters = source.filters();
+            let is_nested = |a: usize, b: usize| are_nested(filters[a], filters[b]);
             refuse! {
-                find_overlap(&filters, |a, b| are_nested(filters[a], filters[b]))?.is_some() =>
+                find_overlap(&filters, comparisons, is_nested)?.is_some() =>
                     ApiError::SOURCE_FILTERS_OVERLAP,
                 source.find(lookup).is_some_and(|origin| self.has_smaller_messages(origin)) =>
                     ApiError::SOURCE_MESSAGE_SIZE,
             }
         }
-        self.check_prefixes(lookup)?;
-        refuse!(self.has_cycle(lookup) => ApiError::invalid_config("detected cycle"));
+        self.check_prefixes(lookup, comparisons)?;
+        refuse!(self.has_cycle(lookup, comparisons)? => ApiError::invalid_config("detected cycle"));
         Ok(())
     }
 
@@ -110,7 +113,7 @@ impl StreamConfig {
         }
         mirror.check(ApiError::mirror_filter, ApiError::mirror_transform)?;
         refuse! {
-            find_overlap(&mirror.filters(), |_, _| true)?.is_some() =>
+            find_overlap(&mirror.filters(), &mut Comparisons::default(), |_, _| true)?.is_some() =>
                 ApiError::MIRROR_FILTERS_OVERLAP,
             !mirror.has_valid_name() => ApiError::MIRROR_NAME_INVALID,
         }
@@ -125,11 +128,16 @@ impl StreamConfig {
         Ok(())
     }
 
-    fn check_prefixes(&self, lookup: Lookup) -> Result<(), ApiError> {
+    fn check_prefixes(
+        &self,
+        lookup: Lookup,
+        comparisons: &mut Comparisons,
+    ) -> Result<(), ApiError> {
         let externals = || self.origins().filter_map(|source| source.external.as_ref());
         // Only a pattern that ends with `>` can overlap with itself behind a prefix.
         let locals = self.origins().filter_map(|source| source.find(lookup));
-        let subjects = locals.flat_map(|origin| &origin.subjects);
+        let locals = BTreeMap::from_iter(locals.map(|origin| (&origin.name, origin)));
+        let subjects = locals.values().flat_map(|origin| &origin.subjects);
         let open: BTreeSet<_> = subjects.filter(|subject| subject.ends_with('>')).collect();
         for prefix in externals().map(|e| &e.deliver).filter(|p| !p.is_empty()) {
             refuse! {
@@ -137,8 +145,11 @@ impl StreamConfig {
                 is_reserved_destination(format!("{prefix}.")) =>
                     ApiError::invalid_config("stream external delivery prefix is reserved"),
             }
-            if let Some(subject) = open.iter().find(|s| overlaps(s, format!("{prefix}.{s}"))) {
-                return Err(ApiError::external_delivery_overlap(prefix, subject));
+            for subject in &open {
+                refuse! {
+                    comparisons.overlap(subject, &format!("{prefix}.{subject}"))? =>
+                        ApiError::external_delivery_overlap(prefix, subject),
+                }
             }
         }
         for prefix in externals().map(|e| &e.api).filter(|p| !p.is_empty()) {
@@ -157,7 +168,7 @@ impl StreamConfig {
 
     /// Returns whether this stream copies from one that copies its own subjects back. As in
     /// nats-server, a second way to an origin counts too, because it would copy each message twice.
-    fn has_cycle(&self, lookup: Lookup) -> bool {
+    fn has_cycle(&self, lookup: Lookup, comparisons: &mut Comparisons) -> Result<bool, ApiError> {
         let (mut waiting, mut seen) = (VecDeque::from([self]), BTreeSet::new());
         while let Some(config) = waiting.pop_front() {
             if !seen.insert(&config.name) {
@@ -167,14 +178,17 @@ impl StreamConfig {
                 let filter = &source.filter_subject;
                 if !seen.contains(&source.name) {
                     waiting.extend(lookup(&source.name));
-                } else if config.mirror.is_some()
-                    || filter.is_empty()
-                    || config.subjects.iter().any(|own| overlaps(own, filter))
-                {
-                    return true;
+                    continue;
+                } else if config.mirror.is_some() || filter.is_empty() {
+                    return Ok(true);
+                }
+                for own in &config.subjects {
+                    if comparisons.overlap(own, filter)? {
+                        return Ok(true);
+                    }
                 }
             }
         }
-        false
+        Ok(false)
     }
 }

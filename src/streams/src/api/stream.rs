@@ -59,7 +59,7 @@ objects! {
         allow_msg_schedules: bool,
         persist_mode: PersistMode,
         metadata: Metadata,
-        /// The server refuses counters, atomic and fast batches, and templates.
+        /// The server refuses counters and templates, and a request turns off both batches.
         allow_msg_counter: bool,
         allow_atomic: bool,
         allow_batched: bool,

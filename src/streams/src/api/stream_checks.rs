@@ -3,8 +3,8 @@
 use super::error::{ApiError, refuse};
 use super::level::{self, METADATA_BYTES_MAX};
 use super::names::{
-    DESCRIPTION_BYTES_MAX, NAME_BYTES_MAX, covers, find_overlap, is_reserved_destination,
-    is_valid_name, is_valid_pattern, overlaps,
+    Comparisons, DESCRIPTION_BYTES_MAX, NAME_BYTES_MAX, covers, find_overlap,
+    is_reserved_destination, is_valid_name, is_valid_pattern, overlaps,
 };
 use super::source_checks::check_transform;
 use super::stream::{Discard, PersistMode, Retention, Storage, StreamConfig};
@@ -191,7 +191,9 @@ impl StreamConfig {
                     invalid("subjects that overlap with system api require no-ack to be true"),
             }
         }
-        if let Some((a, b)) = find_overlap(&self.subjects, |_, _| true)? {
+        if let Some((a, b)) =
+            find_overlap(&self.subjects, &mut Comparisons::default(), |_, _| true)?
+        {
             let (a, b) = (&self.subjects[a], &self.subjects[b]);
             return Err(invalid(&format!("subject {a:?} overlaps with {b:?}")));
         }
@@ -269,7 +271,7 @@ impl StreamConfig {
         } else {
             let mut all: Vec<&String> = taken.collect();
             all.splice(..0, &self.subjects);
-            find_overlap(&all, |a, b| a.min(b) < count)?.is_some()
+            find_overlap(&all, &mut Comparisons::default(), |a, b| a.min(b) < count)?.is_some()
         };
         refuse!(has_overlap => ApiError::SUBJECT_OVERLAP);
         Ok(())

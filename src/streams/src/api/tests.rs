@@ -242,6 +242,6 @@ proptest! {
     ) {
         let meet = |a: &str, b: &str| gnatsd_core::accounts::intersection(a.as_ref(), b.as_ref());
         let expected = (0..list.len()).any(|a| (0..a).any(|b| meet(&list[a], &list[b]).is_some()));
-        prop_assert_eq!(names::find_overlap(&list, |_, _| true).unwrap().is_some(), expected);
+        prop_assert_eq!(names::find_overlap(&list, &mut Default::default(), |_, _| true).unwrap().is_some(), expected);
     }
 }

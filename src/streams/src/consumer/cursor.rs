@@ -36,9 +36,14 @@ pub(super) async fn start(
             .map_or(0, |last| last.sequence),
         DeliverPolicy::ByStartSequence => config.opt_start_seq.min(SEQUENCE_MAX),
         DeliverPolicy::ByStartTime => {
-            store
+            let start = store
                 .sequence_at(config.opt_start_time.unwrap_or_default().0)
-                .await?
+                .await?;
+            // As in nats-server, the position skips what precedes the first match of the filter.
+            let first = store.next(0, &Filter::new(config.filters())).await?;
+            first
+                .filter(|first| first.sequence < store.last())
+                .map_or(start, |first| first.sequence.max(start))
         }
     };
     let before = wanted.max(store.first().await?.map_or(end, |first| first.sequence)) - 1;

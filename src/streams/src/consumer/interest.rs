@@ -50,7 +50,13 @@ impl Interest {
 
     /// Asks, unless the answer is current or on its way. `last` is the stream's last sequence.
     pub(super) fn ask(&mut self, gate: &Gate, subject: &[u8], receivers: Receivers, last: u64) {
-        if !self.is_asking() && !self.is_current(gate) {
+        // An answer can become outdated while it waits for the next poll.
+        let is_awaited = self.question.as_ref().is_some_and(|(pending, _)| {
+            pending
+                .get()
+                .is_none_or(|(_, version)| version == gate.links().interest_version())
+        });
+        if !is_awaited && !self.is_current(gate) {
             self.question = Some((gate.links().ask(gate.control(), subject, receivers), last));
         }
     }

@@ -20,6 +20,8 @@ pub(super) struct Ledger {
     open: BTreeMap<u64, Unacknowledged>,
     /// Messages that are given up, in a stream where a late acknowledgement still removes them.
     given_up: BTreeMap<u64, Unacknowledged>,
+    /// The consumer sequence of the floor, while that stays before a message that is given up.
+    held_floor: Option<u64>,
     /// Number of open messages with more than one delivery.
     redelivered: u64,
     /// Times and sequences. An item is outdated if its message has another time or is not open.
@@ -100,8 +102,11 @@ impl Ledger {
             .copied()
     }
 
-    /// Returns the consumer sequence before the first open message.
+    /// Returns the consumer sequence of the floor.
     pub(super) fn consumer_floor(&self) -> u64 {
+        if let Some(floor) = self.held_floor {
+            return floor;
+        }
         self.open
             .values()
             .next()
@@ -260,28 +265,36 @@ impl Ledger {
     /// Forgets a message, and returns its state if it was unacknowledged.
     #[inline]
     pub(super) fn close(&mut self, sequence: u64) -> Option<Unacknowledged> {
-        let Some(closed) = self.open.remove(&sequence) else {
-            return self
-                .given_up
-                .remove(&sequence)
-                .inspect(|_| self.note_change(sequence));
-        };
-        self.redelivered -= u64::from(closed.deliveries > 1);
+        let closed = self
+            .take_open(sequence)
+            .or_else(|| self.given_up.remove(&sequence))?;
         self.note_change(sequence);
-        match self.open.first_key_value() {
-            Some((first, _)) if *first > sequence => self.position.floor = first - 1,
-            Some(_) => {}
-            None => {
-                (self.position.floor, self.latest_deadline) = (self.position.stream_sequence, 0);
-                self.deadlines.clear();
-            }
-        }
+        self.position.floor = match self.open.first_key_value() {
+            Some((first, _)) if *first < sequence => return Some(closed),
+            Some((first, _)) => first - 1,
+            None => self.position.stream_sequence,
+        };
+        self.held_floor = None;
         Some(closed)
     }
 
-    /// Ends the attempts for an open message. With `is_remembered`, it stays unacknowledged.
+    #[inline]
+    fn take_open(&mut self, sequence: u64) -> Option<Unacknowledged> {
+        let taken = self.open.remove(&sequence)?;
+        self.redelivered -= u64::from(taken.deliveries > 1);
+        if self.open.is_empty() {
+            self.latest_deadline = 0;
+            self.deadlines.clear();
+        }
+        Some(taken)
+    }
+
+    /// Ends the attempts for an open message, which does not move the floor. With `is_remembered`,
+    /// the message stays unacknowledged.
     pub(super) fn give_up(&mut self, sequence: u64, is_remembered: bool) {
-        if let Some(open) = self.close(sequence).filter(|_| is_remembered) {
+        self.held_floor = Some(self.consumer_floor());
+        self.note_change(sequence);
+        if let Some(open) = self.take_open(sequence).filter(|_| is_remembered) {
             self.given_up.insert(
                 sequence,
                 Unacknowledged {
@@ -301,7 +314,10 @@ impl Ledger {
             self.close(first);
         }
         self.position.stream_sequence = self.position.stream_sequence.max(sequence);
-        self.position.floor = self.position.floor.max(sequence);
+        if sequence > self.position.floor {
+            self.position.floor = sequence;
+            self.held_floor = None;
+        }
     }
 
     /// Goes back to `sequence`, because the stream has given up the messages after it.

@@ -19,13 +19,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use self::one::Scratch;
 pub(crate) use self::one::{Consumer, Context};
-use crate::api::{ConsumerConfig, ConsumerEvent, Delivery};
+use crate::api::{AckPolicy, ConsumerConfig, ConsumerEvent, Delivery, Retention, covers};
 use crate::filter::FilterIndex;
 use crate::format::Batch;
 use crate::gate::Gate;
 use crate::interface::{LinkId, Nanos};
 use crate::links::{Purpose, Route};
-use crate::runtime::{IdMap, NEVER};
+use crate::runtime::{IdMap, NEVER, Runtime};
 use crate::store::Fault;
 
 /// Identifier of a consumer in its stream. It is never used again.
@@ -60,6 +60,10 @@ pub(crate) struct Consumers {
     filters: FilterIndex,
     /// Result of the last search in `filters`.
     matching: Vec<ConsumerId>,
+    /// Work of that search.
+    search_work: usize,
+    /// Finished messages of a work queue that a mirror or source has not copied yet.
+    held_jobs: BTreeSet<u64>,
     /// Consumers that must be served.
     ready: VecDeque<ConsumerId>,
     /// Consumers that wait for room in their link or for an answer about interest.
@@ -76,15 +80,13 @@ pub(crate) struct Consumers {
 
 /// Adds or removes the subscriptions of a consumer.
 fn set_subscriptions(id: ConsumerId, config: &ConsumerConfig, is_present: bool, gate: &mut Gate) {
+    let has_acks = config.ack_policy != AckPolicy::None && !config.sourcing;
     let subjects = [
-        (Purpose::Pull, "$JS.API.CONSUMER.MSG.NEXT", ""),
-        (Purpose::Acknowledgement, "$JS.ACK", ".>"),
-        (Purpose::FlowControl, "$JS.FC", ".*"),
+        (Purpose::Pull, "$JS.API.CONSUMER.MSG.NEXT", "", true),
+        (Purpose::Acknowledgement, "$JS.ACK", ".>", has_acks),
+        (Purpose::FlowControl, "$JS.FC", ".*", config.flow_control),
     ];
-    for (purpose, start, end) in subjects
-        .into_iter()
-        .take(2 + usize::from(config.flow_control))
-    {
+    for (purpose, start, end, _) in subjects.into_iter().filter(|(.., is_needed)| *is_needed) {
         let route = Route {
             purpose,
             task: gate.runtime().task(),
@@ -271,13 +273,13 @@ impl Consumers {
     }
 
     /// Calls `visit` for the consumers that match a subject, and wakes those for which it returns
-    /// `true`. Returns the number of calls.
+    /// `true`. Returns the work.
     #[inline]
     fn visit(&mut self, subject: &[u8], mut visit: impl FnMut(&mut Consumer) -> bool) -> usize {
         if self.slots.is_empty() {
             return 0;
         }
-        self.filters.find(subject, &mut self.matching);
+        self.search(subject);
         for id in &self.matching {
             if let Some(slot) = self.slots.get_mut(id)
                 && visit(&mut slot.consumer)
@@ -285,10 +287,20 @@ impl Consumers {
                 slot.wake(*id, &mut self.ready);
             }
         }
-        self.matching.len()
+        self.search_work
     }
 
-    /// Counts a new message. Returns the number of matching consumers.
+    #[inline]
+    fn search(&mut self, subject: &[u8]) {
+        self.search_work = self.filters.find(subject, &mut self.matching) + 2 * self.matching.len();
+    }
+
+    /// Returns the work of the last search for the consumers of a subject.
+    pub(crate) fn search_work(&self) -> usize {
+        self.search_work
+    }
+
+    /// Counts a new message. Returns the work.
     #[inline]
     pub(crate) fn note_added(&mut self, sequence: u64, subject: &[u8]) -> usize {
         self.visit(subject, |consumer| {
@@ -298,7 +310,7 @@ impl Consumers {
     }
 
     /// Takes a message from the consumers. With a gate, they publish an advisory if it was open.
-    /// Returns the number of matching consumers.
+    /// Returns the work.
     #[inline]
     pub(crate) fn note_removed(
         &mut self,
@@ -306,6 +318,7 @@ impl Consumers {
         subject: &[u8],
         mut gate: Option<&mut Gate>,
     ) -> usize {
+        self.held_jobs.remove(&sequence);
         self.visit(subject, |consumer| {
             let Some(open) = consumer.note_removed(sequence) else {
                 return false;
@@ -325,15 +338,64 @@ impl Consumers {
         })
     }
 
-    /// Notes that a purge has left no message up to `sequence`, or none at all.
-    pub(crate) fn note_purge(&mut self, sequence: u64, is_empty: bool) {
-        self.change_all(|_, consumer| consumer.note_purge(sequence, is_empty));
+    /// Notes that a purge of `pattern` has left no message up to the sequence `all`, no matching one
+    /// up to `matching`, and with `is_empty` none at all. The consumers move as in nats-server.
+    pub(crate) async fn note_purge(
+        &mut self,
+        pattern: &str,
+        all: u64,
+        matching: u64,
+        is_empty: bool,
+        runtime: &Runtime,
+    ) {
+        self.held_jobs = self.held_jobs.split_off(&(all + 1));
+        for (id, slot) in &mut self.slots {
+            let filters = slot.consumer.config().filters();
+            runtime
+                .pace(10 + filters.len() * (4 + pattern.len() / 4))
+                .await;
+            let is_purged = |filter: &String| pattern.is_empty() || covers(pattern, filter);
+            let is_concerned = |filter| is_purged(filter) || covers(filter, pattern);
+            let sequence = match filters {
+                [] => all,
+                _ if filters.iter().all(is_purged) => matching,
+                _ if filters.iter().any(is_concerned) => all,
+                _ => 0,
+            };
+            slot.consumer.note_purge(sequence, is_empty);
+            slot.wake(*id, &mut self.ready);
+        }
     }
 
     /// Returns whether any consumer still needs a message.
     pub(crate) fn is_needed(&mut self, sequence: u64, subject: &[u8]) -> bool {
-        self.filters.find(subject, &mut self.matching);
+        self.search(subject);
         self.matching.iter().any(|id| self.get(*id).needs(sequence))
+    }
+
+    /// Returns whether a message that one consumer is done with may leave the stream.
+    pub(crate) fn release(&mut self, sequence: u64, subject: &[u8], retention: Retention) -> bool {
+        if !self.is_needed(sequence, subject) {
+            return true;
+        }
+        let mut consumers = self.matching.iter().map(|id| self.get(*id));
+        if retention == Retention::WorkQueue
+            && consumers.all(|consumer| consumer.config().direct || !consumer.needs(sequence))
+        {
+            self.held_jobs.insert(sequence);
+        }
+        false
+    }
+
+    /// Returns the messages of a work queue that only mirrors and sources have kept, for another
+    /// [`release`](Self::release).
+    pub(crate) fn take_held_jobs(&mut self) -> BTreeSet<u64> {
+        std::mem::take(&mut self.held_jobs)
+    }
+
+    /// Lets the consumers of mirrors and sources follow a change of the retention policy.
+    pub(crate) fn adapt_to(&mut self, retention: Retention) {
+        self.change_all(|_, consumer| consumer.adapt_to(retention));
     }
 
     /// Returns the number of subjects whose subscribers matter.
@@ -341,10 +403,13 @@ impl Consumers {
         self.receivers
     }
 
-    /// Asks again for the subscribers of all deliver subjects and waiting requests.
+    /// Asks again for the subscribers of all deliver subjects. A pull waits without a question,
+    /// because its client may reconnect before the next message.
     pub(crate) fn ask_all(&mut self, context: &Context) {
         for (id, slot) in &mut self.slots {
-            slot.consumer.ask(usize::MAX, context);
+            if slot.consumer.config().is_push() {
+                slot.consumer.ask(1, context);
+            }
             if slot.consumer.is_asking() && !std::mem::replace(&mut slot.is_blocked, true) {
                 self.blocked.push(*id);
             }
@@ -411,7 +476,7 @@ impl Consumers {
                 slot.timer = timer.min(inactive_at);
                 self.timers.insert((slot.timer, id));
             }
-            context.gate.runtime().pace(20).await;
+            context.gate.runtime().pace(20 + slot.receivers).await;
         }
         Ok(None)
     }

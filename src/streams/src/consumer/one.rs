@@ -58,8 +58,10 @@ pub(crate) struct Consumer {
     /// Whether a message may have been removed ahead of the cursor since the last deliveries.
     may_skip: bool,
     delivered_at: Nanos,
-    /// Stored time of the message that was delivered last.
-    delivered_time: Nanos,
+    /// The time of the last first delivery, and the stored time of its message.
+    replayed: Option<(Nanos, Nanos)>,
+    /// Whether the last deliveries have found a pause, whose end needs an advisory.
+    is_paused: bool,
     acknowledged_at: Nanos,
     /// When a client last used the consumer.
     active_at: Nanos,
@@ -104,7 +106,8 @@ impl Consumer {
             outlet: Outlet::default(),
             may_skip: true,
             delivered_at: 0,
-            delivered_time: 0,
+            replayed: None,
+            is_paused: false,
             acknowledged_at: 0,
             active_at: context.gate.now(),
             replay_until: context.store.last(),
@@ -182,6 +185,7 @@ impl Consumer {
         if filter != *self.filter() {
             // The stream reports removals by the filter, so messages outside it cannot stay open.
             for (sequence, _) in self.ledger.unacknowledged().collect::<Vec<_>>() {
+                context.gate.runtime().pace(10 + filter.work()).await;
                 let entry = context.store.entry(sequence).await?;
                 if !entry.is_some_and(|entry| {
                     filter.matches(context.store.subjects().name(entry.subject))
@@ -203,7 +207,12 @@ impl Consumer {
             self.ledger.shift_deadlines(-NEVER);
         }
         self.active_at = context.gate.now();
+        self.is_paused = self.config().pause_end() > context.gate.now();
         Ok(())
+    }
+
+    pub(super) fn adapt_to(&mut self, retention: Retention) {
+        self.definition.config.adapt_to(retention);
     }
 
     /// Returns the number of subjects whose subscribers matter to the consumer.
@@ -290,6 +299,8 @@ impl Consumer {
     /// Handles a pull request.
     pub(crate) async fn pull(&mut self, reply: &[u8], body: &[u8], context: &mut Context<'_>) {
         let request = PullRequest::parse(body, self.config());
+        let work = self.receiver_count() + self.config().priority_groups.len();
+        context.gate.runtime().pace(work).await;
         self.active_at = context.gate.now();
         self.time_out(context);
         let available = self.cursor.remaining() + self.ledger.queued_count();
@@ -396,7 +407,11 @@ impl Consumer {
     }
 
     /// Closes a message, and under the policy `all` those before it.
-    fn finish(&mut self, sequence: u64, context: &mut Context) -> Option<Unacknowledged> {
+    pub(crate) fn finish(
+        &mut self,
+        sequence: u64,
+        context: &mut Context,
+    ) -> Option<Unacknowledged> {
         while self.config().ack_policy == AckPolicy::All
             && let Some(first) = self
                 .ledger

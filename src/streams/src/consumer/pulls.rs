@@ -17,6 +17,9 @@ use crate::wire;
 /// Longest pin id that is kept of a request. The server's own are shorter.
 const PIN_BYTES_MAX: usize = 32;
 
+/// Shortest time between two checks of all requests for subscribers.
+const CHECK_PERIOD_MIN: Nanos = 100 * MILLISECOND;
+
 /// A waiting pull request.
 pub(super) struct Pull {
     reply: Box<[u8]>,
@@ -49,10 +52,7 @@ impl Pull {
 
     /// Sends a status with the unused rest of the request.
     fn end(&self, status: &str, outlet: &mut Outlet) {
-        let rest = [
-            ("Pending-Messages", self.request.batch as u64),
-            ("Pending-Bytes", self.request.max_bytes as u64),
-        ];
+        let rest = self.request.pending_fields();
         wire::status(outlet.buffer(), &self.reply, status, &rest);
     }
 }
@@ -73,6 +73,8 @@ pub(super) struct Pulls {
     filled: Option<Pull>,
     /// No request expires or needs a heartbeat before this time.
     due: Nanos,
+    /// When all requests were last checked for subscribers, or the first one arrived.
+    checked_at: Nanos,
     needs_poll: bool,
     has_no_wait: bool,
     pin: Option<Pin>,
@@ -150,6 +152,9 @@ impl Pulls {
                 .map(|pull| pull.interest.inherit(gate))
                 .unwrap_or_default(),
         };
+        if self.waiting.is_empty() {
+            self.checked_at = now;
+        }
         self.due = self.due.min(pull.due());
         self.has_no_wait |= pull.request.no_wait;
         self.waiting.push_back(pull);
@@ -273,12 +278,18 @@ impl Pulls {
         if self.pin_end(config) <= now {
             self.unpin("timeout", config, gate);
         }
+        if self.next_check(config) <= now {
+            self.checked_at = now;
+            self.ask(usize::MAX, gate, 0);
+        }
         if self.due <= now {
             self.waiting.retain_mut(|pull| {
                 if pull.expires_at <= now {
                     pull.end("408 Request Timeout", outlet);
                 } else if pull.due() <= now {
                     pull.sent_at = now;
+                    pull.interest.ask(gate, &pull.reply, Receivers::Any, 0);
+                    self.needs_poll |= pull.interest.is_asking();
                     if outlet.room(gate) > 0 {
                         outlet.heartbeat(&pull.reply, position, "");
                     }
@@ -291,7 +302,18 @@ impl Pulls {
 
     /// Returns when [`run_timers`](Self::run_timers) must be called.
     pub(super) fn next_timer(&self, config: &ConsumerConfig) -> Nanos {
-        self.due.min(self.pin_end(config))
+        self.due
+            .min(self.pin_end(config))
+            .min(self.next_check(config))
+    }
+
+    /// Returns when the requests are checked, so that those of lost clients keep no consumer alive.
+    fn next_check(&self, config: &ConsumerConfig) -> Nanos {
+        if config.inactive_threshold == 0 || self.waiting.is_empty() {
+            return NEVER;
+        }
+        self.checked_at
+            .saturating_add(CHECK_PERIOD_MIN.max(config.inactive_threshold / 2))
     }
 
     fn pin_end(&self, config: &ConsumerConfig) -> Nanos {

@@ -2,7 +2,7 @@
 
 use super::interest::Interest;
 use super::outlet::Outlet;
-use crate::api::{ConsumerConfig, SECOND};
+use crate::api::{ConsumerConfig, SECOND, StreamConfig};
 use crate::format::Position;
 use crate::gate::Gate;
 use crate::interface::{Nanos, Receivers};
@@ -15,7 +15,7 @@ const WINDOW_BYTES_MIN: usize = 2 << 20;
 /// Number of times that the window doubles, which gives 32 MiB.
 const DOUBLINGS_MAX: u32 = 4;
 
-/// Bytes that may leave at once despite a rate limit. nats-server allows one largest message.
+/// Bytes that may leave at once despite a rate limit, unless the stream has `max_msg_size`.
 const BURST_BYTES: usize = 1 << 20;
 
 /// Flow control of one subscriber.
@@ -75,12 +75,12 @@ impl Push {
 
     /// Returns the time from which the next message may leave.
     #[inline]
-    pub(super) fn allowed_at(&self, config: &ConsumerConfig) -> Nanos {
+    pub(super) fn allowed_at(&self, config: &ConsumerConfig, stream: &StreamConfig) -> Nanos {
         if config.rate_limit_bps == 0 {
             self.starts_at
         } else {
-            self.starts_at
-                .max(self.paid_at - duration(BURST_BYTES, config))
+            let burst = stream.max_msg_size.try_into().unwrap_or(BURST_BYTES);
+            self.starts_at.max(self.paid_at - duration(burst, config))
         }
     }
 

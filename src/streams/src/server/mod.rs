@@ -1,5 +1,6 @@
 //! All streams of a server: their start, their input and their stop.
 
+mod deferred;
 mod input;
 mod report;
 mod requests;
@@ -10,6 +11,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use self::deferred::Deferred;
 use self::input::Refusals;
 use self::start::Start;
 use self::tasks::Tasks;
@@ -64,6 +66,7 @@ pub struct Streams {
     partial: IdMap<LinkId, Vec<u8>>,
     paused: BTreeSet<LinkId>,
     refusals: Refusals,
+    deferred: Deferred,
     /// The interest version of the last check of all consumers, and the time of the next one.
     interest_check: (u64, Nanos),
     awaited_version: Option<u64>,
@@ -86,6 +89,7 @@ impl Streams {
             partial: IdMap::default(),
             paused: BTreeSet::new(),
             refusals: Refusals::default(),
+            deferred: Deferred::default(),
             interest_check: (0, 0),
             awaited_version: None,
             reopen_at: NEVER,
@@ -103,6 +107,7 @@ impl Streams {
     /// most. `now` must not go back.
     pub fn step(&mut self, now: Nanos, input: &mut Vec<Input>, output: &mut Output) {
         self.shared.runtime().set_now(now);
+        self.handle_deferred_requests();
         input.drain(..).for_each(|input| self.handle(input));
         if self.reopen_at <= now {
             self.open_links();
@@ -129,6 +134,11 @@ impl Streams {
             timer
                 .min(self.reopen_at)
                 .min(self.tasks.next_timer())
+                .min(if self.deferred.has_requests() {
+                    now
+                } else {
+                    NEVER
+                })
                 .max(now),
         )
         .filter(|time| *time != NEVER);

@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Streams;
+use super::deferred::Unparsed;
 use crate::account::{Account, Caller, Listed};
 use crate::api::{
     self, AccountInfo, ApiError, LIST_PAGE, ListRequest, NAMES_PAGE, Page, Request, Storage,
@@ -18,6 +19,11 @@ use crate::interface::{Phase, Usage};
 use crate::runtime::TaskId;
 use crate::stream::{Command, Stream};
 use crate::wire::Message;
+
+const API_PREFIX: &[u8] = b"$JS.API.";
+
+/// Length up to which the body of a request or an answer does not count as work.
+const SMALL_BODY_BYTES: usize = 4096;
 
 /// The accounts in the header `Nats-Request-Info`.
 #[derive(Default, Deserialize)]
@@ -50,33 +56,67 @@ impl Streams {
             return self.refusals.add();
         }
         let account = self.accounts.find_or_add(&svc.unwrap_or(acc), &self.shared);
-        let call = message
-            .subject
-            .strip_prefix(b"$JS.API.")
-            .unwrap_or_default();
+        let call = message.subject.strip_prefix(API_PREFIX).unwrap_or_default();
         // An import of the API under a prefix also brings the puts to `<prefix>.$KV.…` here.
         if !call.first().is_some_and(u8::is_ascii_uppercase) {
             return;
         }
-        let (kind, request) =
-            Request::parse(call, message.payload, self.shared.options().is_strict);
         let caller = Caller {
-            kind,
+            kind: "",
             reply: message.reply.into(),
             subject: message.subject.into(),
             client: directives.request_info.into(),
             body: message.payload.into(),
             purge: None,
         };
-        let error = match request {
-            _ if !api::is_level_supported(directives.required_level) => {
-                ApiError::REQUIRED_API_LEVEL
+        let request = (caller, directives.required_level.into());
+        if !self.deferred.must_wait(account.name()) {
+            self.parse_request(&account, request);
+        } else if let Some((mut caller, _)) = self.deferred.push(account.name(), request) {
+            self.refusals.add();
+            caller.kind = Request::parse(call, b"", false).0;
+            account.answer(&caller, Err(ApiError::TOO_MANY_REQUESTS), Vec::new());
+        }
+    }
+
+    /// Handles the requests that earlier steps have left.
+    pub(super) fn handle_deferred_requests(&mut self) {
+        for name in self.deferred.begin_step() {
+            let account = self.accounts.find_or_add(&name, &self.shared);
+            while let Some(request) = self.deferred.pop(&name) {
+                if self.shared.links().is_congested() {
+                    self.refusals.add();
+                } else {
+                    self.parse_request(&account, request);
+                }
             }
+        }
+    }
+
+    fn parse_request(&mut self, account: &Rc<Account>, (mut caller, level): Unparsed) {
+        let call = &caller.subject[API_PREFIX.len()..];
+        let (kind, request) = Request::parse(call, &caller.body, self.shared.options().is_strict);
+        caller.kind = kind;
+        let work = request
+            .as_ref()
+            .map_or(0, |request| work_for(account, request));
+        // Small requests cost nothing, so they keep their order with the messages of their client.
+        let parsing = caller.body.len().saturating_sub(SMALL_BODY_BYTES);
+        self.deferred
+            .charge(account.name(), work.saturating_add(parsing));
+        let is_level_supported = match request {
+            Ok(Request::StreamCreate(_) | Request::StreamUpdate(_)) => {
+                api::is_stream_level_supported(&level)
+            }
+            _ => api::is_level_supported(&level),
+        };
+        let error = match request {
+            _ if !is_level_supported => ApiError::REQUIRED_API_LEVEL,
             Ok(request @ Request::AccountPurge(_)) => {
-                return self.dispatch(&account, caller, request);
+                return self.dispatch(account, caller, request);
             }
             _ if !account.is_enabled() => ApiError::NOT_ENABLED_FOR_ACCOUNT,
-            Ok(request) => return self.dispatch(&account, caller, request),
+            Ok(request) => return self.dispatch(account, caller, request),
             Err(error) => error,
         };
         account.answer(&caller, Err(error), Vec::new());
@@ -84,7 +124,10 @@ impl Streams {
 
     pub(super) fn dispatch(&mut self, account: &Rc<Account>, caller: Caller, mut request: Request) {
         let answer = match self.handler(account, &mut request) {
-            Ok(Handler::Server(body)) => caller.success(&body),
+            Ok(Handler::Server(body)) => caller.success(&body).inspect(|answer| {
+                let work = 4 * answer.len().saturating_sub(SMALL_BODY_BYTES);
+                self.deferred.charge(account.name(), work);
+            }),
             Ok(Handler::NewStream(config)) => return self.create(account, caller, *config),
             Ok(Handler::Restore(config, bytes)) => {
                 return self.spawn_empty(account, *config, |stream| {
@@ -217,6 +260,27 @@ impl Streams {
     }
 }
 
+/// Returns an estimate of the work that a request causes outside of a task.
+fn work_for(account: &Account, request: &Request) -> usize {
+    /// Work that is assumed for comparing a few patterns with the subjects of all streams.
+    const SEARCH_WORK: usize = 20_000;
+    let config = match request {
+        Request::StreamCreate(request) | Request::StreamUpdate(request) => &request.config,
+        Request::StreamRestore(request) => &request.config,
+        Request::StreamNames(list) | Request::StreamList(list) if !list.subject.is_empty() => {
+            return SEARCH_WORK;
+        }
+        Request::StreamNames(_) | Request::StreamList(_) | Request::AccountInfo => {
+            return 5 * account.streams().len();
+        }
+        _ => return 0,
+    };
+    let origins = config
+        .origins()
+        .map(|origin| 1 + origin.subject_transforms.len());
+    SEARCH_WORK.saturating_add((config.subjects.len() + origins.sum::<usize>()).saturating_pow(2))
+}
+
 fn check_restore(account: &Account, request: &api::RestoreRequest) -> Result<Handler, ApiError> {
     let mut new = api::StreamRequest {
         config: request.config.clone(),
@@ -258,15 +322,15 @@ fn list(account: &Account, request: &ListRequest, has_details: bool) -> Value {
                 .filter(|names| !names.is_empty()),
         );
     }
-    let mut body = page.with(
+    let mut body = page.with_details(
         "streams",
-        Vec::from_iter(selected.map(|listed| {
+        selected.map(|listed| {
             listed
                 .summary
                 .borrow()
                 .clone()
                 .into_info(&listed.config, account.shared())
-        })),
+        }),
     );
     if !offline.is_empty() {
         let reasons = BTreeMap::from_iter(

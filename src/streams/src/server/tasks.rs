@@ -32,6 +32,8 @@ struct Task {
     backlog: usize,
     /// The link that brings the stream's messages, if it can be paused.
     link: Option<LinkId>,
+    /// The value of [`Tasks::checks`] when the consumers were last told of a check.
+    checks: u64,
 }
 
 /// All tasks.
@@ -45,6 +47,8 @@ pub(super) struct Tasks {
     loaded: BTreeSet<TaskId>,
     /// Tasks whose consumers depend on subscriptions.
     watching: BTreeSet<TaskId>,
+    /// Number of checks of the interest so far.
+    checks: u64,
 }
 
 impl Tasks {
@@ -62,6 +66,7 @@ impl Tasks {
                 timer: NEVER,
                 backlog: 0,
                 link: None,
+                checks: self.checks,
             },
         );
         self.wake(id);
@@ -144,12 +149,19 @@ impl Tasks {
     /// Lets the consumers ask for their subscribers. Returns the number of questions.
     pub(super) fn check_interest(&mut self) -> usize {
         let ids = std::mem::take(&mut self.watching);
-        ids.iter()
-            .for_each(|id| self.send(*id, Command::CheckInterest));
+        self.checks += 1;
+        ids.iter().for_each(|id| self.tell_of_check(*id));
         ids.iter()
             .filter_map(|id| self.stream(*id))
             .map(Stream::receiver_count)
             .sum()
+    }
+
+    fn tell_of_check(&mut self, id: TaskId) {
+        if let Some(task) = self.tasks.get_mut(&id) {
+            task.checks = self.checks;
+            self.send(id, Command::CheckInterest);
+        }
     }
 
     fn backlog_max(&self) -> usize {
@@ -231,6 +243,10 @@ impl Tasks {
                     self.timers.insert((timer, id));
                 }
                 (task.stream, task.turn) = (Some(stream), None);
+                // A stream that was not watching yet has missed the checks during its turn.
+                if task.checks != self.checks && self.watching.contains(&id) {
+                    self.tell_of_check(id);
+                }
                 was_waiting
             }
             Poll::Ready(stream) => {

@@ -10,8 +10,8 @@ use crate::filter::Filter;
 use crate::format::{Entry, Runs};
 use crate::interface::Nanos;
 
-/// Number of entries between two looks at the budget of the task.
-const SCAN_STEP: usize = 256;
+/// Work of a scan between two looks at the budget of the task.
+const SCAN_STEP_WORK: usize = 1024;
 
 impl Store {
     /// Returns the entry of a message if it exists and is in memory.
@@ -44,15 +44,20 @@ impl Store {
             }
             let segment = &mut self.segments[place];
             segment.used_at = self.runtime.now();
-            for entries in segment.entries[segment.position(from)..].chunks(SCAN_STEP) {
-                let ends = |entry: &&Entry| {
+            for entries in
+                segment.entries[segment.position(from)..].chunks(1 + SCAN_STEP_WORK / work)
+            {
+                let ends = |entry: &Entry| {
                     entry.sequence > to
                         || (entry.subject != REMOVED && wanted(entry, &self.subjects))
                 };
-                if let Some(entry) = entries.iter().find(ends) {
-                    return Ok(Some(*entry).filter(|entry| entry.sequence <= to));
+                let found = entries.iter().position(ends);
+                self.runtime
+                    .pace(found.unwrap_or(entries.len()) * work)
+                    .await;
+                if let Some(place) = found {
+                    return Ok(Some(entries[place]).filter(|entry| entry.sequence <= to));
                 }
-                self.runtime.pace(entries.len() * work).await;
             }
         }
         Ok(None)
@@ -103,6 +108,7 @@ impl Store {
         from: u64,
         filter: &Filter,
     ) -> Result<Option<Entry>, Fault> {
+        self.runtime.pace(filter.work()).await;
         let matches = |entry: &Entry, subjects: &Subjects| {
             filter.is_everything() || filter.matches(subjects.name(entry.subject))
         };
@@ -189,6 +195,7 @@ impl Store {
     /// Returns the subjects that match a filter.
     pub(crate) async fn matching_subjects(&self, filter: &Filter) -> Vec<SubjectId> {
         if let Some(literals) = filter.literals() {
+            self.runtime.pace(5 * literals.len()).await;
             return literals
                 .iter()
                 .filter_map(|literal| self.subjects.find(literal))
@@ -245,7 +252,7 @@ impl Store {
         if from > self.last {
             return Ok(0);
         } else if filter.is_everything() {
-            return Ok(self.count_all(from));
+            return Ok(self.count_all(from).await);
         }
         // The table has the count of each subject that starts after `from`. Others need a scan.
         let is_near_end =
@@ -270,7 +277,7 @@ impl Store {
         Ok(count)
     }
 
-    fn count_all(&self, from: u64) -> u64 {
+    async fn count_all(&self, from: u64) -> u64 {
         if from <= self.floor {
             return self.messages;
         } else if self.last + 1 - self.floor == self.messages {
@@ -281,10 +288,12 @@ impl Store {
                 .map(|run| run.end.saturating_sub(run.start.max(from)))
                 .sum::<u64>()
         };
-        self.segments
-            .range(self.segment_of(from)..)
-            .map(|segment| later(segment.live_runs()))
-            .sum()
+        let mut count = 0;
+        for segment in self.segments.range(self.segment_of(from)..) {
+            count += later(segment.live_runs());
+            self.runtime.pace(10 + segment.entries.len() / 4).await;
+        }
+        count
     }
 
     /// Returns the sequence of the first message that is not older than `time`, or the next one.

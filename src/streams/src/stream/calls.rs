@@ -5,8 +5,8 @@ use serde_json::json;
 use super::{Failure, Stage, Stream, refuse_if};
 use crate::account::{Caller, Summary};
 use crate::api::{
-    self, ApiError, InfoRequest, LIST_PAGE, NAMES_PAGE, Page, Request, SUBJECTS_PAGE, StreamCall,
-    StreamEvent, StreamInfo, StreamRequest,
+    self, ApiError, ClusterInfo, InfoRequest, LIST_PAGE, NAMES_PAGE, Page, Request, SUBJECTS_PAGE,
+    StreamCall, StreamEvent, StreamInfo, StreamRequest,
 };
 use crate::files::{self, Builder, Trust};
 use crate::filter::Filter;
@@ -65,11 +65,14 @@ impl Stream {
         // The request sees the deliveries that earlier input has caused.
         self.serve().await;
         self.await_room().await;
-        self.runtime.pace(3000).await;
+        self.runtime
+            .pace(3000 + caller.body.len() + 4 * self.config.subjects.len())
+            .await;
         let (answer, result) = match self.answer(&caller, request).await.map_err(Failure::split) {
             Ok(body) => (Ok(body), Ok(())),
             Err((error, result)) => (Err(error), result),
         };
+        self.runtime.pace(answer.as_ref().map_or(0, Vec::len)).await;
         self.gate.answer(caller, answer);
         if let Some(id) = self.new_push_consumer.take() {
             self.commit_now().await;
@@ -145,9 +148,16 @@ impl Stream {
             StreamCall::ConsumerList(offset) => {
                 let page = Page::new(self.consumers.count(), offset, LIST_PAGE);
                 let consumers = self.consumers.visible().skip(page.offset).take(page.limit);
-                page.with(
+                let ids = Vec::from_iter(
+                    consumers.filter_map(|consumer| self.consumers.find(&consumer.config().name)),
+                );
+                for id in &ids {
+                    self.refresh_interest(*id).await;
+                }
+                page.with_details(
                     "consumers",
-                    Vec::from_iter(consumers.map(|consumer| consumer.info(&self.gate))),
+                    ids.iter()
+                        .map(|id| self.consumers.get(*id).info(&self.gate)),
                 )
             }
             StreamCall::Snapshot(request) => self.start_snapshot(request, &caller.client).await?,
@@ -169,6 +179,9 @@ impl Stream {
     async fn detailed_info(&mut self, request: &InfoRequest) -> Result<StreamInfo, Fault> {
         let mut info = StreamInfo {
             page: Some(Page::default()),
+            cluster: Some(ClusterInfo {
+                leader: self.runtime.server_name().to_owned(),
+            }),
             ..self.info().await?
         };
         let state = &mut info.state;
@@ -245,7 +258,11 @@ impl Stream {
             self.enforce_all_subject_limits().await?;
         }
         if self.config.retention != old.retention {
+            self.consumers.adapt_to(self.config.retention);
             self.remove_unneeded().await?;
+        }
+        if self.config.allow_msg_ttl && !old.allow_msg_ttl {
+            self.apply_stored_lifetimes().await?;
         }
         if self.config.subject_delete_marker_ttl > 0 {
             // A marker removes its message, so it must not reach the disk before the new `max_age`.

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::{Failure, Stage, Stream, refuse_if};
 use crate::api::{
     self, Ack, AckPolicy, Action, ApiError, ConsumerCall, ConsumerConfig, ConsumerEvent,
-    ConsumerInfo, CreateConsumer, DeliverPolicy, Delivery, PauseInfo, Retention,
+    ConsumerInfo, CreateConsumer, DeliverPolicy, Delivery, PauseInfo, PullRequest, Retention,
 };
 use crate::consumer::{Consumer, ConsumerId};
 use crate::files::ConsumerDefinition;
@@ -28,21 +28,41 @@ impl Stream {
         } = request;
         let server = self.account.shared().options().limits;
         let may_repeat = action != Action::Create || !self.needs_default_threshold(&config);
+        let existing = self.consumers.find(&config.name);
+        if let Some(id) = existing
+            && action != Action::Create
+            && !config.is_durable()
+        {
+            // A consumer that an update names only by `name` stays durable.
+            config
+                .durable_name
+                .clone_from(&self.consumers.get(id).config().durable_name);
+        }
+        self.runtime.pace(config.filters().len().pow(2)).await;
         config.check(pedantic, &server, &self.account.limits(), &self.config)?;
-        if let Some(id) = self.consumers.find(&config.name) {
+        if config.sourcing {
+            self.check_continuity(&config).await?;
+        }
+        if let Some(id) =
+            existing.filter(|id| config.sourcing && self.consumers.get(*id).config().sourcing)
+        {
+            self.confirm_copies(id, config.opt_start_seq.saturating_sub(1));
+            self.consumers.remove(id, &mut self.gate);
+        } else if let Some(id) = existing {
             let old = self.consumer_info(id).await;
             config.set_pause(old.config.pause_until);
             if may_repeat && config == *self.consumers.get(id).config() {
                 return Ok(old);
             }
             refuse_if(action == Action::Create, ApiError::CONSUMER_EXISTS)?;
-            self.check_partition(&config)?;
+            self.check_partition(&config).await?;
             config.check_update(&old.config, old.push_bound)?;
             self.update_consumer(id, config).await?;
             return Ok(self.consumer_info(id).await);
         }
         refuse_if(action == Action::Update, ApiError::CONSUMER_DOES_NOT_EXIST)?;
         self.check_room_for(&config)?;
+        self.check_partition(&config).await?;
         self.check_consumer_changeable(&config)?;
         while config.name.is_empty() || self.consumers.find(&config.name).is_some() {
             config.name = self.runtime.random_name(8);
@@ -64,6 +84,21 @@ impl Stream {
         self.new_push_consumer = is_stored_push.then_some(id);
         self.store_definition(id);
         Ok(self.consumer_info(id).await)
+    }
+
+    /// Checks that the position of a mirror or source belongs to this stream, and not to a deleted
+    /// one with the same name.
+    async fn check_continuity(&mut self, config: &ConsumerConfig) -> Result<(), Failure> {
+        let Some((seen_at, is_mirror)) = config.origin_seen() else {
+            return Ok(());
+        };
+        let state = self.state().await?;
+        let created = self.summary.borrow().created;
+        // A stream that is restored from a backup has older messages, and keeps their sequences.
+        let is_restored = (1..created).contains(&state.first_ts.0);
+        let misses_nothing = is_mirror && state.first_seq >= config.opt_start_seq;
+        let is_new = created > seen_at && !is_restored && !misses_nothing;
+        Ok(refuse_if(is_new, ApiError::ORIGIN_CREATED_ANEW)?)
     }
 
     /// Checks that the limits and the retention policy allow a further consumer.
@@ -103,7 +138,6 @@ impl Stream {
                 count > 0 && config.filters().is_empty(),
                 ApiError::WORK_QUEUE_UNFILTERED,
             )?;
-            self.check_partition(config)?;
         }
         Ok(())
     }
@@ -124,18 +158,20 @@ impl Stream {
     }
 
     /// Checks that no other consumer of a work queue gets the same messages.
-    fn check_partition(&self, config: &ConsumerConfig) -> Result<(), ApiError> {
-        let shares = |a: &[String], b: &[String]| {
-            a.is_empty() || b.is_empty() || a.iter().any(|a| b.iter().any(|b| api::overlaps(a, b)))
-        };
-        let mut others = self
-            .consumers
-            .visible()
-            .map(Consumer::config)
-            .filter(|other| other.name != config.name);
-        let is_shared = self.config.retention == Retention::WorkQueue
-            && others.any(|other| shares(other.filters(), config.filters()));
-        refuse_if(is_shared, ApiError::WORK_QUEUE_NOT_UNIQUE)
+    async fn check_partition(&self, config: &ConsumerConfig) -> Result<(), ApiError> {
+        if self.config.retention != Retention::WorkQueue || config.direct {
+            return Ok(());
+        }
+        let others = self.consumers.visible().map(Consumer::config);
+        for other in others.filter(|other| other.name != config.name) {
+            let count = config.filters().len() + other.filters().len();
+            self.runtime.pace(20 + count.pow(2)).await;
+            refuse_if(
+                config.shares_messages_with(other)?,
+                ApiError::WORK_QUEUE_NOT_UNIQUE,
+            )?;
+        }
+        Ok(())
     }
 
     fn store_definition(&mut self, id: ConsumerId) {
@@ -182,12 +218,17 @@ impl Stream {
         self.remove_unneeded().await
     }
 
-    async fn consumer_info(&mut self, id: ConsumerId) -> ConsumerInfo {
+    /// Drops the pulls of clients that have gone, and finds out whether a push consumer is bound.
+    pub(super) async fn refresh_interest(&mut self, id: ConsumerId) {
         let (consumers, context) = self.with_consumers();
         if let Some(consumer) = consumers.wake(id) {
             consumer.refresh_interest(&context).await;
         }
-        consumers.get(id).info(context.gate)
+    }
+
+    async fn consumer_info(&mut self, id: ConsumerId) -> ConsumerInfo {
+        self.refresh_interest(id).await;
+        self.consumers.get(id).info(&self.gate)
     }
 
     pub(super) async fn call_consumer(
@@ -253,10 +294,46 @@ impl Stream {
                     .pull(message.reply, message.payload, &mut context)
                     .await;
             }
-            Some(_) => "409 Server Shutdown",
+            Some(consumer) => {
+                let request = PullRequest::parse(message.payload, consumer.config());
+                let rest = request.unwrap_or_default().pending_fields();
+                return wire::status(
+                    context.gate.events(),
+                    message.reply,
+                    "409 Server Shutdown",
+                    &rest,
+                );
+            }
             None => "409 Consumer Deleted",
         };
         wire::status(self.gate.events(), message.reply, status, &[]);
+    }
+
+    /// Handles the answer to a flow control request, or the position of a mirror or source.
+    pub(super) async fn confirm_flow(
+        &mut self,
+        id: ConsumerId,
+        message: Message<'_>,
+    ) -> Result<(), Fault> {
+        if let Some(consumer) = self.consumers.wake(id) {
+            consumer.confirm_flow(message.subject, &self.gate);
+        }
+        if let Some(position) =
+            wire::nats_field(message.headers, "Last-Stream").and_then(wire::number)
+        {
+            self.confirm_copies(id, position);
+        }
+        self.remove_done().await
+    }
+
+    fn confirm_copies(&mut self, id: ConsumerId, position: u64) {
+        let (consumers, mut context) = self.with_consumers();
+        if let Some(consumer) = consumers
+            .wake(id)
+            .filter(|consumer| consumer.config().sourcing)
+        {
+            consumer.finish(position, &mut context);
+        }
     }
 
     pub(super) async fn acknowledge(

@@ -3,6 +3,9 @@
 //! A *feed* copies one other stream, its *origin*. It is a client of that stream: it creates a push
 //! consumer through the API, also in another account. At any gap it creates a new one that starts
 //! behind the last copy, so each message is copied exactly once.
+//!
+//! The consumer has `sourcing` and keeps its name, so the origin replaces the previous one. The feed
+//! confirms its committed copies on the subject for flow control, which needs no further import.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +14,8 @@ use sha2::{Digest, Sha256};
 
 use super::{Failure, Stream};
 use crate::api::{
-    AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, MILLISECOND, Retention, SECOND, Source,
-    SourceInfo, StreamConfig, SubjectTransform,
+    ApiError, ConsumerConfig, ConsumerInfo, DeliverPolicy, MILLISECOND, SECOND, Source, SourceInfo,
+    StreamConfig, SubjectTransform,
 };
 use crate::directives::Directives;
 use crate::format::{Batch, Flags, Record, SEQUENCE_MAX};
@@ -29,6 +32,9 @@ const SILENCE_MAX: Nanos = 3 * SECOND;
 /// Delay before the first new attempt. It doubles up to [`SILENCE_MAX`].
 const RETRY_DELAY_MIN: Nanos = 100 * MILLISECOND;
 
+/// Most consumers that one run of the timers creates.
+const STARTS_MAX: usize = 256;
+
 #[derive(Default)]
 struct Feed {
     source: Source,
@@ -38,13 +44,15 @@ struct Feed {
     transforms: Vec<SubjectTransform>,
     /// Sequence in the origin of the last message that has been copied.
     position: u64,
-    /// Creation time of the origin that `position` belongs to, or 0 if that is unknown.
-    origin_created: u64,
+    /// The position that the current consumer has been told.
+    confirmed: u64,
+    /// A time at which the origin that `position` belongs to existed, or 0 if that is unknown.
+    origin_seen: Nanos,
+    /// Name of the consumer, or an empty string before the first attempt.
+    consumer: String,
     /// Id of the subscriptions for the current consumer.
     attempt: Option<u64>,
     consumer_sequence: u64,
-    /// Whether the origin keeps each message until its copy is committed.
-    is_acknowledging: bool,
     /// When a new consumer is created.
     due: Nanos,
     retry_delay: Nanos,
@@ -69,6 +77,19 @@ fn key(source: &Source) -> String {
         "{key} {}",
         source.identity().splitn(3, ' ').last().unwrap_or_default()
     )
+}
+
+/// Returns the key under which the journal has the start of a removed source.
+fn start_key(key: &str) -> String {
+    format!("{key} start")
+}
+
+/// Returns a number that tells the starts of a source apart. It is 0 if there is none.
+fn start_number(source: &Source) -> u64 {
+    let time = source
+        .opt_start_time
+        .map_or(0, |time| time.0.unsigned_abs());
+    source.opt_start_seq.max(time) % SEQUENCE_MAX
 }
 
 impl Feed {
@@ -99,35 +120,31 @@ impl Feed {
         (self.due, self.error) = (gate.now() + self.retry_delay, error);
     }
 
-    /// Returns the key under which the journal has `origin_created`.
+    /// Returns the key under which the journal has `origin_seen`.
     fn created_key(&self) -> String {
         format!("{} created", self.key)
     }
 
-    /// Starts a source from the beginning if its origin in the same account has been created anew.
-    /// Returns whether the journal must learn of the origin.
-    fn follow_origin(&mut self, gate: &Gate) -> bool {
-        let streams = gate.account().streams();
-        let origin = streams
-            .get(&self.source.name)
-            .filter(|_| self.source.external.is_none());
-        let Some(summary) = origin
-            .map(|listed| listed.summary.borrow())
-            .filter(|summary| summary.created > 0 && !summary.is_offline)
-        else {
-            return false;
-        };
-        let before = std::mem::replace(&mut self.origin_created, summary.created as u64);
-        // An origin that is restored from a backup has older messages, and keeps their sequences.
-        let is_restored = (1..summary.created).contains(&summary.state.first_ts.0);
-        if before != 0 && before != self.origin_created && !is_restored {
-            self.position = 0;
+    /// Tells the origin the position as soon as the copies up to it are committed.
+    fn confirm(&mut self, gate: &mut Gate) {
+        self.confirmed = self.position;
+        let subject = format!("$JS.FC.{}.{}.copied", self.source.name, self.consumer);
+        Message {
+            subject: subject.as_bytes(),
+            headers: Headers::copy(&mut Vec::new(), b"", &[])
+                .number("Last-Stream", self.position)
+                .end(),
+            ..Message::default()
         }
-        before != self.origin_created
+        .publish(gate.events());
     }
 
     fn start(&mut self, gate: &mut Gate) {
         self.stop(gate);
+        if self.consumer.is_empty() {
+            self.consumer = gate.runtime().random_name(12);
+        }
+        self.confirmed = self.position;
         let (source, id, name) = (
             &self.source,
             gate.runtime().next_id(),
@@ -144,35 +161,28 @@ impl Feed {
         } else {
             &external.deliver
         };
-        let origin = gate
-            .account()
-            .streams()
-            .get(&source.name)
-            .map(|listed| listed.config.clone())
-            .filter(|_| source.external.is_none());
-        self.is_acknowledging = origin
-            .as_ref()
-            .is_some_and(|origin| origin.retention != Retention::Limits);
         let mut config = ConsumerConfig {
             deliver_subject: format!("{prefix}.{}.{name}", if self.is_mirror { "M" } else { "S" }),
-            ack_policy: if self.is_acknowledging {
-                AckPolicy::Explicit
-            } else {
-                AckPolicy::None
-            },
+            name: self.consumer.clone(),
             max_deliver: 1,
             flow_control: true,
             idle_heartbeat: SECOND,
             direct: true,
+            sourcing: true,
             ..ConsumerConfig::default()
         };
         self.set_start(&mut config);
+        if self.position > 0 && self.origin_seen > 0 {
+            config.set_origin_seen(self.origin_seen, self.is_mirror);
+        }
         // An export can restrict the filter, because it is a part of the subject.
         let mut subject = format!("{api}.CONSUMER.CREATE.{}", source.name);
         match source.filters()[..] {
             [filter] => {
-                (subject, config.filter_subject) =
-                    (format!("{subject}.{name}.{filter}"), filter.into())
+                (subject, config.filter_subject) = (
+                    format!("{subject}.{}.{filter}", self.consumer),
+                    filter.into(),
+                )
             }
             ref filters => {
                 config.filter_subjects = filters.iter().map(|filter| (*filter).into()).collect()
@@ -215,6 +225,8 @@ impl Feed {
     /// Handles a message of the consumer. Returns the sequence and time of one that must be copied.
     fn receive(&mut self, message: Message, gate: &mut Gate) -> Option<(u64, Nanos)> {
         (self.heard_at, self.due) = (Some(gate.now()), gate.now() + SILENCE_MAX);
+        self.error
+            .take_if(|error| *error == ApiError::ORIGIN_SILENT);
         if let Some([_, sequence, consumer_sequence, time, pending]) =
             wire::delivery_numbers(message.reply)
         {
@@ -233,6 +245,10 @@ impl Feed {
                 wire::nats_field(message.headers, "Consumer-Stalled").unwrap_or(message.reply);
             if subject.starts_with(b"$JS.FC.") && crate::api::is_valid_literal(subject) {
                 wire::publish(gate.events(), subject, b"");
+            }
+            // A busy origin may have refused the last confirmation.
+            if self.consumer_sequence > 0 {
+                self.confirmed = 0;
             }
             return None;
         }
@@ -275,7 +291,8 @@ impl Feed {
 #[derive(Default)]
 pub(super) struct Feeds {
     feeds: Vec<Feed>,
-    /// Positions of sources that are no longer configured. One that returns goes on from there.
+    /// Positions of sources that are no longer configured. One that returns goes on from there,
+    /// unless it has a new start.
     former: BTreeMap<String, u64>,
 }
 
@@ -286,10 +303,14 @@ impl Feeds {
             BTreeMap::from_iter(self.feeds.drain(..).map(|feed| (feed.key.clone(), feed)));
         for source in config.origins() {
             let key = key(source);
-            let feed = old.remove(&key).unwrap_or_else(|| Feed {
-                position: self.former.remove(&key).unwrap_or(0),
-                key,
-                ..Feed::default()
+            let feed = old.remove(&key).unwrap_or_else(|| {
+                let former_start = self.former.remove(&start_key(&key)).unwrap_or(0);
+                let goes_on = [0, former_start].contains(&start_number(source));
+                Feed {
+                    position: self.former.remove(&key).filter(|_| goes_on).unwrap_or(0),
+                    key,
+                    ..Feed::default()
+                }
             });
             let transforms = source
                 .subject_transforms
@@ -307,9 +328,11 @@ impl Feeds {
             /// Most sources whose positions are kept after their removal.
             const FORMER_MAX: usize = 64;
             feed.stop(gate);
-            if self.former.len() >= FORMER_MAX {
+            while self.former.len() >= 2 * FORMER_MAX {
                 self.former.pop_first();
             }
+            self.former
+                .insert(start_key(&key), start_number(&feed.source));
             self.former.insert(key, feed.position);
         }
     }
@@ -324,7 +347,10 @@ impl Feeds {
         self.stop(gate);
         self.former.clone_from(positions);
         for feed in &mut self.feeds {
-            feed.origin_created = self.former.remove(&feed.created_key()).unwrap_or(0);
+            feed.origin_seen = self
+                .former
+                .remove(&feed.created_key())
+                .map_or(0, u64::cast_signed);
         }
         for feed in &mut self.feeds {
             // The copies of nats-server 2.9 name only their origin.
@@ -347,8 +373,8 @@ impl Feeds {
         positions
             .chain(&self.former)
             .for_each(|(key, position)| batch.source(key, *position));
-        for feed in self.feeds.iter().filter(|feed| !feed.is_mirror) {
-            batch.source(&feed.created_key(), feed.origin_created);
+        for feed in &self.feeds {
+            batch.source(&feed.created_key(), feed.origin_seen as u64);
         }
     }
 
@@ -360,40 +386,27 @@ impl Feeds {
             .unwrap_or(NEVER)
     }
 
-    /// Creates the consumers that are due. `last` is the last sequence of the own stream.
-    /// Returns whether the requests must wait for the journal.
-    pub(super) fn run_timers(&mut self, last: u64, gate: &mut Gate) -> bool {
-        let (now, mut has_new_origin) = (gate.now(), false);
-        for feed in self.feeds.iter_mut().filter(|feed| feed.due <= now) {
+    /// Confirms the copies, and creates the consumers that are due. `last` and `last_time` belong
+    /// to the own stream.
+    pub(super) fn run_timers(&mut self, last: u64, last_time: Nanos, gate: &mut Gate) {
+        let mut starts = 0;
+        for feed in &mut self.feeds {
+            if feed.confirmed < feed.position && !feed.consumer.is_empty() {
+                feed.confirm(gate);
+            }
+            if feed.due > gate.now() || starts == STARTS_MAX {
+                continue;
+            } else if feed.attempt.is_some() {
+                feed.error = Some(ApiError::ORIGIN_SILENT);
+            }
             if feed.is_mirror {
                 feed.position = last;
-            } else {
-                has_new_origin |= feed.follow_origin(gate);
+            }
+            if feed.position > 0 && (feed.is_mirror || feed.origin_seen == 0) {
+                feed.origin_seen = feed.origin_seen.max(last_time);
             }
             feed.start(gate);
-        }
-        has_new_origin
-    }
-
-    /// Handles the answer to the creation of a consumer.
-    pub(super) fn handle_answer(&mut self, id: u64, message: Message, gate: &mut Gate) {
-        let Some(feed) = self.feeds.iter_mut().find(|feed| feed.attempt == Some(id)) else {
-            return;
-        };
-        let mut answer =
-            serde_json::from_slice::<serde_json::Map<_, _>>(message.payload).unwrap_or_default();
-        if answer.contains_key("config") {
-            (feed.heard_at, feed.error) = (Some(gate.now()), None);
-        } else {
-            let error = answer
-                .remove("error")
-                .and_then(|error| serde_json::from_value(error).ok());
-            feed.retry(
-                error.or(Some(ApiError::source_setup_failed(
-                    "the API of the origin does not answer",
-                ))),
-                gate,
-            );
+            starts += 1;
         }
     }
 
@@ -421,8 +434,54 @@ impl Feeds {
 }
 
 impl Stream {
+    /// Handles the answer to the creation of the consumer of a feed.
+    pub(super) async fn handle_feed_answer(&mut self, id: u64, message: Message<'_>) {
+        self.runtime.pace(1000 + self.feeds.feeds.len()).await;
+        let mut feeds = self.feeds.feeds.iter_mut();
+        let Some(feed) = feeds.find(|feed| feed.attempt == Some(id)) else {
+            return;
+        };
+        let mut answer =
+            serde_json::from_slice::<serde_json::Map<_, _>>(message.payload).unwrap_or_default();
+        if answer.contains_key("config") {
+            feed.heard_at = Some(self.runtime.now());
+            feed.error
+                .take_if(|error| *error != ApiError::ORIGIN_SILENT);
+            let info: ConsumerInfo = serde_json::from_value(answer.into()).unwrap_or_default();
+            let passed = info.delivered.stream_seq.min(SEQUENCE_MAX / 2);
+            if feed.position > 0 {
+                feed.origin_seen = feed.origin_seen.max(info.created.0);
+            } else if feed.is_mirror && passed > 0 && !self.config.sealed {
+                // A new mirror has the last sequence of its origin even if that has no messages.
+                feed.origin_seen = info.created.0;
+                if self.check_changeable().is_ok() {
+                    self.store.skip_to(passed, 0);
+                    self.demand_journal();
+                }
+            }
+            return;
+        }
+        let error = answer
+            .remove("error")
+            .and_then(|error| serde_json::from_value(error).ok())
+            .unwrap_or(ApiError::source_setup_failed(
+                "the API of the origin does not answer",
+            ));
+        if error == ApiError::ORIGIN_CREATED_ANEW && !feed.is_mirror {
+            feed.stop(&self.gate);
+            feed.position = 0;
+            feed.origin_seen = 0;
+            feed.consumer.clear();
+            // The next request waits until the journal has the new position.
+            self.demand_journal();
+        } else {
+            feed.retry(Some(error), &self.gate);
+        }
+    }
+
     /// Handles a message from the consumer of a feed.
     pub(super) async fn copy(&mut self, id: u64, message: Message<'_>) -> Result<(), Fault> {
+        self.runtime.pace(self.feeds.feeds.len()).await;
         let Some(place) = self
             .feeds
             .feeds
@@ -441,6 +500,9 @@ impl Stream {
             std::mem::take(&mut self.header_buffer),
         );
         let feed = &self.feeds.feeds[place];
+        self.runtime
+            .pace(feed.transforms.len() * (2 + message.subject.len() / 8))
+            .await;
         let is_renamed = feed
             .transforms
             .iter()
@@ -477,14 +539,20 @@ impl Stream {
             return result;
         }
         (feed.position, feed.retry_delay) = (sequence, 0);
-        if feed.is_acknowledging {
-            wire::publish(self.gate.events(), message.reply, b"");
+        let is_first = feed.origin_seen == 0 && !feed.is_mirror;
+        feed.origin_seen = feed.origin_seen.max(time);
+        if is_first {
+            self.demand_journal();
         }
         Ok(())
     }
 
     async fn store_copy(&mut self, mut record: Record<'_>) -> Result<(), Failure> {
         self.check_accepting()?;
+        if record.sequence <= self.store.last() {
+            // A purge has moved the mirror beyond this message.
+            return Ok(());
+        }
         self.check_size(&record)?;
         let directives = Directives::parse(record.headers);
         if self.config.mirror.is_none()

@@ -93,6 +93,24 @@ impl Stream {
         Ok(None)
     }
 
+    /// Publishes a direct get again if it is for an origin that has appeared in the same account,
+    /// and leaves further ones to that stream. Returns whether it has done so.
+    pub(super) fn pass_to_origin(&mut self, message: Message) -> bool {
+        let name = message.subject.split(|byte| *byte == b'.').nth(4);
+        let is_for_origin = self.config.mirror.as_ref().is_some_and(|mirror| {
+            mirror.external.is_none()
+                && mirror.name != self.config.name
+                && name == Some(mirror.name.as_bytes())
+                && self.account.streams().contains_key(&mirror.name)
+        });
+        if is_for_origin {
+            self.subscriptions
+                .update(Some(&self.config), &mut self.gate);
+            message.publish(self.gate.events());
+        }
+        is_for_origin
+    }
+
     pub(super) async fn direct_get(&mut self, message: Message<'_>) -> Result<(), Fault> {
         self.await_room().await;
         let (reply, subject) = (

@@ -7,7 +7,7 @@ use super::retention::Cause;
 use crate::api::{self, GoDuration, MILLISECOND, SECOND, StreamConfig, Ttl};
 use crate::directives::Directives;
 use crate::filter::Filter;
-use crate::format::{Entry, Record};
+use crate::format::{Entry, Flags, Record};
 use crate::interface::Nanos;
 use crate::runtime::NEVER;
 use crate::store::Fault;
@@ -71,6 +71,9 @@ impl Lifetimes {
             .ok()
             .filter(|_| is_schedule)
             .unwrap_or(NEVER);
+        if ttl.is_none() && fires_at == NEVER {
+            return;
+        }
         self.timed.insert(
             record.sequence,
             Timed {
@@ -87,6 +90,20 @@ impl Lifetimes {
         if let Some(timed) = self.timed.remove(&sequence) {
             self.queue
                 .remove(&(timed.expires_at.min(timed.fires_at), sequence));
+        }
+    }
+
+    pub(super) fn has_timed_messages(&self) -> bool {
+        !self.timed.is_empty()
+    }
+
+    /// Makes a schedule an ordinary message, because a later one has its subject.
+    pub(super) fn cancel_schedule(&mut self, sequence: u64) {
+        if let Some(timed) = self.timed.get_mut(&sequence) {
+            self.queue
+                .remove(&(timed.expires_at.min(timed.fires_at), sequence));
+            timed.fires_at = NEVER;
+            self.queue.insert((timed.expires_at, sequence));
         }
     }
 
@@ -114,6 +131,26 @@ impl Stream {
         Ok(())
     }
 
+    /// Notes the lifetimes of the stored messages, because `allow_msg_ttl` has been turned on.
+    pub(super) async fn apply_stored_lifetimes(&mut self) -> Result<(), Fault> {
+        let mut from = 0;
+        let last = self.store.last();
+        let is_timed = |entry: &Entry, _: &_| entry.flags.has(Flags::TIMED);
+        while let Some(entry) = self.store.scan(from..=last, 1, is_timed).await? {
+            from = entry.sequence + 1;
+            match self.store.read(&entry).await {
+                Ok(_) if self.lifetimes.timed.contains_key(&entry.sequence) => {}
+                Ok(record) => {
+                    self.lifetimes
+                        .add(&record, &Directives::parse(record.headers), &self.config)
+                }
+                Err(fault) => self.lose(fault).await?,
+            }
+            self.runtime.pace(50 + entry.length as usize / 32).await;
+        }
+        Ok(())
+    }
+
     /// Removes the expired messages, and stores the scheduled ones that are due.
     pub(super) async fn expire(&mut self) -> Result<(), Fault> {
         let (now, max_age) = (self.runtime.now(), self.config.max_age);
@@ -132,6 +169,12 @@ impl Stream {
             match self.store.entry(sequence).await? {
                 Some(entry) if self.lifetimes.timed[&sequence].fires_at != time => {
                     self.remove_expired(&entry, Cause::Single).await?
+                }
+                // Recovery and imports do not repeat the cancellation.
+                Some(entry) if self.store.subjects().get(entry.subject).count > 1 => {
+                    self.lifetimes.cancel_schedule(sequence);
+                    self.runtime.pace(20).await;
+                    continue;
                 }
                 Some(entry) if self.check_accepting().is_ok() => self.fire(&entry).await?,
                 Some(_) => break,

@@ -311,7 +311,9 @@ impl Stream {
                 }
                 Item::Command(command) => Box::pin(self.obey(*command)).await,
                 Item::Message(route, message) => {
-                    self.runtime.pace(20 + message.payload.len() / 32).await;
+                    self.runtime
+                        .pace(20 + message.payload.len() / 32 + message.headers.len() / 4)
+                        .await;
                     self.receive(route, message).await
                 }
             };
@@ -342,19 +344,18 @@ impl Stream {
             Purpose::Publish => return self.publish(message).await,
             _ if self.has_ended() || self.is_offline() => {}
             Purpose::Acknowledgement => return self.acknowledge(route.id, message).await,
+            Purpose::DirectGet if self.config.mirror_direct && self.pass_to_origin(message) => {}
             Purpose::DirectGet => return self.direct_get(message).await,
             Purpose::Pull => Box::pin(self.pull(route.id, message)).await,
-            Purpose::FlowControl => {
-                if let Some(consumer) = self.consumers.wake(route.id) {
-                    consumer.confirm_flow(message.subject, &self.gate);
-                }
-            }
+            Purpose::FlowControl => return Box::pin(self.confirm_flow(route.id, message)).await,
             Purpose::Feed => return self.copy(route.id, message).await,
             Purpose::FeedAnswer => {
-                self.feeds.handle_answer(route.id, message, &mut self.gate);
+                Box::pin(self.handle_feed_answer(route.id, message)).await;
                 // The origin may have come or gone, and with it its direct gets.
-                self.subscriptions
-                    .update(Some(&self.config), &mut self.gate);
+                if self.config.mirror_direct && self.config.mirror.is_some() {
+                    self.subscriptions
+                        .update(Some(&self.config), &mut self.gate);
+                }
             }
             Purpose::Snapshot => self.confirm_chunk(route.id, message),
             Purpose::Restore => Box::pin(self.receive_chunk(message)).await,
@@ -422,9 +423,8 @@ impl Stream {
             self.interest_check_at = NEVER;
             Box::pin(self.remove_unneeded()).await?;
         }
-        if self.feeds.run_timers(self.store.last(), &mut self.gate) {
-            self.demand_journal();
-        }
+        self.feeds
+            .run_timers(self.store.last(), self.store.last_time(), &mut self.gate);
         self.consumers.wake_waiting(now);
         loop {
             let (consumers, mut context) = self.with_consumers();

@@ -12,6 +12,9 @@ use crate::format::{Entry, Flags, Record};
 use crate::store::Fault;
 use crate::wire::{self, Headers, Message};
 
+/// End of the reply subject of a message in a fast batch.
+const FAST_BATCH_END: &[u8] = b".$FI";
+
 /// What has become of an accepted message.
 enum Accepted {
     Stored(u64),
@@ -35,7 +38,11 @@ impl Stream {
             message.headers,
             message.payload,
         );
-        let result = self.accept(record, &mut headers).await;
+        let result = if message.reply.ends_with(FAST_BATCH_END) {
+            Err(ApiError::FAST_BATCH_DISABLED.into())
+        } else {
+            self.accept(record, &mut headers).await
+        };
         (self.subject_buffer, self.header_buffer) = (subject, headers);
         match result {
             Ok(Accepted::Stored(sequence)) => self.gate.acknowledge(reply, sequence, false),
@@ -226,6 +233,7 @@ impl Stream {
                 ttl != Ttl::Unset && !config.allow_msg_ttl,
                 ApiError::TTL_DISABLED,
             )?;
+            self.runtime.pace(2 * config.subjects.len()).await;
             let is_own = config
                 .subjects
                 .iter()
@@ -347,6 +355,7 @@ impl Stream {
         if self.lacks_interest(record.subject) {
             self.store.skip_to(record.sequence, record.time);
             self.demand_journal();
+            self.runtime.pace(self.consumers.search_work()).await;
             self.remember(Record {
                 flags: Flags::ID.when(record.flags.has(Flags::ID)),
                 ..record
@@ -357,8 +366,8 @@ impl Stream {
             self.publish_again(&record).await?;
         }
         let entry = self.store.append(record);
-        let consumers = self.consumers.note_added(record.sequence, record.subject);
-        self.runtime.pace(2 * consumers).await;
+        let work = self.consumers.note_added(record.sequence, record.subject);
+        self.runtime.pace(work).await;
         self.apply_rules(&entry, record).await
     }
 
@@ -369,6 +378,13 @@ impl Stream {
         record: Record<'_>,
     ) -> Result<(), Fault> {
         self.remember(record);
+        if self.config.allow_msg_schedules && self.lifetimes.has_timed_messages() {
+            // A schedule is a rollup, so it is the oldest message of its subject.
+            let oldest = Box::pin(self.store.first_of(entry.subject)).await?;
+            if oldest.sequence != entry.sequence {
+                self.lifetimes.cancel_schedule(oldest.sequence);
+            }
+        }
         // A marker or a scheduled message takes the place of its cause, and displaces no other.
         if record.flags.has(Flags::REMOVES) && Directives::parse(record.headers).is_successor() {
             self.roll_up(record).await?;

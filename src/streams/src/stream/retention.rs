@@ -2,7 +2,7 @@
 
 use super::lifetimes::Lifetimes;
 use super::{Failure, Stream, refuse_if};
-use crate::api::{ApiError, DeleteRequest, Discard, PurgeRequest, Retention};
+use crate::api::{ApiError, DeleteRequest, Discard, PurgeRequest, Retention, Storage};
 use crate::filter::Filter;
 use crate::format::{Entry, Flags};
 use crate::store::{Fault, SubjectId};
@@ -24,7 +24,7 @@ impl Stream {
     /// Removes the message that the last search of the store has returned.
     pub(super) async fn remove(&mut self, entry: &Entry, cause: Cause) {
         let gate = matches!(cause, Cause::Limit | Cause::Single).then_some(&mut self.gate);
-        let consumers = self.consumers.note_removed(
+        let work = self.consumers.note_removed(
             entry.sequence,
             self.store.subjects().name(entry.subject),
             gate,
@@ -36,7 +36,7 @@ impl Stream {
         if matches!(cause, Cause::Finished | Cause::Single) {
             self.committer.note_unrepeatable_removal();
         }
-        self.runtime.pace(8 + 2 * consumers).await;
+        self.runtime.pace(8 + work).await;
     }
 
     pub(super) async fn enforce_subject_limit(&mut self, id: SubjectId) -> Result<(), Fault> {
@@ -89,35 +89,35 @@ impl Stream {
     pub(super) async fn remove_done(&mut self) -> Result<(), Fault> {
         for place in 0..self.done.len() {
             if let Some(entry) = self.store.entry(self.done[place]).await?
-                && (self.config.retention == Retention::WorkQueue
-                    || !self
-                        .consumers
-                        .is_needed(entry.sequence, self.store.subjects().name(entry.subject)))
+                && self.consumers.release(
+                    entry.sequence,
+                    self.store.subjects().name(entry.subject),
+                    self.config.retention,
+                )
             {
                 self.remove(&entry, Cause::Finished).await;
             }
+            self.runtime.pace(self.consumers.search_work()).await;
         }
         self.done.clear();
         Ok(())
     }
 
-    /// Removes all messages that no consumer needs from a stream with interest retention.
+    /// Removes the messages that only consumers that are gone have needed.
     pub(super) async fn remove_unneeded(&mut self) -> Result<(), Fault> {
-        let (mut from, last, work) = (0, self.store.last(), 4 + self.consumers.count());
+        let mut from = 0;
         while self.config.retention == Retention::Interest
-            && let Some(entry) = self
-                .store
-                .scan(from..=last, work, |entry, subjects| {
-                    !self
-                        .consumers
-                        .is_needed(entry.sequence, subjects.name(entry.subject))
-                })
-                .await?
+            && let Some(entry) = self.store.next(from, &Filter::default()).await?
         {
-            self.remove(&entry, Cause::Finished).await;
+            let subject = self.store.subjects().name(entry.subject);
+            if !self.consumers.is_needed(entry.sequence, subject) {
+                self.remove(&entry, Cause::Finished).await;
+            }
+            self.runtime.pace(self.consumers.search_work()).await;
             from = entry.sequence + 1;
         }
-        Ok(())
+        self.done.extend(self.consumers.take_held_jobs());
+        self.remove_done().await
     }
 
     /// Removes the `most` oldest matching messages below the sequence `end`.
@@ -180,13 +180,19 @@ impl Stream {
             self.remove_matching(&filter, end, most, Cause::Finished)
                 .await?;
         }
-        if filter.is_everything() {
-            let first = self.store.first().await?;
-            self.consumers.note_purge(
-                first.map_or(self.store.last(), |first| first.sequence - 1),
+        let first = self.store.first().await?;
+        let first_matching = self.store.next(0, &filter).await?;
+        let [all, matching] = [first, first_matching]
+            .map(|first| first.map_or(self.store.last(), |first| first.sequence - 1));
+        self.consumers
+            .note_purge(
+                &request.filter,
+                all,
+                matching,
                 first.is_none(),
-            );
-        }
+                &self.runtime,
+            )
+            .await;
         self.store.reclaim();
         self.demand_journal();
         Ok(before - self.store.messages())
@@ -203,15 +209,13 @@ impl Stream {
             self.await_disk().await;
         }
         self.check_changeable()?;
-        refuse_if(
-            request.seq > self.store.last(),
-            ApiError::delete_failed("stream store EOF"),
-        )?;
-        let entry = self
-            .store
-            .entry(request.seq)
-            .await?
-            .ok_or_else(|| ApiError::sequence_not_found(request.seq))?;
+        let Some(entry) = self.store.entry(request.seq).await? else {
+            return Err(Failure::Refused(match self.config.storage {
+                Storage::Memory => ApiError::sequence_not_found(request.seq),
+                _ if request.seq > self.store.last() => ApiError::delete_failed("stream store EOF"),
+                _ => ApiError::delete_failed("no message found"),
+            }));
+        };
         self.remove(&entry, Cause::Single).await;
         if !request.no_erase {
             self.store.erase(&entry);

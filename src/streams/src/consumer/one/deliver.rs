@@ -1,7 +1,7 @@
 //! Delivering the messages of a consumer.
 
 use super::{Consumer, Context, Mode};
-use crate::api::{AckPolicy, MILLISECOND, ReplayPolicy};
+use crate::api::{AckPolicy, ConsumerEvent, MILLISECOND, PriorityPolicy, ReplayPolicy};
 use crate::format::{Entry, Record};
 use crate::gate::Gate;
 use crate::interface::Nanos;
@@ -51,6 +51,10 @@ impl Consumer {
             Mode::Push(_) => {}
         }
         let pause_end = Some(self.config().pause_end()).filter(|end| *end > now);
+        if std::mem::replace(&mut self.is_paused, pause_end.is_some()) && pause_end.is_none() {
+            let event = ConsumerEvent::Pause(self.config().pause_end());
+            context.gate.advise_of(&self.config().name, event);
+        }
         let stop = if pause_end.is_some() {
             Ok(Stop::Finished)
         } else {
@@ -103,9 +107,18 @@ impl Consumer {
             self.outlet.reveal(context.store.last(), context.gate);
         }
         let mut room = self.outlet.room(context.gate);
+        // A priority policy looks at all waiting requests for each message.
+        let has_policy = self.config().priority_policy != PriorityPolicy::None;
+        let work = 20 + if has_policy { self.receiver_count() } else { 0 };
         while self.is_in_use() {
             let limit = self.config().max_ack_pending;
             let (entry, deliveries) = match self.ledger.next_queued() {
+                // An update has lowered the limit since the message was queued.
+                Some((sequence, deliveries)) if deliveries >= self.config().max_deliver as u64 => {
+                    self.retry(sequence, context);
+                    context.gate.runtime().pace(300).await;
+                    continue;
+                }
                 Some((sequence, deliveries)) => {
                     (context.store.entry(sequence).await?, deliveries + 1)
                 }
@@ -129,7 +142,7 @@ impl Consumer {
             context
                 .gate
                 .runtime()
-                .pace(20 + entry.length as usize / 32)
+                .pace(work + entry.length as usize / 32)
                 .await;
         }
         Ok(Stop::Finished)
@@ -140,7 +153,9 @@ impl Consumer {
     fn obstacle(&mut self, entry: &Entry, context: &Context) -> Option<Stop> {
         let config = &self.definition.config;
         let (interest, mut allowed_at) = match &mut self.mode {
-            Mode::Push(push) if push.is_open() => (push.interest(), push.allowed_at(config)),
+            Mode::Push(push) if push.is_open() => {
+                (push.interest(), push.allowed_at(config, context.stream))
+            }
             Mode::Push(_) => return Some(Stop::Waiting),
             Mode::Pull(pulls) => {
                 if !pulls.choose(
@@ -154,12 +169,13 @@ impl Consumer {
             }
         };
         if config.replay_policy == ReplayPolicy::Original
-            && self.delivered_at != 0
-            && entry.sequence <= self.replay_until
+            && let Some((replayed_at, stored_at)) = self.replayed
+            && (self.ledger.position().stream_sequence + 1..=self.replay_until)
+                .contains(&entry.sequence)
         {
-            let gap = entry.time.saturating_sub(self.delivered_time);
+            let gap = entry.time.saturating_sub(stored_at);
             allowed_at = allowed_at.max(if gap > MILLISECOND {
-                self.delivered_at.saturating_add(gap)
+                replayed_at.saturating_add(gap)
             } else {
                 0
             });
@@ -232,12 +248,13 @@ impl Consumer {
             }
         }
         let due = (config.ack_policy != AckPolicy::None)
-            .then(|| now.saturating_add(self.wait(deliveries).max(1)));
+            .then(|| now.saturating_add(self.wait(deliveries).max(MILLISECOND)));
         self.ledger.deliver(record.sequence, due);
         if deliveries == 1 {
             self.cursor.advance();
+            self.replayed = Some((now, record.time));
         }
-        (self.delivered_at, self.delivered_time) = (now, record.time);
+        self.delivered_at = now;
         self.outlet.buffer().len() - start
     }
 
