@@ -226,7 +226,8 @@ impl Changes {
     }
 
     fn compare_accounts(&mut self, old: &AccountsSpec, new: &AccountsSpec) {
-        self.refuse("system_account", &set(&old.system), &set(&new.system));
+        let system = |it: &AccountsSpec| it.system.clone().filter(|_| !it.is_system_hidden);
+        self.refuse("system_account", &set(&system(old)), &set(&system(new)));
         self.secret("accounts", &old.accounts, &new.accounts);
         let domain = |accounts: &AccountsSpec| set(&accounts.jetstream_domain);
         self.value("jetstream domain", &domain(old), &domain(new));

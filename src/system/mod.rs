@@ -67,9 +67,11 @@ impl System {
     /// Returns an error if the process runs out of threads or file descriptors.
     pub fn start(pages: &Arc<Pages>, shards: &[Handle<Control>]) -> io::Result<System> {
         let config = pages.config();
-        let (Some(first), Some(last), Some(_)) =
-            (shards.first(), shards.last(), config.accounts.system())
-        else {
+        let (Some(first), Some(last), true) = (
+            shards.first(),
+            shards.last(),
+            config.accounts.has_system_services(),
+        ) else {
             return Ok(System {
                 shared: None,
                 reloads: never(),

@@ -111,6 +111,7 @@ impl AccountsDraft {
         let spec = AccountsSpec {
             accounts: self.specs,
             system: system.or_else(|| has_default_system.then(|| DEFAULT_SYSTEM_ACCOUNT.into())),
+            is_system_hidden: false,
             cluster: None,
             stores_streams: false,
             jetstream_domain,

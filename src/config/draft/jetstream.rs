@@ -49,8 +49,11 @@ impl JetStreamDraft {
             ));
         } else if !self.is_encrypted {
             // The requests of all accounts reach the streams through the system account.
-            let system = &mut Arc::make_mut(&mut options.accounts).system;
-            system.get_or_insert_with(|| DEFAULT_SYSTEM_ACCOUNT.into());
+            let accounts = Arc::make_mut(&mut options.accounts);
+            if accounts.system.is_none() {
+                accounts.system = Some(DEFAULT_SYSTEM_ACCOUNT.into());
+                accounts.is_system_hidden = true;
+            }
             options.jetstream = Some(self.options);
         }
     }

@@ -42,7 +42,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         tests: &[
             reads("jetstream: enabled", |o| o.jetstream.is_some()),
             reads("jetstream {}; no_sys_acc: true", |o| {
-                o.accounts.system.is_some()
+                o.accounts.system.is_some() && o.accounts.is_system_hidden
             }),
             reads("jetstream {}; cluster { port: 1 }", |o| {
                 o.jetstream.is_none()

@@ -30,10 +30,15 @@ pub(super) enum Role {
 
 /// Service imports from the system account. One instance serves all accounts.
 #[derive(Debug)]
-pub(super) struct BuiltInImports([Arc<ServiceImport>; 5]);
+pub(super) struct BuiltInImports {
+    /// The requests to `$SYS`, and then the API of JetStream.
+    all: [Arc<ServiceImport>; 5],
+    /// Whether only the API is imported.
+    is_system_hidden: bool,
+}
 
 impl BuiltInImports {
-    pub(super) fn new(system: AccountId) -> Self {
+    pub(super) fn new(system: AccountId, is_system_hidden: bool) -> Self {
         let import = |local, target| ServiceImport::built_in(system, local, target);
         let ping = |local, request| {
             import(local, Target::AroundName("$SYS.REQ.ACCOUNT.", request)).answered_by_all()
@@ -46,15 +51,24 @@ impl BuiltInImports {
             ping("$SYS.REQ.ACCOUNT.PING.STATZ", ".STATZ"),
             import("$JS.API.>", Target::Renamed(Transform::identity())),
         ];
-        Self(imports.map(Arc::new))
+        BuiltInImports {
+            all: imports.map(Arc::new),
+            is_system_hidden,
+        }
+    }
+
+    pub(super) fn is_system_hidden(&self) -> bool {
+        self.is_system_hidden
     }
 
     /// Returns the imports of the accounts with this role.
     pub(super) fn of(&self, role: Role) -> &[Arc<ServiceImport>] {
-        match role {
-            Role::System => &self.0[..1],
-            Role::Plain => &self.0[..4],
-            Role::Refused | Role::JetStream => &self.0,
+        match (role, self.is_system_hidden) {
+            (Role::System, false) => &self.all[..1],
+            (Role::Plain, false) => &self.all[..4],
+            (Role::Refused | Role::JetStream, false) => &self.all,
+            (Role::Refused | Role::JetStream, true) => &self.all[4..],
+            (Role::System | Role::Plain, true) => &[],
         }
     }
 
@@ -64,14 +78,14 @@ impl BuiltInImports {
             return self.of(role).iter().find(|i| i.local_pattern() == subject);
         };
         let is_exempt = NOT_IMPORTED.iter().any(|start| request.starts_with(start));
-        self.of(role).get(4).filter(|_| !is_exempt)
+        (matches!(role, Role::Refused | Role::JetStream) && !is_exempt).then_some(&self.all[4])
     }
 
     /// Returns the import of the JetStream API if `subject` belongs to that, without exceptions.
     pub(super) fn find_api(&self, subject: &[u8]) -> Option<&Arc<ServiceImport>> {
         subject
             .starts_with(JETSTREAM_API.as_bytes())
-            .then_some(&self.0[4])
+            .then_some(&self.all[4])
     }
 }
 

@@ -14,6 +14,9 @@ pub struct AccountsSpec {
     pub accounts: Vec<AccountSpec>,
     /// Name of the system account. Only `$SYS` need not be listed in `accounts`.
     pub system: Option<Arc<str>>,
+    /// Whether the system account exists only to take the requests to the streams. The other
+    /// accounts then import nothing else from it.
+    pub is_system_hidden: bool,
     /// Name of the server's cluster, which is empty if none is configured. `None` if the server
     /// has no port for routes.
     pub cluster: Option<String>,

@@ -59,12 +59,13 @@ impl Accounts {
     ) -> Result<Self, Vec<AccountError>> {
         let is_configured = spec.accounts.iter().any(|a| *a.name != *DEFAULT_ACCOUNT);
         let (system, stores_streams) = (spec.system.clone(), spec.stores_streams);
+        let is_system_hidden = spec.is_system_hidden;
         let by_id = compile(spec, &mut names)?;
         let system = system.and_then(|name| names.id(name.as_bytes()));
         Ok(Accounts {
             by_id,
             names,
-            system: system.map(|id| (id, BuiltInImports::new(id))),
+            system: system.map(|id| (id, BuiltInImports::new(id, is_system_hidden))),
             is_configured,
             stores_streams,
             reply_prefix,
@@ -85,6 +86,11 @@ impl Accounts {
     /// Returns the system account.
     pub fn system(&self) -> Option<&Arc<Account>> {
         self.get(self.system.as_ref()?.0)
+    }
+
+    /// Returns whether there is a system account that answers requests and publishes events.
+    pub fn has_system_services(&self) -> bool {
+        (self.system.as_ref()).is_some_and(|(_, imports)| !imports.is_system_hidden())
     }
 
     /// Returns all accounts in the order of their numbers.

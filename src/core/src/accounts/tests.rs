@@ -177,6 +177,7 @@ fn only_accounts_with_jetstream_import_its_api() {
         compile(AccountsSpec {
             accounts: accounts.to_vec(),
             system: Some("$SYS".into()),
+            is_system_hidden: false,
             cluster: cluster.map(str::to_owned),
             stores_streams: false,
             jetstream_domain: Some("hub".into()),
