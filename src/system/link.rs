@@ -4,6 +4,7 @@ use std::io::{self, BufRead, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
+use gnatsd_core::proto::{Malformed, ServerLine};
 use gnatsd_shards::Handle;
 
 use crate::published::Published;
@@ -118,44 +119,36 @@ pub(super) enum Incoming {
     Pong,
 }
 
-/// Reads the next message or PONG, and skips other lines.
+/// Reads the next message or PONG. The refusal of an operation is ignored.
 ///
 /// # Errors
-/// Returns an error if the connection has ended.
+/// Returns an error if the connection has ended, or if its input is malformed. It must then be
+/// replaced.
 pub(super) fn read(input: &mut impl BufRead) -> io::Result<Incoming> {
-    let mut line = Vec::new();
-    loop {
-        line.clear();
-        if input.read_until(b'\n', &mut line)? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+    let mut text = Vec::new();
+    let line = loop {
+        text.clear();
+        input.read_until(b'\n', &mut text)?;
+        match ServerLine::parse(&text) {
+            Ok(Some((ServerLine::Message(line), _))) => break line,
+            Ok(Some((ServerLine::Pong, _))) => return Ok(Incoming::Pong),
+            Ok(Some((ServerLine::Error, _))) => {}
+            Ok(None) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Err(Malformed) => return Err(io::ErrorKind::InvalidData.into()),
         }
-        let words = line.trim_ascii_end().split(|b| matches!(b, b' ' | b'\t'));
-        let words: Vec<&[u8]> = words.filter(|word| !word.is_empty()).collect();
-        let (subject, reply, header_size, size) = match words[..] {
-            [b"PONG"] => return Ok(Incoming::Pong),
-            [b"MSG", subject, _, ref reply @ .., size] => (subject, reply, &b"0"[..], size),
-            [b"HMSG", subject, _, ref reply @ .., header_size, size] => {
-                (subject, reply, header_size, size)
-            }
-            _ => continue,
-        };
-        let header_size = number(header_size)?;
-        let payload_size = number(size)?.saturating_sub(header_size);
-        let headers = read_end(input, header_size)?;
-        let payload = read_end(input, payload_size)?;
-        read_end(input, b"\r\n".len())?;
-        return Ok(Incoming::Message(Message {
-            subject: subject.to_vec(),
-            reply: reply.concat(),
-            headers,
-            payload: (payload.len() == payload_size).then_some(payload),
-        }));
+    };
+    let payload_size = line.size - line.header_size;
+    let headers = read_end(input, line.header_size)?;
+    let payload = read_end(input, payload_size)?;
+    if read_end(input, 2)? != b"\r\n" {
+        return Err(io::ErrorKind::InvalidData.into());
     }
-}
-
-fn number(text: &[u8]) -> io::Result<usize> {
-    let number = str::from_utf8(text).ok().and_then(|text| text.parse().ok());
-    number.ok_or_else(|| io::ErrorKind::InvalidData.into())
+    Ok(Incoming::Message(Message {
+        subject: line.subject.to_vec(),
+        reply: line.reply.to_vec(),
+        headers,
+        payload: (payload.len() == payload_size).then_some(payload),
+    }))
 }
 
 /// Reads `len` bytes, and returns at most the last [`BODY_BYTES_MAX`] of them.
@@ -179,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_read_and_other_lines_are_skipped() {
+    fn messages_are_read_and_refusals_are_ignored() {
         let mut input: &[u8] = b"-ERR 'x y'\r\nMSG a 1 6\r\nPONG\r\n\r\nPONG\r\n\
             HMSG b 2 r 24 26\r\nNATS/1.0\r\nK: 1\r\nK: 2\r\n\r\n{}\r\nMSG c 3 5\r\nab";
         let first = message(&mut input);
@@ -196,6 +189,15 @@ mod tests {
             (b"r".into(), b"{}".into())
         );
         assert!(read(&mut input).is_err());
+    }
+
+    #[test]
+    fn malformed_input_is_never_skipped() {
+        for start in ["MSG a 1 x\r\n", "MSG a 1 1\r\nabc", "HMSG a 1 2 1\r\n"] {
+            let input = format!("{start}PONG\r\n");
+            let error = read(&mut input.as_bytes()).unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{start:?}");
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! It never waits for a shard, so little data piles up in the engine. It applies the events of
 //! other servers at once, and queues the requests.
 
-use std::io::BufReader;
+use std::io::{BufReader, ErrorKind};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -50,11 +50,15 @@ impl Listener {
         loop {
             let stream = self.shared.link.stream();
             let mut input = BufReader::with_capacity(READ_BYTES, &*stream);
-            while let Ok(incoming) = link::read(&mut input) {
-                match incoming {
-                    Incoming::Message(message) => self.handle(message),
-                    Incoming::Pong => drop(self.pongs.try_send(())),
+            let error = loop {
+                match link::read(&mut input) {
+                    Ok(Incoming::Message(message)) => self.handle(message),
+                    Ok(Incoming::Pong) => drop(self.pongs.try_send(())),
+                    Err(error) => break error,
                 }
+            };
+            if error.kind() == ErrorKind::InvalidData {
+                log::error!("The client of the system account reconnects after malformed input");
             }
             // The engine must see the end, too, or two internal clients would get each request.
             let _ = stream.shutdown(std::net::Shutdown::Both);

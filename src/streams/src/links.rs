@@ -115,6 +115,8 @@ struct State {
     waiting_for_room: BTreeSet<TaskId>,
     waiting_for_pongs: Vec<(Vec<Ping>, LinkId, Vec<u8>)>,
     questions: IdMap<u64, (TaskId, PendingAnswer)>,
+    /// The links on which each task has subscribed.
+    subscribers: IdMap<TaskId, Vec<LinkId>>,
 }
 
 /// All links.
@@ -272,11 +274,34 @@ impl Links {
     }
 
     pub(crate) fn subscribe(&self, link: LinkId, subject: &str, queue: &str, route: Route) {
+        if wire::has_separator(subject.as_bytes()) || wire::has_separator(queue.as_bytes()) {
+            return;
+        }
+        self.add_subscriber(route.task, link);
         let blank = if queue.is_empty() { "" } else { " " };
         self.send(
             link,
             format!("SUB {subject}{blank}{queue} {}\r\n", route.sid()).into(),
         );
+    }
+
+    fn add_subscriber(&self, task: TaskId, link: LinkId) {
+        let state = &mut *self.state.borrow_mut();
+        let own = state.subscribers.entry(task).or_default();
+        own.retain(|other| *other != link && state.links.contains_key(other));
+        own.push(link);
+    }
+
+    /// Returns whether a task has ever subscribed on an open link. Returns `None` if it has no
+    /// subscriptions at all.
+    #[inline]
+    pub(crate) fn has_subscribed(&self, task: TaskId, link: LinkId) -> Option<bool> {
+        Some(self.state.borrow().subscribers.get(&task)?.contains(&link))
+    }
+
+    /// Forgets the subscriptions of a task that has ended.
+    pub(crate) fn forget_subscriber(&self, task: TaskId) {
+        self.state.borrow_mut().subscribers.remove(&task);
     }
 
     pub(crate) fn unsubscribe(&self, link: LinkId, route: Route) {

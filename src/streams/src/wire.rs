@@ -1,5 +1,6 @@
 //! The client's side of the NATS protocol, which links speak.
 
+use gnatsd_core::proto::{Malformed, ServerLine};
 use memchr::memchr;
 
 /// First line of a header block without a status.
@@ -20,8 +21,15 @@ pub(crate) enum Operation<'a> {
     /// A message with the id of its subscription.
     Message(&'a [u8], Message<'a>),
     Pong,
-    /// Any other line.
-    Other,
+}
+
+/// Reason why no operation can be read.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Unread {
+    /// The input must at least reach this length.
+    Incomplete(usize),
+    /// The server never writes this input. Nothing after it can be trusted.
+    Malformed,
 }
 
 /// Parses a decimal number.
@@ -51,72 +59,43 @@ pub(crate) fn put_number(out: &mut Vec<u8>, number: impl itoa::Integer) {
     }
 }
 
-/// Removes the last word of a line, and returns it as a number.
+/// Parses the operation at the start of `input`, and returns it with its length.
 #[inline]
-fn take_size(line: &mut &[u8]) -> Option<usize> {
-    let blank = line.iter().rposition(|byte| *byte == b' ')?;
-    let size = number(&line[blank + 1..])?;
-    *line = &line[..blank];
-    usize::try_from(size).ok()
+pub(crate) fn parse(input: &[u8]) -> Result<(Operation<'_>, usize), Unread> {
+    let (line, start) = match ServerLine::parse(input) {
+        Ok(Some((ServerLine::Message(line), start))) => (line, start),
+        Ok(Some((ServerLine::Pong, end))) => return Ok((Operation::Pong, end)),
+        Ok(None) => return Err(Unread::Incomplete(input.len() + 1)),
+        // A link gets no errors.
+        Ok(Some((ServerLine::Error, _))) | Err(Malformed) => return Err(Unread::Malformed),
+    };
+    let end = start + line.size + 2;
+    let body = input.get(start..end).ok_or(Unread::Incomplete(end))?;
+    let body = body.strip_suffix(b"\r\n").ok_or(Unread::Malformed)?;
+    let (headers, payload) = body.split_at(line.header_size);
+    let message = Message {
+        subject: line.subject,
+        reply: line.reply,
+        headers,
+        payload,
+    };
+    Ok((Operation::Message(line.sid, message), end))
 }
 
-/// Parses the operation at the start of `input`, and returns it with its length.
-///
-/// The error is a length that the input must at least reach.
+/// Returns whether a reader of a protocol line would split `text` into several words.
 #[inline]
-pub(crate) fn parse(input: &[u8]) -> Result<(Operation<'_>, usize), usize> {
-    let start = memchr(b'\n', input).ok_or(input.len() + 1)? + 1;
-    let line = &input[..start.saturating_sub(2)];
-    let fields = || {
-        let has_headers = line.starts_with(b"H");
-        let mut rest = line[usize::from(has_headers)..].strip_prefix(b"MSG ")?;
-        let size = take_size(&mut rest)?;
-        let header_size = if has_headers {
-            take_size(&mut rest)?.min(size)
-        } else {
-            0
-        };
-        let (subject, rest) = rest.split_at(memchr(b' ', rest)?);
-        let mut words = rest[1..].splitn(2, |byte| *byte == b' ');
-        Some((
-            subject,
-            words.next()?,
-            words.next().unwrap_or_default(),
-            header_size,
-            size,
-        ))
-    };
-    let Some((subject, sid, reply, header_size, size)) = fields() else {
-        return Ok((
-            if line == b"PONG" {
-                Operation::Pong
-            } else {
-                Operation::Other
-            },
-            start,
-        ));
-    };
-    let end = start + size + 2;
-    let (headers, payload) = input.get(start..end).ok_or(end)?[..size].split_at(header_size);
-    Ok((
-        Operation::Message(
-            sid,
-            Message {
-                subject,
-                reply,
-                headers,
-                payload,
-            },
-        ),
-        end,
-    ))
+pub(crate) fn has_separator(text: &[u8]) -> bool {
+    // The search for the smallest byte has no branch, and usually settles the question.
+    text.iter().fold(u8::MAX, |least, byte| least.min(*byte)) <= b' '
+        && text.iter().any(|byte| b" \t\r\n".contains(byte))
 }
 
 impl Message<'_> {
-    /// Appends the PUB or HPUB of the message. A message without a subject is dropped.
+    /// Appends the PUB or HPUB of the message. A message without a subject is dropped, and so is
+    /// one that the server would read as another message.
     #[inline]
     pub(crate) fn publish(&self, out: &mut Vec<u8>) {
-        if self.subject.is_empty() {
+        if self.subject.is_empty() || has_separator(self.subject) || has_separator(self.reply) {
             return;
         }
         out.reserve(
@@ -226,13 +205,21 @@ impl<'a> Headers<'a> {
         Self(buffer)
     }
 
-    /// Adds the field `Nats-<name>`, whose value `write` appends.
+    /// Adds the field `Nats-<name>`, whose value `write` appends. Line ends in it become blanks.
     #[inline]
     pub(crate) fn with(self, name: &str, write: impl FnOnce(&mut Vec<u8>)) -> Self {
         self.0.extend_from_slice(b"Nats-");
         self.0.extend_from_slice(name.as_bytes());
         self.0.extend_from_slice(b": ");
+        let start = self.0.len();
         write(self.0);
+        for byte in &mut self.0[start..] {
+            *byte = if matches!(*byte, b'\r' | b'\n') {
+                b' '
+            } else {
+                *byte
+            };
+        }
         self.0.extend_from_slice(b"\r\n");
         self
     }
@@ -291,7 +278,10 @@ mod tests {
     fn incomplete_operation_asks_for_more() {
         let input = b"HMSG a.b 7 inbox 12 14\r\nNATS/1.0\r\n\r\nhi\r\n";
         for length in 0..input.len() {
-            assert!((length + 1..=input.len()).contains(&parse(&input[..length]).unwrap_err()));
+            let Err(Unread::Incomplete(needed)) = parse(&input[..length]) else {
+                panic!("{length} bytes are not incomplete");
+            };
+            assert!((length + 1..=input.len()).contains(&needed));
         }
         let message = Message {
             subject: b"a.b",
@@ -303,6 +293,36 @@ mod tests {
             parse(input),
             Ok((Operation::Message(b"7", message), input.len()))
         );
+    }
+
+    #[test]
+    fn unreadable_input_is_not_skipped() {
+        for input in [
+            "MSG a 1 00000000000000000006\r\nPONG\r\n\r\n",
+            "MSG a 1 9999999999999999999\r\n",
+            "MSG a 1 1\r\nabPONG\r\n",
+            "+OK\r\nPONG\r\n",
+        ] {
+            assert_eq!(parse(input.as_bytes()), Err(Unread::Malformed), "{input:?}");
+        }
+    }
+
+    #[test]
+    fn subjects_and_values_add_no_word_or_line() {
+        let mut out = Vec::new();
+        for text in ["a b", "a\tb", "a\rb", "a 0\n"].map(str::as_bytes) {
+            publish(&mut out, text, b"");
+            let message = Message {
+                subject: b"a",
+                reply: text,
+                ..Message::default()
+            };
+            message.publish(&mut out);
+        }
+        publish(&mut out, b"a\0", b"");
+        assert_eq!(out, b"PUB a\0 0\r\n\r\n");
+        let headers = Headers::copy(&mut out, b"", &[]).text("A", "x\r\nB: c");
+        assert_eq!(headers.end(), b"NATS/1.0\r\nNats-A: x  B: c\r\n\r\n");
     }
 
     #[test]

@@ -175,7 +175,7 @@ const VALID_LINES: [(&str, &str); 25] = [
     ("PUB a 0\r\n\r\n", "MSG a 9 0\r\n\r\n"),
     (
         "PUB a 000000000000000000000000000002\r\nhi\r\n",
-        "MSG a 9 000000000000000000000000000002\r\nhi\r\n",
+        "MSG a 9 2\r\nhi\r\n",
     ),
     ("PUB a 4\r\n\r\n\r\n\r\n", "MSG a 9 4\r\n\r\n\r\n\r\n"),
     (

@@ -3,6 +3,7 @@
 //! It accepts verbs in upper and lower case, repeated blanks and tabs, and lines that end in LF
 //! without CR. It also reports all errors in control lines.
 
+use super::SIZE_DIGITS_MAX;
 use super::error::ParseError;
 use super::op::{Headers, Op};
 use super::parser::{
@@ -237,6 +238,7 @@ fn publish_line<'a>(
         ([subject, reply, size, _], 3) => (subject, Some(reply), size),
         _ => return Err(bad_arguments("processPub Parse Error", arg)),
     };
+    let size_text = without_padding(size_text);
     let Some(size) = parse_size(size_text) else {
         return Err(bad_arguments("processPub Bad or Missing Size", arg));
     };
@@ -263,6 +265,8 @@ fn header_publish_line<'a>(
         ([subject, reply, header, size], 4) => (subject, Some(reply), header, size),
         _ => return Err(bad_arguments("processHeaderPub Parse Error", arg)),
     };
+    let header_text = without_padding(header_text);
+    let size_text = without_padding(size_text);
     let Some(header_size) = parse_size(header_text) else {
         return Err(bad_arguments(
             "processHeaderPub Bad or Missing Header Size",
@@ -313,9 +317,19 @@ pub(super) fn is_canonical(line: &[u8], canonical_len: usize) -> bool {
             .any(|b| matches!(b, b'\t' | b'\r'))
 }
 
+/// Removes the leading zeros of a size that is too long for other readers. Its line is then not
+/// canonical, and is written anew for the receivers.
+pub(super) fn without_padding(size_text: &[u8]) -> &[u8] {
+    if size_text.len() <= SIZE_DIGITS_MAX {
+        return size_text;
+    }
+    let zeros = size_text.iter().take_while(|&&byte| byte == b'0').count();
+    &size_text[zeros.min(size_text.len() - 1)..]
+}
+
 /// Parses a decimal number, returning `None` if `text` is not one. Saturates at `u64::MAX`, which
 /// exceeds every limit.
-fn parse_size(text: &[u8]) -> Option<u64> {
+pub(super) fn parse_size(text: &[u8]) -> Option<u64> {
     if text.is_empty() {
         return None;
     }

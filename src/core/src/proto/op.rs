@@ -45,22 +45,22 @@ pub struct Publish<'a> {
     pub reply: Option<&'a [u8]>,
     /// Size of the message headers. `None` for messages published by `PUB`.
     pub headers: Option<Headers<'a>>,
-    /// The total size field (headers plus payload) exactly as the publisher sent it, including any
-    /// leading zeros.
+    /// The total size field (headers plus payload) as the publisher sent it. It has at most nine
+    /// digits, so it keeps its leading zeros only if they are few.
     pub size_text: &'a [u8],
     /// Headers and payload of the message, without the final CR LF.
     pub body: &'a [u8],
     /// Raw bytes following the subject, `[reply ][hdr ]size␍␊body␍␊`, which can be copied verbatim
     /// to subscribers.
     ///
-    /// `None` if the line contains tabs or extra spaces, or does not end in CRLF.
+    /// `None` if the line contains tabs, extra spaces or a padded size, or does not end in CRLF.
     pub tail: Option<&'a [u8]>,
 }
 
 /// Size of the header block in an `HPUB` operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Headers<'a> {
-    /// The header size field exactly as the publisher sent it.
+    /// The header size field, in the form of [`Publish::size_text`].
     pub size_text: &'a [u8],
     /// Size of the header block in bytes, at most the length of the body.
     pub len: usize,

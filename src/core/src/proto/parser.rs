@@ -18,12 +18,15 @@ use super::error::ParseError;
 use super::line;
 use super::op::{Headers, Op, Publish};
 
+/// Largest size of a message in bytes, whatever the limits are.
+const SIZE_MAX: u64 = 10_u64.pow(super::SIZE_DIGITS_MAX as u32) - 1;
+
 /// Limits that the protocol parser enforces for a connection.
 #[derive(Clone, Copy, Debug)]
 pub struct ParseLimits {
     /// Maximum length of the argument in a protocol line, in bytes.
     pub control_line_bytes_max: usize,
-    /// Maximum payload size in bytes. A negative value means no limit.
+    /// Maximum payload size in bytes. A negative value means the largest size with nine digits.
     pub payload_bytes_max: i64,
     /// Whether the connection may send messages with headers (`HPUB`).
     pub headers: bool,
@@ -90,10 +93,12 @@ pub(super) fn finish_publish<'a>(
     if header.arg_len > limits.control_line_bytes_max {
         return Err(ParseError::ControlLine);
     }
-    if limits.payload_bytes_max >= 0 && header.size > limits.payload_bytes_max.unsigned_abs() {
+    // A negative limit becomes a large number.
+    let max = limits.payload_bytes_max.cast_unsigned().min(SIZE_MAX);
+    if header.size > max {
         return Err(ParseError::Payload {
             size: header.size,
-            max: limits.payload_bytes_max,
+            max: max.cast_signed(),
         });
     }
     let body_at = arg_at + header.body_at;

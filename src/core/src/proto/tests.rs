@@ -280,8 +280,10 @@ fn payload_limit_and_terminator() {
         payload_bytes_max: -1,
         ..LIMITS
     };
-    let line = b"PUB a 18446744073709551621\r\n";
+    let line = b"PUB a 999999999\r\n";
     assert!(matches!(parse(line, &unlimited), Ok(Parsed::Body { .. })));
+    let error = parse(b"PUB a 1000000000\r\n", &unlimited).unwrap_err();
+    assert_eq!(error.wire_text(), Some("Maximum Payload Violation"));
     for bad in [
         &b"PUB a 2\r\nhello\r\n"[..],
         b"PUB a 2\r\nhix",

@@ -1,12 +1,17 @@
 //! Reading the links, and passing each message to its stream.
 
+use gnatsd_core::proto::Malformed;
+
 use super::Streams;
 use crate::api::{Advisory, ApiError, SECOND};
 use crate::interface::{LinkEvent, LinkId, Nanos};
 use crate::links::{Purpose, Route};
 use crate::runtime::NEVER;
 use crate::shared::Shared;
-use crate::wire::{self, Message, Operation};
+use crate::wire::{self, Message, Operation, Unread};
+
+/// Most bytes that are reserved for the rest of a message before they have arrived.
+const RESERVED_BYTES_MAX: usize = 1 << 20;
 
 /// Counts the input that was refused because too much was waiting, and logs it once in a second.
 #[derive(Default)]
@@ -78,14 +83,16 @@ impl Streams {
                     bytes,
                     is_overflow,
                 } if links.is_open(link) => {
-                    self.read(
-                        Arrival {
-                            link,
-                            is_pausable: links.is_pausable(link),
-                            is_overflow,
-                        },
-                        &bytes,
-                    );
+                    let arrival = Arrival {
+                        link,
+                        is_pausable: links.is_pausable(link),
+                        is_overflow,
+                    };
+                    if self.read(arrival, &bytes).is_err() {
+                        log::error!("JetStream replaces an internal client after malformed input");
+                        self.note_closed(link);
+                        has_more_room = true;
+                    }
                 }
                 LinkEvent::Received { .. } => {}
                 LinkEvent::Taken(link, bytes) => links.refund(link, bytes),
@@ -105,64 +112,84 @@ impl Streams {
         }
     }
 
-    fn read(&mut self, arrival: Arrival, mut bytes: &[u8]) {
+    /// Handles the next bytes of a link.
+    fn read(&mut self, arrival: Arrival, mut bytes: &[u8]) -> Result<(), Malformed> {
         let mut partial = self.partial.remove(&arrival.link).unwrap_or_default();
         while !partial.is_empty() {
             match wire::parse(&partial) {
                 Ok((operation, _)) => {
-                    self.handle_operation(arrival, operation);
+                    self.handle_operation(arrival, operation)?;
                     partial = Vec::new();
                 }
-                Err(_) if bytes.is_empty() => break,
-                Err(needed) => {
+                Err(Unread::Malformed) => return Err(Malformed),
+                Err(Unread::Incomplete(_)) if bytes.is_empty() => break,
+                Err(Unread::Incomplete(needed)) => {
                     // Each operation ends with a line end, so this never takes too much.
                     let line = memchr::memchr(b'\n', bytes).map_or(bytes.len(), |end| end + 1);
-                    let count = (needed - partial.len()).clamp(line, bytes.len());
-                    partial.reserve(needed - partial.len());
+                    let missing = needed - partial.len();
+                    let count = missing.clamp(line, bytes.len());
+                    partial.reserve(missing.min(RESERVED_BYTES_MAX));
                     partial.extend_from_slice(bytes.split_off(..count).unwrap_or_default());
                 }
             }
         }
-        while let Ok((operation, length)) = wire::parse(bytes) {
-            self.handle_operation(arrival, operation);
-            bytes = &bytes[length..];
+        loop {
+            match wire::parse(bytes) {
+                Ok((operation, length)) => {
+                    self.handle_operation(arrival, operation)?;
+                    bytes = &bytes[length..];
+                }
+                Err(Unread::Malformed) => return Err(Malformed),
+                Err(Unread::Incomplete(_)) => break,
+            }
         }
         partial.extend_from_slice(bytes);
         if !partial.is_empty() {
             self.partial.insert(arrival.link, partial);
         }
+        Ok(())
+    }
+
+    /// Passes a message to its stream. It is an error if its sid does not belong to its link.
+    #[inline]
+    fn handle_operation(
+        &mut self,
+        arrival: Arrival,
+        operation: Operation,
+    ) -> Result<(), Malformed> {
+        let Operation::Message(sid, message) = operation else {
+            self.shared.links().note_pong(arrival.link);
+            return Ok(());
+        };
+        let route = Route::parse(sid).ok_or(Malformed)?;
+        if route.purpose == Purpose::Api {
+            if arrival.link != self.shared.api_link() {
+                return Err(Malformed);
+            }
+            self.handle_request(message);
+            return Ok(());
+        }
+        match self.shared.links().has_subscribed(route.task, arrival.link) {
+            Some(true) => self.pass_to_stream(arrival, route, message),
+            Some(false) => return Err(Malformed),
+            // The stream has ended while the message was on its way.
+            None => {}
+        }
+        Ok(())
     }
 
     #[inline]
-    fn handle_operation(&mut self, arrival: Arrival, operation: Operation) {
-        match operation {
-            Operation::Message(sid, message) => match Route::parse(sid) {
-                Some(Route {
-                    purpose: Purpose::Api,
-                    ..
-                }) => self.handle_request(message),
-                Some(route) => match self.tasks.admit(
-                    route.task,
-                    arrival.is_pausable.then_some(arrival.link),
-                    arrival.is_overflow,
-                ) {
-                    Some((mailbox, true)) => mailbox.push_message(route, message),
-                    Some((mailbox, false)) => {
-                        let is_answered =
-                            matches!(route.purpose, Purpose::Pull | Purpose::DirectGet)
-                                || (route.purpose == Purpose::Publish && !mailbox.is_silent());
-                        self.refuse(
-                            arrival.link,
-                            if is_answered { message.reply } else { &[] },
-                            route.purpose,
-                        );
-                    }
-                    None => {}
-                },
-                None => {}
-            },
-            Operation::Pong => self.shared.links().note_pong(arrival.link),
-            Operation::Other => {}
+    fn pass_to_stream(&mut self, arrival: Arrival, route: Route, message: Message) {
+        let pausable = arrival.is_pausable.then_some(arrival.link);
+        match self.tasks.admit(route.task, pausable, arrival.is_overflow) {
+            Some((mailbox, true)) => mailbox.push_message(route, message),
+            Some((mailbox, false)) => {
+                let is_answered = matches!(route.purpose, Purpose::Pull | Purpose::DirectGet)
+                    || (route.purpose == Purpose::Publish && !mailbox.is_silent());
+                let reply = if is_answered { message.reply } else { &[] };
+                self.refuse(arrival.link, reply, route.purpose);
+            }
+            None => {}
         }
     }
 
@@ -191,3 +218,6 @@ impl Streams {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

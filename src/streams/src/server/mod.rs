@@ -178,6 +178,7 @@ impl Streams {
 
     fn run_tasks(&mut self) {
         for (stream, mailbox) in self.tasks.run(self.shared.runtime()) {
+            self.shared.links().forget_subscriber(stream.task());
             // A request behind the deletion of a stream may create it again.
             for item in mailbox.take(Items::default()).drain() {
                 if let Item::Command(command) = item

@@ -227,6 +227,10 @@ impl Stream {
         )
     }
 
+    pub(crate) fn task(&self) -> TaskId {
+        self.task
+    }
+
     pub(crate) fn account(&self) -> &Rc<Account> {
         &self.account
     }

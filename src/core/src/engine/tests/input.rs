@@ -73,7 +73,7 @@ fn announced_size_takes_no_memory() {
         ..Limits::default()
     });
     let a = w.connect();
-    w.send(a, "PUB big 18446744073709551621\r\nx");
+    w.send(a, "PUB big 999999999\r\nx");
     assert!(w.connection(a).input.capacity() <= 100);
     w.send(a, vec![b'y'; 100 * KIB]);
     assert!(w.connection(a).input.capacity() <= 201 * KIB);

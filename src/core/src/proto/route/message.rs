@@ -6,7 +6,7 @@ use super::words::{Words, is_blank, number};
 use super::{GLOBAL_ACCOUNT, ParsedRoute, RouteLimits, RouteOp};
 use crate::proto::canonical::{Sizes, split_word};
 use crate::proto::error::ParseError;
-use crate::proto::line::is_canonical;
+use crate::proto::line::{is_canonical, without_padding};
 use crate::proto::parser::unknown_operation;
 
 /// Message received from a cluster peer.
@@ -307,9 +307,9 @@ impl<'a> Header<'a> {
             words.next()?,
         );
         let tail_at = words.start + 1;
-        let size_text = words.next_back()?;
+        let size_text = without_padding(words.next_back()?);
         let headers_text = match form {
-            Form::Headers => words.next_back()?,
+            Form::Headers => without_padding(words.next_back()?),
             _ => &[],
         };
         let (subject, target) = match form {

@@ -340,3 +340,17 @@ fn usual_messages_take_the_fast_path() {
         }
     }
 }
+
+#[test]
+fn padded_size_of_a_member_is_not_passed_on() {
+    for input in [
+        &b"RMSG $G a 0000000002\r\nhi\r\n"[..],
+        b"HMSG $G a r 0000000001 2\r\nhi\r\n",
+        b"MSG a RSID:1:1 00000000000000000002\r\nhi\r\n",
+    ] {
+        let Ok(ParsedRoute::Op(RouteOp::Message(message), _)) = parse_route(input, &LIMITS) else {
+            panic!("no message in {}", input.escape_ascii());
+        };
+        assert_eq!((message.body, message.tail), (&b"hi"[..], None));
+    }
+}
