@@ -68,6 +68,16 @@ fn with_quota(error: io::Error) -> io::Error {
     }
 }
 
+/// Marks the errors with which devices and file systems refuse a damaged block.
+fn with_bad_block(error: io::Error) -> io::Error {
+    match Errno::from_io_error(&error) {
+        Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN | Errno::ILSEQ | Errno::NODATA) => {
+            io::Error::new(ErrorKind::InvalidData, error)
+        }
+        _ => error,
+    }
+}
+
 impl RealDisk {
     pub(super) fn new(root: PathBuf, own_parent: PathBuf, lock: File) -> Self {
         let allowed = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
@@ -201,7 +211,7 @@ impl Disk for RealDisk {
                 Ok(0) => break,
                 Ok(len) => filled += len,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
+                Err(error) => return Err(with_bad_block(error)),
             }
         }
         Ok(filled)

@@ -155,11 +155,12 @@ pub fn check(root: &Path, out: &mut impl io::Write) -> Result<bool, String> {
         streams,
         messages,
         findings,
+        notes,
     } = gnatsd_streams::check(&disk);
     let count = findings.len();
     let summary =
         format!("Checked {own:?}. Streams: {streams}, messages: {messages}, findings: {count}");
-    for line in findings.iter().chain([&summary]) {
+    for line in findings.iter().chain(&notes).chain([&summary]) {
         // An error means that the reader has closed the pipe.
         let _ = writeln!(out, "{}", line.replace(char::is_control, "?"));
     }

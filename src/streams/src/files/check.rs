@@ -4,9 +4,11 @@ use std::io;
 
 use gnatsd_core::quote::Printable;
 
+use super::aside::take_duplicates;
 use super::directory::Directory;
-use super::read::{Trust, about, find_streams, open, read_file};
-use crate::format::{Ending, FileKind, Flags, Listing, Runs};
+use super::read::{Trust, about, find_streams, open, scan_segment};
+use super::survey::{Survey, Verdicts};
+use crate::format::Runs;
 use crate::interface::Disk;
 
 /// Result of [`check`].
@@ -16,77 +18,105 @@ pub struct Check {
     pub streams: u64,
     /// Number of intact messages.
     pub messages: u64,
-    /// One line for each damaged file and each range of lost messages.
+    /// One line for each damaged file and each range of lost messages, with what a start does.
     pub findings: Vec<String>,
+    /// One line for each other thing that a start does, such as dropping a torn write.
+    pub notes: Vec<String>,
 }
 
 /// Verifies every record of every stream, and changes nothing.
 pub fn check(disk: &dyn Disk) -> Check {
     let mut check = Check::default();
-    let directories = find_streams(disk, Trust::AsTheyAre).unwrap_or_else(|error| {
+    let mut directories = find_streams(disk, Trust::AsTheyAre).unwrap_or_else(|error| {
         check.findings.push(error.to_string());
         Vec::new()
     });
+    for (duplicate, winner) in take_duplicates(disk, &mut directories) {
+        let text = format!(
+            "{} has the same stream. A start sets it aside, and uses {}",
+            duplicate.path(),
+            winner.path()
+        );
+        check.findings.push(line(&winner, &text));
+    }
     for directory in directories {
-        let mut findings = Vec::new();
-        match check_stream(disk, &directory, &mut findings) {
-            Ok(messages) => check.messages += messages,
-            Err(error) => findings.push(format!("cannot be opened: {error}")),
-        }
         check.streams += 1;
-        let (account, stream) = directory.names();
-        let line = |finding| {
-            Printable(format!("Stream '{account} > {stream}': {finding}").as_bytes()).to_string()
-        };
-        check.findings.extend(findings.into_iter().map(line));
+        if let Err(error) = check.add_stream(disk, &directory) {
+            let text = format!("cannot be opened: {error}. A start leaves it offline");
+            check.findings.push(line(&directory, &text));
+        }
     }
     check
 }
 
-/// Returns the number of intact messages of a stream.
-fn check_stream(
-    disk: &dyn Disk,
-    directory: &Directory,
-    findings: &mut Vec<String>,
-) -> io::Result<u64> {
-    let found = open(disk, directory, Trust::AsTheyAre)?;
-    let journal = &found.journal;
-    if journal.has_flaws {
-        findings.push(format!(
-            "{} is damaged or torn, and lacks {} of its entries",
-            directory.journal(),
-            journal.missing_batches
-        ));
-    }
-    let (mut is_expected, mut intact, mut last) = (journal.expected.tester(), Runs::default(), 0);
-    for name in &found.segments {
-        let path = directory.segment(*name);
-        let file = read_file(disk, &path).map_err(about(&path))?;
-        let listing = Listing::scan(&file, directory.salt()).map_err(about(&path))?;
-        let mut is_damaged = !FileKind::Segment.check(&file)?;
-        for entry in &listing.entries {
-            is_damaged |=
-                entry.flags.has(Flags::AFTER_GAP) && entry.sequence > last.max(journal.mark) + 1;
-            if entry.sequence > last
-                && (entry.sequence > journal.mark || is_expected(entry.sequence))
-            {
-                intact.push(entry.sequence..entry.sequence + 1);
+/// Returns a line about a stream.
+fn line(directory: &Directory, text: &str) -> String {
+    let (account, stream) = directory.names();
+    Printable(format!("Stream '{account} > {stream}': {text}").as_bytes()).to_string()
+}
+
+/// Returns the start of a sentence for each run of messages.
+fn describe(runs: &Runs) -> impl Iterator<Item = String> {
+    runs.iter().map(|run| match run.end - run.start {
+        1 => format!("message {} is", run.start),
+        _ => format!("messages {} to {} are", run.start, run.end - 1),
+    })
+}
+
+impl Check {
+    fn add_stream(&mut self, disk: &dyn Disk, directory: &Directory) -> io::Result<()> {
+        let found = open(disk, directory, Trust::AsTheyAre)?;
+        let journal = &found.journal;
+        if journal.has_flaws {
+            let text = format!(
+                "{} is damaged or torn, and lacks {} of its entries. A start writes it anew",
+                directory.journal(),
+                journal.missing_batches
+            );
+            self.findings.push(line(directory, &text));
+        }
+        let mut survey = Survey::new(journal, &found.definition.config, &found.segments);
+        let mut messages = 0;
+        for name in &found.segments {
+            let path = directory.segment(*name);
+            let (listing, is_sound) = scan_segment(disk, directory, *name).map_err(about(&path))?;
+            messages += survey.sift(&listing).len() as u64;
+            if !is_sound {
+                let text = format!("{path} is damaged. A start uses its intact messages");
+                self.findings.push(line(directory, &text));
             }
-            last = last.max(entry.sequence);
         }
-        if is_damaged || (listing.ending == Ending::Damaged && last >= journal.mark) {
-            findings.push(format!("{path} is damaged"));
+        self.messages += messages;
+        self.add_verdicts(directory, &survey.finish());
+        Ok(())
+    }
+
+    fn add_verdicts(&mut self, directory: &Directory, verdicts: &Verdicts) {
+        for messages in describe(&verdicts.lost) {
+            let text = format!("{messages} damaged or missing. A start reports the loss");
+            self.findings.push(line(directory, &text));
+        }
+        if verdicts.fetched_again > 0 {
+            let text = format!(
+                "{} copies follow a damaged one. A start fetches them from their origin again",
+                verdicts.fetched_again
+            );
+            self.findings.push(line(directory, &text));
+        }
+        for (runs, end) in [
+            (&verdicts.still_lost, "still lost"),
+            (&verdicts.returned, "found again. A start ends the loss"),
+            (&verdicts.torn, "incomplete. A start drops the torn write"),
+        ] {
+            let texts = describe(runs).map(|messages| format!("{messages} {end}"));
+            self.notes.extend(texts.map(|text| line(directory, &text)));
+        }
+        for name in &verdicts.doubtful {
+            let text = format!(
+                "{} has intact messages that are not served. A start sets a copy aside",
+                directory.segment(*name)
+            );
+            self.notes.push(line(directory, &text));
         }
     }
-    for run in journal.missing(&intact).iter() {
-        findings.push(match run.end - run.start {
-            1 => format!("message {} is damaged or missing", run.start),
-            _ => format!(
-                "messages {} to {} are damaged or missing",
-                run.start,
-                run.end - 1
-            ),
-        });
-    }
-    Ok(intact.count())
 }

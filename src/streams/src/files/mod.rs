@@ -1,13 +1,19 @@
 //! Blocking work on the files of streams. All of it runs in disk jobs.
 
+mod aside;
+mod blocks;
 mod builder;
 mod check;
 mod commit;
 mod definition;
 mod directory;
+mod judge;
 mod read;
 mod rewrite;
+mod survey;
 
+pub(crate) use aside::{set_directory_aside, set_segment_aside, take_duplicates};
+pub(crate) use blocks::read_around;
 pub(crate) use builder::Builder;
 pub use check::{Check, check};
 pub(crate) use commit::{Commit, CommitError, JournalWrite, SegmentWrite, erase, restore_reserve};
@@ -15,3 +21,4 @@ pub(crate) use definition::{ConsumerDefinition, StreamDefinition};
 pub(crate) use directory::{Directory, ROOT, SegmentName};
 pub(crate) use read::{Found, FoundSegment, Trust, find_streams, list_segment, open, open_until};
 pub(crate) use rewrite::{Rewrite, write_index};
+pub(crate) use survey::{Survey, Verdicts};

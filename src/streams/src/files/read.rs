@@ -4,9 +4,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 
+use super::blocks::{read_around, read_file};
 use super::definition::{ConsumerDefinition, StreamDefinition};
 use super::directory::{Directory, ROOT, SegmentName, TEMPORARY};
-use crate::format::{FILE_HEAD_BYTES, FileKind, Journal, Listing};
+use crate::format::{Ending, FILE_HEAD_BYTES, FileKind, Journal, Listing, PAGE_BYTES};
 use crate::interface::Disk;
 
 /// Whether the content of files is known to be on the disk.
@@ -40,14 +41,6 @@ pub(crate) struct FoundSegment {
 /// Adds the name of a file to an error.
 pub(super) fn about(path: &str) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{path}: {error}"))
-}
-
-pub(super) fn read_file(disk: &dyn Disk, path: &str) -> io::Result<Vec<u8>> {
-    let length = u32::try_from(disk.length(path)?).map_err(|_| ErrorKind::FileTooLarge)?;
-    let mut file = vec![0; length as usize];
-    let count = disk.read(path, 0, &mut file)?;
-    file.truncate(count);
-    Ok(file)
 }
 
 /// Returns the directories of all streams.
@@ -85,9 +78,10 @@ pub(crate) fn open_until(
             disk.sync(&path)?;
             disk.drop_cache(&path)?;
         }
-        let mut file = read_file(disk, &path)?;
+        let (mut file, unreadable) = read_file(disk, directory, &path)?;
         file.truncate(end.map_or(file.len(), |end| end as usize));
-        let journal = Journal::decode(&file, directory.salt())?;
+        let mut journal = Journal::decode(&file, directory.salt())?;
+        journal.has_flaws |= !unreadable.is_empty();
         if journal.definition.is_empty() {
             return Err(io::Error::new(
                 ErrorKind::InvalidData,
@@ -121,7 +115,51 @@ pub(crate) fn open_until(
     found
         .segments
         .sort_by_key(|name| (name.first, Reverse(name.number)));
+    if trust == Trust::AfterSync {
+        remove_doubtful_indexes(disk, directory, &found);
+    }
     Ok(found)
+}
+
+/// Removes the index files of the segments that can have lost messages, so that they are scanned.
+///
+/// Only a scan tells whether such a message is back. An index can list a record that is damaged,
+/// and can lack one that the operator has restored.
+fn remove_doubtful_indexes(disk: &dyn Disk, directory: &Directory, found: &Found) {
+    let lost = &found.journal.notes.losses.sequences;
+    if lost.is_empty() {
+        return;
+    }
+    for (place, name) in found.segments.iter().enumerate() {
+        // A following segment with a lower number can be one that this segment has replaced.
+        let mut later = found.segments[place + 1..].iter();
+        let next = later.find(|next| next.number > name.number);
+        if lost.overlaps(name.first..next.map_or(u64::MAX, |next| next.first)) {
+            let _ = disk.remove(&directory.index(*name));
+        }
+    }
+}
+
+/// Lists the valid records of a segment. Also returns whether its head and all pages are intact.
+pub(super) fn scan_segment(
+    disk: &dyn Disk,
+    directory: &Directory,
+    name: SegmentName,
+) -> io::Result<(Listing, bool)> {
+    let (file, unreadable) = read_file(disk, directory, &directory.segment(name))?;
+    let mut listing = Listing::scan(&file, directory.salt())?;
+    // The zeros for an unreadable page must not pass for the free space behind the records.
+    let end = u64::from(listing.end);
+    let mut pages = unreadable
+        .iter()
+        .map(|start| *start..start + PAGE_BYTES as u64);
+    if listing.end < listing.file_length && pages.any(|page| page.contains(&end)) {
+        listing.ending = Ending::Damaged;
+    } else if !unreadable.is_empty() && listing.ending == Ending::Clean {
+        listing.ending = Ending::Closed;
+    }
+    let is_sound = unreadable.is_empty() && FileKind::Segment.check(&file)?;
+    Ok((listing, is_sound))
 }
 
 /// Lists a segment from its index file, or by a scan if that is missing, damaged or outdated.
@@ -136,15 +174,15 @@ pub(crate) fn list_segment(
         if trust == Trust::AfterSync {
             disk.sync(&path)?;
         }
-        let index = read_file(disk, &directory.index(name));
+        let index = read_file(disk, directory, &directory.index(name));
         let is_sealed = !matches!(&index, Err(error) if error.kind() == ErrorKind::NotFound);
         if let Some(listing) = index
             .ok()
-            .and_then(|file| Listing::decode(&file, directory.salt()))
+            .and_then(|(file, _)| Listing::decode(&file, directory.salt()))
             && u64::from(listing.file_length) == disk.length(&path)?
         {
             let mut head = [0; FILE_HEAD_BYTES];
-            disk.read(&path, 0, &mut head)?;
+            read_around(disk, directory, &path, 0, &mut head)?;
             FileKind::Segment.check(&head)?;
             return Ok(FoundSegment {
                 listing,
@@ -155,7 +193,7 @@ pub(crate) fn list_segment(
         if trust == Trust::AfterSync {
             disk.drop_cache(&path)?;
         }
-        let listing = Listing::scan(&read_file(disk, &path)?, directory.salt())?;
+        let (listing, _) = scan_segment(disk, directory, name)?;
         Ok(FoundSegment {
             listing,
             is_indexed: false,

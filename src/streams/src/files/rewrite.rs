@@ -2,9 +2,10 @@
 
 use std::io;
 
+use super::blocks::read_file;
 use super::commit::CommitError;
 use super::directory::{Directory, SegmentName, TEMPORARY};
-use super::read::read_file;
+use super::read::scan_segment;
 use crate::format::{FileKind, Listing, Records, Runs};
 use crate::interface::Disk;
 
@@ -32,12 +33,7 @@ pub(crate) fn write_index(
     name: SegmentName,
     known: Option<Listing>,
 ) {
-    let scan = || {
-        Listing::scan(
-            &read_file(disk, &directory.segment(name))?,
-            directory.salt(),
-        )
-    };
+    let scan = || scan_segment(disk, directory, name).map(|(listing, _)| listing);
     if let Ok(listing) = known.map_or_else(scan, Ok) {
         save_listing(disk, directory, name, &listing);
     }
@@ -79,13 +75,24 @@ impl Rewrite {
     fn copy(&self, disk: &dyn Disk, directory: &Directory) -> io::Result<Vec<u8>> {
         let (mut new, mut last) = (FileKind::Segment.head(), 0);
         for (name, kept) in &self.sources {
-            let (old, mut is_kept) = (read_file(disk, &directory.segment(*name))?, kept.tester());
+            let path = directory.segment(*name);
+            let (old, unreadable) = read_file(disk, directory, &path)?;
+            let mut is_kept = kept.tester();
+            let mut count = 0;
             for found in Records::new(&old, directory.salt()) {
                 let (place, record) = found?;
                 if record.sequence > last && is_kept(record.sequence) {
                     last = record.sequence;
+                    count += 1;
                     new.extend_from_slice(&old[place]);
                 }
+            }
+            if !unreadable.is_empty() && count < kept.count() {
+                // The page may be readable later, so the old segment must stay. This error loads
+                // the stream again, which reports the loss because it has to scan the segment.
+                let _ = disk.remove(&directory.index(*name));
+                let text = format!("{path} has messages that cannot be read");
+                return Err(io::Error::new(io::ErrorKind::NotFound, text));
             }
         }
         Ok(new)

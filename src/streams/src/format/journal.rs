@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
+use super::notes::{self, Losses, Notes};
 use super::numbers::{Reader, Runs, put, put_bytes};
-use super::record::{FILE_HEAD_BYTES, FileKind, Record, Records, SEQUENCE_MAX, Salt, unknown};
+use super::record::{
+    FILE_HEAD_BYTES, FileKind, PAGE_BYTES, Record, Records, SEQUENCE_MAX, Salt, unknown,
+};
 use crate::interface::Nanos;
-
-/// Distance between the two copies of a batch with a definition, so that no block holds both.
-const COPY_DISTANCE_BYTES: usize = 4096;
 
 /// Tags of the changes in a [`Batch`].
 mod tag {
@@ -50,6 +50,7 @@ pub(crate) struct Unacknowledged {
 #[derive(Default)]
 pub(crate) struct Batch {
     body: Vec<u8>,
+    notes: Vec<u8>,
     has_definition: bool,
     /// Number of batches directly before this one that are not synced.
     unsynced: u32,
@@ -86,12 +87,7 @@ impl Batch {
     /// Adds the last sequence with its time, and the sequences that have been removed.
     pub(crate) fn progress(&mut self, mark: u64, last_time: Nanos, removed: &Runs) {
         self.numbers(&[tag::PROGRESS, mark, last_time as u64]);
-        let mut end = 0;
-        for run in removed.iter() {
-            self.numbers(&[run.end - run.start, run.start - end]);
-            end = run.end;
-        }
-        self.numbers(&[0]);
+        removed.encode(&mut self.body);
     }
 
     /// Adds the definition of a new or updated consumer as JSON.
@@ -141,7 +137,17 @@ impl Batch {
         self.numbers(&[sequence]);
     }
 
-    /// Replaces the list of lost messages.
+    /// Replaces the messages that return if they are found again.
+    pub(crate) fn losses(&mut self, losses: &Losses) {
+        notes::put_losses(&mut self.notes, losses);
+    }
+
+    /// Adds the id of a message that is removed within its duplicate window.
+    pub(crate) fn removed_id(&mut self, sequence: u64, time: Nanos, id: &[u8]) {
+        notes::put_removed_id(&mut self.notes, sequence, time, id);
+    }
+
+    /// Replaces the list of lost messages that clients see.
     pub(crate) fn lost(&mut self, sequences: &[u64]) {
         self.numbers(&[tag::LOST, sequences.len() as u64]);
         self.numbers(sequences);
@@ -158,14 +164,15 @@ impl Batch {
         Record {
             sequence: number,
             time: self.unsynced.into(),
+            headers: &self.notes,
             payload: &self.body,
             ..Record::default()
         }
         .encode(salt, &mut out);
         let end = out.len();
-        if self.has_definition {
-            out.resize(end + COPY_DISTANCE_BYTES, 0);
-        }
+        // A batch is often the only trace of a sequence, a removal or an acknowledgement. With a
+        // page between its copies, no lost sector or page takes both.
+        out.resize(end + PAGE_BYTES, 0);
         out.extend_from_within(start..end);
         out
     }
@@ -177,7 +184,7 @@ pub(crate) struct StoredConsumer {
     pub(crate) definition: Vec<u8>,
     pub(crate) position: Position,
     pub(crate) unacknowledged: BTreeMap<u64, Unacknowledged>,
-    /// Whether a batch is missing. A later position would skip its open messages.
+    /// Whether a batch is missing. A later position would skip the messages that were open in it.
     is_frozen: bool,
 }
 
@@ -192,7 +199,9 @@ pub(crate) struct Journal {
     pub(crate) expected: Runs,
     pub(crate) consumers: BTreeMap<String, StoredConsumer>,
     pub(crate) sources: BTreeMap<String, u64>,
+    /// The last lost messages, as clients see them.
     pub(crate) lost: Vec<u64>,
+    pub(crate) notes: Notes,
     /// Number of the last batch.
     pub(crate) number: u64,
     /// Length of the file in bytes.
@@ -247,6 +256,9 @@ impl Journal {
                 }
             }
             self.number = batch.sequence;
+            self.notes
+                .apply(batch.headers)
+                .ok_or_else(|| unknown("note of the journal"))?;
             let mut reader = Reader(batch.payload);
             while !reader.0.is_empty() {
                 self.apply(&mut reader, removed)
@@ -256,11 +268,31 @@ impl Journal {
         Ok(())
     }
 
-    /// Returns the sequences up to the mark that are neither removed nor `present`.
-    pub(crate) fn missing(&self, present: &Runs) -> Runs {
-        let known = 1..self.mark + 1;
-        let removed = self.expected.gaps(known.clone());
-        Runs::from_unordered(removed.iter().chain(present.iter()).collect()).gaps(known)
+    /// Returns one batch with the whole state. Of the ids, it has the newest `id_bytes_max` bytes.
+    pub(crate) fn snapshot(&self, id_bytes_max: usize) -> Batch {
+        let mut batch = Batch::default();
+        batch.define_stream(&self.definition);
+        batch.lost(&self.lost);
+        batch.losses(&self.notes.losses);
+        let removed = self.expected.gaps(1..self.mark + 1);
+        batch.progress(self.mark, self.last_time, &removed);
+        for (name, consumer) in &self.consumers {
+            batch.define_consumer(name, &consumer.definition);
+            let messages = consumer.unacknowledged.iter();
+            let changes = messages.map(|(sequence, message)| (*sequence, Some(*message)));
+            batch.position(name, consumer.position, changes);
+        }
+        for (key, sequence) in &self.sources {
+            batch.source(key, *sequence);
+        }
+        let end = batch.notes.len().saturating_add(id_bytes_max);
+        for (sequence, removed) in self.notes.removed_ids.iter().rev() {
+            if batch.notes.len() >= end {
+                break;
+            }
+            batch.removed_id(*sequence, removed.time, &removed.id);
+        }
+        batch
     }
 
     fn apply(&mut self, reader: &mut Reader, removed: &mut Vec<Range<u64>>) -> Option<()> {
@@ -268,12 +300,7 @@ impl Journal {
             tag::STREAM => self.definition = reader.bytes()?.to_vec(),
             tag::PROGRESS => {
                 (self.mark, self.last_time) = (sequence(reader)?, reader.number()?.cast_signed());
-                let mut end = 0u64;
-                while let length @ 1.. = reader.number()? {
-                    let start = end.checked_add(reader.number()?)?;
-                    end = start.checked_add(length)?;
-                    removed.push(start..end);
-                }
+                removed.extend(Runs::decode(reader)?.iter());
             }
             tag::CONSUMER => {
                 let consumer = self.consumers.entry(reader.text()?.to_owned()).or_default();
@@ -284,7 +311,6 @@ impl Journal {
                 let mut undefined = StoredConsumer::default();
                 self.consumers
                     .get_mut(reader.text()?)
-                    .filter(|consumer| !consumer.is_frozen)
                     .unwrap_or(&mut undefined)
                     .apply(reader)?;
             }
@@ -305,28 +331,37 @@ impl Journal {
 
 impl StoredConsumer {
     fn apply(&mut self, reader: &mut Reader) -> Option<()> {
-        self.position = Position {
+        let mut position = Position {
             consumer_sequence: sequence(reader)?,
             stream_sequence: sequence(reader)?,
             floor: sequence(reader)?,
             only_last_until: sequence(reader)?,
         };
+        if self.is_frozen {
+            // The floor does not depend on earlier batches, so it still holds. Above it, only the
+            // messages from before the gap are known, and the others are delivered again.
+            position.stream_sequence = position.floor.max(self.position.stream_sequence);
+            if position.floor > self.position.floor {
+                self.unacknowledged.retain(|sequence, message| {
+                    *sequence > position.floor || message.consumer_sequence == 0
+                });
+            }
+        }
+        self.position = position;
         while let message @ 1.. = sequence(reader)? {
-            match sequence(reader)? {
-                0 => self.unacknowledged.remove(&message),
-                deliveries => {
-                    let (consumer_sequence, due) =
-                        (sequence(reader)?, reader.number()?.cast_signed());
-                    self.unacknowledged.insert(
-                        message,
-                        Unacknowledged {
-                            deliveries,
-                            consumer_sequence,
-                            due,
-                        },
-                    )
-                }
+            let deliveries = sequence(reader)?;
+            if deliveries == 0 {
+                self.unacknowledged.remove(&message);
+                continue;
+            }
+            let open = Unacknowledged {
+                deliveries,
+                consumer_sequence: sequence(reader)?,
+                due: reader.number()?.cast_signed(),
             };
+            if !self.is_frozen || message <= position.stream_sequence {
+                self.unacknowledged.insert(message, open);
+            }
         }
         Some(())
     }

@@ -7,7 +7,7 @@ use ahash::AHashMap;
 use super::numbers::{Reader, put, put_bytes};
 use super::record::{
     FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, Record, Records, SEQUENCE_MAX, Salt,
-    stored_length,
+    checked_head, stored_length,
 };
 use crate::interface::Nanos;
 
@@ -36,9 +36,11 @@ pub(crate) enum Ending {
     /// Nothing, or only zeros.
     #[default]
     Clean,
-    /// A part of a write that a crash has interrupted.
+    /// Nothing that could be a record, but no record may follow either.
+    Closed,
+    /// A record that is cut or has zeros for its head, as after a crash during its write.
     Torn,
-    /// A record that was written completely, and has changed since.
+    /// A record that may have been complete, and has changed since or cannot be read.
     Damaged,
 }
 
@@ -51,6 +53,8 @@ pub(crate) struct Listing {
     /// Offset behind the last valid record.
     pub(crate) end: u32,
     pub(crate) ending: Ending,
+    /// The sequences of the heads behind `end` that pass their check.
+    broken: Vec<u64>,
     names: Vec<u8>,
     name_ends: Vec<u32>,
 }
@@ -71,7 +75,20 @@ impl Listing {
     /// Leaves out all that follows a sequence.
     pub(crate) fn hide_after(&mut self, sequence: u64) {
         self.entries.retain(|entry| entry.sequence <= sequence);
-        self.ending = Ending::Torn;
+        self.ending = Ending::Closed;
+    }
+
+    /// Returns the last sequence that the invalid bytes at the end have used, if `first` is the
+    /// first one.
+    pub(crate) fn last_broken(&self, first: u64) -> u64 {
+        // The check of a head has only 16 bits. A sequence for which the bytes have no room comes
+        // from a chance match, and would make the stream jump.
+        let room = self.file_length.saturating_sub(self.end) as usize / HEAD_BYTES;
+        let possible = first..=first + room as u64;
+        let sequences = self.broken.iter().copied();
+        sequences
+            .filter(|sequence| possible.contains(sequence))
+            .fold(first, u64::max)
     }
 
     fn add_subject(&mut self, subject: &[u8]) -> u32 {
@@ -120,11 +137,14 @@ impl Listing {
             (end, last) = (place.end, record.sequence);
         }
         (listing.file_length, listing.end) = (file.len() as u32, end as u32);
-        listing.ending = if has_head {
-            ending(file, end, salt)
-        } else {
-            Ending::Torn
-        };
+        let rest = file.get(end..).unwrap_or_default();
+        if !is_zero(rest) {
+            listing.ending = ending(rest, end, salt);
+            let heads = (0..rest.len()).filter_map(|start| checked_head(&rest[start..], salt));
+            listing.broken = heads.map(|(_, sequence)| sequence).collect();
+        } else if !has_head {
+            listing.ending = Ending::Closed;
+        }
         Ok(listing)
     }
 
@@ -190,18 +210,20 @@ impl Listing {
     }
 }
 
-/// Classifies the bytes from `start` on. A torn record is cut, or has zeros for one of its sectors.
-fn ending(file: &[u8], start: usize, salt: Salt) -> Ending {
-    let is_zero = |bytes: &[u8]| bytes.iter().all(|byte| *byte == 0);
-    let rest = &file[start..];
-    if is_zero(rest) {
-        return Ending::Clean;
-    }
-    let Some(record) = rest.get(..stored_length(rest, salt).unwrap_or(HEAD_BYTES)) else {
+fn is_zero(bytes: &[u8]) -> bool {
+    bytes.iter().all(|byte| *byte == 0)
+}
+
+/// Classifies the invalid bytes at the end of a file, which begin at the offset `start`.
+fn ending(rest: &[u8], start: usize, salt: Salt) -> Ending {
+    let length = stored_length(rest, salt);
+    let Some(record) = rest.get(..length.unwrap_or(HEAD_BYTES)) else {
         return Ending::Torn;
     };
-    let (first, others) = record.split_at((SECTOR_BYTES - start % SECTOR_BYTES).min(record.len()));
-    if is_zero(first) || others.chunks(SECTOR_BYTES).any(is_zero) {
+    // Zeros behind a valid head prove no torn write: they may be the payload, or a lost sector.
+    let (first, second) = record.split_at((SECTOR_BYTES - start % SECTOR_BYTES).min(record.len()));
+    let lacks_sector = is_zero(first) || (!second.is_empty() && is_zero(second));
+    if length.is_none() && lacks_sector {
         Ending::Torn
     } else {
         Ending::Damaged

@@ -2,6 +2,7 @@
 
 mod journal;
 mod listing;
+mod notes;
 mod numbers;
 mod record;
 #[cfg(test)]
@@ -9,8 +10,9 @@ mod tests;
 
 pub(crate) use journal::{Batch, Journal, Position, Unacknowledged};
 pub(crate) use listing::{Ending, Entry, Listing};
+pub(crate) use notes::{Losses, RemovedId};
 pub(crate) use numbers::{Runs, put};
 pub(crate) use record::{
-    FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, Record, Records, SEGMENT_BYTES, SEQUENCE_MAX,
-    Salt, stored_length,
+    FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, PAGE_BYTES, Record, Records, SEGMENT_BYTES,
+    SEQUENCE_MAX, Salt, stored_length,
 };

@@ -98,6 +98,50 @@ impl Runs {
         gaps
     }
 
+    /// Returns the sequences that are in this set or in `other`.
+    pub(crate) fn union(&self, other: &Self) -> Self {
+        Self::from_unordered(self.iter().chain(other.iter()).collect())
+    }
+
+    /// Returns the sequences of this set that are not in `other`.
+    pub(crate) fn without(&self, other: &Self) -> Self {
+        let whole = 0..self.last.end;
+        self.gaps(whole.clone()).union(other).gaps(whole)
+    }
+
+    /// Returns whether the set has any sequence of `range`.
+    pub(crate) fn overlaps(&self, range: Range<u64>) -> bool {
+        let next = self.iter().find(|run| run.end > range.start);
+        next.is_some_and(|run| run.start.max(range.start) < range.end)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.last.is_empty()
+    }
+
+    /// Appends the length of each run and its distance from the previous one, and then a 0.
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        let mut end = 0;
+        for run in self.iter() {
+            put(out, run.end - run.start);
+            put(out, run.start - end);
+            end = run.end;
+        }
+        put(out, 0);
+    }
+
+    /// Reads the output of [`encode`](Self::encode).
+    pub(super) fn decode(reader: &mut Reader) -> Option<Self> {
+        let mut runs = Self::default();
+        let mut end = 0u64;
+        while let length @ 1.. = reader.number()? {
+            let start = end.checked_add(reader.number()?)?;
+            end = start.checked_add(length)?;
+            runs.push(start..end);
+        }
+        Some(runs)
+    }
+
     /// Returns a test for membership, which must be called with rising sequences.
     pub(crate) fn tester(&self) -> impl FnMut(u64) -> bool {
         let mut runs = self.iter().peekable();
@@ -110,6 +154,12 @@ impl Runs {
     /// Returns the number of sequences.
     pub(crate) fn count(&self) -> u64 {
         self.iter().map(|run| run.end - run.start).sum()
+    }
+}
+
+impl From<Range<u64>> for Runs {
+    fn from(run: Range<u64>) -> Self {
+        Self::from_iter(Some(run))
     }
 }
 

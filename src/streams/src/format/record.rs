@@ -14,6 +14,9 @@ pub(crate) const FILE_HEAD_BYTES: usize = 16;
 /// Length of the fixed fields of a record. With it, a record is as long as nats-server counts it.
 pub(crate) const HEAD_BYTES: usize = 30;
 
+/// Largest unit in which a disk or a file system loses data, in bytes.
+pub(crate) const PAGE_BYTES: usize = 4096;
+
 /// Length at which a segment is full.
 pub(crate) const SEGMENT_BYTES: usize = 8 << 20;
 
@@ -139,15 +142,22 @@ fn field<const N: usize>(head: &[u8; HEAD_BYTES], offset: usize) -> [u8; N] {
     std::array::from_fn(|index| head[offset + index])
 }
 
-/// Returns the length of the record at the start of `bytes`, if its head passes its check.
-pub(crate) fn stored_length(bytes: &[u8], salt: Salt) -> Option<usize> {
+/// Returns the length and the sequence of the record at the start of `bytes`, if its head passes
+/// its check.
+#[inline]
+pub(super) fn checked_head(bytes: &[u8], salt: Salt) -> Option<(usize, u64)> {
     let head = bytes.first_chunk()?;
     let length = u32::from_le_bytes(field(head, 4));
     let sequence = u64::from_le_bytes(field(head, 8));
     let is_valid = length as usize >= HEAD_BYTES
         && sequence <= SEQUENCE_MAX
         && salt.head_check(length, sequence).to_le_bytes() == field(head, 28);
-    is_valid.then_some(length as usize)
+    is_valid.then_some((length as usize, sequence))
+}
+
+/// Returns the length of the record at the start of `bytes`, if its head passes its check.
+pub(crate) fn stored_length(bytes: &[u8], salt: Salt) -> Option<usize> {
+    checked_head(bytes, salt).map(|(length, _)| length)
 }
 
 impl<'a> Record<'a> {

@@ -34,7 +34,8 @@ pub trait Disk: Send + Sync {
     fn length(&self, path: &str) -> io::Result<u64>;
 
     /// Fills `buffer` from `offset` on. The returned count is smaller only at the end of the file.
-    /// Reading needs no right to write.
+    /// Reading needs no right to write. If the device or the file system refuses a block, the error
+    /// is [`io::ErrorKind::InvalidData`].
     fn read(&self, path: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
 
     /// Reads as many bytes from `offset` on as it can without a wait, and returns their count.

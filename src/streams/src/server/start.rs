@@ -10,7 +10,7 @@ use super::Streams;
 use crate::api::{SECOND, StreamConfig};
 use crate::files::{self, Directory, StreamDefinition, Trust};
 use crate::go_format::{self, GoStream};
-use crate::interface::{Nanos, Phase, Usage};
+use crate::interface::{Disk, Nanos, Phase, Usage};
 use crate::runtime::Job;
 use crate::shared::Shared;
 use crate::stream::{Command, RESERVE_BYTES, Stream};
@@ -46,6 +46,7 @@ impl Start {
         let seed = shared.runtime().random();
         Self::Finding(shared.runtime().spawn(move |disk| {
             let found = files::find_streams(disk, Trust::AfterSync).map(|mut directories| {
+                set_duplicates_aside(disk, &mut directories);
                 let refused = go_format::import_all(disk, &mut directories, seed)
                     .inspect_err(|error| log::error!("{error}"));
                 Some((directories, refused.ok()?))
@@ -60,6 +61,23 @@ impl Start {
 
     pub(super) fn has_failed(&self) -> bool {
         matches!(self, Self::Failed)
+    }
+}
+
+/// Leaves one directory for each stream. The others are renamed before any client is served, so
+/// that neither a later start nor the deletion of the stream brings one of them back.
+fn set_duplicates_aside(disk: &dyn Disk, directories: &mut Vec<Directory>) {
+    for (duplicate, winner) in files::take_duplicates(disk, directories) {
+        let outcome = match files::set_directory_aside(disk, &duplicate) {
+            Ok(path) => format!("is set aside as {path}"),
+            Err(error) => format!("cannot be set aside: {error}"),
+        };
+        let text = format!(
+            "{} has the same stream as {}, and {outcome}",
+            duplicate.path(),
+            winner.path()
+        );
+        log::error!("{}", Printable(text.as_bytes()));
     }
 }
 

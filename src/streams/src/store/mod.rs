@@ -12,10 +12,12 @@
 //! | `read.rs` | reading the bytes of a message |
 //! | `copies.rs` | keeping segments in memory for gets |
 //! | `write.rs` | the store's part of a commit |
+//! | `losses.rs` | messages that are lost, but may return |
 //! | `space.rs` | freeing the space of removed messages |
 
 mod cache;
 mod copies;
+mod losses;
 mod read;
 mod search;
 mod segment;
@@ -33,7 +35,7 @@ use self::segment::{REMOVED, Segment};
 use self::space::Space;
 pub(crate) use self::subjects::{SubjectId, Subjects};
 use crate::files::{Directory, FoundSegment, SegmentName};
-use crate::format::{Ending, Entry, FileKind, Flags, Record, SEGMENT_BYTES, Salt};
+use crate::format::{Ending, Entry, FileKind, Flags, Losses, Record, SEGMENT_BYTES, Salt};
 use crate::interface::Nanos;
 use crate::runtime::{Runtime, Share};
 use crate::shared::Shared;
@@ -71,6 +73,9 @@ pub(crate) struct Store {
     has_history: bool,
     /// Sequences that have been removed or skipped since the last batch of the journal.
     removed: Vec<Range<u64>>,
+    losses: Losses,
+    /// Whether `losses` has changed since the last batch of the journal.
+    has_new_losses: bool,
     unwritten_bytes: usize,
     /// Buffer of the last commit, for the next one.
     spare: Vec<u8>,
@@ -106,6 +111,8 @@ impl Store {
             is_compressed: false,
             has_history: false,
             removed: Vec::new(),
+            losses: Losses::default(),
+            has_new_losses: false,
             unwritten_bytes: 0,
             spare: Vec::new(),
             payload: Vec::new(),
@@ -385,8 +392,10 @@ impl Store {
     pub(crate) fn clear(&mut self) {
         for segment in &mut self.segments {
             (segment.entries, segment.evicted, segment.live_bytes) = (Vec::new(), None, 0);
+            segment.is_doubtful = false;
         }
         self.note_removed(self.floor..self.last + 1);
+        self.remove_lost_below(u64::MAX);
         (self.subjects, self.messages, self.bytes, self.floor) =
             (Subjects::default(), 0, 0, self.last + 1);
         self.seal();

@@ -1,6 +1,7 @@
 //! Reading messages: from memory, or through one buffer from the page cache of the system.
 
 use super::{Fault, Store};
+use crate::files::{self, SegmentName};
 use crate::format::{Entry, Flags, Record};
 
 /// Most bytes that are read ahead.
@@ -12,7 +13,8 @@ const JUMP_BYTES_MAX: usize = 4096;
 /// The bytes that were read last. The window grows while reads are consecutive.
 #[derive(Default)]
 pub(super) struct Window {
-    segment_number: u64,
+    /// The whole name counts, because a restored file can have the number of another one.
+    segment: Option<SegmentName>,
     start: usize,
     length: usize,
     buffer: Vec<u8>,
@@ -32,7 +34,7 @@ impl Store {
         let (place, offset) = (self.segment_of(entry.sequence), entry.offset as usize);
         let (segment, window) = (&self.segments[place], &self.window);
         let end = segment.written_end().min(offset + entry.length as usize);
-        let is_in_window = window.segment_number == segment.name.number
+        let is_in_window = window.segment == Some(segment.name)
             && window.start <= offset
             && end <= window.start + window.length;
         let is_copied = segment.is_copied(entry);
@@ -58,7 +60,7 @@ impl Store {
     /// Moves the window to `start`. Returns whether the page cache had the bytes up to `end`.
     fn fill_window(&mut self, place: usize, start: usize, end: usize) -> bool {
         let (segment, window) = (&self.segments[place], &mut self.window);
-        let is_consecutive = window.segment_number == segment.name.number
+        let is_consecutive = window.segment == Some(segment.name)
             && (window.start..=window.start + window.length + JUMP_BYTES_MAX).contains(&start);
         let ahead = if is_consecutive {
             (8 * window.length).min(WINDOW_BYTES_MAX)
@@ -73,7 +75,8 @@ impl Store {
             self.runtime
                 .read_if_cached(&segment.path, start as u64, &mut window.buffer[..length]);
         let is_enough = count >= end - start;
-        (window.segment_number, window.start) = (segment.name.number, start);
+        window.segment = Some(segment.name);
+        window.start = start;
         window.length = if is_enough { count } else { length };
         is_enough
     }
@@ -83,12 +86,12 @@ impl Store {
             self.segments[place].path.clone(),
             std::mem::take(&mut self.window),
         );
+        let directory = self.directory.clone().expect("only files are read");
         let job = self.runtime.spawn(move |disk| {
-            window.length = disk.read(
-                &path,
-                window.start as u64,
-                &mut window.buffer[..window.length],
-            )?;
+            // An unreadable page becomes zeros, so its messages fail their checksums.
+            let buffer = &mut window.buffer[..window.length];
+            window.length =
+                files::read_around(disk, &directory, &path, window.start as u64, buffer)?.count;
             Ok(window)
         });
         self.window = job.wait().await.map_err(Fault::Disk)?;

@@ -46,6 +46,8 @@ pub(super) struct Segment {
     pub(super) is_indexed: bool,
     /// Whether a background job reads the file.
     pub(super) is_busy: bool,
+    /// Whether the file has the only copy of messages that are not served, but could be wanted.
+    pub(super) is_doubtful: bool,
 }
 
 impl Segment {
@@ -69,6 +71,7 @@ impl Segment {
             is_sealed: false,
             is_indexed: false,
             is_busy: false,
+            is_doubtful: false,
         }
     }
 

@@ -88,23 +88,22 @@ impl Store {
     /// Returns neighbouring segments, one of them sparse, whose messages fit into one.
     fn sparse_neighbours(&mut self) -> Option<Range<usize>> {
         let skipped = usize::from(!std::mem::take(&mut self.space.includes_first));
-        let is_ready = |segment: &Segment| {
-            segment.is_sealed && (self.directory.is_none() || segment.unwritten.is_empty())
+        let is_ready = |place: usize| {
+            let segment = &self.segments[place];
+            let is_written = self.directory.is_none() || segment.unwritten.is_empty();
+            segment.is_sealed && is_written && !self.is_held(place)
         };
-        let start = skipped
-            + self
-                .segments
-                .iter()
-                .skip(skipped)
-                .position(|segment| is_ready(segment) && segment.is_sparse())?;
-        let (mut range, mut bytes) = (start..start + 1, self.segments[start].live_bytes);
+        let start = (skipped..self.segments.len())
+            .find(|place| self.segments[*place].is_sparse() && is_ready(*place))?;
+        let mut range = start..start + 1;
+        let mut bytes = self.segments[start].live_bytes;
         let mut joins = |place: usize, count: usize| {
             let is_small = |segment: &&Segment| {
                 segment.is_sparse() || segment.total_bytes < self.segment_bytes / 8
             };
             let segment = self.segments.get(place).filter(is_small);
             let segment = segment.filter(|segment| {
-                is_ready(segment) && bytes + segment.live_bytes <= self.segment_bytes
+                is_ready(place) && bytes + segment.live_bytes <= self.segment_bytes
             });
             count < SEGMENTS_PER_JOB_MAX
                 && segment
@@ -187,8 +186,13 @@ impl Store {
         }
         commit.garbage = std::mem::take(&mut self.space.garbage);
         commit.erasures = std::mem::take(&mut self.space.erasures);
+        let is_garbage = |(place, segment): (usize, &Segment)| {
+            segment.is_sealed && segment.live_bytes == 0 && !segment.is_busy && !self.is_held(place)
+        };
+        let mut garbage =
+            Vec::from_iter(self.segments.iter().enumerate().map(is_garbage)).into_iter();
         self.segments.retain(|segment| {
-            let is_garbage = segment.is_sealed && segment.live_bytes == 0 && !segment.is_busy;
+            let is_garbage = garbage.next() == Some(true);
             commit.garbage.extend(is_garbage.then_some(segment.name));
             !is_garbage
         });

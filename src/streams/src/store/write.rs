@@ -20,7 +20,7 @@ impl Store {
 
     /// Returns whether the journal lacks removals.
     pub(crate) fn has_new_removals(&self) -> bool {
-        !self.removed.is_empty()
+        !self.removed.is_empty() || self.has_new_losses
     }
 
     /// Takes the new records for a commit. They stay readable.
@@ -84,6 +84,9 @@ impl Store {
         } else {
             Runs::from_unordered(new)
         };
+        // The journal must go on expecting a lost message, or its file would be deleted as unused.
+        let removed = removed.without(&self.losses.sequences);
         batch.progress(self.last, self.last_time, &removed);
+        self.write_losses(batch, is_snapshot);
     }
 }

@@ -3,33 +3,23 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use gnatsd_core::quote::Printable;
+
 use super::Stream;
 use super::retention::Cause;
-use crate::api::{ApiError, SECOND};
+use crate::api::{AckPolicy, ApiError, Retention, SECOND};
 use crate::consumer::Consumer;
 use crate::directives::Directives;
-use crate::files::{self, Directory, Found, FoundSegment, SegmentName, Trust};
-use crate::format::{Ending, Entry, Flags, Journal, Record, Runs};
+use crate::files::{
+    self, ConsumerDefinition, Directory, Found, FoundSegment, SegmentName, Survey, Trust, Verdicts,
+};
+use crate::filter::Filter;
+use crate::format::{Entry, Flags, Journal, Losses, Position, Record, Runs, Unacknowledged};
 use crate::runtime::until;
 use crate::store::{Fault, Store};
 
 /// Most sequences in the list of lost messages.
 const LOST_MAX: usize = 1000;
-
-/// What the loading of the segments has found so far.
-#[derive(Default)]
-struct Findings {
-    /// The messages up to the mark that exist.
-    present: Runs,
-    /// Messages after the mark that have left a gap.
-    lost: Runs,
-    /// Messages whose index entry is intact, but not their record.
-    damaged: Vec<u64>,
-    /// Whether a gap follows the mark. Copies behind it are fetched again, to keep them complete.
-    has_gap: bool,
-    /// The records of those copies in a mirror, whose sequences will be used again.
-    dropped: Vec<(SegmentName, u32)>,
-}
 
 impl Stream {
     /// Replaces the state by that of the files. The stream goes offline if they cannot be read.
@@ -96,7 +86,7 @@ impl Stream {
         };
         if let Some(entry) = self.store.entry(sequence).await? {
             self.remove(&entry, Cause::Single).await;
-            self.report_loss(&Runs::from_iter(Some(sequence..sequence + 1)));
+            self.report_loss(&Runs::from(sequence..sequence + 1));
         }
         Ok(())
     }
@@ -111,7 +101,7 @@ impl Stream {
             first.start
         );
         self.account.shared().count_lost_messages(lost.count());
-        lost.iter().for_each(|run| self.store.note_removed(run));
+        self.store.note_lost(lost);
         self.lost.extend(lost.iter().flatten().take(LOST_MAX));
         self.lost.drain(..self.lost.len().saturating_sub(LOST_MAX));
         self.committer.batch().lost(&self.lost);
@@ -121,7 +111,7 @@ impl Stream {
     async fn load(&mut self, found: Found, trust: Trust) -> Result<(), Fault> {
         let Found {
             definition,
-            mut journal,
+            journal,
             consumers: definitions,
             segments,
         } = found;
@@ -140,18 +130,24 @@ impl Stream {
         self.set_config(definition.config);
         self.feeds.resume(&journal.sources, &mut self.gate);
         self.resume_journal(&journal);
-        self.lost = std::mem::take(&mut journal.lost);
+        self.lost.clone_from(&journal.lost);
         // The consumers are counted afterwards, so they must not see the repeated removals.
         let consumers = std::mem::take(&mut self.consumers);
         let loaded = self
             .load_messages(directory, &journal, &segments, trust)
             .await;
         self.consumers = consumers;
-        loaded?;
+        let returned = loaded?;
         self.gate.set_committed(self.store.last());
         let ((consumers, mut context), mut stored) = (self.with_consumers(), BTreeMap::new());
-        for ((name, state), mut definition) in journal.consumers.into_iter().zip(definitions) {
+        for ((name, mut state), mut definition) in journal.consumers.into_iter().zip(definitions) {
             definition.config.name.clone_from(&name);
+            // These streams keep a message only while a consumer needs it.
+            if context.stream.retention != Retention::Limits {
+                let reopened =
+                    reopen(&returned, &definition, state.position, context.store).await?;
+                state.unacknowledged.extend(reopened);
+            }
             stored.insert(
                 name,
                 Consumer::new(
@@ -170,15 +166,18 @@ impl Stream {
         Ok(())
     }
 
+    /// Fills the store from the segments. Returns the messages that are no longer lost.
     async fn load_messages(
         &mut self,
         directory: Directory,
         journal: &Journal,
         names: &[SegmentName],
         trust: Trust,
-    ) -> Result<(), Fault> {
-        let (runtime, mut findings) = (self.runtime.clone(), Findings::default());
-        let mut is_expected = journal.expected.tester();
+    ) -> Result<Runs, Fault> {
+        let runtime = self.runtime.clone();
+        let mut survey = Survey::new(journal, &self.config, names);
+        // Messages whose index entry is intact, but not their record.
+        let mut damaged = Vec::new();
         let list = |&name| {
             let directory = directory.clone();
             (
@@ -186,10 +185,12 @@ impl Stream {
                 runtime.spawn(move |disk| files::list_segment(disk, &directory, name, trust)),
             )
         };
+        // The repeated limits and rollups must already apply to the known losses.
+        self.store.resume_losses(journal.notes.losses.clone());
         let mut jobs = names.iter().map(list).peekable();
         while let Some((name, job)) = jobs.next() {
             // The disk lists the next segment meanwhile.
-            let following = jobs.peek().map(|(name, _)| *name);
+            jobs.peek();
             let mut segment = job.wait().await.map_err(Fault::Disk)?;
             if trust == Trust::AsTheyAre {
                 // After a failed sync, later records may be only in the page cache.
@@ -197,100 +198,149 @@ impl Stream {
                     .listing
                     .hide_after(self.gate.committed().max(journal.mark));
             }
-            self.load_segment(
-                (name, following),
-                &segment,
-                journal.mark,
-                &mut is_expected,
-                &mut findings,
-            )
-            .await?;
+            let kept = survey.sift(&segment.listing);
+            self.load_segment(name, &segment, &kept, journal.mark, &mut damaged)
+                .await?;
         }
-        if !findings.dropped.is_empty() && trust == Trust::AfterSync {
-            self.store.seal();
-            runtime
-                .spawn(move |disk| files::erase(disk, &directory, &findings.dropped))
-                .wait()
-                .await
-                .map_err(Fault::Disk)?;
+        let verdicts = survey.finish();
+        if trust == Trust::AfterSync {
+            self.secure_files(directory, &verdicts).await?;
         }
         self.store.restore_last(journal.mark, journal.last_time);
-        let missing = journal.missing(&findings.present);
-        self.report_loss(&missing.iter().chain(findings.lost.iter()).collect());
-        for sequence in findings.damaged {
+        self.store.skip_to(verdicts.last, 0);
+        self.report_verdicts(&verdicts);
+        for sequence in damaged {
             self.lose(Fault::Damaged(sequence)).await?;
         }
-        if findings.has_gap || findings.lost.count() > 0 {
-            self.record_recovery();
+        if !verdicts.returned.is_empty() || journal.missing_batches > 0 {
+            self.repeat_removals(&journal.notes.losses).await?;
+        }
+        Ok(verdicts.returned)
+    }
+
+    /// Sets the doubtful segments aside, and erases the copies that a mirror fetches again.
+    async fn secure_files(
+        &mut self,
+        directory: Directory,
+        verdicts: &Verdicts,
+    ) -> Result<(), Fault> {
+        // The copies come before the erasure, and before the first commit, which deletes unused
+        // segments and ends the doubt for later starts.
+        for name in verdicts.doubtful.iter().copied() {
+            let segment = directory.segment(name);
+            let directory = directory.clone();
+            let job = self
+                .runtime
+                .spawn(move |disk| files::set_segment_aside(disk, &directory, name));
+            let outcome = match job.wait().await {
+                Ok(None) => continue,
+                Ok(Some(path)) => format!("They are set aside in {path}"),
+                Err(error) => {
+                    self.store.hold(name);
+                    format!("They cannot be set aside: {error}")
+                }
+            };
+            let text = format!("{segment}. {outcome}");
+            log::warn!(
+                "{self} does not serve some intact messages of {}",
+                Printable(text.as_bytes())
+            );
+        }
+        if !verdicts.dropped.is_empty() {
+            self.store.seal();
+            let dropped = verdicts.dropped.clone();
+            let job = self
+                .runtime
+                .spawn(move |disk| files::erase(disk, &directory, &dropped));
+            job.wait().await.map_err(Fault::Disk)?;
         }
         Ok(())
     }
 
+    /// Logs the verdicts, and adds them to the next commit.
+    fn report_verdicts(&mut self, verdicts: &Verdicts) {
+        for run in verdicts.torn.iter() {
+            log::warn!(
+                "{self} drops {} incomplete message(s) of an interrupted write, from sequence {} on",
+                run.end - run.start,
+                run.start
+            );
+        }
+        if verdicts.fetched_again > 0 {
+            log::warn!(
+                "{self} fetches {} message(s) behind a damaged one again",
+                verdicts.fetched_again
+            );
+        }
+        if let Some(first) = verdicts.still_lost.iter().next() {
+            log::warn!(
+                "{self} still lacks {} lost message(s), from sequence {} on",
+                verdicts.still_lost.count(),
+                first.start
+            );
+        }
+        if !verdicts.returned.is_empty() {
+            log::info!(
+                "{self} has found {} lost message(s) again",
+                verdicts.returned.count()
+            );
+            self.store.note_returned(&verdicts.returned);
+            self.lost
+                .retain(|it| !verdicts.returned.overlaps(*it..it.saturating_add(1)));
+            self.committer.batch().lost(&self.lost);
+        }
+        self.report_loss(&verdicts.lost);
+        self.store.leave_room_for_losses();
+        // The next message must not reach the disk without these decisions. A later recovery would
+        // otherwise drop it with the copies behind the gap, or use a reported sequence again.
+        let changes = [&verdicts.lost, &verdicts.torn, &verdicts.returned];
+        if verdicts.fetched_again > 0 || changes.iter().any(|runs| !runs.is_empty()) {
+            self.record_recovery();
+        }
+    }
+
+    /// Applies to the returned messages what has happened to the stream without them.
+    async fn repeat_removals(&mut self, losses: &Losses) -> Result<(), Fault> {
+        for (filter, end) in &losses.purges {
+            self.remove_matching(&Filter::new([filter]), *end, u64::MAX, Cause::Finished)
+                .await?;
+        }
+        self.trim().await
+    }
+
+    /// Adds a segment with the entries that the stream has of it.
     async fn load_segment(
         &mut self,
-        (name, following): (SegmentName, Option<SegmentName>),
+        name: SegmentName,
         segment: &FoundSegment,
+        kept: &[Entry],
         mark: u64,
-        is_expected: &mut impl FnMut(u64) -> bool,
-        findings: &mut Findings,
+        damaged: &mut Vec<u64>,
     ) -> Result<(), Fault> {
-        let (listing, is_mirror) = (&segment.listing, self.config.mirror.is_some());
-        let (known, later) = listing.entries.split_at(
-            listing
-                .entries
-                .partition_point(|entry| entry.sequence <= mark),
-        );
+        let listing = &segment.listing;
+        let (known, later) = kept.split_at(kept.partition_point(|entry| entry.sequence <= mark));
         let mut ids = vec![None; listing.subject_count()];
         self.store.restore_segment(name, segment);
         for found in known {
-            if found.sequence > self.store.last() && is_expected(found.sequence) {
-                let id = &mut ids[found.subject as usize];
-                let entry = self
-                    .store
-                    .restore(*found, listing.subject(found.subject), *id);
-                *id = Some(entry.subject);
-                findings.present.push(entry.sequence..entry.sequence + 1);
-                let has_id = entry.flags.has(Flags::ID)
-                    && (entry.sequence == mark || self.is_in_duplicate_window(entry.time));
-                if has_id || entry.flags.has(Flags::TIMED) {
-                    self.replay(&entry, &[], false, findings).await?;
-                }
+            let id = &mut ids[found.subject as usize];
+            let entry = self
+                .store
+                .restore(*found, listing.subject(found.subject), *id);
+            *id = Some(entry.subject);
+            let has_id = entry.flags.has(Flags::ID)
+                && (entry.sequence == mark || self.is_in_duplicate_window(entry.time));
+            if has_id || entry.flags.has(Flags::TIMED) {
+                self.replay(&entry, &[], false, damaged).await?;
             }
         }
         self.runtime.pace(5 * listing.entries.len()).await;
         for found in later {
+            // The journal has the gaps up to the mark. Later ones must be added to it.
             self.store.restore_last(mark, 0);
-            let gap = self.store.last() + 1..found.sequence;
-            if gap.end < gap.start {
-                continue;
-            } else if found.flags.has(Flags::AFTER_GAP) && !gap.is_empty() {
-                findings.has_gap = true;
-                findings.lost.push(if is_mirror { 0..0 } else { gap });
-            }
-            if !findings.has_gap || !found.flags.has(Flags::COPIED) {
-                self.store.skip_to(found.sequence - 1, 0);
-                let entry = self
-                    .store
-                    .restore(*found, listing.subject(found.subject), None);
-                self.replay(&entry, listing.subject(found.subject), true, findings)
-                    .await?;
-            } else if is_mirror {
-                findings.dropped.push((name, found.offset));
-            } else {
-                self.store.skip_to(found.sequence, 0);
-            }
-        }
-        let next = listing
-            .entries
-            .last()
-            .map_or(name.first, |last| last.sequence + 1);
-        if listing.ending == Ending::Damaged
-            && next == self.store.last().max(mark) + 1
-            && !is_mirror
-            && following.is_none_or(|following| following.first != next)
-        {
-            findings.lost.push(next..next + 1);
-            self.store.skip_to(next, 0);
+            self.store.skip_to(found.sequence - 1, 0);
+            let subject = listing.subject(found.subject);
+            let entry = self.store.restore(*found, subject, None);
+            self.replay(&entry, subject, true, damaged).await?;
         }
         self.store.end_restored_segment(segment);
         Ok(())
@@ -302,7 +352,7 @@ impl Stream {
         entry: &Entry,
         subject: &[u8],
         is_after_mark: bool,
-        findings: &mut Findings,
+        damaged: &mut Vec<u64>,
     ) -> Result<(), Fault> {
         let mut headers = std::mem::take(&mut self.header_buffer);
         headers.clear();
@@ -312,7 +362,7 @@ impl Stream {
         {
             match self.store.read(entry).await {
                 Ok(record) => headers.extend_from_slice(record.headers),
-                Err(Fault::Damaged(sequence)) => findings.damaged.push(sequence),
+                Err(Fault::Damaged(sequence)) => damaged.push(sequence),
                 Err(fault) => return Err(fault),
             }
         }
@@ -337,4 +387,32 @@ impl Stream {
         self.header_buffer = headers;
         Ok(())
     }
+}
+
+/// Returns the `returned` messages that a consumer has passed while they were lost, as deliveries
+/// that are due.
+async fn reopen(
+    returned: &Runs,
+    definition: &ConsumerDefinition,
+    position: Position,
+    store: &mut Store,
+) -> Result<Vec<(u64, Unacknowledged)>, Fault> {
+    let mut reopened = Vec::new();
+    if returned.is_empty() || definition.config.ack_policy == AckPolicy::None {
+        return Ok(reopened);
+    }
+    let filter = Filter::new(definition.config.filters());
+    let message = Unacknowledged {
+        deliveries: 1,
+        consumer_sequence: position.consumer_sequence.max(1),
+        due: 0,
+    };
+    let sequences = returned.iter().flatten();
+    for sequence in sequences.take_while(|it| *it <= position.stream_sequence) {
+        let entry = store.entry(sequence).await?;
+        if entry.is_some_and(|entry| filter.matches(store.subjects().name(entry.subject))) {
+            reopened.push((sequence, message));
+        }
+    }
+    Ok(reopened)
 }

@@ -297,8 +297,11 @@ impl World<'_> {
         let segments =
             files.filter(|(path, _)| stream_of(path) == Some(name) && path.contains(".seg"));
         let used: usize = segments.map(|(_, content)| content.len()).sum();
-        let live = number(&self.info(name)["state"]["bytes"]) as usize;
-        let fixed = 2 * (self.segment_bytes + PAYLOAD_BYTES_MAX);
+        let state = self.info(name)["state"].take();
+        let live = number(&state["bytes"]) as usize;
+        // The segment of a lost message stays as it is, so that the message can return.
+        let unused = 2 + list(&state["lost"]["msgs"]).len();
+        let fixed = unused * (self.segment_bytes + PAYLOAD_BYTES_MAX);
         assert!(
             used <= fixed + live * 5 / 2,
             "{name} uses {used} bytes for {live}"

@@ -1,0 +1,142 @@
+//! The table that decides what damage means. FORMAT.md has a row for each of its arms.
+
+/// What the segments have of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Finding {
+    /// A valid record.
+    Intact,
+    /// A valid copy from another stream, behind a damaged record after the mark.
+    CopyBehindGap,
+    /// A valid record, but another segment covers its sequence.
+    Displaced,
+    /// Nothing, and the records before and after it are neighbours in one segment.
+    Skipped,
+    /// Nothing, and no sign of a cause. A whole segment may be missing.
+    Absent,
+    /// The remains of the last record of a segment, which is cut or has no head.
+    Torn,
+    /// Other bytes that are invalid or cannot be read.
+    Damaged,
+}
+
+/// What the journal says about a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    /// The message must exist.
+    Expected,
+    /// The message has been reported as lost, and nobody has removed it.
+    Lost,
+    /// A client or a limit has removed the message.
+    Removed,
+    /// The message has been reported as lost, and counts as removed.
+    LostAndRemoved,
+    /// The message is newer than the journal.
+    AfterMark,
+}
+
+/// How a stream uses its sequences.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StreamKind {
+    /// Each sequence gets a record.
+    Dense,
+    /// A message without a consumer uses a sequence, but gets no record.
+    Interest,
+    /// The sequences are those of the origin, which can send a message again.
+    Mirror,
+}
+
+/// What recovery does about a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The stream has the message.
+    Keep,
+    /// The stream has the message again, and no longer reports it as lost.
+    Return,
+    /// The stream does not have the message, and nothing is wrong.
+    Removed,
+    /// The stream does not have the message, but a copy of its file is kept.
+    SetAside,
+    /// The message was probably never confirmed. It is logged, and its sequence stays used.
+    TornWrite,
+    /// The message is reported as lost, and its sequence stays used.
+    Lost,
+    /// The message stays lost, and is not reported again.
+    StillLost,
+    /// The message is dropped, and fetched from its origin again.
+    FetchAgain,
+}
+
+/// Decides about one message, for recovery and for the check of a store.
+pub(super) fn judge(finding: Finding, place: Place, kind: StreamKind) -> Verdict {
+    use Finding::{Absent, CopyBehindGap, Damaged, Displaced, Intact, Skipped, Torn};
+    match (finding, place, kind) {
+        // A confirmed removal stays in effect, whatever the files still have.
+        (_, Place::Removed, _) => Verdict::Removed,
+        // Older servers recorded each loss as a removal, so somebody may still want the record.
+        (Intact | CopyBehindGap | Displaced, Place::LostAndRemoved, _) => Verdict::SetAside,
+        (Skipped | Absent | Torn | Damaged, Place::LostAndRemoved, _) => Verdict::Removed,
+        // A sequence is served from one segment only, and its content must never change.
+        (Displaced, _, _) => Verdict::SetAside,
+        (Intact | CopyBehindGap, Place::Expected, _) => Verdict::Keep,
+        (Intact | CopyBehindGap, Place::Lost, _) => Verdict::Return,
+        // The segments are synced before the journal, so no torn write explains these.
+        (Skipped | Absent | Torn | Damaged, Place::Expected, _) => Verdict::Lost,
+        (Skipped | Absent | Torn | Damaged, Place::Lost, _) => Verdict::StillLost,
+        // A put is confirmed after the sync of its segment alone.
+        (Intact, Place::AfterMark, _) => Verdict::Keep,
+        // The position in the origin would otherwise pass the message in the gap.
+        (CopyBehindGap, Place::AfterMark, _) => Verdict::FetchAgain,
+        (Torn | Damaged, Place::AfterMark, StreamKind::Mirror) => Verdict::FetchAgain,
+        (Skipped, Place::AfterMark, _) => Verdict::Removed,
+        // These streams skip sequences, also between two segments.
+        (Absent, Place::AfterMark, StreamKind::Interest | StreamKind::Mirror) => Verdict::Removed,
+        (Torn, Place::AfterMark, _) => Verdict::TornWrite,
+        // The message may have been confirmed.
+        (Absent | Damaged, Place::AfterMark, _) => Verdict::Lost,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Finding::*;
+    use super::Verdict::*;
+    use super::*;
+
+    #[test]
+    fn each_combination_has_its_verdict() {
+        let places = [
+            Place::Expected,
+            Place::Lost,
+            Place::Removed,
+            Place::LostAndRemoved,
+        ];
+        let kinds = [StreamKind::Dense, StreamKind::Interest, StreamKind::Mirror];
+        let missing = [Lost, StillLost, Removed, Removed];
+        // A row has the verdicts for each place up to the mark, and for each kind after it.
+        let table = [
+            (Intact, [Keep, Return, Removed, SetAside], [Keep; 3]),
+            (
+                CopyBehindGap,
+                [Keep, Return, Removed, SetAside],
+                [FetchAgain; 3],
+            ),
+            (
+                Displaced,
+                [SetAside, SetAside, Removed, SetAside],
+                [SetAside; 3],
+            ),
+            (Skipped, missing, [Removed; 3]),
+            (Absent, missing, [Lost, Removed, Removed]),
+            (Torn, missing, [TornWrite, TornWrite, FetchAgain]),
+            (Damaged, missing, [Lost, Lost, FetchAgain]),
+        ];
+        for (finding, up_to_mark, after_mark) in table {
+            for (kind, expected) in kinds.into_iter().zip(after_mark) {
+                let verdicts = places.map(|place| judge(finding, place, kind));
+                assert_eq!(verdicts, up_to_mark, "{finding:?} in {kind:?}");
+                let verdict = judge(finding, Place::AfterMark, kind);
+                assert_eq!(verdict, expected, "{finding:?} in {kind:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! The *notes* of a batch: facts that a reader of the journal may ignore.
+//!
+//! They stand in the headers of the batch's record, where the first readers of this format do not
+//! look. So they reach the disk together with their batch, and need no new version.
+
+use std::collections::BTreeMap;
+
+use super::numbers::{Reader, Runs, put, put_bytes};
+use crate::interface::Nanos;
+
+/// Tag of the note that replaces the [`Losses`].
+const LOSSES: u64 = 1;
+
+/// Tag of the note with one [`RemovedId`].
+const REMOVED_ID: u64 = 2;
+
+/// The messages of a stream that are lost, but return if they are found again.
+///
+/// The journal still expects these messages. Only a client or a limit removes them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Losses {
+    /// The messages whose loss has been reported.
+    pub(crate) sequences: Runs,
+    /// The filters of purges and rollups since a loss, each with the sequence below which it has
+    /// removed all matches. The subject of a lost message is known only when the message returns.
+    pub(crate) purges: BTreeMap<Vec<u8>, u64>,
+}
+
+/// The id of a message that was removed within its duplicate window.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RemovedId {
+    pub(crate) time: Nanos,
+    pub(crate) id: Vec<u8>,
+}
+
+/// The result of the notes of all batches.
+#[derive(Debug, Default)]
+pub(crate) struct Notes {
+    pub(crate) losses: Losses,
+    /// The ids by the sequences of their messages.
+    pub(crate) removed_ids: BTreeMap<u64, RemovedId>,
+}
+
+/// Appends a note. Its length lets a reader skip a tag that it does not know.
+fn put_note(out: &mut Vec<u8>, tag: u64, content: &[u8]) {
+    put(out, tag);
+    put_bytes(out, content);
+}
+
+pub(super) fn put_losses(out: &mut Vec<u8>, losses: &Losses) {
+    let mut content = Vec::new();
+    losses.sequences.encode(&mut content);
+    for (filter, end) in &losses.purges {
+        put_bytes(&mut content, filter);
+        put(&mut content, *end);
+    }
+    put_note(out, LOSSES, &content);
+}
+
+pub(super) fn put_removed_id(out: &mut Vec<u8>, sequence: u64, time: Nanos, id: &[u8]) {
+    let mut content = Vec::with_capacity(20 + id.len());
+    put(&mut content, sequence);
+    put(&mut content, time.cast_unsigned());
+    content.extend_from_slice(id);
+    put_note(out, REMOVED_ID, &content);
+}
+
+impl Notes {
+    /// Applies the notes of one batch. Returns `None` if they are malformed.
+    pub(super) fn apply(&mut self, notes: &[u8]) -> Option<()> {
+        let mut notes = Reader(notes);
+        while !notes.0.is_empty() {
+            let tag = notes.number()?;
+            let mut content = Reader(notes.bytes()?);
+            match tag {
+                LOSSES => {
+                    self.losses.sequences = Runs::decode(&mut content)?;
+                    self.losses.purges.clear();
+                    while !content.0.is_empty() {
+                        let filter = content.bytes()?.to_vec();
+                        self.losses.purges.insert(filter, content.number()?);
+                    }
+                }
+                REMOVED_ID => {
+                    let sequence = content.number()?;
+                    let time = content.number()?.cast_signed();
+                    let id = content.0.to_vec();
+                    self.removed_ids.insert(sequence, RemovedId { time, id });
+                }
+                _ => {}
+            }
+        }
+        Some(())
+    }
+}

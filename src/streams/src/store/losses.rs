@@ -1,0 +1,100 @@
+//! The messages that a store has lost.
+//!
+//! A loss is no removal: the journal still expects the message, so it returns when its file does.
+//! It ends when a client or a limit would have removed the message.
+
+use super::Store;
+use crate::files::SegmentName;
+use crate::format::{Batch, Losses, Runs};
+
+/// Most filters of purges that are kept for lost messages. Each change writes all of them.
+const PURGES_MAX: usize = 256;
+
+/// Distance from the highest number of a segment to that of the next one after a loss.
+const NUMBERS_SKIPPED: u64 = 1 << 20;
+
+impl Store {
+    /// Takes over the losses that the journal has.
+    pub(crate) fn resume_losses(&mut self, losses: Losses) {
+        self.losses = losses;
+    }
+
+    /// Prepares for the return of missing files, after recovery has added all segments.
+    pub(crate) fn leave_room_for_losses(&mut self) {
+        if !self.losses.sequences.is_empty() {
+            // A missing file may have been the last one. It fits in again only if new messages go
+            // to another file, and it must count as older than that file.
+            self.seal();
+            self.last_segment_number = self.last_segment_number.wrapping_add(NUMBERS_SKIPPED);
+        }
+    }
+
+    /// Notes that messages are lost. The store must not have them any more.
+    pub(crate) fn note_lost(&mut self, sequences: &Runs) {
+        self.losses.sequences = self.losses.sequences.union(sequences);
+        self.has_new_losses = true;
+    }
+
+    /// Notes that recovery has found lost messages again.
+    pub(crate) fn note_returned(&mut self, sequences: &Runs) {
+        self.losses.sequences = self.losses.sequences.without(sequences);
+        self.has_new_losses = true;
+    }
+
+    /// Keeps a segment until all messages are purged, because it could not be set aside.
+    pub(crate) fn hold(&mut self, name: SegmentName) {
+        if let Some(segment) = self.segments.iter_mut().find(|it| it.name == name) {
+            segment.is_doubtful = true;
+        }
+    }
+
+    /// Removes the lost messages below a sequence, because a limit or a purge has reached it.
+    #[inline]
+    pub(crate) fn remove_lost_below(&mut self, end: u64) {
+        if self.losses.sequences.is_empty() || !self.losses.sequences.overlaps(0..end) {
+            return;
+        }
+        let remaining = self.losses.sequences.without(&Runs::from(0..end));
+        let removed = self.losses.sequences.without(&remaining);
+        removed.iter().for_each(|run| self.note_removed(run));
+        self.losses.sequences = remaining;
+        self.has_new_losses = true;
+        // Their segments are no longer held.
+        self.space.request_with_first();
+    }
+
+    /// Notes that a purge or a rollup has removed all messages below `end` that match a filter.
+    pub(crate) fn remove_lost_matching(&mut self, filter: &[u8], end: u64) {
+        if !self.losses.sequences.overlaps(0..end) {
+            return;
+        }
+        let known = self.losses.purges.entry(filter.to_vec()).or_default();
+        *known = end.max(*known);
+        self.has_new_losses = true;
+        if self.losses.purges.len() > PURGES_MAX {
+            // No purged message may return, so none does. Recovery sets their files aside.
+            self.remove_lost_below(u64::MAX);
+        }
+    }
+
+    /// Returns whether a segment must stay as it is, because lost messages belong into it or
+    /// directly behind it. An unreadable page can become readable, and a rewrite across a missing
+    /// file would leave no place for that file.
+    pub(super) fn is_held(&self, place: usize) -> bool {
+        let segment = &self.segments[place];
+        let next = self.segments.get(place + 1);
+        let end = next.map_or(u64::MAX, |next| next.name.first.max(segment.last + 1));
+        segment.is_doubtful || self.losses.sequences.overlaps(segment.name.first..end)
+    }
+
+    /// Adds the losses to a snapshot, or to another batch if they have changed.
+    pub(super) fn write_losses(&mut self, batch: &mut Batch, is_snapshot: bool) {
+        if self.losses.sequences.is_empty() {
+            self.losses.purges.clear();
+        }
+        let has_changed = std::mem::take(&mut self.has_new_losses);
+        if has_changed || (is_snapshot && !self.losses.sequences.is_empty()) {
+            batch.losses(&self.losses);
+        }
+    }
+}
