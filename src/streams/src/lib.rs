@@ -6,31 +6,27 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   server > stream > consumer, go_format > gate, store > account, files > directives, shared >
-//!   links, prefixes > api, filter, format, runtime, simulated, wire > interface
+//!   server > stream > contents > consumer, go_format > commit, store > services > files > api >
+//!   links, subjects > format, runtime, simulated > interface
 //! ```
 #![forbid(unsafe_code)]
 
-mod account;
 pub mod api;
+mod commit;
 mod consumer;
-mod directives;
 mod files;
-mod filter;
 mod format;
-mod gate;
 mod go_format;
 pub mod interface;
 mod links;
-mod prefixes;
 mod runtime;
 mod server;
-mod shared;
+mod services;
 #[cfg(any(test, feature = "simulated"))]
 pub mod simulated;
 mod store;
 mod stream;
-mod wire;
+mod subjects;
 
 pub use files::{Check, check};
 #[cfg(any(test, feature = "simulated"))]

@@ -19,6 +19,7 @@ mod error;
 mod json;
 mod level;
 mod names;
+mod publish_headers;
 mod request;
 mod response;
 mod source_checks;
@@ -38,6 +39,7 @@ pub use level::{API_LEVEL, Metadata, VERSION, is_level_supported, is_stream_leve
 pub use names::{
     covers, is_reserved_destination, is_valid_literal, is_valid_name, is_valid_pattern, overlaps,
 };
+pub(crate) use publish_headers::PublishHeaders;
 pub use request::{
     Action, ConsumerCall, CreateConsumer, DeleteRequest, InfoRequest, ListRequest, PurgeRequest,
     Request, RestoreRequest, SnapshotRequest, StreamCall, StreamRequest,

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use crate::api::{ConsumerConfig, DeliverPolicy};
-use crate::filter::Filter;
 use crate::format::{Entry, Position, SEQUENCE_MAX};
 use crate::store::{Fault, Store};
+use crate::subjects::Filter;
 
 /// Finds the next new message of a consumer, and keeps the exact number of those that remain.
 #[derive(Default)]

@@ -4,7 +4,7 @@
 //! A new answer also holds once for the messages that were stored before its question, so that
 //! constant changes cannot stop the deliveries.
 
-use crate::gate::Gate;
+use crate::commit::Gate;
 use crate::interface::Receivers;
 use crate::links::PendingAnswer;
 

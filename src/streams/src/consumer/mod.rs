@@ -2,512 +2,566 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `mod.rs` | the table of consumers: which one has work, and which ones a message concerns |
-//! | `one.rs`, `one/deliver.rs` | one consumer |
-//! | `cursor.rs`, `ledger.rs` | its new messages, and its delivered ones |
+//! | `table.rs` | the table of consumers: which one has work, and which ones a message concerns |
+//! | `mod.rs`, `deliver.rs` | one consumer |
+//! | `cursor.rs`, `acks.rs` | its new messages, and its delivered ones |
 //! | `push.rs`, `pulls.rs`, `interest.rs`, `outlet.rs` | its receivers, and the way to them |
 
+mod acks;
 mod cursor;
+mod deliver;
 mod interest;
-mod ledger;
-mod one;
 mod outlet;
 mod pulls;
 mod push;
+mod table;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeMap;
 
-use self::one::Scratch;
-pub(crate) use self::one::{Consumer, Context};
-use crate::api::{AckPolicy, ConsumerConfig, ConsumerEvent, Delivery, Retention, covers};
-use crate::filter::FilterIndex;
-use crate::format::Batch;
-use crate::gate::Gate;
-use crate::interface::{LinkId, Nanos};
-use crate::links::{Purpose, Route};
-use crate::runtime::{IdMap, NEVER, Runtime};
-use crate::store::Fault;
+use self::acks::AckState;
+use self::cursor::Cursor;
+use self::outlet::Outlet;
+use self::pulls::Pulls;
+use self::push::Push;
+pub(crate) use self::table::{ConsumerId, Consumers};
+use crate::api::{
+    Ack, AckPolicy, ConsumerConfig, ConsumerEvent, ConsumerInfo, Delivery, PullRequest, Retention,
+    SequenceInfo, StreamConfig, Time,
+};
+use crate::commit::Gate;
+use crate::files::ConsumerDefinition;
+use crate::format::{Batch, Position, Unacknowledged};
+use crate::interface::Nanos;
+use crate::links::protocol;
+use crate::runtime::{NEVER, until};
+use crate::store::{Fault, Store};
+use crate::subjects::Filter;
 
-/// Identifier of a consumer in its stream. It is never used again.
-pub(crate) type ConsumerId = u64;
-
-/// A consumer with its places in the lists of the table.
-struct Slot {
-    consumer: Consumer,
-    is_ready: bool,
-    is_blocked: bool,
-    timer: Nanos,
-    receivers: usize,
+/// The parts of a stream that its consumers work with.
+pub(crate) struct Context<'a> {
+    pub(crate) stream: &'a StreamConfig,
+    pub(crate) store: &'a mut Store,
+    pub(crate) gate: &'a mut Gate,
+    /// Messages that a consumer is done with, in a stream whose retention depends on that.
+    pub(crate) done: &'a mut Vec<u64>,
 }
 
-impl Slot {
-    #[inline]
-    fn wake(&mut self, id: ConsumerId, ready: &mut VecDeque<ConsumerId>) {
-        if !std::mem::replace(&mut self.is_ready, true) {
-            ready.push_back(id);
+impl Context<'_> {
+    fn note_done(&mut self, sequence: u64) {
+        if self.stream.retention != Retention::Limits {
+            self.done.push(sequence);
         }
     }
 }
 
-/// All consumers of one stream.
-#[derive(Default)]
-pub(crate) struct Consumers {
-    slots: IdMap<ConsumerId, Box<Slot>>,
-    names: BTreeMap<String, ConsumerId>,
-    last_id: ConsumerId,
-    /// Number of consumers that feed other streams. Lists and limits leave them out.
-    hidden: usize,
-    filters: FilterIndex,
-    /// Result of the last search in `filters`.
-    matching: Vec<ConsumerId>,
-    /// Work of that search.
-    search_work: usize,
-    /// Finished messages of a work queue that a mirror or source has not copied yet.
-    held_jobs: BTreeSet<u64>,
-    /// Consumers that must be served.
-    ready: VecDeque<ConsumerId>,
-    /// Consumers that wait for room in their link or for an answer about interest.
-    blocked: Vec<ConsumerId>,
-    timers: BTreeSet<(Nanos, ConsumerId)>,
-    /// Consumers whose state differs from that in the journal.
-    unwritten: BTreeSet<ConsumerId>,
-    /// Number of deliver subjects and waiting pull requests.
-    receivers: usize,
-    /// The link that has the subscriptions, once the stream serves.
-    link: Option<LinkId>,
-    scratch: Scratch,
+/// Where the messages of a consumer go.
+enum Mode {
+    Push(Push),
+    Pull(Box<Pulls>),
 }
 
-/// Adds or removes the subscriptions of a consumer.
-fn set_subscriptions(id: ConsumerId, config: &ConsumerConfig, is_present: bool, gate: &mut Gate) {
-    let has_acks = config.ack_policy != AckPolicy::None && !config.sourcing;
-    let subjects = [
-        (Purpose::Pull, "$JS.API.CONSUMER.MSG.NEXT", "", true),
-        (Purpose::Acknowledgement, "$JS.ACK", ".>", has_acks),
-        (Purpose::FlowControl, "$JS.FC", ".*", config.flow_control),
-    ];
-    for (purpose, start, end, _) in subjects.into_iter().filter(|(.., is_needed)| *is_needed) {
-        let route = Route {
-            purpose,
-            task: gate.runtime().task(),
-            id,
-        };
-        if is_present {
-            gate.links().subscribe(
-                gate.control(),
-                &format!("{start}.{}.{}{end}", gate.stream(), config.name),
-                "",
-                route,
-            );
-        } else {
-            gate.links().unsubscribe(gate.control(), route);
-        }
-    }
-    gate.confirm_subscriptions(gate.control());
+/// A view of a stream that delivers its messages and tracks their acknowledgements.
+pub(crate) struct Consumer {
+    definition: ConsumerDefinition,
+    /// Whether the journal has the consumer.
+    is_stored: bool,
+    cursor: Cursor,
+    acks: AckState,
+    mode: Mode,
+    outlet: Outlet,
+    /// Whether a message may have been removed ahead of the cursor since the last deliveries.
+    may_skip: bool,
+    delivered_at: Nanos,
+    /// The time of the last first delivery, and the stored time of its message.
+    replayed: Option<(Nanos, Nanos)>,
+    /// Whether the last deliveries have found a pause, whose end needs an advisory.
+    is_paused: bool,
+    acknowledged_at: Nanos,
+    /// When a client last used the consumer.
+    active_at: Nanos,
+    /// Messages up to this sequence are delivered at their original pace, if that is the policy.
+    replay_until: u64,
 }
 
-impl Consumers {
-    /// Returns the number of consumers that clients see.
-    pub(crate) fn count(&self) -> usize {
-        self.slots.len() - self.hidden
-    }
-
-    pub(crate) fn hidden_count(&self) -> usize {
-        self.hidden
-    }
-
-    /// Returns the consumers that clients see, ordered by name.
-    pub(crate) fn visible(&self) -> impl Iterator<Item = &Consumer> {
-        self.names
-            .values()
-            .map(|id| self.get(*id))
-            .filter(|consumer| !consumer.config().direct)
-    }
-
-    pub(crate) fn ids(&self) -> Vec<ConsumerId> {
-        self.names.values().copied().collect()
-    }
-
-    pub(crate) fn find(&self, name: &str) -> Option<ConsumerId> {
-        self.names.get(name).copied()
-    }
-
-    /// Returns a consumer that exists.
-    pub(crate) fn get(&self, id: ConsumerId) -> &Consumer {
-        &self.slots[&id].consumer
-    }
-
-    /// Returns a consumer for a change, after which it is served.
-    #[inline]
-    pub(crate) fn wake(&mut self, id: ConsumerId) -> Option<&mut Consumer> {
-        let slot = self.slots.get_mut(&id)?;
-        slot.wake(id, &mut self.ready);
-        Some(&mut slot.consumer)
-    }
-
-    /// Wakes all consumers and changes them.
-    fn change_all(&mut self, mut change: impl FnMut(ConsumerId, &mut Consumer)) {
-        for (id, slot) in &mut self.slots {
-            slot.wake(*id, &mut self.ready);
-            change(*id, &mut slot.consumer);
-        }
-    }
-
-    pub(crate) fn insert(&mut self, consumer: Consumer, gate: &mut Gate) -> ConsumerId {
-        self.last_id += 1;
-        let id = self.last_id;
-        if self.link.is_some() {
-            set_subscriptions(id, consumer.config(), true, gate);
-        }
-        self.filters.set(consumer.filter(), id, true);
-        self.names.insert(consumer.config().name.clone(), id);
-        self.hidden += usize::from(consumer.config().direct);
-        self.slots.insert(
-            id,
-            Box::new(Slot {
-                consumer,
-                is_ready: false,
-                is_blocked: false,
-                timer: NEVER,
-                receivers: 0,
-            }),
-        );
-        self.wake(id);
-        id
-    }
-
-    /// Removes a consumer that exists, and tells its waiting clients.
-    pub(crate) fn remove(&mut self, id: ConsumerId, gate: &mut Gate) -> Consumer {
-        let Slot {
-            mut consumer,
-            timer,
-            receivers,
-            ..
-        } = *self.slots.remove(&id).expect("the consumer exists");
-        set_subscriptions(id, consumer.config(), false, gate);
-        consumer.disconnect("409 Consumer Deleted", gate);
-        self.filters.set(consumer.filter(), id, false);
-        self.names.remove(&consumer.config().name);
-        self.hidden -= usize::from(consumer.config().direct);
-        self.receivers -= receivers;
-        self.timers.remove(&(timer, id));
-        self.unwritten.remove(&id);
-        consumer
-    }
-
-    /// Changes a consumer in a way that may change its filter.
-    async fn refilter<T>(
-        &mut self,
-        id: ConsumerId,
-        change: impl AsyncFnOnce(&mut Consumer) -> T,
-    ) -> T {
-        let slot = self.slots.get_mut(&id).expect("the consumer exists");
-        slot.wake(id, &mut self.ready);
-        self.filters.set(slot.consumer.filter(), id, false);
-        let result = change(&mut slot.consumer).await;
-        self.filters.set(slot.consumer.filter(), id, true);
-        result
-    }
-
-    pub(crate) async fn update(
-        &mut self,
-        id: ConsumerId,
-        config: ConsumerConfig,
+impl Consumer {
+    /// Creates a consumer at its stored state, or else at the start that its policy selects.
+    pub(crate) async fn new(
+        definition: ConsumerDefinition,
+        stored: Option<(Position, BTreeMap<u64, Unacknowledged>)>,
         context: &mut Context<'_>,
-    ) -> Result<(), Fault> {
-        self.refilter(id, async |consumer| consumer.update(config, context).await)
-            .await
-    }
-
-    /// Replaces the stored consumers by those that recovery has found, and recounts the others.
-    pub(crate) async fn revert_to(
-        &mut self,
-        mut stored: BTreeMap<String, Consumer>,
-        context: &mut Context<'_>,
-    ) -> Result<(), Fault> {
-        for id in self.ids() {
-            let old = self.get(id);
-            let identity = |consumer: &Consumer| {
-                (
-                    consumer.definition().created,
-                    consumer.is_stored(),
-                    consumer.config().is_push(),
+    ) -> Result<Self, Fault> {
+        let config = &definition.config;
+        let acks = match stored {
+            Some((position, unacknowledged)) => AckState::new(
+                position,
+                unacknowledged,
+                Self::would_be_stored(config, context.store),
+            ),
+            None => AckState::new(
+                cursor::start(
+                    config,
+                    context.store,
+                    context.stream.max_msgs_per_subject != 1,
                 )
-            };
-            let is_same = stored
-                .get(&old.config().name)
-                .map(|new| identity(new) == identity(old));
-            if is_same == Some(true)
-                && let Some(new) = stored.remove(&old.config().name)
-            {
-                self.refilter(id, async |consumer| consumer.revert_to(new))
-                    .await;
-            } else if is_same.is_none() && !old.is_stored() {
-                self.refilter(id, async |consumer| consumer.recount(context.store).await)
-                    .await?;
+                .await?,
+                BTreeMap::new(),
+                false,
+            ),
+        };
+        let mut consumer = Self {
+            is_stored: Self::would_be_stored(config, context.store),
+            cursor: Cursor::default(),
+            acks,
+            mode: if config.is_push() {
+                Mode::Push(Push::default())
             } else {
-                self.remove(id, context.gate);
+                Mode::Pull(Box::default())
+            },
+            outlet: Outlet::default(),
+            may_skip: true,
+            delivered_at: 0,
+            replayed: None,
+            is_paused: false,
+            acknowledged_at: 0,
+            active_at: context.gate.now(),
+            replay_until: context.store.last(),
+            definition,
+        };
+        consumer.recount(context.store).await?;
+        Ok(consumer)
+    }
+
+    /// Returns whether a consumer with this configuration survives a restart.
+    pub(crate) fn would_be_stored(config: &ConsumerConfig, store: &Store) -> bool {
+        store.directory().is_some() && !config.mem_storage && !config.direct
+    }
+
+    /// Brings the state into agreement with the messages that the store has.
+    async fn recount(&mut self, store: &mut Store) -> Result<(), Fault> {
+        self.acks.rewind(
+            store
+                .last()
+                .max(self.config().opt_start_seq.saturating_sub(1)),
+        );
+        self.outlet.reset();
+        for (sequence, _) in self.acks.unacknowledged().collect::<Vec<_>>() {
+            if store.entry(sequence).await?.is_none() {
+                self.acks.close(sequence);
             }
         }
-        for consumer in stored.into_values() {
-            self.insert(consumer, context.gate);
-        }
+        self.cursor = Cursor::new(
+            Filter::new(self.config().filters()),
+            self.acks.position(),
+            store,
+        )
+        .await?;
         Ok(())
     }
 
-    /// Ends all pull requests and closes all links. The consumers stay.
-    pub(crate) fn disconnect(&mut self, gate: &mut Gate) {
-        self.change_all(|_, consumer| consumer.disconnect("409 Server Shutdown", gate));
+    /// Takes over the state that the journal has, and keeps the clients.
+    fn revert_to(&mut self, stored: Self) {
+        (self.definition, self.cursor, self.acks) = (stored.definition, stored.cursor, stored.acks);
+        self.outlet.reset();
     }
 
-    /// Subscribes on a new control link.
-    pub(crate) fn reconnect(&mut self, gate: &mut Gate) {
-        if self.link.replace(gate.control()) != Some(gate.control()) {
-            self.change_all(|id, consumer| set_subscriptions(id, consumer.config(), true, gate));
-        }
+    pub(crate) fn definition(&self) -> &ConsumerDefinition {
+        &self.definition
     }
 
-    /// Starts the waits for `inactive_threshold` anew, because clients could not connect so far.
-    pub(crate) fn mark_active(&mut self, now: Nanos) {
-        self.change_all(|_, consumer| consumer.mark_active(now));
+    /// Returns the state for a backup.
+    pub(crate) fn progress(&self) -> (Position, BTreeMap<u64, Unacknowledged>) {
+        (self.acks.position(), self.acks.unacknowledged().collect())
     }
 
-    /// Calls `visit` for the consumers that match a subject, and wakes those for which it returns
-    /// `true`. Returns the work.
-    #[inline]
-    fn visit(&mut self, subject: &[u8], mut visit: impl FnMut(&mut Consumer) -> bool) -> usize {
-        if self.slots.is_empty() {
-            return 0;
-        }
-        self.search(subject);
-        for id in &self.matching {
-            if let Some(slot) = self.slots.get_mut(id)
-                && visit(&mut slot.consumer)
-            {
-                slot.wake(*id, &mut self.ready);
-            }
-        }
-        self.search_work
+    pub(crate) fn config(&self) -> &ConsumerConfig {
+        &self.definition.config
     }
 
-    #[inline]
-    fn search(&mut self, subject: &[u8]) {
-        self.search_work = self.filters.find(subject, &mut self.matching) + 2 * self.matching.len();
+    pub(crate) fn is_stored(&self) -> bool {
+        self.is_stored
     }
 
-    /// Returns the work of the last search for the consumers of a subject.
-    pub(crate) fn search_work(&self) -> usize {
-        self.search_work
+    fn filter(&self) -> &Filter {
+        self.cursor.filter()
     }
 
-    /// Counts a new message. Returns the work.
-    #[inline]
-    pub(crate) fn note_added(&mut self, sequence: u64, subject: &[u8]) -> usize {
-        self.visit(subject, |consumer| {
-            consumer.note_added(sequence);
-            consumer.is_in_use()
-        })
-    }
-
-    /// Takes a message from the consumers. With a gate, they publish an advisory if it was open.
-    /// Returns the work.
-    #[inline]
-    pub(crate) fn note_removed(
+    /// Replaces the configuration by one that has passed the checks for an update.
+    async fn update(
         &mut self,
-        sequence: u64,
-        subject: &[u8],
-        mut gate: Option<&mut Gate>,
-    ) -> usize {
-        self.held_jobs.remove(&sequence);
-        self.visit(subject, |consumer| {
-            let Some(open) = consumer.note_removed(sequence) else {
-                return false;
-            };
-            if let Some(gate) = gate.as_mut().filter(|_| open.consumer_sequence > 0) {
-                let delivery = Delivery {
-                    consumer_seq: open.consumer_sequence,
-                    stream_seq: sequence,
-                    deliveries: open.deliveries,
-                };
-                gate.advise_of(
-                    &consumer.config().name,
-                    ConsumerEvent::Terminated(delivery, "Unacknowledged message was deleted"),
-                );
-            }
-            true
-        })
-    }
-
-    /// Notes that a purge of `pattern` has left no message up to the sequence `all`, no matching one
-    /// up to `matching`, and with `is_empty` none at all. The consumers move as in nats-server.
-    pub(crate) async fn note_purge(
-        &mut self,
-        pattern: &str,
-        all: u64,
-        matching: u64,
-        is_empty: bool,
-        runtime: &Runtime,
-    ) {
-        self.held_jobs = self.held_jobs.split_off(&(all + 1));
-        for (id, slot) in &mut self.slots {
-            let filters = slot.consumer.config().filters();
-            runtime
-                .pace(10 + filters.len() * (4 + pattern.len() / 4))
-                .await;
-            let is_purged = |filter: &String| pattern.is_empty() || covers(pattern, filter);
-            let is_concerned = |filter| is_purged(filter) || covers(filter, pattern);
-            let sequence = match filters {
-                [] => all,
-                _ if filters.iter().all(is_purged) => matching,
-                _ if filters.iter().any(is_concerned) => all,
-                _ => 0,
-            };
-            slot.consumer.note_purge(sequence, is_empty);
-            slot.wake(*id, &mut self.ready);
-        }
-    }
-
-    /// Returns whether any consumer still needs a message.
-    pub(crate) fn is_needed(&mut self, sequence: u64, subject: &[u8]) -> bool {
-        self.search(subject);
-        self.matching.iter().any(|id| self.get(*id).needs(sequence))
-    }
-
-    /// Returns whether a message that one consumer is done with may leave the stream.
-    pub(crate) fn release(&mut self, sequence: u64, subject: &[u8], retention: Retention) -> bool {
-        if !self.is_needed(sequence, subject) {
-            return true;
-        }
-        let mut consumers = self.matching.iter().map(|id| self.get(*id));
-        if retention == Retention::WorkQueue
-            && consumers.all(|consumer| consumer.config().direct || !consumer.needs(sequence))
-        {
-            self.held_jobs.insert(sequence);
-        }
-        false
-    }
-
-    /// Returns the messages of a work queue that only mirrors and sources have kept, for another
-    /// [`release`](Self::release).
-    pub(crate) fn take_held_jobs(&mut self) -> BTreeSet<u64> {
-        std::mem::take(&mut self.held_jobs)
-    }
-
-    /// Lets the consumers of mirrors and sources follow a change of the retention policy.
-    pub(crate) fn adapt_to(&mut self, retention: Retention) {
-        self.change_all(|_, consumer| consumer.adapt_to(retention));
-    }
-
-    /// Returns the number of subjects whose subscribers matter.
-    pub(crate) fn receiver_count(&self) -> usize {
-        self.receivers
-    }
-
-    /// Asks again for the subscribers of all deliver subjects. A pull waits without a question,
-    /// because its client may reconnect before the next message.
-    pub(crate) fn ask_all(&mut self, context: &Context) {
-        for (id, slot) in &mut self.slots {
-            if slot.consumer.config().is_push() {
-                slot.consumer.ask(1, context);
-            }
-            if slot.consumer.is_asking() && !std::mem::replace(&mut slot.is_blocked, true) {
-                self.blocked.push(*id);
-            }
-        }
-    }
-
-    /// Wakes the consumers whose time has come or that were blocked.
-    pub(crate) fn wake_waiting(&mut self, now: Nanos) {
-        for id in self.blocked.drain(..) {
-            if let Some(slot) = self.slots.get_mut(&id) {
-                slot.is_blocked = false;
-                slot.wake(id, &mut self.ready);
-            }
-        }
-        while self.timers.first().is_some_and(|(time, _)| *time <= now)
-            && let Some((_, id)) = self.timers.pop_first()
-            && let Some(slot) = self.slots.get_mut(&id)
-        {
-            slot.timer = NEVER;
-            slot.wake(id, &mut self.ready);
-        }
-    }
-
-    /// Returns when consumers must be served next.
-    pub(crate) fn next_timer(&self) -> Nanos {
-        if self.ready.is_empty() {
-            self.timers.first().map_or(NEVER, |(time, _)| *time)
-        } else {
-            0
-        }
-    }
-
-    /// Serves the consumers that have been woken. Stops at one that has been inactive for too
-    /// long, and returns it.
-    pub(crate) async fn serve(
-        &mut self,
+        config: ConsumerConfig,
         context: &mut Context<'_>,
-    ) -> Result<Option<ConsumerId>, Fault> {
-        while let Some(id) = self.ready.pop_front() {
-            let Some(slot) = self.slots.get_mut(&id) else {
-                continue;
-            };
-            let served = slot.consumer.serve(context, &mut self.scratch).await;
-            let (timer, is_blocked) = served.inspect_err(|_| self.ready.push_back(id))?;
-            slot.is_ready = false;
-            if is_blocked && !std::mem::replace(&mut slot.is_blocked, true) {
-                self.blocked.push(id);
+    ) -> Result<(), Fault> {
+        let filter = Filter::new(config.filters());
+        if filter != *self.filter() {
+            // The stream reports removals by the filter, so messages outside it cannot stay open.
+            for (sequence, _) in self.acks.unacknowledged().collect::<Vec<_>>() {
+                context.gate.runtime().pace(10 + filter.work()).await;
+                let entry = context.store.entry(sequence).await?;
+                if !entry.is_some_and(|entry| {
+                    filter.matches(context.store.subjects().name(entry.subject))
+                }) {
+                    self.acks.close(sequence);
+                }
             }
-            if slot.consumer.has_unwritten_changes() {
-                self.unwritten.insert(id);
-            }
-            self.receivers -=
-                std::mem::replace(&mut slot.receivers, slot.consumer.receiver_count());
-            self.receivers += slot.receivers;
-            let inactive_at = if is_blocked {
-                NEVER
-            } else {
-                slot.consumer.inactive_at()
-            };
-            if inactive_at <= context.gate.now() {
-                return Ok(Some(id));
-            } else if timer.min(inactive_at) < slot.timer {
-                self.timers.remove(&(slot.timer, id));
-                slot.timer = timer.min(inactive_at);
-                self.timers.insert((slot.timer, id));
-            }
-            context.gate.runtime().pace(20 + slot.receivers).await;
+            self.cursor = Cursor::new(filter, self.acks.position(), context.store).await?;
         }
-        Ok(None)
+        let old = std::mem::replace(&mut self.definition.config, config);
+        let new = &self.definition.config;
+        if new.ack_wait != old.ack_wait {
+            self.acks.shift_deadlines(new.ack_wait - old.ack_wait);
+        }
+        if (&new.deliver_subject, &new.deliver_group) != (&old.deliver_subject, &old.deliver_group)
+            && new.is_push()
+        {
+            self.mode = Mode::Push(Push::default());
+            self.acks.shift_deadlines(-NEVER);
+        }
+        self.active_at = context.gate.now();
+        self.is_paused = self.config().pause_end() > context.gate.now();
+        Ok(())
     }
 
-    /// Returns whether the journal lacks changes of consumers.
-    pub(crate) fn has_unwritten_changes(&mut self) -> bool {
-        let has_changes = |id: &&ConsumerId| {
-            self.slots
-                .get(*id)
-                .is_some_and(|slot| slot.consumer.has_unwritten_changes())
+    fn adapt_to(&mut self, retention: Retention) {
+        self.definition.config.adapt_to(retention);
+    }
+
+    /// Returns the number of subjects whose subscribers matter to the consumer.
+    fn receiver_count(&self) -> usize {
+        match &self.mode {
+            Mode::Push(_) => 1,
+            Mode::Pull(pulls) => pulls.count(),
+        }
+    }
+
+    /// Returns whether the deliver subject has a subscriber, or a pull request waits.
+    pub(crate) fn is_in_use(&self) -> bool {
+        match &self.mode {
+            Mode::Push(push) => push.is_bound(),
+            Mode::Pull(pulls) => pulls.count() > 0,
+        }
+    }
+
+    /// Asks for the subscribers of the first `count` subjects whose answers are outdated.
+    fn ask(&mut self, count: usize, context: &Context) {
+        match &mut self.mode {
+            Mode::Push(push) => {
+                push.ask(&self.definition.config, context.gate, context.store.last())
+            }
+            Mode::Pull(pulls) => pulls.ask(count, context.gate, context.store.last()),
+        }
+    }
+
+    fn is_asking(&self) -> bool {
+        match &self.mode {
+            Mode::Push(push) => push.interest().is_asking(),
+            Mode::Pull(pulls) => pulls.is_asking(),
+        }
+    }
+
+    fn poll_interest(&mut self, now: Nanos) {
+        if self.is_in_use() {
+            self.active_at = now;
+        }
+        match &mut self.mode {
+            Mode::Push(push) => push.poll_interest(now),
+            Mode::Pull(pulls) => pulls.poll_interest(),
+        }
+    }
+
+    /// Waits until the knowledge about subscribers is newer than the request that needs it.
+    pub(crate) async fn refresh_interest(&mut self, context: &Context<'_>) {
+        // An open question may be older than the request, so it takes two rounds.
+        for _ in 0..1 + usize::from(self.is_asking()) {
+            self.ask(usize::MAX, context);
+            until(|| {
+                self.poll_interest(context.gate.now());
+                (!self.is_asking()).then_some(())
+            })
+            .await;
+        }
+    }
+
+    #[inline]
+    fn note_added(&mut self, sequence: u64) {
+        self.cursor.note_added(sequence);
+    }
+
+    /// Notes that a matching message has left the stream. Returns its state if it was open.
+    #[inline]
+    fn note_removed(&mut self, sequence: u64) -> Option<Unacknowledged> {
+        self.may_skip |= self.cursor.note_removed(sequence);
+        self.acks.close(sequence)
+    }
+
+    /// Notes that a purge has left no message up to `sequence`, or none at all.
+    fn note_purge(&mut self, sequence: u64, is_empty: bool) {
+        self.acks.pass_over(sequence);
+        if is_empty {
+            self.cursor.clear();
+        }
+    }
+
+    /// Returns whether a matching message is not yet delivered or not acknowledged.
+    fn needs(&self, sequence: u64) -> bool {
+        self.cursor.contains(sequence) || self.acks.is_unacknowledged(sequence)
+    }
+
+    /// Handles a pull request.
+    pub(crate) async fn pull(&mut self, reply: &[u8], body: &[u8], context: &mut Context<'_>) {
+        let request = PullRequest::parse(body, self.config());
+        let work = self.receiver_count() + self.config().priority_groups.len();
+        context.gate.runtime().pace(work).await;
+        self.active_at = context.gate.now();
+        self.time_out(context);
+        let available = self.cursor.remaining() + self.acks.queued_count();
+        // Requests of clients that have gone must not cause a refusal.
+        let may_be_refused = available > 0 && request.as_ref().is_ok_and(|request| request.no_wait);
+        if self.is_in_use()
+            && (may_be_refused || self.receiver_count() >= self.config().max_waiting as usize)
+        {
+            self.refresh_interest(context).await;
+        }
+        let is_backed_up = context.gate.links().is_backed_up(self.outlet.link());
+        let status = match (&request, &mut self.mode) {
+            (Err(status), _) => Some(status.as_str()),
+            _ if is_backed_up => Some("409 Exceeded MaxWaiting"),
+            (Ok(request), Mode::Pull(pulls)) => pulls
+                .add(
+                    reply,
+                    request.clone(),
+                    available,
+                    &self.definition.config,
+                    context.gate,
+                )
+                .err(),
+            (Ok(_), Mode::Push(_)) => None,
         };
-        self.unwritten.extend(self.ready.iter().filter(has_changes));
-        !self.unwritten.is_empty()
-    }
-
-    /// Adds all stored consumers to a snapshot, or their changes to another batch.
-    pub(crate) fn write(&mut self, batch: &mut Batch, is_snapshot: bool) {
-        if is_snapshot {
-            self.unwritten.extend(
-                self.slots
-                    .iter()
-                    .filter(|(_, slot)| slot.consumer.is_stored())
-                    .map(|(id, _)| id),
+        if let Some(status) = status {
+            let has_room = self.outlet.room(context.gate) > 0;
+            protocol::status(
+                if has_room {
+                    self.outlet.buffer()
+                } else {
+                    context.gate.revealing(0)
+                },
+                reply,
+                status,
+                &[],
             );
         }
-        if self.has_unwritten_changes() {
-            for id in std::mem::take(&mut self.unwritten) {
-                self.slots
-                    .entry(id)
-                    .and_modify(|slot| slot.consumer.write(batch, is_snapshot));
+    }
+
+    /// Returns how long the delivery with this number waits for its acknowledgement.
+    fn wait(&self, deliveries: u64) -> Nanos {
+        let backoff = &self.config().backoff;
+        *backoff
+            .get(deliveries as usize - 1)
+            .or(backoff.last())
+            .unwrap_or(&self.config().ack_wait)
+    }
+
+    /// Handles an acknowledgement. Returns `false` if the message has not been delivered.
+    #[inline]
+    pub(crate) fn acknowledge(
+        &mut self,
+        delivery: Delivery,
+        ack: &Ack,
+        context: &mut Context,
+    ) -> bool {
+        let (sequence, now) = (delivery.stream_seq, context.gate.now());
+        if sequence > self.acks.position().stream_sequence {
+            return false;
+        }
+        (self.acknowledged_at, self.active_at) = (now, now);
+        match ack {
+            Ack::Done | Ack::Next(_) => {
+                if let Some(open) = self.finish(sequence, context)
+                    && !self.config().sample_freq.is_empty()
+                    && context.gate.runtime().random() % 100
+                        < self.config().sample_percent().unwrap_or(0)
+                {
+                    let wait = self.wait(open.deliveries);
+                    let delay = wait - open.due.saturating_sub(now).clamp(0, wait.max(0));
+                    context
+                        .gate
+                        .advise_of(&self.config().name, ConsumerEvent::Acked(delivery, delay));
+                }
             }
+            Ack::Term(reason) => {
+                if self.finish(sequence, context).is_some() {
+                    context.gate.advise_of(
+                        &self.config().name,
+                        ConsumerEvent::Terminated(delivery, reason),
+                    );
+                }
+            }
+            Ack::Progress => {
+                let wait = self
+                    .acks
+                    .get(sequence)
+                    .map_or(0, |open| self.wait(open.deliveries));
+                self.acks.postpone(sequence, now.saturating_add(wait));
+            }
+            Ack::Nak(delay) if self.acks.get(sequence).is_some() => {
+                context
+                    .gate
+                    .advise_of(&self.config().name, ConsumerEvent::Naked(delivery));
+                match delay {
+                    0 => self.retry(sequence, context),
+                    _ => self.acks.postpone(sequence, now.saturating_add(*delay)),
+                }
+            }
+            Ack::Nak(_) | Ack::Unknown => {}
+        }
+        true
+    }
+
+    /// Closes a message, and under the policy `all` those before it.
+    pub(crate) fn finish(
+        &mut self,
+        sequence: u64,
+        context: &mut Context,
+    ) -> Option<Unacknowledged> {
+        while self.config().ack_policy == AckPolicy::All
+            && let Some(first) = self
+                .acks
+                .first_unacknowledged()
+                .filter(|first| *first < sequence)
+        {
+            self.acks.close(first);
+            context.note_done(first);
+        }
+        self.acks
+            .close(sequence)
+            .inspect(|_| context.note_done(sequence))
+    }
+
+    /// Queues an open message for another delivery, or gives it up at `max_deliver`.
+    fn retry(&mut self, sequence: u64, context: &mut Context) {
+        let deliveries = self.acks.get(sequence).map_or(0, |open| open.deliveries);
+        if deliveries < self.config().max_deliver as u64 {
+            return self.acks.queue(sequence);
+        }
+        self.acks
+            .give_up(sequence, context.stream.retention != Retention::Limits);
+        context.gate.advise_of(
+            &self.config().name,
+            ConsumerEvent::MaxDeliveries {
+                stream_seq: sequence,
+                deliveries,
+            },
+        );
+    }
+
+    /// Retries messages whose acknowledgements are overdue. The timer calls again for the rest.
+    fn time_out(&mut self, context: &mut Context) {
+        /// Most messages in one call.
+        const STEP: usize = 4096;
+        for _ in 0..STEP {
+            let Some(sequence) = self.acks.pop_overdue(context.gate.now()) else {
+                break;
+            };
+            self.retry(sequence, context);
+        }
+    }
+
+    /// Handles the answer to a flow control request.
+    pub(crate) fn confirm_flow(&mut self, subject: &[u8], gate: &Gate) {
+        if let Mode::Push(push) = &mut self.mode {
+            push.confirm_flow(subject, &self.definition.config, &mut self.outlet, gate);
+        }
+    }
+
+    /// Delays the deliveries of a push consumer until `time`, if messages already wait for it.
+    pub(crate) fn hold_backlog(&mut self, time: Nanos) {
+        if let Mode::Push(push) = &mut self.mode
+            && self.cursor.remaining() > 0
+        {
+            push.start_at(time);
+        }
+    }
+
+    pub(crate) fn unpin(&mut self, gate: &mut Gate) {
+        if let Mode::Pull(pulls) = &mut self.mode {
+            pulls.unpin("admin", &self.definition.config, gate);
+        }
+    }
+
+    /// Ends all waiting requests with a status, and closes the link.
+    fn disconnect(&mut self, status: &str, gate: &mut Gate) {
+        match &mut self.mode {
+            Mode::Pull(pulls) => pulls.end_all(status, &mut self.outlet),
+            Mode::Push(push) => *push = Push::default(),
+        }
+        self.outlet.close(gate);
+    }
+
+    /// Starts the wait for `inactive_threshold` anew.
+    fn mark_active(&mut self, now: Nanos) {
+        self.active_at = now;
+    }
+
+    /// Returns when the consumer is deleted if no client uses it.
+    fn inactive_at(&self) -> Nanos {
+        let config = self.config();
+        if config.inactive_threshold == 0 || self.is_in_use() {
+            return NEVER;
+        }
+        let last_wait = if config.is_push() {
+            0
+        } else {
+            self.acks.latest_deadline()
+        };
+        self.active_at
+            .max(last_wait)
+            .max(config.pause_end())
+            .saturating_add(config.inactive_threshold)
+    }
+
+    fn has_unwritten_changes(&self) -> bool {
+        self.is_stored && self.acks.has_unwritten_changes()
+    }
+
+    /// Adds the consumer to a snapshot, or the changes of its state to another batch.
+    fn write(&mut self, batch: &mut Batch, is_snapshot: bool) {
+        if is_snapshot {
+            batch.define_consumer(&self.config().name, &self.definition.encode());
+        }
+        self.acks
+            .write(&self.definition.config.name, batch, is_snapshot);
+    }
+
+    pub(crate) fn info(&self, gate: &Gate) -> ConsumerInfo {
+        let (config, position) = (self.config(), self.acks.position());
+        let pause_remaining = (config.pause_end() - gate.now()).max(0);
+        let (num_waiting, priority_groups) = match &self.mode {
+            Mode::Push(_) => Default::default(),
+            Mode::Pull(pulls) => (pulls.count() as u64, pulls.groups(config)),
+        };
+        ConsumerInfo {
+            stream_name: gate.stream().to_owned(),
+            name: config.name.clone(),
+            created: Time(self.definition.created),
+            config: config.for_response(),
+            delivered: SequenceInfo {
+                consumer_seq: position.consumer_sequence,
+                stream_seq: position.stream_sequence,
+                last_active: Time(self.delivered_at),
+            },
+            ack_floor: SequenceInfo {
+                consumer_seq: self.acks.consumer_floor(),
+                stream_seq: position.floor,
+                last_active: Time(self.acknowledged_at),
+            },
+            num_ack_pending: self.acks.open_count(),
+            num_redelivered: self.acks.redelivered_count(),
+            num_waiting,
+            num_pending: self.cursor.remaining(),
+            ts: Time(gate.now()),
+            push_bound: config.is_push() && self.is_in_use(),
+            paused: pause_remaining > 0,
+            pause_remaining,
+            priority_groups,
         }
     }
 }

@@ -1,9 +1,9 @@
 //! The link of a consumer, and the output that it has not passed to the gate yet.
 
+use crate::commit::Gate;
 use crate::format::Position;
-use crate::gate::Gate;
 use crate::interface::LinkId;
-use crate::wire::{Headers, Message};
+use crate::links::protocol::{Headers, Message};
 
 /// Most bytes that are reserved ahead. The allocator maps larger blocks anew each time.
 const RESERVED_BYTES_MAX: usize = 120 << 10;

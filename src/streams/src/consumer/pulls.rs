@@ -8,11 +8,11 @@ use crate::api::{
     ConsumerConfig, ConsumerEvent, MILLISECOND, PriorityGroupInfo, PriorityPolicy, PullRequest,
     Time,
 };
+use crate::commit::Gate;
 use crate::format::Position;
-use crate::gate::Gate;
 use crate::interface::{Nanos, Receivers};
+use crate::links::protocol;
 use crate::runtime::NEVER;
-use crate::wire;
 
 /// Longest pin id that is kept of a request. The server's own are shorter.
 const PIN_BYTES_MAX: usize = 32;
@@ -53,7 +53,7 @@ impl Pull {
     /// Sends a status with the unused rest of the request.
     fn end(&self, status: &str, outlet: &mut Outlet) {
         let rest = self.request.pending_fields();
-        wire::status(outlet.buffer(), &self.reply, status, &rest);
+        protocol::status(outlet.buffer(), &self.reply, status, &rest);
     }
 }
 
@@ -252,7 +252,7 @@ impl Pulls {
             self.waiting.retain(|pull| {
                 let ends = pull.request.no_wait && (pull.has_messages || pull.expires_at == NEVER);
                 if ends {
-                    wire::status(outlet.buffer(), &pull.reply, "404 No Messages", &[]);
+                    protocol::status(outlet.buffer(), &pull.reply, "404 No Messages", &[]);
                 }
                 self.has_no_wait |= pull.request.no_wait && !ends;
                 !ends

@@ -3,11 +3,11 @@
 use super::interest::Interest;
 use super::outlet::Outlet;
 use crate::api::{ConsumerConfig, SECOND, StreamConfig};
+use crate::commit::Gate;
 use crate::format::Position;
-use crate::gate::Gate;
 use crate::interface::{Nanos, Receivers};
+use crate::links::protocol::Message;
 use crate::runtime::NEVER;
-use crate::wire::Message;
 
 /// First window of flow control, in bytes. Each answer doubles it.
 const WINDOW_BYTES_MIN: usize = 2 << 20;

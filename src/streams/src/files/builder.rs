@@ -7,9 +7,10 @@ use super::definition::{ConsumerDefinition, StreamDefinition};
 use super::directory::{Directory, ROOT, SegmentName};
 use super::rewrite::save_listing;
 use crate::api::Compression;
-use crate::directives::Directives;
+use crate::api::PublishHeaders;
 use crate::format::{
-    Batch, FileKind, Listing, Position, Record, Runs, SEGMENT_BYTES, SEQUENCE_MAX, Unacknowledged,
+    Batch, FileKind, Position, Record, Runs, SEGMENT_BYTES, SEQUENCE_MAX, SegmentIndex,
+    Unacknowledged,
 };
 use crate::interface::{Disk, Nanos};
 
@@ -76,10 +77,13 @@ impl<'a> Builder<'a> {
                 number: self.segment_name.number + 1,
             };
         }
-        let (config, directives) = (&self.definition.config, Directives::parse(record.headers));
-        record.flags = directives.flags(config);
+        let (config, fields) = (
+            &self.definition.config,
+            PublishHeaders::parse(record.headers),
+        );
+        record.flags = fields.flags(config);
         self.sources
-            .extend(directives.origin().filter(|_| !config.sources.is_empty()));
+            .extend(fields.origin().filter(|_| !config.sources.is_empty()));
         let stored = if config.compression == Compression::None {
             record
         } else {
@@ -122,7 +126,7 @@ impl<'a> Builder<'a> {
 
     fn write_segment(&mut self) -> io::Result<()> {
         self.write_file(&self.temporary.segment(self.segment_name), &self.segment)?;
-        let listing = Listing::scan(&self.segment, self.directory.salt())?;
+        let listing = SegmentIndex::scan(&self.segment, self.directory.salt())?;
         save_listing(self.disk, &self.temporary, self.segment_name, &listing);
         self.segment.clear();
         Ok(())

@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind};
 use super::blocks::{read_around, read_file};
 use super::definition::{ConsumerDefinition, StreamDefinition};
 use super::directory::{Directory, ROOT, SegmentName, TEMPORARY};
-use crate::format::{Ending, FILE_HEAD_BYTES, FileKind, Journal, Listing, PAGE_BYTES};
+use crate::format::{Ending, FILE_HEAD_BYTES, FileKind, Journal, PAGE_BYTES, SegmentIndex};
 use crate::interface::Disk;
 
 /// Whether the content of files is known to be on the disk.
@@ -31,7 +31,7 @@ pub(crate) struct Found {
 
 /// The messages of one segment.
 pub(crate) struct FoundSegment {
-    pub(crate) listing: Listing,
+    pub(crate) listing: SegmentIndex,
     /// Whether the listing comes from a valid index file.
     pub(crate) is_indexed: bool,
     /// Whether any index file exists. Nothing may be appended to the segment then.
@@ -145,9 +145,9 @@ pub(super) fn scan_segment(
     disk: &dyn Disk,
     directory: &Directory,
     name: SegmentName,
-) -> io::Result<(Listing, bool)> {
+) -> io::Result<(SegmentIndex, bool)> {
     let (file, unreadable) = read_file(disk, directory, &directory.segment(name))?;
-    let mut listing = Listing::scan(&file, directory.salt())?;
+    let mut listing = SegmentIndex::scan(&file, directory.salt())?;
     // The zeros for an unreadable page must not pass for the free space behind the records.
     let end = u64::from(listing.end);
     let mut pages = unreadable
@@ -178,7 +178,7 @@ pub(crate) fn list_segment(
         let is_sealed = !matches!(&index, Err(error) if error.kind() == ErrorKind::NotFound);
         if let Some(listing) = index
             .ok()
-            .and_then(|(file, _)| Listing::decode(&file, directory.salt()))
+            .and_then(|(file, _)| SegmentIndex::decode(&file, directory.salt()))
             && u64::from(listing.file_length) == disk.length(&path)?
         {
             let mut head = [0; FILE_HEAD_BYTES];

@@ -6,7 +6,7 @@ use super::blocks::read_file;
 use super::commit::CommitError;
 use super::directory::{Directory, SegmentName, TEMPORARY};
 use super::read::scan_segment;
-use crate::format::{FileKind, Listing, Records, Runs};
+use crate::format::{FileKind, Records, Runs, SegmentIndex};
 use crate::interface::Disk;
 
 /// Writes an index file. It needs no sync and may fail, because a scan can replace it.
@@ -14,7 +14,7 @@ pub(super) fn save_listing(
     disk: &dyn Disk,
     directory: &Directory,
     name: SegmentName,
-    listing: &Listing,
+    listing: &SegmentIndex,
 ) {
     let path = directory.index(name);
     if disk
@@ -31,7 +31,7 @@ pub(crate) fn write_index(
     disk: &dyn Disk,
     directory: &Directory,
     name: SegmentName,
-    known: Option<Listing>,
+    known: Option<SegmentIndex>,
 ) {
     let scan = || scan_segment(disk, directory, name).map(|(listing, _)| listing);
     if let Ok(listing) = known.map_or_else(scan, Ok) {
@@ -52,12 +52,12 @@ impl Rewrite {
         &self,
         disk: &dyn Disk,
         directory: &Directory,
-    ) -> Result<Listing, CommitError> {
+    ) -> Result<SegmentIndex, CommitError> {
         let path = directory.segment(self.target);
         let temporary = format!("{path}{TEMPORARY}");
         let write = || {
             let file = self.copy(disk, directory)?;
-            let listing = Listing::scan(&file, directory.salt())?;
+            let listing = SegmentIndex::scan(&file, directory.salt())?;
             disk.create(&temporary)?;
             disk.write(&temporary, 0, &file)?;
             disk.sync(&temporary)?;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::directory::SegmentName;
 use super::judge::{Finding, Place, StreamKind, Verdict, judge};
 use crate::api::{Retention, StreamConfig};
-use crate::format::{Ending, Entry, Flags, Journal, Listing, Runs};
+use crate::format::{Ending, Entry, Flags, Journal, Runs, SegmentIndex};
 
 /// The verdicts about all messages of a stream that are not simply kept or removed.
 #[derive(Default)]
@@ -113,7 +113,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Returns the entries of the next segment that the stream has.
-    pub(crate) fn sift(&mut self, listing: &Listing) -> Vec<Entry> {
+    pub(crate) fn sift(&mut self, listing: &SegmentIndex) -> Vec<Entry> {
         let name = *self
             .remaining
             .split_off_first()
@@ -208,7 +208,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Judges the invalid bytes behind the last record of a segment. `first` follows that record.
-    fn judge_ending(&mut self, listing: &Listing, first: u64) {
+    fn judge_ending(&mut self, listing: &SegmentIndex, first: u64) {
         let finding = match listing.ending {
             Ending::Clean | Ending::Closed => return,
             Ending::Torn => Finding::Torn,

@@ -23,7 +23,7 @@ pub(crate) struct Entry {
     pub(crate) offset: u32,
     /// Length of the record without compression. The stored record is never longer.
     pub(crate) length: u32,
-    /// Number of the subject, in a [`Listing`] or in the subject table of a store.
+    /// Number of the subject, in a [`SegmentIndex`] or in the subject table of a store.
     pub(crate) subject: u32,
     pub(crate) flags: Flags,
     /// Number of following sequences that are known to have other subjects. It is not stored.
@@ -46,7 +46,7 @@ pub(crate) enum Ending {
 
 /// The messages of a segment in their order.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Listing {
+pub(crate) struct SegmentIndex {
     pub(crate) entries: Vec<Entry>,
     /// Length of the segment's file.
     pub(crate) file_length: u32,
@@ -59,7 +59,7 @@ pub(crate) struct Listing {
     name_ends: Vec<u32>,
 }
 
-impl Listing {
+impl SegmentIndex {
     /// Returns the subject with a number.
     pub(crate) fn subject(&self, number: u32) -> &[u8] {
         let start = number

@@ -9,7 +9,7 @@ mod record;
 mod tests;
 
 pub(crate) use journal::{Batch, Journal, Position, Unacknowledged};
-pub(crate) use listing::{Ending, Entry, Listing};
+pub(crate) use listing::{Ending, Entry, SegmentIndex};
 pub(crate) use notes::{Losses, RemovedId};
 pub(crate) use numbers::{Runs, put};
 pub(crate) use record::{

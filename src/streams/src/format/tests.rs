@@ -33,7 +33,7 @@ fn changed_byte_costs_one_record() {
     for offset in 0..segment().len() {
         let mut file = segment();
         file[offset] ^= 0x10;
-        let found = Listing::scan(&file, SALT).unwrap().entries.len();
+        let found = SegmentIndex::scan(&file, SALT).unwrap().entries.len();
         assert_eq!(
             found,
             if offset < FILE_HEAD_BYTES { 4 } else { 3 },
@@ -44,7 +44,7 @@ fn changed_byte_costs_one_record() {
 
 #[test]
 fn torn_end_differs_from_damage() {
-    let ending = |file: &[u8]| Listing::scan(file, SALT).unwrap().ending;
+    let ending = |file: &[u8]| SegmentIndex::scan(file, SALT).unwrap().ending;
     let mut file = segment();
     assert_eq!(ending(&[&file[..], &[0; 700]].concat()), Ending::Clean);
     assert_eq!(ending(&file[..file.len() - 1]), Ending::Torn);
@@ -54,16 +54,19 @@ fn torn_end_differs_from_damage() {
 
 #[test]
 fn index_has_the_listing_with_plain_lengths() {
-    let listing = Listing::scan(&segment(), SALT).unwrap();
+    let listing = SegmentIndex::scan(&segment(), SALT).unwrap();
     let lengths: Vec<u32> = listing.entries.iter().map(|entry| entry.length).collect();
     assert_eq!(lengths, [93, 109, 93, 93]);
-    assert_eq!(Listing::decode(&listing.encode(SALT), SALT), Some(listing));
+    assert_eq!(
+        SegmentIndex::decode(&listing.encode(SALT), SALT),
+        Some(listing)
+    );
 }
 
 #[test]
 fn records_of_another_stream_are_not_valid() {
     assert!(
-        Listing::scan(&segment(), Salt(8))
+        SegmentIndex::scan(&segment(), Salt(8))
             .unwrap()
             .entries
             .is_empty()
@@ -77,7 +80,7 @@ fn newer_version_is_an_error() {
     let checksum = crc32fast::hash(&file[..12]);
     file[12..16].copy_from_slice(&checksum.to_le_bytes());
     assert!(
-        Listing::scan(&file, SALT)
+        SegmentIndex::scan(&file, SALT)
             .unwrap_err()
             .to_string()
             .contains("unknown version")

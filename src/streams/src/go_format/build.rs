@@ -3,15 +3,15 @@
 use std::io;
 
 use super::content::{Content, Sink};
+use crate::api::PublishHeaders;
 use crate::api::parse_schedule;
-use crate::directives::Directives;
 use crate::files::{Builder, Directory, StreamDefinition};
 use crate::format::Record;
 use crate::interface::Disk;
 
 /// Returns whether a message is a schedule of a kind that this server does not run.
 fn is_repeating_schedule(record: &Record) -> bool {
-    let schedule = Directives::parse(record.headers).schedule;
+    let schedule = PublishHeaders::parse(record.headers).schedule;
     !schedule.is_empty() && parse_schedule(schedule).is_err()
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::account::Caller;
+use crate::services::Caller;
 
 /// Work for one account in one step, in units of about 10 ns. Its last request may exceed this.
 const WORK_PER_STEP: usize = 200_000;

@@ -5,10 +5,10 @@ use gnatsd_core::proto::Malformed;
 use super::Streams;
 use crate::api::{Advisory, ApiError, SECOND};
 use crate::interface::{LinkEvent, LinkId, Nanos};
-use crate::links::{Purpose, Route};
+use crate::links::protocol::{self, Message, Operation, Unread};
+use crate::links::{Address, Purpose};
 use crate::runtime::NEVER;
-use crate::shared::Shared;
-use crate::wire::{self, Message, Operation, Unread};
+use crate::services::Services;
 
 /// Most bytes that are reserved for the rest of a message before they have arrived.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
@@ -31,16 +31,16 @@ impl Refusals {
     }
 
     /// Returns the time of the next call.
-    pub(super) fn log(&mut self, shared: &Shared) -> Nanos {
-        let (now, dropped) = (shared.runtime().now(), self.count - self.logged);
+    pub(super) fn log(&mut self, services: &Services) -> Nanos {
+        let (now, dropped) = (services.runtime().now(), self.count - self.logged);
         if dropped > 0 && self.log_at <= now {
             log::warn!(
                 "JetStream has refused {dropped} message(s), because too many wait for the disk"
             );
-            shared.advise(
-                shared.api_link(),
+            services.advise(
+                services.api_link(),
                 Advisory::ApiLimitReached {
-                    server: shared.runtime().server_name(),
+                    server: services.runtime().server_name(),
                     dropped,
                 },
             );
@@ -64,13 +64,13 @@ struct Arrival {
 
 impl Streams {
     pub(super) fn handle_events(&mut self, mut events: Vec<LinkEvent>, interest_version: u64) {
-        let shared = self.shared.clone();
-        let links = shared.links();
+        let services = self.services.clone();
+        let links = services.links();
         links.set_interest_version(interest_version);
         // Messages come first and the API last, so a request sees what was published before it.
         events.sort_by_key(|event| match event {
             LinkEvent::Received { link, .. } => {
-                (*link == shared.api_link(), !links.is_pausable(*link))
+                (*link == services.api_link(), !links.is_pausable(*link))
             }
             _ => (false, false),
         });
@@ -116,7 +116,7 @@ impl Streams {
     fn read(&mut self, arrival: Arrival, mut bytes: &[u8]) -> Result<(), Malformed> {
         let mut partial = self.partial.remove(&arrival.link).unwrap_or_default();
         while !partial.is_empty() {
-            match wire::parse(&partial) {
+            match protocol::parse(&partial) {
                 Ok((operation, _)) => {
                     self.handle_operation(arrival, operation)?;
                     partial = Vec::new();
@@ -134,7 +134,7 @@ impl Streams {
             }
         }
         loop {
-            match wire::parse(bytes) {
+            match protocol::parse(bytes) {
                 Ok((operation, length)) => {
                     self.handle_operation(arrival, operation)?;
                     bytes = &bytes[length..];
@@ -158,19 +158,23 @@ impl Streams {
         operation: Operation,
     ) -> Result<(), Malformed> {
         let Operation::Message(sid, message) = operation else {
-            self.shared.links().note_pong(arrival.link);
+            self.services.links().note_pong(arrival.link);
             return Ok(());
         };
-        let route = Route::parse(sid).ok_or(Malformed)?;
-        if route.purpose == Purpose::Api {
-            if arrival.link != self.shared.api_link() {
+        let address = Address::parse(sid).ok_or(Malformed)?;
+        if address.purpose == Purpose::Api {
+            if arrival.link != self.services.api_link() {
                 return Err(Malformed);
             }
             self.handle_request(message);
             return Ok(());
         }
-        match self.shared.links().has_subscribed(route.task, arrival.link) {
-            Some(true) => self.pass_to_stream(arrival, route, message),
+        match self
+            .services
+            .links()
+            .has_subscribed(address.task, arrival.link)
+        {
+            Some(true) => self.pass_to_stream(arrival, address, message),
             Some(false) => return Err(Malformed),
             // The stream has ended while the message was on its way.
             None => {}
@@ -179,15 +183,18 @@ impl Streams {
     }
 
     #[inline]
-    fn pass_to_stream(&mut self, arrival: Arrival, route: Route, message: Message) {
+    fn pass_to_stream(&mut self, arrival: Arrival, address: Address, message: Message) {
         let pausable = arrival.is_pausable.then_some(arrival.link);
-        match self.tasks.admit(route.task, pausable, arrival.is_overflow) {
-            Some((mailbox, true)) => mailbox.push_message(route, message),
+        match self
+            .tasks
+            .admit(address.task, pausable, arrival.is_overflow)
+        {
+            Some((mailbox, true)) => mailbox.push_message(address, message),
             Some((mailbox, false)) => {
-                let is_answered = matches!(route.purpose, Purpose::Pull | Purpose::DirectGet)
-                    || (route.purpose == Purpose::Publish && !mailbox.is_silent());
+                let is_answered = matches!(address.purpose, Purpose::Pull | Purpose::DirectGet)
+                    || (address.purpose == Purpose::Publish && !mailbox.is_silent());
                 let reply = if is_answered { message.reply } else { &[] };
-                self.refuse(arrival.link, reply, route.purpose);
+                self.refuse(arrival.link, reply, address.purpose);
             }
             None => {}
         }
@@ -197,7 +204,7 @@ impl Streams {
     #[cold]
     fn refuse(&mut self, link: LinkId, reply: &[u8], purpose: Purpose) {
         self.refusals.add();
-        if !reply.is_empty() && !self.shared.links().is_congested() {
+        if !reply.is_empty() && !self.services.links().is_congested() {
             let (body, mut out) = (
                 serde_json::json!({ "error": ApiError::TOO_MANY_REQUESTS, "seq": 0 }).to_string(),
                 Vec::new(),
@@ -214,7 +221,7 @@ impl Streams {
                 payload,
             }
             .publish(&mut out);
-            self.shared.links().send(link, out);
+            self.services.links().send(link, out);
         }
     }
 }

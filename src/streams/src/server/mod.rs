@@ -15,13 +15,13 @@ use self::deferred::Deferred;
 use self::input::Refusals;
 use self::start::Start;
 use self::tasks::Tasks;
-use crate::account::Account;
 use crate::api::{MILLISECOND, SECOND};
 use crate::files;
 use crate::interface::{Input, LinkCommand, LinkId, Nanos, Options, Output, Phase, Setup};
-use crate::links::{Purpose, Route};
+use crate::links::{Address, Purpose};
 use crate::runtime::{IdMap, Job, NEVER};
-use crate::shared::Shared;
+use crate::services::Account;
+use crate::services::Services;
 use crate::stream::{Command, Item, Items, RESERVE_BYTES};
 
 /// Shortest time between two checks of all consumers for their subscribers.
@@ -42,11 +42,11 @@ impl Accounts {
         self.0.borrow().get(name).cloned()
     }
 
-    fn find_or_add(&self, name: &str, shared: &Rc<Shared>) -> Rc<Account> {
+    fn find_or_add(&self, name: &str, services: &Rc<Services>) -> Rc<Account> {
         self.0
             .borrow_mut()
             .entry(name.to_owned())
-            .or_insert_with(|| Rc::new(Account::new(name, shared.clone())))
+            .or_insert_with(|| Rc::new(Account::new(name, services.clone())))
             .clone()
     }
 
@@ -57,7 +57,7 @@ impl Accounts {
 
 /// All streams and consumers of a server. They stay on the thread that has created them.
 pub struct Streams {
-    shared: Rc<Shared>,
+    services: Rc<Services>,
     phase: Phase,
     start: Start,
     accounts: Accounts,
@@ -79,10 +79,10 @@ pub struct Streams {
 impl Streams {
     /// Creates the streams. The first step starts to load them.
     pub fn new(setup: Setup, options: Options) -> Self {
-        let shared = Rc::new(Shared::new(setup, options));
+        let services = Rc::new(Services::new(setup, options));
         Self {
-            start: Start::new(&shared),
-            shared,
+            start: Start::new(&services),
+            services,
             phase: Phase::Loading,
             accounts: Accounts::default(),
             tasks: Tasks::default(),
@@ -106,7 +106,7 @@ impl Streams {
     /// Handles and removes all of `input`, and gives each stream with work a few milliseconds at
     /// most. `now` must not go back.
     pub fn step(&mut self, now: Nanos, input: &mut Vec<Input>, output: &mut Output) {
-        self.shared.runtime().set_now(now);
+        self.services.runtime().set_now(now);
         self.handle_deferred_requests();
         input.drain(..).for_each(|input| self.handle(input));
         if self.reopen_at <= now {
@@ -122,14 +122,14 @@ impl Streams {
         let timer = self
             .check_interest(now)
             .min(self.check_space(now))
-            .min(self.refusals.log(&self.shared));
-        let (links, paused) = (self.shared.links(), self.tasks.links_to_pause());
+            .min(self.refusals.log(&self.services));
+        let (links, paused) = (self.services.links(), self.tasks.links_to_pause());
         for link in paused.symmetric_difference(&self.paused) {
             links.command(LinkCommand::Pause(*link, paused.contains(link)));
         }
         self.paused = paused;
         links.take_commands(&mut output.links);
-        self.shared.runtime().take_jobs(&mut output.jobs);
+        self.services.runtime().take_jobs(&mut output.jobs);
         output.wake_at = Some(
             timer
                 .min(self.reopen_at)
@@ -151,16 +151,16 @@ impl Streams {
                 interest_version,
             } => self.handle_events(events, interest_version),
             Input::Disk(result) => self
-                .shared
+                .services
                 .runtime()
                 .finish_job(result)
                 .into_iter()
                 .for_each(|task| self.tasks.wake(task)),
             Input::Options(options) => {
-                if self.shared.replace_options(*options).system_account
-                    != self.shared.options().system_account
+                if self.services.replace_options(*options).system_account
+                    != self.services.options().system_account
                 {
-                    self.shared.links().close(self.shared.api_link());
+                    self.services.links().close(self.services.api_link());
                 }
                 self.open_links();
             }
@@ -170,15 +170,15 @@ impl Streams {
             }
             Input::Stop => {
                 self.phase = Phase::Stopping;
-                self.shared.links().end();
+                self.services.links().end();
                 self.tasks.send_to_all(|| Command::Stop);
             }
         }
     }
 
     fn run_tasks(&mut self) {
-        for (stream, mailbox) in self.tasks.run(self.shared.runtime()) {
-            self.shared.links().forget_subscriber(stream.task());
+        for (stream, mailbox) in self.tasks.run(self.services.runtime()) {
+            self.services.links().forget_subscriber(stream.task());
             // A request behind the deletion of a stream may create it again.
             for item in mailbox.take(Items::default()).drain() {
                 if let Item::Command(command) = item
@@ -196,21 +196,21 @@ impl Streams {
         if self.phase > Phase::Running || !self.start.has_loaded() {
             return;
         }
-        let links = self.shared.links();
-        if !links.is_open(self.shared.api_link()) {
-            let link = links.open(&self.shared.options().system_account, false);
+        let links = self.services.links();
+        if !links.is_open(self.services.api_link()) {
+            let link = links.open(&self.services.options().system_account, false);
             links.subscribe(
                 link,
                 "$JS.API.>",
                 "",
-                Route {
+                Address {
                     purpose: Purpose::Api,
                     task: 0,
                     id: 0,
                 },
             );
             links.ping(link);
-            self.shared.set_api_link(link);
+            self.services.set_api_link(link);
         }
         for account in self
             .accounts
@@ -228,14 +228,16 @@ impl Streams {
 
     /// Notes that the server has closed a link. New options usually follow.
     fn note_closed(&mut self, link: LinkId) {
-        self.shared.links().close(link);
-        self.reopen_at = self.reopen_at.min(self.shared.runtime().now() + SECOND);
+        self.services.links().close(link);
+        self.reopen_at = self.reopen_at.min(self.services.runtime().now() + SECOND);
     }
 
     /// Lets the consumers ask again if subscriptions have changed. Returns when to call again.
     fn check_interest(&mut self, now: Nanos) -> Nanos {
-        let (version, (checked, next_at)) =
-            (self.shared.links().interest_version(), self.interest_check);
+        let (version, (checked, next_at)) = (
+            self.services.links().interest_version(),
+            self.interest_check,
+        );
         if !self.tasks.is_watching() || self.phase > Phase::Running {
             return NEVER;
         } else if version != checked {
@@ -249,7 +251,7 @@ impl Streams {
             );
         }
         if self.awaited_version.replace(version) != Some(version) {
-            self.shared
+            self.services
                 .links()
                 .command(LinkCommand::AwaitInterestChange(version));
         }
@@ -261,16 +263,17 @@ impl Streams {
         if let Some(has_space) = self.space_job.as_ref().and_then(Job::take) {
             (self.space_job, self.space_check_at) = (None, now + SPACE_PERIOD);
             if has_space {
-                self.shared.set_disk_full(false, "");
+                self.services.set_disk_full(false, "");
             }
         }
-        if self.shared.is_disk_full() && self.space_job.is_none() && self.phase <= Phase::Running {
+        if self.services.is_disk_full() && self.space_job.is_none() && self.phase <= Phase::Running
+        {
             if now < self.space_check_at {
                 return self.space_check_at;
             }
-            let bytes = self.shared.runtime().scaled(RESERVE_BYTES);
+            let bytes = self.services.runtime().scaled(RESERVE_BYTES);
             self.space_job = Some(
-                self.shared
+                self.services
                     .runtime()
                     .spawn(move |disk| files::restore_reserve(disk, bytes)),
             );

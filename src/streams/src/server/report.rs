@@ -3,18 +3,18 @@
 use serde_json::{Value, json};
 
 use super::Streams;
-use crate::account::Listed;
 use crate::interface::{AccountReport, Report, ReportRequest, StreamReport, Usage};
+use crate::services::Listed;
 
 impl Streams {
     /// Returns the state for monitoring.
     pub fn report(&self, request: &ReportRequest) -> Report {
-        let options = self.shared.options();
+        let options = self.services.options();
         let mut report = Report {
             account_count: options.accounts.len(),
-            is_disk_full: self.shared.is_disk_full(),
+            is_disk_full: self.services.is_disk_full(),
             failed_streams: self.start.has_failed().into(),
-            lost_messages: self.shared.lost_messages(),
+            lost_messages: self.services.lost_messages(),
             refused_messages: self.refusals.count(),
             ..Report::default()
         };
@@ -83,7 +83,7 @@ impl Streams {
             info: if summary.is_offline {
                 Value::Null
             } else {
-                json!(summary.into_info(&listed.config, &self.shared))
+                json!(summary.into_info(&listed.config, &self.services))
             },
             consumers,
         }

@@ -8,17 +8,17 @@ use serde_json::{Value, json};
 
 use super::Streams;
 use super::deferred::Unparsed;
-use crate::account::{Account, Caller, Listed};
+use crate::api::PublishHeaders;
 use crate::api::{
     self, AccountInfo, ApiError, LIST_PAGE, ListRequest, NAMES_PAGE, Page, Request, Storage,
     StreamConfig,
 };
-use crate::directives::Directives;
 use crate::files::{Directory, StreamDefinition};
 use crate::interface::{Phase, Usage};
+use crate::links::protocol::Message;
 use crate::runtime::TaskId;
+use crate::services::{Account, Caller, Listed};
 use crate::stream::{Command, Stream};
-use crate::wire::Message;
 
 const API_PREFIX: &[u8] = b"$JS.API.";
 
@@ -48,14 +48,16 @@ enum Handler {
 
 impl Streams {
     pub(super) fn handle_request(&mut self, message: Message) {
-        let directives = Directives::parse(message.headers);
-        let Ok(Requester { acc, svc }) = serde_json::from_slice(directives.request_info) else {
+        let fields = PublishHeaders::parse(message.headers);
+        let Ok(Requester { acc, svc }) = serde_json::from_slice(fields.request_info) else {
             return;
         };
-        if self.shared.links().is_congested() {
+        if self.services.links().is_congested() {
             return self.refusals.add();
         }
-        let account = self.accounts.find_or_add(&svc.unwrap_or(acc), &self.shared);
+        let account = self
+            .accounts
+            .find_or_add(&svc.unwrap_or(acc), &self.services);
         let call = message.subject.strip_prefix(API_PREFIX).unwrap_or_default();
         // An import of the API under a prefix also brings the puts to `<prefix>.$KV.…` here.
         if !call.first().is_some_and(u8::is_ascii_uppercase) {
@@ -65,11 +67,11 @@ impl Streams {
             kind: "",
             reply: message.reply.into(),
             subject: message.subject.into(),
-            client: directives.request_info.into(),
+            client: fields.request_info.into(),
             body: message.payload.into(),
             purge: None,
         };
-        let request = (caller, directives.required_level.into());
+        let request = (caller, fields.required_level.into());
         if !self.deferred.must_wait(account.name()) {
             self.parse_request(&account, request);
         } else if let Some((mut caller, _)) = self.deferred.push(account.name(), request) {
@@ -82,9 +84,9 @@ impl Streams {
     /// Handles the requests that earlier steps have left.
     pub(super) fn handle_deferred_requests(&mut self) {
         for name in self.deferred.begin_step() {
-            let account = self.accounts.find_or_add(&name, &self.shared);
+            let account = self.accounts.find_or_add(&name, &self.services);
             while let Some(request) = self.deferred.pop(&name) {
-                if self.shared.links().is_congested() {
+                if self.services.links().is_congested() {
                     self.refusals.add();
                 } else {
                     self.parse_request(&account, request);
@@ -95,7 +97,7 @@ impl Streams {
 
     fn parse_request(&mut self, account: &Rc<Account>, (mut caller, level): Unparsed) {
         let call = &caller.subject[API_PREFIX.len()..];
-        let (kind, request) = Request::parse(call, &caller.body, self.shared.options().is_strict);
+        let (kind, request) = Request::parse(call, &caller.body, self.services.options().is_strict);
         caller.kind = kind;
         let work = request
             .as_ref()
@@ -193,11 +195,11 @@ impl Streams {
                 Ok(Handler::Server(json!(AccountInfo::new(
                     &usage,
                     &account.limits(),
-                    &self.shared.options().domain
+                    &self.services.options().domain
                 ))))
             }
             Request::AccountPurge(name)
-                if account.name() == self.shared.options().system_account =>
+                if account.name() == self.services.options().system_account =>
             {
                 let purged = self
                     .accounts
@@ -221,10 +223,10 @@ impl Streams {
         config: StreamConfig,
         prepare: impl FnOnce(&mut Stream),
     ) {
-        let task = self.shared.runtime().next_id();
+        let task = self.services.runtime().next_id();
         let definition = StreamDefinition {
             account: account.name().to_owned(),
-            created: self.shared.runtime().now(),
+            created: self.services.runtime().now(),
             config,
         };
         self.tasks.spawn(task, |mailbox| {
@@ -238,7 +240,7 @@ impl Streams {
     }
 
     fn create(&mut self, account: &Rc<Account>, caller: Caller, config: StreamConfig) {
-        let runtime = self.shared.runtime();
+        let runtime = self.services.runtime();
         let directory = (config.storage == Storage::File)
             .then(|| Directory::new(account.name(), &config.name, runtime.random()));
         let (task, definition) = (
@@ -329,7 +331,7 @@ fn list(account: &Account, request: &ListRequest, has_details: bool) -> Value {
                 .summary
                 .borrow()
                 .clone()
-                .into_info(&listed.config, account.shared())
+                .into_info(&listed.config, account.services())
         }),
     );
     if !offline.is_empty() {

@@ -12,7 +12,7 @@ use crate::files::{self, Directory, StreamDefinition, Trust};
 use crate::go_format::{self, GoStream};
 use crate::interface::{Disk, Nanos, Phase, Usage};
 use crate::runtime::Job;
-use crate::shared::Shared;
+use crate::services::Services;
 use crate::stream::{Command, RESERVE_BYTES, Stream};
 
 /// Most streams that are loaded at the same time. It bounds the memory for their listings.
@@ -41,10 +41,10 @@ pub(super) enum Start {
 }
 
 impl Start {
-    pub(super) fn new(shared: &Shared) -> Self {
-        let bytes = shared.runtime().scaled(RESERVE_BYTES);
-        let seed = shared.runtime().random();
-        Self::Finding(shared.runtime().spawn(move |disk| {
+    pub(super) fn new(services: &Services) -> Self {
+        let bytes = services.runtime().scaled(RESERVE_BYTES);
+        let seed = services.runtime().random();
+        Self::Finding(services.runtime().spawn(move |disk| {
             let found = files::find_streams(disk, Trust::AfterSync).map(|mut directories| {
                 set_duplicates_aside(disk, &mut directories);
                 let refused = go_format::import_all(disk, &mut directories, seed)
@@ -83,7 +83,7 @@ fn set_duplicates_aside(disk: &dyn Disk, directories: &mut Vec<Directory>) {
 
 impl Streams {
     pub(super) fn continue_start(&mut self) {
-        let now = self.shared.runtime().now();
+        let now = self.services.runtime().now();
         if let Start::Finding(job) = &self.start
             && let Some((found, has_space)) = job.take()
         {
@@ -91,7 +91,7 @@ impl Streams {
                 self.phase = Phase::Stopped;
                 return;
             };
-            self.shared.set_disk_full(!has_space, "");
+            self.services.set_disk_full(!has_space, "");
             let found = found.inspect_err(|error| {
                 log::error!("JetStream is unavailable until a restart: {error}")
             });
@@ -127,7 +127,7 @@ impl Streams {
             }
         } else if self.start.has_loaded()
             && self.tasks.have_taken_input()
-            && self.shared.links().are_all_confirmed()
+            && self.services.links().are_all_confirmed()
         {
             self.phase = Phase::Running;
         }
@@ -135,7 +135,9 @@ impl Streams {
 
     fn reserve_names(&mut self, refused: Vec<(GoStream, String)>) {
         for (go_stream, reason) in refused {
-            let account = self.accounts.find_or_add(&go_stream.account, &self.shared);
+            let account = self
+                .accounts
+                .find_or_add(&go_stream.account, &self.services);
             let config = StreamConfig {
                 name: go_stream.name.clone(),
                 ..StreamConfig::default()
@@ -146,13 +148,13 @@ impl Streams {
 
     /// Starts the task of a stored stream.
     fn load(&mut self, directory: Directory, running: Rc<Cell<usize>>) {
-        let (shared, accounts, task) = (
-            self.shared.clone(),
+        let (services, accounts, task) = (
+            self.services.clone(),
             self.accounts.clone(),
-            self.shared.runtime().next_id(),
+            self.services.runtime().next_id(),
         );
         let load = async move |mailbox| {
-            let job = shared
+            let job = services
                 .runtime()
                 .spawn(move |disk| (files::open(disk, &directory, Trust::AfterSync), directory));
             let (found, directory) = job.wait().await;
@@ -170,7 +172,7 @@ impl Streams {
                         },
                     }
                 });
-            let account = accounts.find_or_add(&definition.account, &shared);
+            let account = accounts.find_or_add(&definition.account, &services);
             if account.streams().contains_key(&definition.config.name) {
                 log::error!(
                     "JetStream ignores {}, because another directory has the same stream",

@@ -38,7 +38,7 @@ use crate::files::{Directory, FoundSegment, SegmentName};
 use crate::format::{Ending, Entry, FileKind, Flags, Losses, Record, SEGMENT_BYTES, Salt};
 use crate::interface::Nanos;
 use crate::runtime::{Runtime, Share};
-use crate::shared::Shared;
+use crate::services::Services;
 
 /// Length at which a segment in memory is full. It is small because a removal frees no memory
 /// until much of the segment is removed.
@@ -90,8 +90,8 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) fn new(shared: &Shared, directory: Option<Directory>) -> Self {
-        let runtime = shared.runtime().clone();
+    pub(crate) fn new(services: &Services, directory: Option<Directory>) -> Self {
+        let runtime = services.runtime().clone();
         Self {
             segment_bytes: runtime.scaled(if directory.is_some() {
                 SEGMENT_BYTES
@@ -117,8 +117,8 @@ impl Store {
             spare: Vec::new(),
             payload: Vec::new(),
             window: Window::default(),
-            cached: shared.cache_share(),
-            copied: shared.copy_share(),
+            cached: services.cache_share(),
+            copied: services.copy_share(),
             space: Space::default(),
         }
     }
@@ -289,8 +289,8 @@ impl Store {
         segment.entries.push(entry);
     }
 
-    /// Adds a segment that recovery has found. Its messages follow by [`restore`](Self::restore).
-    pub(crate) fn restore_segment(&mut self, name: SegmentName, found: &FoundSegment) {
+    /// Adds a segment that recovery has found. Its messages follow by [`add_recovered`](Self::add_recovered).
+    pub(crate) fn add_recovered_segment(&mut self, name: SegmentName, found: &FoundSegment) {
         self.seal();
         self.last_segment_number = self.last_segment_number.max(name.number);
         self.segments.push_back(Segment {
@@ -310,7 +310,7 @@ impl Store {
 
     /// Adds a message that recovery has found. `id` spares the lookup if the subject is known.
     #[inline]
-    pub(crate) fn restore(
+    pub(crate) fn add_recovered(
         &mut self,
         mut entry: Entry,
         subject: &[u8],
@@ -322,12 +322,12 @@ impl Store {
     }
 
     /// Raises the last sequence to one that the journal already has.
-    pub(crate) fn restore_last(&mut self, last: u64, time: Nanos) {
+    pub(crate) fn raise_last(&mut self, last: u64, time: Nanos) {
         (self.last, self.last_time) = (self.last.max(last), self.last_time.max(time));
     }
 
     /// Seals the segment that recovery has added last, unless records can safely follow its end.
-    pub(crate) fn end_restored_segment(&mut self, found: &FoundSegment) {
+    pub(crate) fn end_recovered_segment(&mut self, found: &FoundSegment) {
         let is_unused = self
             .segments
             .back()

@@ -6,9 +6,9 @@ use gnatsd_core::subject::has_wildcard;
 
 use super::segment::REMOVED;
 use super::{Fault, Store, SubjectId, Subjects};
-use crate::filter::Filter;
 use crate::format::{Entry, Runs};
 use crate::interface::Nanos;
+use crate::subjects::Filter;
 
 /// Work of a scan between two looks at the budget of the task.
 const SCAN_STEP_WORK: usize = 1024;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::subjects::{SubjectId, Subjects};
 use crate::files::SegmentName;
-use crate::format::{Entry, Listing, Runs};
+use crate::format::{Entry, Runs, SegmentIndex};
 use crate::interface::Nanos;
 
 /// Subject of an entry whose message is removed.
@@ -106,10 +106,10 @@ impl Segment {
     }
 
     /// Returns the listing of the file, if the entries still describe all of its records.
-    pub(super) fn listing(&self, subjects: &Subjects) -> Option<Listing> {
+    pub(super) fn listing(&self, subjects: &Subjects) -> Option<SegmentIndex> {
         (self.evicted.is_none() && self.live_bytes == self.total_bytes).then(|| {
             let entries = Vec::from_iter(self.live_entries().copied());
-            let mut listing = Listing::from_entries(entries, |id| subjects.name(id));
+            let mut listing = SegmentIndex::from_entries(entries, |id| subjects.name(id));
             (listing.end, listing.file_length) = (self.end as u32, self.file_length as u32);
             listing
         })

@@ -9,7 +9,7 @@ use std::ops::Range;
 use super::Store;
 use super::segment::Segment;
 use crate::files::{self, Commit, CommitError, Rewrite, SegmentName};
-use crate::format::{Entry, Listing};
+use crate::format::{Entry, SegmentIndex};
 use crate::runtime::Job;
 
 /// Most segments that one background job reads.
@@ -17,12 +17,12 @@ const SEGMENTS_PER_JOB_MAX: usize = 8;
 
 /// Background work of a store.
 enum Work {
-    Index(Vec<(SegmentName, Option<Listing>)>),
+    Index(Vec<(SegmentName, Option<SegmentIndex>)>),
     Rewrite(Rewrite),
 }
 
 /// The segment that a background job has written, if any.
-type WorkResult = Result<Option<(SegmentName, Listing)>, CommitError>;
+type WorkResult = Result<Option<(SegmentName, SegmentIndex)>, CommitError>;
 
 /// State of the work on the space of a store.
 #[derive(Default)]
@@ -275,7 +275,7 @@ impl Store {
     }
 
     /// Replaces the busy segments by their copy.
-    fn adopt(&mut self, name: SegmentName, listing: &Listing) {
+    fn adopt(&mut self, name: SegmentName, listing: &SegmentIndex) {
         let start = self
             .segments
             .iter()

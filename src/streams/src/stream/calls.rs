@@ -3,15 +3,15 @@
 use serde_json::json;
 
 use super::{Failure, Stage, Stream, refuse_if};
-use crate::account::{Caller, Summary};
 use crate::api::{
     self, ApiError, ClusterInfo, InfoRequest, LIST_PAGE, NAMES_PAGE, Page, Request, SUBJECTS_PAGE,
     StreamCall, StreamEvent, StreamInfo, StreamRequest,
 };
 use crate::files::{self, Builder, Trust};
-use crate::filter::Filter;
 use crate::interface::Nanos;
+use crate::services::{Caller, Summary};
 use crate::store::Fault;
+use crate::subjects::Filter;
 
 /// Most sequences in the list of deleted messages.
 const DELETED_MAX: usize = 1_000_000;
@@ -173,7 +173,7 @@ impl Stream {
             created: self.summary.borrow().created,
             ..Summary::default()
         };
-        Ok(summary.into_info(&self.config, self.account.shared()))
+        Ok(summary.into_info(&self.config, self.account.services()))
     }
 
     async fn detailed_info(&mut self, request: &InfoRequest) -> Result<StreamInfo, Fault> {

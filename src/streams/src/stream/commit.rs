@@ -139,7 +139,7 @@ impl Stream {
     pub(super) fn check_accepting(&self) -> Result<(), ApiError> {
         refuse_if(self.has_ended(), ApiError::STREAM_NOT_FOUND)?;
         refuse_if(self.config.sealed, ApiError::STREAM_SEALED)?;
-        if self.account.shared().is_disk_full() && self.store.directory().is_some() {
+        if self.account.services().is_disk_full() && self.store.directory().is_some() {
             return Err(ApiError::store_failed("no space left on device"));
         } else if self.committer.refuses_until_retry && self.runtime.now() < self.committer.retry_at
         {
@@ -258,7 +258,7 @@ impl Stream {
 
     /// Returns the time by which the sync may follow the answers, if it may.
     fn sync_interval(&self) -> Option<Nanos> {
-        match self.account.shared().options().durability {
+        match self.account.services().options().durability {
             Durability::Interval(interval) => Some(interval),
             Durability::Always => {
                 (self.config.persist_mode == PersistMode::Async).then_some(SECOND)
@@ -278,7 +278,7 @@ impl Stream {
         );
         let (writes, was_full) = (
             self.store.begin_writes(interval.is_none()),
-            self.account.shared().is_disk_full(),
+            self.account.services().is_disk_full(),
         );
         let mut commit = Commit {
             directory,
@@ -416,7 +416,7 @@ impl Stream {
                 .and_then(|flight| flight.promised);
             is_full.inspect(|is_full| {
                 self.account
-                    .shared()
+                    .services()
                     .set_disk_full(*is_full, &self.config.name)
             });
             match result {

@@ -9,8 +9,8 @@ use crate::api::{
 };
 use crate::consumer::{Consumer, ConsumerId};
 use crate::files::ConsumerDefinition;
+use crate::links::protocol::{self, Message};
 use crate::store::Fault;
-use crate::wire::{self, Message};
 
 /// Number of consumers for mirrors and sources that no limit for consumers counts.
 const HIDDEN_CONSUMERS: usize = 1024;
@@ -26,7 +26,7 @@ impl Stream {
             pedantic,
             ..
         } = request;
-        let server = self.account.shared().options().limits;
+        let server = self.account.services().options().limits;
         let may_repeat = action != Action::Create || !self.needs_default_threshold(&config);
         let existing = self.consumers.find(&config.name);
         if let Some(id) = existing
@@ -103,7 +103,7 @@ impl Stream {
 
     /// Checks that the limits and the retention policy allow a further consumer.
     fn check_room_for(&self, config: &ConsumerConfig) -> Result<(), Failure> {
-        let server = self.account.shared().options().limits;
+        let server = self.account.services().options().limits;
         let limits = [
             self.config.max_consumers.try_into().ok(),
             self.account.limits().max_consumers,
@@ -284,7 +284,7 @@ impl Stream {
         let (consumers, mut context) = self.with_consumers();
         let status = match consumers.wake(id) {
             _ if message.reply.is_empty() => return,
-            _ if !wire::nats_field(message.headers, "Required-Api-Level")
+            _ if !protocol::nats_field(message.headers, "Required-Api-Level")
                 .is_none_or(api::is_level_supported) =>
             {
                 "412 Required Api Level"
@@ -297,7 +297,7 @@ impl Stream {
             Some(consumer) => {
                 let request = PullRequest::parse(message.payload, consumer.config());
                 let rest = request.unwrap_or_default().pending_fields();
-                return wire::status(
+                return protocol::status(
                     context.gate.events(),
                     message.reply,
                     "409 Server Shutdown",
@@ -306,7 +306,7 @@ impl Stream {
             }
             None => "409 Consumer Deleted",
         };
-        wire::status(self.gate.events(), message.reply, status, &[]);
+        protocol::status(self.gate.events(), message.reply, status, &[]);
     }
 
     /// Handles the answer to a flow control request, or the position of a mirror or source.
@@ -319,7 +319,7 @@ impl Stream {
             consumer.confirm_flow(message.subject, &self.gate);
         }
         if let Some(position) =
-            wire::nats_field(message.headers, "Last-Stream").and_then(wire::number)
+            protocol::nats_field(message.headers, "Last-Stream").and_then(protocol::number)
         {
             self.confirm_copies(id, position);
         }
@@ -342,9 +342,10 @@ impl Stream {
         message: Message<'_>,
     ) -> Result<(), Fault> {
         let (consumers, mut context) = self.with_consumers();
-        let (Some([deliveries, stream_seq, consumer_seq]), Some(consumer)) =
-            (wire::delivery_numbers(message.subject), consumers.wake(id))
-        else {
+        let (Some([deliveries, stream_seq, consumer_seq]), Some(consumer)) = (
+            protocol::delivery_numbers(message.subject),
+            consumers.wake(id),
+        ) else {
             return Ok(());
         };
         let ack = Ack::parse(message.payload);
@@ -370,7 +371,7 @@ impl Stream {
             if is_durable {
                 self.demand_journal();
             }
-            wire::publish(self.gate.events(), message.reply, b"");
+            protocol::publish(self.gate.events(), message.reply, b"");
         }
         Ok(())
     }

@@ -4,10 +4,10 @@ use std::io::Write;
 
 use super::Stream;
 use crate::api::{self, GetRequest, StoredMessage, Time};
-use crate::filter::Filter;
 use crate::format::{Entry, HEAD_BYTES, Record, SEQUENCE_MAX};
+use crate::links::protocol::{self, Headers, Message};
 use crate::store::Fault;
-use crate::wire::{self, Headers, Message};
+use crate::subjects::Filter;
 
 /// Most bytes in the answer to a batched get. Its last status tells how many messages remain.
 const BATCH_BYTES_MAX: usize = 32 << 20;
@@ -118,7 +118,7 @@ impl Stream {
             message.subject.splitn(6, |byte| *byte == b'.').nth(5),
         );
         let status = match GetRequest::parse_direct(message.payload, subject.is_some()) {
-            _ if !wire::nats_field(message.headers, "Required-Api-Level")
+            _ if !protocol::nats_field(message.headers, "Required-Api-Level")
                 .is_none_or(api::is_level_supported) =>
             {
                 "412 Required Api Level"
@@ -142,7 +142,7 @@ impl Stream {
                 "404 Message Not Found"
             }
         };
-        wire::status(self.gate.events(), reply, status, &[]);
+        protocol::status(self.gate.events(), reply, status, &[]);
         Ok(())
     }
 
@@ -242,7 +242,7 @@ impl Stream {
             ("Last-Sequence", previous),
             ("UpTo-Sequence", until),
         ];
-        wire::status(
+        protocol::status(
             self.gate.events(),
             reply,
             "204 EOB",

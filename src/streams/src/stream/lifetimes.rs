@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Stream;
 use super::retention::Cause;
+use crate::api::PublishHeaders;
 use crate::api::{self, GoDuration, MILLISECOND, SECOND, StreamConfig, Ttl};
-use crate::directives::Directives;
-use crate::filter::Filter;
 use crate::format::{Entry, Flags, Record};
 use crate::interface::Nanos;
+use crate::links::protocol::Headers;
 use crate::runtime::NEVER;
 use crate::store::Fault;
-use crate::wire::Headers;
+use crate::subjects::Filter;
 
 /// Shortest time between two runs of the expiry, so that it removes many messages at once.
 const PERIOD: Nanos = 10 * MILLISECOND;
@@ -56,18 +56,16 @@ impl Lifetimes {
         }
     }
 
-    pub(super) fn add(&mut self, record: &Record, directives: &Directives, config: &StreamConfig) {
-        let ttl = Ttl::parse(directives.ttl)
-            .ok()
-            .filter(|_| config.allow_msg_ttl);
+    pub(super) fn add(&mut self, record: &Record, fields: &PublishHeaders, config: &StreamConfig) {
+        let ttl = Ttl::parse(fields.ttl).ok().filter(|_| config.allow_msg_ttl);
         let expires_at = if let Some(Ttl::After(ttl)) = ttl {
             record.time.saturating_add(ttl)
         } else {
             NEVER
         };
         let is_schedule =
-            config.allow_msg_schedules && api::is_valid_literal(directives.schedule_target);
-        let fires_at = api::parse_schedule(directives.schedule)
+            config.allow_msg_schedules && api::is_valid_literal(fields.schedule_target);
+        let fires_at = api::parse_schedule(fields.schedule)
             .ok()
             .filter(|_| is_schedule)
             .unwrap_or(NEVER);
@@ -140,10 +138,11 @@ impl Stream {
             from = entry.sequence + 1;
             match self.store.read(&entry).await {
                 Ok(_) if self.lifetimes.timed.contains_key(&entry.sequence) => {}
-                Ok(record) => {
-                    self.lifetimes
-                        .add(&record, &Directives::parse(record.headers), &self.config)
-                }
+                Ok(record) => self.lifetimes.add(
+                    &record,
+                    &PublishHeaders::parse(record.headers),
+                    &self.config,
+                ),
                 Err(fault) => self.lose(fault).await?,
             }
             self.runtime.pace(50 + entry.length as usize / 32).await;
@@ -225,7 +224,11 @@ impl Stream {
             let record = self.store.read(entry).await?;
             let is_purge =
                 memchr::memmem::find(record.headers, b"\nKV-Operation: PURGE\r").is_some();
-            if !is_purge && Directives::parse(record.headers).marker_reason.is_empty() {
+            if !is_purge
+                && PublishHeaders::parse(record.headers)
+                    .marker_reason
+                    .is_empty()
+            {
                 let (subject, mut buffer) = (record.subject.to_vec(), Vec::new());
                 let headers = Headers::copy(&mut buffer, b"", &[])
                     .text("Marker-Reason", "MaxAge")
@@ -250,12 +253,12 @@ impl Stream {
             "Nats-Rollup:",
         ];
         let (record, mut buffer) = (self.store.read(entry).await?, Vec::new());
-        let directives = Directives::parse(record.headers);
+        let fields = PublishHeaders::parse(record.headers);
         let headers = Headers::copy(&mut buffer, record.headers, &DROPPED)
             .text("Scheduler", record.subject)
             .text("Schedule-Next", "purge");
-        let headers = headers.text("TTL", directives.schedule_ttl).end();
-        let (target, payload) = (directives.schedule_target.to_vec(), record.payload.to_vec());
+        let headers = headers.text("TTL", fields.schedule_ttl).end();
+        let (target, payload) = (fields.schedule_target.to_vec(), record.payload.to_vec());
         self.append_own(&target, headers, &payload).await
     }
 
@@ -265,7 +268,7 @@ impl Stream {
         headers: &[u8],
         payload: &[u8],
     ) -> Result<(), Fault> {
-        let flags = Directives::parse(headers).flags(&self.config);
+        let flags = PublishHeaders::parse(headers).flags(&self.config);
         Box::pin(self.append(Record {
             flags,
             ..self.next_record(subject, headers, payload)

@@ -2,10 +2,10 @@
 
 use std::cell::{Cell, RefCell};
 
-use crate::account::Caller;
 use crate::api::Request;
-use crate::links::Route;
-use crate::wire::Message;
+use crate::links::Address;
+use crate::links::protocol::Message;
+use crate::services::Caller;
 
 /// Input of a stream that is not a message of one of its subscriptions.
 #[expect(clippy::large_enum_variant, reason = "a mailbox boxes the command")]
@@ -21,13 +21,13 @@ pub(crate) enum Command {
 
 enum Stored {
     /// The lengths of subject, reply subject, headers and payload.
-    Message(Route, [u32; 4]),
+    Message(Address, [u32; 4]),
     Command(Box<Command>),
 }
 
 /// One piece of input.
 pub(crate) enum Item<'a> {
-    Message(Route, Message<'a>),
+    Message(Address, Message<'a>),
     Command(Box<Command>),
 }
 
@@ -49,10 +49,10 @@ impl Items {
         let mut rest = self.bytes.as_slice();
         self.items.drain(..).map(move |stored| match stored {
             Stored::Command(command) => Item::Command(command),
-            Stored::Message(route, [subject, reply, headers, payload]) => {
+            Stored::Message(address, [subject, reply, headers, payload]) => {
                 let mut take = |length: u32| rest.split_off(..length as usize).unwrap_or_default();
                 Item::Message(
-                    route,
+                    address,
                     Message {
                         subject: take(subject),
                         reply: take(reply),
@@ -77,7 +77,7 @@ pub(crate) struct Mailbox {
 
 impl Mailbox {
     #[inline]
-    pub(crate) fn push_message(&self, route: Route, message: Message) {
+    pub(crate) fn push_message(&self, address: Address, message: Message) {
         let waiting = &mut *self.waiting.borrow_mut();
         let parts = [
             message.subject,
@@ -90,9 +90,10 @@ impl Mailbox {
             waiting.weight += part.len();
         }
         waiting.weight += size_of::<Stored>();
-        waiting
-            .items
-            .push(Stored::Message(route, parts.map(|part| part.len() as u32)));
+        waiting.items.push(Stored::Message(
+            address,
+            parts.map(|part| part.len() as u32),
+        ));
     }
 
     pub(crate) fn push(&self, command: Command) {

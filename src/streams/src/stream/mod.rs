@@ -10,10 +10,10 @@
 //! | `commit.rs`, `recover.rs` | writing and loading |
 //! | `snapshot.rs`, `restore.rs` | backups |
 
+mod backup;
 mod calls;
 mod commit;
 mod consumer_calls;
-mod feed;
 mod get;
 mod ids;
 mod lifetimes;
@@ -22,7 +22,7 @@ mod publish;
 mod recover;
 mod restore;
 mod retention;
-mod snapshot;
+mod sources;
 mod subscriptions;
 
 use std::cell::RefCell;
@@ -31,29 +31,29 @@ use std::rc::Rc;
 
 use gnatsd_core::quote::Printable;
 
+use self::backup::Backup;
 use self::commit::Committer;
 pub(crate) use self::commit::RESERVE_BYTES;
-use self::feed::Feeds;
 use self::ids::Ids;
 use self::lifetimes::Lifetimes;
 pub(crate) use self::mailbox::{Command, Item, Items, Mailbox};
 use self::restore::Restore;
-use self::snapshot::Snapshot;
+use self::sources::Sources;
 use self::subscriptions::Subscriptions;
-use crate::account::{Account, Summary};
 use crate::api::{
     ApiError, Compression, ConsumerInfo, Lost, SECOND, StreamConfig, StreamState, SubjectTransform,
     Time,
 };
+use crate::commit::Gate;
 use crate::consumer::{ConsumerId, Consumers, Context};
 use crate::files::{Directory, StreamDefinition};
-use crate::gate::Gate;
 use crate::go_format::GoStream;
 use crate::interface::Nanos;
-use crate::links::{Purpose, Route};
+use crate::links::protocol::Message;
+use crate::links::{Address, Purpose};
 use crate::runtime::{NEVER, Runtime, Share, TaskId};
+use crate::services::{Account, Summary};
 use crate::store::{Fault, Store};
-use crate::wire::Message;
 
 /// Time without input after which a stream frees its buffers.
 const REST_AFTER: Nanos = 2 * SECOND;
@@ -96,9 +96,9 @@ pub(crate) struct Stream {
     done: Vec<u64>,
     ids: Ids,
     lifetimes: Lifetimes,
-    feeds: Feeds,
+    feeds: Sources,
     subscriptions: Subscriptions,
-    snapshots: Vec<Snapshot>,
+    snapshots: Vec<Backup>,
     restore: Option<Box<Restore>>,
     /// The stream of nats-server whose name this offline stream reserves.
     go_stream: Option<GoStream>,
@@ -141,7 +141,7 @@ impl Stream {
             StreamDefinition {
                 created, config, ..
             },
-        ) = (account.shared().runtime().clone(), definition);
+        ) = (account.services().runtime().clone(), definition);
         let mut stream = Box::new(Self {
             task,
             mailbox,
@@ -156,7 +156,7 @@ impl Stream {
             used: account
                 .totals(config.storage)
                 .map(|totals| Share::new(&totals.used)),
-            store: Store::new(account.shared(), directory),
+            store: Store::new(account.services(), directory),
             committer: Committer::default(),
             gate: Gate::new(account.clone(), &config.name),
             consumers: Consumers::default(),
@@ -164,7 +164,7 @@ impl Stream {
             done: Vec::new(),
             ids: Ids::default(),
             lifetimes: Lifetimes::default(),
-            feeds: Feeds::default(),
+            feeds: Sources::default(),
             subscriptions: Subscriptions::default(),
             snapshots: Vec::new(),
             restore: None,
@@ -283,7 +283,7 @@ impl Stream {
         let transfers = self
             .snapshots
             .iter()
-            .map(Snapshot::timer)
+            .map(Backup::timer)
             .chain(self.restore.as_deref().map(Restore::timer));
         transfers
             .fold(service, Nanos::min)
@@ -314,11 +314,11 @@ impl Stream {
                     continue;
                 }
                 Item::Command(command) => Box::pin(self.obey(*command)).await,
-                Item::Message(route, message) => {
+                Item::Message(address, message) => {
                     self.runtime
                         .pace(20 + message.payload.len() / 32 + message.headers.len() / 4)
                         .await;
-                    self.receive(route, message).await
+                    self.receive(address, message).await
                 }
             };
             if let Err(fault) = result {
@@ -343,25 +343,25 @@ impl Stream {
             .set_taken(self.uncommitted_bytes() + self.gate.held_bytes());
     }
 
-    async fn receive(&mut self, route: Route, message: Message<'_>) -> Result<(), Fault> {
-        match route.purpose {
+    async fn receive(&mut self, address: Address, message: Message<'_>) -> Result<(), Fault> {
+        match address.purpose {
             Purpose::Publish => return self.publish(message).await,
             _ if self.has_ended() || self.is_offline() => {}
-            Purpose::Acknowledgement => return self.acknowledge(route.id, message).await,
+            Purpose::Acknowledgement => return self.acknowledge(address.id, message).await,
             Purpose::DirectGet if self.config.mirror_direct && self.pass_to_origin(message) => {}
             Purpose::DirectGet => return self.direct_get(message).await,
-            Purpose::Pull => Box::pin(self.pull(route.id, message)).await,
-            Purpose::FlowControl => return Box::pin(self.confirm_flow(route.id, message)).await,
-            Purpose::Feed => return self.copy(route.id, message).await,
-            Purpose::FeedAnswer => {
-                Box::pin(self.handle_feed_answer(route.id, message)).await;
+            Purpose::Pull => Box::pin(self.pull(address.id, message)).await,
+            Purpose::FlowControl => return Box::pin(self.confirm_flow(address.id, message)).await,
+            Purpose::Source => return self.copy(address.id, message).await,
+            Purpose::SourceAnswer => {
+                Box::pin(self.handle_feed_answer(address.id, message)).await;
                 // The origin may have come or gone, and with it its direct gets.
                 if self.config.mirror_direct && self.config.mirror.is_some() {
                     self.subscriptions
                         .update(Some(&self.config), &mut self.gate);
                 }
             }
-            Purpose::Snapshot => self.confirm_chunk(route.id, message),
+            Purpose::Backup => self.confirm_chunk(address.id, message),
             Purpose::Restore => Box::pin(self.receive_chunk(message)).await,
             Purpose::Api => {}
         }

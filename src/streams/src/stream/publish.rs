@@ -5,12 +5,12 @@ use gnatsd_core::subject::matches;
 use super::get::describe;
 use super::retention::Cause;
 use super::{Failure, Stream, refuse_if};
+use crate::api::PublishHeaders;
 use crate::api::{self, ApiError, Discard, Retention, SECOND, Ttl};
-use crate::directives::Directives;
-use crate::filter::Filter;
 use crate::format::{Entry, Flags, Record};
+use crate::links::protocol::{self, Headers, Message};
 use crate::store::Fault;
-use crate::wire::{self, Headers, Message};
+use crate::subjects::Filter;
 
 /// End of the reply subject of a message in a fast batch.
 const FAST_BATCH_END: &[u8] = b".$FI";
@@ -97,19 +97,19 @@ impl Stream {
         if record.headers.is_empty() {
             self.check_size(&record)?;
         } else {
-            let directives = Directives::parse(record.headers);
-            record.headers = self.stored_headers(record.headers, &directives, buffer);
+            let fields = PublishHeaders::parse(record.headers);
+            record.headers = self.stored_headers(record.headers, &fields, buffer);
             self.check_size(&record)?;
-            self.check_expectations(record.subject, &directives).await?;
-            self.check_schedule(record.subject, &directives).await?;
-            if !directives.id.is_empty()
-                && let Some(sequence) = self.ids.find(directives.id)
+            self.check_expectations(record.subject, &fields).await?;
+            self.check_schedule(record.subject, &fields).await?;
+            if !fields.id.is_empty()
+                && let Some(sequence) = self.ids.find(fields.id)
             {
                 return Ok(Accepted::Duplicate(sequence));
             }
-            self.check_effects(&directives)?;
-            record.flags = directives.flags(&self.config)
-                | Flags::REMOVES.when(!directives.schedule.is_empty());
+            self.check_effects(&fields)?;
+            record.flags =
+                fields.flags(&self.config) | Flags::REMOVES.when(!fields.schedule.is_empty());
         }
         self.check_limits(&record).await?;
         self.append(record).await?;
@@ -120,7 +120,7 @@ impl Stream {
     fn stored_headers<'a>(
         &self,
         headers: &'a [u8],
-        directives: &Directives,
+        fields: &PublishHeaders,
         buffer: &'a mut Vec<u8>,
     ) -> &'a [u8] {
         // A message that expired before the marker of an older one would go unnoticed.
@@ -130,9 +130,9 @@ impl Stream {
             self.config.subject_delete_marker_ttl / SECOND
         };
         let is_raised =
-            matches!(Ttl::parse(directives.ttl), Ok(Ttl::After(ttl)) if ttl / SECOND < least);
-        let needs_rollup = !directives.schedule.is_empty() && directives.rollup.is_empty();
-        if directives.request_info.is_empty() && !is_raised && !needs_rollup {
+            matches!(Ttl::parse(fields.ttl), Ok(Ttl::After(ttl)) if ttl / SECOND < least);
+        let needs_rollup = !fields.schedule.is_empty() && fields.rollup.is_empty();
+        if fields.request_info.is_empty() && !is_raised && !needs_rollup {
             return headers;
         }
         Headers::copy(
@@ -159,21 +159,18 @@ impl Stream {
     async fn check_expectations(
         &mut self,
         subject: &[u8],
-        directives: &Directives<'_>,
+        fields: &PublishHeaders<'_>,
     ) -> Result<(), Failure> {
-        let Directives {
+        let PublishHeaders {
             expected_stream,
             expected_subject,
             expected_sequence,
             ..
-        } = *directives;
-        refuse_if(!directives.batch.is_empty(), ApiError::ATOMIC_DISABLED)?;
+        } = *fields;
+        refuse_if(!fields.batch.is_empty(), ApiError::ATOMIC_DISABLED)?;
+        refuse_if(!fields.increment.is_empty(), ApiError::COUNTERS_DISABLED)?;
         refuse_if(
-            !directives.increment.is_empty(),
-            ApiError::COUNTERS_DISABLED,
-        )?;
-        refuse_if(
-            !api::is_level_supported(directives.required_level),
+            !api::is_level_supported(fields.required_level),
             ApiError::REQUIRED_API_LEVEL,
         )?;
         refuse_if(
@@ -181,12 +178,11 @@ impl Stream {
             ApiError::WRONG_STREAM,
         )?;
         refuse_if(
-            !self.config.allow_msg_ttl
-                && Ttl::parse(directives.ttl).is_ok_and(|ttl| ttl != Ttl::Unset),
+            !self.config.allow_msg_ttl && Ttl::parse(fields.ttl).is_ok_and(|ttl| ttl != Ttl::Unset),
             ApiError::TTL_DISABLED,
         )?;
         // As in nats-server 2.11, a subject without a sequence expects nothing.
-        if !directives.expected_subject_sequence.is_empty() {
+        if !fields.expected_subject_sequence.is_empty() {
             let last = self
                 .store
                 .last_by_subject(if expected_subject.is_empty() {
@@ -196,17 +192,17 @@ impl Stream {
                 })
                 .await?;
             let last = last.map_or(0, |entry| entry.sequence);
-            if wire::number(directives.expected_subject_sequence) != Some(last) {
+            if protocol::number(fields.expected_subject_sequence) != Some(last) {
                 return Err(ApiError::wrong_last_sequence(last).into());
             }
         }
         if !expected_sequence.is_empty()
-            && wire::number(expected_sequence) != Some(self.store.last())
+            && protocol::number(expected_sequence) != Some(self.store.last())
         {
             return Err(ApiError::wrong_last_sequence(self.store.last()).into());
         }
         Ok(refuse_if(
-            !directives.source.is_empty(),
+            !fields.source.is_empty(),
             ApiError::SOURCE_HEADER_NOT_ALLOWED,
         )?)
     }
@@ -214,21 +210,21 @@ impl Stream {
     async fn check_schedule(
         &mut self,
         subject: &[u8],
-        directives: &Directives<'_>,
+        fields: &PublishHeaders<'_>,
     ) -> Result<(), Failure> {
         let (
             config,
-            Directives {
+            PublishHeaders {
                 schedule_target: target,
                 scheduler,
                 ..
             },
-        ) = (&self.config, directives);
-        if !directives.schedule.is_empty() {
+        ) = (&self.config, fields);
+        if !fields.schedule.is_empty() {
             refuse_if(!config.allow_msg_schedules, ApiError::SCHEDULES_DISABLED)?;
-            api::parse_schedule(directives.schedule)?;
+            api::parse_schedule(fields.schedule)?;
             let ttl =
-                Ttl::parse(directives.schedule_ttl).map_err(|_| ApiError::SCHEDULE_TTL_INVALID)?;
+                Ttl::parse(fields.schedule_ttl).map_err(|_| ApiError::SCHEDULE_TTL_INVALID)?;
             refuse_if(
                 ttl != Ttl::Unset && !config.allow_msg_ttl,
                 ApiError::TTL_DISABLED,
@@ -243,22 +239,22 @@ impl Stream {
                 ApiError::SCHEDULE_TARGET_INVALID,
             )?;
             refuse_if(
-                !directives.schedule_source.is_empty(),
+                !fields.schedule_source.is_empty(),
                 ApiError::SCHEDULE_SOURCE_INVALID,
             )?;
             refuse_if(
-                !directives.schedule_time_zone.is_empty(),
+                !fields.schedule_time_zone.is_empty(),
                 ApiError::SCHEDULE_TIME_ZONE_INVALID,
             )?;
-            let has_other_rollup = !directives.rollup.is_empty() && !directives.rolls_up_subject();
+            let has_other_rollup = !fields.rollup.is_empty() && !fields.rolls_up_subject();
             refuse_if(
-                has_other_rollup || !directives.schedule_rollup.is_empty(),
+                has_other_rollup || !fields.schedule_rollup.is_empty(),
                 ApiError::SCHEDULE_ROLLUP_INVALID,
             )?;
         }
-        if !directives.schedule_next.is_empty() || !scheduler.is_empty() {
+        if !fields.schedule_next.is_empty() || !scheduler.is_empty() {
             refuse_if(
-                !directives.ends_schedule()
+                !fields.ends_schedule()
                     || *scheduler == subject
                     || !api::is_valid_literal(scheduler),
                 ApiError::SCHEDULER_INVALID,
@@ -273,22 +269,20 @@ impl Stream {
         Ok(())
     }
 
-    fn check_effects(&self, directives: &Directives) -> Result<(), ApiError> {
+    fn check_effects(&self, fields: &PublishHeaders) -> Result<(), ApiError> {
         let (last_id, text) = (self.ids.last(self.store.last()), String::from_utf8_lossy);
-        if !directives.expected_id.is_empty() && directives.expected_id != last_id {
+        if !fields.expected_id.is_empty() && fields.expected_id != last_id {
             return Err(ApiError::wrong_last_id(text(last_id)));
-        } else if !directives.rollup.is_empty() && !self.config.allow_rollup_hdrs {
+        } else if !fields.rollup.is_empty() && !self.config.allow_rollup_hdrs {
             return Err(ApiError::rollup_failed("rollup not permitted"));
-        } else if !directives.rollup.is_empty()
-            && !directives.rolls_up_subject()
-            && !directives.rolls_up_all()
+        } else if !fields.rollup.is_empty() && !fields.rolls_up_subject() && !fields.rolls_up_all()
         {
             return Err(ApiError::rollup_failed(format!(
                 "rollup value invalid: {:?}",
-                text(directives.rollup)
+                text(fields.rollup)
             )));
         }
-        Ttl::parse(directives.ttl).map(drop)
+        Ttl::parse(fields.ttl).map(drop)
     }
 
     /// Returns whether a message only uses up its sequence, because no consumer wants it.
@@ -306,7 +300,7 @@ impl Stream {
             self.config.max_bytes as u64,
         );
         refuse_if(
-            self.used[0].others() + bytes > self.account.shared().limit(storage),
+            self.used[0].others() + bytes > self.account.services().limit(storage),
             ApiError::INSUFFICIENT_RESOURCES,
         )?;
         if self.lacks_interest(record.subject) {
@@ -386,7 +380,8 @@ impl Stream {
             }
         }
         // A marker or a scheduled message takes the place of its cause, and displaces no other.
-        if record.flags.has(Flags::REMOVES) && Directives::parse(record.headers).is_successor() {
+        if record.flags.has(Flags::REMOVES) && PublishHeaders::parse(record.headers).is_successor()
+        {
             self.roll_up(record).await?;
         }
         if self.store.subjects().get(entry.subject).count > self.config.max_msgs_per_subject as u64
@@ -408,17 +403,17 @@ impl Stream {
     pub(super) fn remember(&mut self, record: Record) {
         self.lifetimes.note_time(record.time, self.config.max_age);
         if record.flags.has(Flags::ID | Flags::TIMED) {
-            let directives = Directives::parse(record.headers);
+            let fields = PublishHeaders::parse(record.headers);
             if record.flags.has(Flags::ID) {
                 self.ids.add(
-                    directives.id,
+                    fields.id,
                     record.sequence,
                     record.time,
                     self.is_in_duplicate_window(record.time),
                 );
             }
             if record.flags.has(Flags::TIMED) {
-                self.lifetimes.add(&record, &directives, &self.config);
+                self.lifetimes.add(&record, &fields, &self.config);
             }
         }
     }
@@ -431,24 +426,20 @@ impl Stream {
         if !record.flags.has(Flags::REMOVES) {
             return Ok(());
         }
-        let directives = Directives::parse(record.headers);
+        let fields = PublishHeaders::parse(record.headers);
         // As in nats-server, a client's rollup with wildcards removes all that match. The rollup of
         // a marker or of a schedule replaces only its own subject.
-        let is_pattern = directives.marker_reason.is_empty() && directives.schedule.is_empty();
-        let own = directives.rolls_up_subject().then(|| match is_pattern {
+        let is_pattern = fields.marker_reason.is_empty() && fields.schedule.is_empty();
+        let own = fields.rolls_up_subject().then(|| match is_pattern {
             true => Filter::new([record.subject]),
             false => Filter::literal(record.subject),
         });
-        let schedule = directives
+        let schedule = fields
             .ends_schedule()
-            .then(|| Filter::literal(directives.scheduler));
-        for filter in [
-            own,
-            schedule,
-            directives.rolls_up_all().then(Filter::default),
-        ]
-        .into_iter()
-        .flatten()
+            .then(|| Filter::literal(fields.scheduler));
+        for filter in [own, schedule, fields.rolls_up_all().then(Filter::default)]
+            .into_iter()
+            .flatten()
         {
             Box::pin(self.remove_matching(&filter, record.sequence, u64::MAX, Cause::Rollup))
                 .await?;

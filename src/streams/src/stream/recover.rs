@@ -7,16 +7,16 @@ use gnatsd_core::quote::Printable;
 
 use super::Stream;
 use super::retention::Cause;
+use crate::api::PublishHeaders;
 use crate::api::{AckPolicy, ApiError, Retention, SECOND};
 use crate::consumer::Consumer;
-use crate::directives::Directives;
 use crate::files::{
     self, ConsumerDefinition, Directory, Found, FoundSegment, SegmentName, Survey, Trust, Verdicts,
 };
-use crate::filter::Filter;
 use crate::format::{Entry, Flags, Journal, Losses, Position, Record, Runs, Unacknowledged};
 use crate::runtime::until;
 use crate::store::{Fault, Store};
+use crate::subjects::Filter;
 
 /// Most sequences in the list of lost messages.
 const LOST_MAX: usize = 1000;
@@ -35,7 +35,7 @@ impl Stream {
 
     fn forget_messages(&mut self) {
         self.abort_snapshots();
-        self.store = Store::new(self.account.shared(), self.store.directory().cloned());
+        self.store = Store::new(self.account.services(), self.store.directory().cloned());
         (self.ids, self.lifetimes, self.done) = Default::default();
     }
 
@@ -100,7 +100,7 @@ impl Stream {
             lost.count(),
             first.start
         );
-        self.account.shared().count_lost_messages(lost.count());
+        self.account.services().count_lost_messages(lost.count());
         self.store.note_lost(lost);
         self.lost.extend(lost.iter().flatten().take(LOST_MAX));
         self.lost.drain(..self.lost.len().saturating_sub(LOST_MAX));
@@ -206,7 +206,7 @@ impl Stream {
         if trust == Trust::AfterSync {
             self.secure_files(directory, &verdicts).await?;
         }
-        self.store.restore_last(journal.mark, journal.last_time);
+        self.store.raise_last(journal.mark, journal.last_time);
         self.store.skip_to(verdicts.last, 0);
         self.report_verdicts(&verdicts);
         for sequence in damaged {
@@ -320,12 +320,12 @@ impl Stream {
         let listing = &segment.listing;
         let (known, later) = kept.split_at(kept.partition_point(|entry| entry.sequence <= mark));
         let mut ids = vec![None; listing.subject_count()];
-        self.store.restore_segment(name, segment);
+        self.store.add_recovered_segment(name, segment);
         for found in known {
             let id = &mut ids[found.subject as usize];
             let entry = self
                 .store
-                .restore(*found, listing.subject(found.subject), *id);
+                .add_recovered(*found, listing.subject(found.subject), *id);
             *id = Some(entry.subject);
             let has_id = entry.flags.has(Flags::ID)
                 && (entry.sequence == mark || self.is_in_duplicate_window(entry.time));
@@ -336,13 +336,13 @@ impl Stream {
         self.runtime.pace(5 * listing.entries.len()).await;
         for found in later {
             // The journal has the gaps up to the mark. Later ones must be added to it.
-            self.store.restore_last(mark, 0);
+            self.store.raise_last(mark, 0);
             self.store.skip_to(found.sequence - 1, 0);
             let subject = listing.subject(found.subject);
-            let entry = self.store.restore(*found, subject, None);
+            let entry = self.store.add_recovered(*found, subject, None);
             self.replay(&entry, subject, true, damaged).await?;
         }
-        self.store.end_restored_segment(segment);
+        self.store.end_recovered_segment(segment);
         Ok(())
     }
 
@@ -376,7 +376,7 @@ impl Stream {
         };
         if is_after_mark {
             if entry.flags.has(Flags::COPIED)
-                && let Some((key, sequence)) = Directives::parse(&headers).origin()
+                && let Some((key, sequence)) = PublishHeaders::parse(&headers).origin()
             {
                 self.feeds.advance(&key, sequence);
             }

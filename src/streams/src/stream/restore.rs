@@ -6,21 +6,21 @@ use std::io::{self, ErrorKind};
 
 use serde_json::json;
 
-use super::snapshot::{PATIENCE, POLL_PERIOD};
+use super::backup::{PATIENCE, POLL_PERIOD};
 use super::{Failure, Stream, refuse_if};
-use crate::account::Caller;
+use crate::api::PublishHeaders;
 use crate::api::{self, ApiError, Storage, StreamEvent, StreamInfo};
 use crate::consumer::Consumer;
-use crate::directives::Directives;
 use crate::files::{self, Directory, Trust};
-use crate::filter::Filter;
 use crate::format::Record;
 use crate::go_format::{GoStream, Unpacked, Upload};
 use crate::interface::Nanos;
-use crate::links::{Purpose, Route};
+use crate::links::protocol::{self, Message};
+use crate::links::{Address, Purpose};
 use crate::runtime::Share;
+use crate::services::Caller;
 use crate::store::{Fault, Store};
-use crate::wire::{self, Message};
+use crate::subjects::Filter;
 
 /// A restore in progress.
 pub(super) struct Restore {
@@ -64,8 +64,8 @@ impl Stream {
         self.enforce_limits().await
     }
 
-    fn restore_route(&self) -> Route {
-        Route {
+    fn restore_address(&self) -> Address {
+        Address {
             purpose: Purpose::Restore,
             task: self.task,
             id: 0,
@@ -76,7 +76,7 @@ impl Stream {
     fn room(&self, [of_server, of_account]: &[Share; 2]) -> u64 {
         let in_server = self
             .account
-            .shared()
+            .services()
             .limit(self.config.storage)
             .saturating_sub(of_server.others());
         in_server.min(
@@ -114,7 +114,7 @@ impl Stream {
         );
         self.gate
             .links()
-            .subscribe(self.gate.control(), &subject, "", self.restore_route());
+            .subscribe(self.gate.control(), &subject, "", self.restore_address());
         self.gate.confirm_subscriptions(self.gate.control());
         self.gate.advise(StreamEvent::RestoreCreate {
             client: &caller.client,
@@ -146,7 +146,7 @@ impl Stream {
             (restore.last_reply, restore.timer) = (Some(message.reply.into()), 0);
         } else {
             restore.timer = self.runtime.now() + PATIENCE;
-            wire::publish(self.gate.events(), message.reply, b"");
+            protocol::publish(self.gate.events(), message.reply, b"");
         }
         self.restore = Some(restore);
     }
@@ -183,7 +183,7 @@ impl Stream {
             return;
         };
         // An archive may fill all free room, so the server unpacks only one at a time.
-        let mut unpacking = self.account.shared().unpacking_share();
+        let mut unpacking = self.account.services().unpacking_share();
         if restore.last_reply.is_none() {
             self.end_restore(
                 *restore,
@@ -235,7 +235,7 @@ impl Stream {
             .await
             .map_err(|error| self.restore_error(error))?;
         if let Some((found, directory)) = files {
-            self.store = Store::new(self.account.shared(), Some(directory));
+            self.store = Store::new(self.account.services(), Some(directory));
             self.recover(found, Trust::AsTheyAre).await;
             self.check_changeable()?;
         }
@@ -257,11 +257,10 @@ impl Stream {
             let mut rest = batch.as_slice();
             while let Some(mut record) = Record::decode_unverified(rest) {
                 rest = &rest[record.length()..];
-                let directives = Directives::parse(record.headers);
-                record.flags = directives.flags(&self.config);
-                if let Some((key, sequence)) = directives
-                    .origin()
-                    .filter(|_| !self.config.sources.is_empty())
+                let fields = PublishHeaders::parse(record.headers);
+                record.flags = fields.flags(&self.config);
+                if let Some((key, sequence)) =
+                    fields.origin().filter(|_| !self.config.sources.is_empty())
                 {
                     self.feeds.advance(&key, sequence);
                 }
@@ -322,8 +321,8 @@ impl Stream {
         });
         if let Some(own) = self.account.links() {
             let (links, mut out) = (self.gate.links(), Vec::new());
-            links.unsubscribe(own.control, self.restore_route());
-            wire::publish(&mut out, &last_reply.unwrap_or_default(), &body);
+            links.unsubscribe(own.control, self.restore_address());
+            protocol::publish(&mut out, &last_reply.unwrap_or_default(), &body);
             links.send_after(
                 vec![links.ping(own.files), links.ping(own.control)],
                 own.control,

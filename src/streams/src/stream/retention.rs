@@ -3,9 +3,9 @@
 use super::lifetimes::Lifetimes;
 use super::{Failure, Stream, refuse_if};
 use crate::api::{ApiError, DeleteRequest, Discard, PurgeRequest, Retention, Storage};
-use crate::filter::Filter;
 use crate::format::{Entry, Flags};
 use crate::store::{Fault, SubjectId};
+use crate::subjects::Filter;
 
 /// Reason for a removal.
 #[derive(Clone, Copy, PartialEq, Eq)]

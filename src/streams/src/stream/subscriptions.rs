@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::{Storage, StreamConfig};
-use crate::gate::Gate;
+use crate::commit::Gate;
 use crate::interface::LinkId;
-use crate::links::{Purpose, Route};
+use crate::links::{Address, Purpose};
 
 /// Queue group in which a stream and its mirrors share the direct gets.
 const DIRECT_GROUP: &str = "_sys_";
 
 /// The subscriptions by link, subject and queue group.
 #[derive(Default)]
-pub(super) struct Subscriptions(BTreeMap<(LinkId, String, &'static str), Route>);
+pub(super) struct Subscriptions(BTreeMap<(LinkId, String, &'static str), Address>);
 
 impl Subscriptions {
     /// Subscribes to what a configuration needs, and ends all other subscriptions.
@@ -49,8 +49,8 @@ impl Subscriptions {
                 }));
             }
         }
-        for ((link, ..), route) in self.0.extract_if(.., |key, _| !wanted.remove(key)) {
-            gate.links().unsubscribe(link, route);
+        for ((link, ..), address) in self.0.extract_if(.., |key, _| !wanted.remove(key)) {
+            gate.links().unsubscribe(link, address);
             changed.insert(link);
         }
         for (link, subject, queue) in wanted {
@@ -59,13 +59,13 @@ impl Subscriptions {
             } else {
                 Purpose::DirectGet
             };
-            let route = Route {
+            let address = Address {
                 purpose,
                 task: gate.runtime().task(),
                 id: gate.runtime().next_id(),
             };
-            gate.links().subscribe(link, &subject, queue, route);
-            self.0.insert((link, subject, queue), route);
+            gate.links().subscribe(link, &subject, queue, address);
+            self.0.insert((link, subject, queue), address);
             changed.insert(link);
         }
         changed

@@ -1,13 +1,16 @@
 //! What all accounts and streams of a server share.
 
+mod account;
+
 use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
 
+pub(crate) use self::account::{Account, Answer, Caller, Listed, Summary};
 use crate::api::{Advisory, Storage};
 use crate::interface::{LinkId, Options, Setup};
 use crate::links::Links;
+use crate::links::protocol;
 use crate::runtime::{Runtime, Share};
-use crate::wire;
 
 /// Bytes that the streams of one kind of storage use and reserve.
 #[derive(Default)]
@@ -17,7 +20,7 @@ pub(crate) struct Totals {
 }
 
 /// Services, options and totals of the server.
-pub(crate) struct Shared {
+pub(crate) struct Services {
     runtime: Rc<Runtime>,
     links: Links,
     options: RefCell<Options>,
@@ -31,7 +34,7 @@ pub(crate) struct Shared {
     lost_messages: Cell<u64>,
 }
 
-impl Shared {
+impl Services {
     pub(crate) fn new(setup: Setup, options: Options) -> Self {
         let runtime = Rc::new(Runtime::new(setup));
         Self {
@@ -143,7 +146,7 @@ impl Shared {
             self.runtime.now(),
             &self.options().domain,
         );
-        wire::publish(out, subject.as_bytes(), &body);
+        protocol::publish(out, subject.as_bytes(), &body);
     }
 
     /// Publishes an advisory at once.

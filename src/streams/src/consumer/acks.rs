@@ -15,7 +15,7 @@ const QUEUED: Nanos = 0;
 /// A message is *open* from its delivery until it is acknowledged, removed or *given up* after
 /// `max_deliver` attempts.
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(super) struct AckState {
     position: Position,
     open: BTreeMap<u64, Unacknowledged>,
     /// Messages that are given up, in a stream where a late acknowledgement still removes them.
@@ -35,7 +35,7 @@ pub(super) struct Ledger {
     changed: Vec<u64>,
 }
 
-impl Ledger {
+impl AckState {
     pub(super) fn new(
         position: Position,
         unacknowledged: BTreeMap<u64, Unacknowledged>,
@@ -45,24 +45,23 @@ impl Ledger {
             .into_iter()
             .filter(|(sequence, _)| *sequence <= position.stream_sequence);
         let (given_up, open) = delivered.partition(|(_, message)| message.consumer_sequence == 0);
-        let mut ledger = Self {
+        let mut acks = Self {
             position,
             open,
             given_up,
             written: is_written.then_some(position),
             ..Self::default()
         };
-        ledger.redelivered = ledger
+        acks.redelivered = acks
             .open
             .values()
             .filter(|open| open.deliveries > 1)
             .count() as u64;
-        ledger
-            .open
+        acks.open
             .values_mut()
             .for_each(|open| open.due = open.due.max(1));
-        ledger.rebuild_deadlines();
-        ledger
+        acks.rebuild_deadlines();
+        acks
     }
 
     pub(super) fn position(&self) -> Position {

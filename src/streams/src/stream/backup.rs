@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 
 use super::{Failure, Stream, refuse_if};
 use crate::api::{ApiError, MILLISECOND, SECOND, SnapshotRequest, StreamEvent};
-use crate::filter::Filter;
-use crate::gate::Gate;
+use crate::commit::Gate;
 use crate::go_format::{ArchiveWriter, SavedConsumer};
 use crate::interface::{LinkId, Nanos, Receivers};
-use crate::links::{PendingAnswer, Purpose, Route};
+use crate::links::protocol::{self, Message};
+use crate::links::{Address, PendingAnswer, Purpose};
 use crate::store::Fault;
-use crate::wire::{self, Message};
+use crate::subjects::Filter;
 
 /// Most backups of one stream at a time.
 const SNAPSHOTS_MAX: usize = 4;
@@ -35,7 +35,7 @@ pub(super) const POLL_PERIOD: Nanos = 10 * MILLISECOND;
 const TURN_BYTES: usize = 1 << 20;
 
 /// A backup in progress.
-pub(super) struct Snapshot {
+pub(super) struct Backup {
     client: Vec<u8>,
     started: Nanos,
     /// Sends the chunks, and receives their acknowledgements.
@@ -59,7 +59,7 @@ pub(super) struct Snapshot {
     timer: Nanos,
 }
 
-impl Snapshot {
+impl Backup {
     pub(super) fn timer(&self) -> Nanos {
         self.timer
     }
@@ -143,13 +143,13 @@ impl Stream {
             link,
             &format!("{reply}.>"),
             "",
-            Route {
-                purpose: Purpose::Snapshot,
+            Address {
+                purpose: Purpose::Backup,
                 task: self.task,
                 id: link.0,
             },
         );
-        self.snapshots.push(Snapshot {
+        self.snapshots.push(Backup {
             client: client.into(),
             started: now,
             question: Some(links.ask(link, subject.as_bytes(), Receivers::Literal)),
@@ -227,7 +227,7 @@ impl Stream {
     }
 
     /// Sends what the client has room for. Returns whether that was everything.
-    async fn advance_snapshot(&mut self, snapshot: &mut Snapshot) -> Result<bool, Fault> {
+    async fn advance_snapshot(&mut self, snapshot: &mut Backup) -> Result<bool, Fault> {
         if !snapshot.has_receiver(&self.gate) {
             return Ok(false);
         }
@@ -253,7 +253,7 @@ impl Stream {
     }
 
     /// Adds a message to the archive and returns its length, or ends the round.
-    async fn copy_next(&mut self, snapshot: &mut Snapshot) -> Result<usize, Fault> {
+    async fn copy_next(&mut self, snapshot: &mut Backup) -> Result<usize, Fault> {
         let all = Filter::default();
         if let Some(entry) = self
             .store
@@ -285,13 +285,13 @@ impl Stream {
     }
 
     /// Ends a backup. An error is a status.
-    fn end_snapshot(&mut self, snapshot: Snapshot, result: Result<(), &str>) {
+    fn end_snapshot(&mut self, snapshot: Backup, result: Result<(), &str>) {
         let (error, mut out) = (result.err(), Vec::new());
         match error {
             Some(error) => log::warn!("{self} has not completed a backup: {error}"),
             None => log::info!("{self} has sent a backup"),
         }
-        wire::status(
+        protocol::status(
             &mut out,
             snapshot.subject.as_bytes(),
             error.unwrap_or("204"),

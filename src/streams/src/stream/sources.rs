@@ -13,18 +13,18 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use super::{Failure, Stream};
+use crate::api::PublishHeaders;
 use crate::api::{
     ApiError, ConsumerConfig, ConsumerInfo, DeliverPolicy, MILLISECOND, SECOND, Source, SourceInfo,
     StreamConfig, SubjectTransform,
 };
-use crate::directives::Directives;
+use crate::commit::Gate;
 use crate::format::{Batch, Flags, Record, SEQUENCE_MAX};
-use crate::gate::Gate;
 use crate::interface::Nanos;
-use crate::links::{Purpose, Route};
+use crate::links::protocol::{self, Headers, Message};
+use crate::links::{Address, Purpose};
 use crate::runtime::NEVER;
 use crate::store::Fault;
-use crate::wire::{self, Headers, Message};
 
 /// Time without a message or heartbeat after which the consumer counts as gone.
 const SILENCE_MAX: Nanos = 3 * SECOND;
@@ -36,7 +36,7 @@ const RETRY_DELAY_MIN: Nanos = 100 * MILLISECOND;
 const STARTS_MAX: usize = 256;
 
 #[derive(Default)]
-struct Feed {
+struct SourceReader {
     source: Source,
     is_mirror: bool,
     /// The origin with the filters and destinations, as the header `Nats-Stream-Source` has them.
@@ -92,9 +92,9 @@ fn start_number(source: &Source) -> u64 {
     source.opt_start_seq.max(time) % SEQUENCE_MAX
 }
 
-impl Feed {
-    fn routes(id: u64, gate: &Gate) -> [Route; 2] {
-        [Purpose::Feed, Purpose::FeedAnswer].map(|purpose| Route {
+impl SourceReader {
+    fn addresses(id: u64, gate: &Gate) -> [Address; 2] {
+        [Purpose::Source, Purpose::SourceAnswer].map(|purpose| Address {
             purpose,
             task: gate.runtime().task(),
             id,
@@ -103,13 +103,13 @@ impl Feed {
 
     /// Leaves the consumer, which the origin then deletes as inactive.
     fn stop(&mut self, gate: &Gate) {
-        for route in self
+        for address in self
             .attempt
             .take()
             .into_iter()
-            .flat_map(|id| Self::routes(id, gate))
+            .flat_map(|id| Self::addresses(id, gate))
         {
-            gate.links().unsubscribe(gate.control(), route);
+            gate.links().unsubscribe(gate.control(), address);
         }
         self.due = 0;
     }
@@ -189,11 +189,11 @@ impl Feed {
             }
         }
         let reply = format!("$JSC.R.{name}");
-        for (subject, route) in [&config.deliver_subject, &reply]
+        for (subject, address) in [&config.deliver_subject, &reply]
             .into_iter()
-            .zip(Self::routes(id, gate))
+            .zip(Self::addresses(id, gate))
         {
-            gate.links().subscribe(gate.control(), subject, "", route);
+            gate.links().subscribe(gate.control(), subject, "", address);
         }
         let body = json!({ "stream_name": source.name, "config": config }).to_string();
         Message {
@@ -228,7 +228,7 @@ impl Feed {
         self.error
             .take_if(|error| *error == ApiError::ORIGIN_SILENT);
         if let Some([_, sequence, consumer_sequence, time, pending]) =
-            wire::delivery_numbers(message.reply)
+            protocol::delivery_numbers(message.reply)
         {
             self.lag = pending;
             if consumer_sequence == self.consumer_sequence + 1
@@ -237,14 +237,14 @@ impl Feed {
                 self.consumer_sequence = consumer_sequence;
                 return Some((sequence, time.cast_signed()));
             }
-        } else if wire::nats_field(message.headers, "Last-Consumer")
-            .is_none_or(|last| wire::number(last) == Some(self.consumer_sequence))
+        } else if protocol::nats_field(message.headers, "Last-Consumer")
+            .is_none_or(|last| protocol::number(last) == Some(self.consumer_sequence))
         {
             // The answer waits for the commit, so flow control follows the pace of the disk.
             let subject =
-                wire::nats_field(message.headers, "Consumer-Stalled").unwrap_or(message.reply);
+                protocol::nats_field(message.headers, "Consumer-Stalled").unwrap_or(message.reply);
             if subject.starts_with(b"$JS.FC.") && crate::api::is_valid_literal(subject) {
-                wire::publish(gate.events(), subject, b"");
+                protocol::publish(gate.events(), subject, b"");
             }
             // A busy origin may have refused the last confirmation.
             if self.consumer_sequence > 0 {
@@ -289,14 +289,14 @@ impl Feed {
 
 /// The feeds of a stream.
 #[derive(Default)]
-pub(super) struct Feeds {
-    feeds: Vec<Feed>,
+pub(super) struct Sources {
+    feeds: Vec<SourceReader>,
     /// Positions of sources that are no longer configured. One that returns goes on from there,
     /// unless it has a new start.
     former: BTreeMap<String, u64>,
 }
 
-impl Feeds {
+impl Sources {
     /// Starts and stops feeds so that they match a configuration.
     pub(super) fn configure(&mut self, config: &StreamConfig, gate: &mut Gate) {
         let mut old =
@@ -306,10 +306,10 @@ impl Feeds {
             let feed = old.remove(&key).unwrap_or_else(|| {
                 let former_start = self.former.remove(&start_key(&key)).unwrap_or(0);
                 let goes_on = [0, former_start].contains(&start_number(source));
-                Feed {
+                SourceReader {
                     position: self.former.remove(&key).filter(|_| goes_on).unwrap_or(0),
                     key,
-                    ..Feed::default()
+                    ..SourceReader::default()
                 }
             });
             let transforms = source
@@ -317,7 +317,7 @@ impl Feeds {
                 .iter()
                 .filter_map(|rule| rule.compile().ok())
                 .collect();
-            self.feeds.push(Feed {
+            self.feeds.push(SourceReader {
                 source: source.clone(),
                 is_mirror: config.mirror.is_some(),
                 transforms,
@@ -554,16 +554,16 @@ impl Stream {
             return Ok(());
         }
         self.check_size(&record)?;
-        let directives = Directives::parse(record.headers);
+        let fields = PublishHeaders::parse(record.headers);
         if self.config.mirror.is_none()
-            && !directives.id.is_empty()
-            && self.ids.find(directives.id).is_some()
+            && !fields.id.is_empty()
+            && self.ids.find(fields.id).is_some()
         {
             // Only the journal can tell that the feed has passed this message.
             self.demand_journal();
             return Ok(());
         }
-        record.flags = directives.flags(&self.config) | Flags::COPIED;
+        record.flags = fields.flags(&self.config) | Flags::COPIED;
         self.check_limits(&record).await?;
         Ok(self.append(record).await?)
     }

@@ -4,16 +4,16 @@ use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use super::{Services, Totals};
 use crate::api::{
     self, Advisory, ApiError, SourceInfo, Storage, StreamConfig, StreamInfo, StreamRequest,
     StreamState, Time,
 };
 use crate::interface::{AccountLimits, LinkId, Nanos, Usage};
 use crate::links::Ping;
-use crate::prefixes::Prefixes;
+use crate::links::protocol;
 use crate::runtime::{Share, TaskId};
-use crate::shared::{Shared, Totals};
-use crate::wire;
+use crate::subjects::Prefixes;
 
 /// The two links of an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,13 +36,13 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
-    pub(crate) fn into_info(mut self, config: &StreamConfig, shared: &Shared) -> StreamInfo {
+    pub(crate) fn into_info(mut self, config: &StreamConfig, services: &Services) -> StreamInfo {
         StreamInfo {
             config: config.for_response(),
             created: Time(self.created),
             state: self.state,
-            ts: Time(shared.runtime().now()),
-            domain: shared.options().domain.clone(),
+            ts: Time(services.runtime().now()),
+            domain: services.options().domain.clone(),
             mirror: self.origins.pop_if(|_| config.mirror.is_some()),
             sources: self.origins,
             ..StreamInfo::default()
@@ -91,7 +91,7 @@ pub(crate) type Answer = Result<Vec<u8>, ApiError>;
 /// An account that has streams or has sent a request.
 pub(crate) struct Account {
     name: String,
-    shared: Rc<Shared>,
+    services: Rc<Services>,
     /// `None` if the account does not have JetStream.
     limits: Cell<Option<AccountLimits>>,
     links: Cell<Option<AccountLinks>>,
@@ -103,10 +103,10 @@ pub(crate) struct Account {
 }
 
 impl Account {
-    pub(crate) fn new(name: &str, shared: Rc<Shared>) -> Self {
+    pub(crate) fn new(name: &str, services: Rc<Services>) -> Self {
         let account = Self {
             name: name.to_owned(),
-            shared,
+            services,
             limits: Cell::new(None),
             links: Cell::new(None),
             streams: RefCell::default(),
@@ -122,9 +122,9 @@ impl Account {
     /// Takes the limits from the options, and opens or closes the links. Returns whether the links
     /// have changed.
     pub(crate) fn apply_options(&self) -> bool {
-        let (links, before) = (self.shared.links(), self.links());
+        let (links, before) = (self.services.links(), self.links());
         self.limits
-            .set(self.shared.options().accounts.get(&self.name).copied());
+            .set(self.services.options().accounts.get(&self.name).copied());
         if let Some(old) = before.filter(|old| {
             !self.is_enabled() || !links.is_open(old.files) || !links.is_open(old.control)
         }) {
@@ -145,8 +145,8 @@ impl Account {
         &self.name
     }
 
-    pub(crate) fn shared(&self) -> &Shared {
-        &self.shared
+    pub(crate) fn services(&self) -> &Services {
+        &self.services
     }
 
     pub(crate) fn is_enabled(&self) -> bool {
@@ -177,7 +177,10 @@ impl Account {
 
     /// Returns the totals of the server and of the account.
     pub(crate) fn totals(&self, storage: Storage) -> [&Totals; 2] {
-        [self.shared.totals(storage), &self.totals[storage as usize]]
+        [
+            self.services.totals(storage),
+            &self.totals[storage as usize],
+        ]
     }
 
     /// Adds a stream to the catalogue or updates it, and reserves its `max_bytes`.
@@ -222,7 +225,7 @@ impl Account {
         let lookup = |name: &str| streams.get(name).map(|listed| &*listed.config);
         request.config.check(
             request.pedantic,
-            &self.shared.options().limits,
+            &self.services.options().limits,
             &self.limits(),
             lookup,
         )
@@ -246,7 +249,7 @@ impl Account {
         let more = (config.max_bytes.max(before.is_none().into()) as u64)
             .saturating_sub(before.unwrap_or(0));
         let limits = [
-            self.shared.limit(config.storage),
+            self.services.limit(config.storage),
             self.limit(config.storage),
         ];
         if self
@@ -305,19 +308,19 @@ impl Account {
             .set(self.api_errors.get() + u64::from(answer.is_err()));
         let response = answer.unwrap_or_else(|error| api::error_response(caller.kind, &error));
         let mut out = Vec::new();
-        wire::publish(&mut out, &caller.reply, &response);
-        self.shared
+        protocol::publish(&mut out, &caller.reply, &response);
+        self.services
             .links()
-            .send_after(pings, self.shared.api_link(), out);
+            .send_after(pings, self.services.api_link(), out);
         if let Some(links) = self.links().filter(|_| is_audited) {
-            let server = self.shared.runtime().server_name();
+            let server = self.services.runtime().server_name();
             let Caller {
                 client,
                 subject,
                 body: request,
                 ..
             } = caller;
-            self.shared.advise(
+            self.services.advise(
                 links.control,
                 Advisory::Api {
                     server,

@@ -5,12 +5,12 @@
 
 use std::rc::Rc;
 
-use crate::account::{Account, Answer, Caller};
 use crate::api::{Advisory, ApiError, ConsumerEvent, StreamEvent};
 use crate::interface::{LinkId, Mutant, Nanos};
+use crate::links::protocol;
 use crate::links::{Links, Ping};
 use crate::runtime::Runtime;
-use crate::wire;
+use crate::services::{Account, Answer, Caller};
 
 /// Output that waits for one commit.
 #[derive(Default)]
@@ -60,7 +60,7 @@ pub(crate) struct Gate {
 pub(crate) fn write_refusal(out: &mut Vec<u8>, reply: &[u8], stream: &str, error: &ApiError) {
     if !reply.is_empty() {
         let (error, stream) = (serde_json::json!(error), serde_json::json!(stream));
-        wire::publish(
+        protocol::publish(
             out,
             reply,
             format!(r#"{{"error":{error},"stream":{stream},"seq":0}}"#).as_bytes(),
@@ -70,7 +70,7 @@ pub(crate) fn write_refusal(out: &mut Vec<u8>, reply: &[u8], stream: &str, error
 
 impl Gate {
     pub(crate) fn new(account: Rc<Account>, stream: &str) -> Self {
-        let domain = match account.shared().options().domain.as_str() {
+        let domain = match account.services().options().domain.as_str() {
             "" => String::new(),
             domain => format!(r#""domain":{},"#, serde_json::json!(domain)),
         };
@@ -99,11 +99,11 @@ impl Gate {
     }
 
     pub(crate) fn links(&self) -> &Links {
-        self.account.shared().links()
+        self.account.services().links()
     }
 
     pub(crate) fn runtime(&self) -> &Rc<Runtime> {
-        self.account.shared().runtime()
+        self.account.services().runtime()
     }
 
     pub(crate) fn now(&self) -> Nanos {
@@ -154,7 +154,7 @@ impl Gate {
         out.extend_from_slice(b"PUB ");
         out.extend_from_slice(reply);
         out.push(b' ');
-        wire::put_number(
+        protocol::put_number(
             out,
             self.acknowledgement_start.len() + digits.len() + end.len() + 1,
         );
@@ -186,12 +186,12 @@ impl Gate {
 
     pub(crate) fn advise(&mut self, event: StreamEvent) {
         self.account
-            .shared()
+            .services()
             .write_advisory(Advisory::Stream(&self.stream, event), &mut self.next.events);
     }
 
     pub(crate) fn advise_of(&mut self, consumer: &str, event: ConsumerEvent) {
-        self.account.shared().write_advisory(
+        self.account.services().write_advisory(
             Advisory::Consumer(&self.stream, consumer, event),
             &mut self.next.events,
         );
@@ -204,7 +204,7 @@ impl Gate {
 
     /// Lets the next answers wait until the changed subscriptions of a link are in effect.
     pub(crate) fn confirm_subscriptions(&mut self, link: LinkId) {
-        let links = self.account.shared().links();
+        let links = self.account.services().links();
         self.pings
             .retain(|ping| ping.link() != link && !links.is_confirmed(*ping));
         self.pings.push(links.ping(link));

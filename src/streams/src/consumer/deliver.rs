@@ -2,16 +2,16 @@
 
 use super::{Consumer, Context, Mode};
 use crate::api::{AckPolicy, ConsumerEvent, MILLISECOND, PriorityPolicy, ReplayPolicy};
+use crate::commit::Gate;
 use crate::format::{Entry, Record};
-use crate::gate::Gate;
 use crate::interface::Nanos;
+use crate::links::protocol::{Headers, Message, put_number};
 use crate::runtime::NEVER;
 use crate::store::Fault;
-use crate::wire::{Headers, Message, put_number};
 
 /// Buffers that all consumers of a stream share.
 #[derive(Default)]
-pub(in crate::consumer) struct Scratch {
+pub(super) struct Scratch {
     reply: Vec<u8>,
     /// Length of the part of `reply` before the numbers.
     reply_start: usize,
@@ -32,7 +32,7 @@ enum Stop {
 impl Consumer {
     /// Runs the timers and delivers what it can. Returns the time of the next call, and whether one
     /// is needed when a link has more room or an answer about interest arrives.
-    pub(in crate::consumer) async fn serve(
+    pub(super) async fn serve(
         &mut self,
         context: &mut Context<'_>,
         scratch: &mut Scratch,
@@ -43,7 +43,7 @@ impl Consumer {
         match &mut self.mode {
             Mode::Pull(pulls) => pulls.run_timers(
                 &self.definition.config,
-                self.ledger.position(),
+                self.acks.position(),
                 &mut self.outlet,
                 context.gate,
             ),
@@ -62,12 +62,9 @@ impl Consumer {
         };
         let config = &self.definition.config;
         let timer = match &mut self.mode {
-            Mode::Push(push) => push.run_timer(
-                config,
-                self.ledger.position(),
-                &mut self.outlet,
-                context.gate,
-            ),
+            Mode::Push(push) => {
+                push.run_timer(config, self.acks.position(), &mut self.outlet, context.gate)
+            }
             Mode::Pull(pulls) => {
                 if matches!(stop, Ok(Stop::Finished)) {
                     pulls.end_impatient(&mut self.outlet);
@@ -86,7 +83,7 @@ impl Consumer {
             pause_end.unwrap_or(NEVER)
         };
         Ok((
-            timer.min(resume_at).min(self.ledger.next_deadline()),
+            timer.min(resume_at).min(self.acks.next_deadline()),
             stop == Stop::NoRoom || self.is_asking(),
         ))
     }
@@ -112,7 +109,7 @@ impl Consumer {
         let work = 20 + if has_policy { self.receiver_count() } else { 0 };
         while self.is_in_use() {
             let limit = self.config().max_ack_pending;
-            let (entry, deliveries) = match self.ledger.next_queued() {
+            let (entry, deliveries) = match self.acks.next_queued() {
                 // An update has lowered the limit since the message was queued.
                 Some((sequence, deliveries)) if deliveries >= self.config().max_deliver as u64 => {
                     self.retry(sequence, context);
@@ -122,7 +119,7 @@ impl Consumer {
                 Some((sequence, deliveries)) => {
                     (context.store.entry(sequence).await?, deliveries + 1)
                 }
-                None if limit > 0 && self.ledger.open_count() >= limit as u64 => {
+                None if limit > 0 && self.acks.open_count() >= limit as u64 => {
                     return Ok(Stop::Waiting);
                 }
                 None => (self.cursor.peek(context.store).await?, 1),
@@ -160,7 +157,7 @@ impl Consumer {
             Mode::Pull(pulls) => {
                 if !pulls.choose(
                     self.cursor.remaining(),
-                    self.ledger.open_count(),
+                    self.acks.open_count(),
                     &mut self.outlet,
                 ) {
                     return Some(Stop::Finished);
@@ -170,7 +167,7 @@ impl Consumer {
         };
         if config.replay_policy == ReplayPolicy::Original
             && let Some((replayed_at, stored_at)) = self.replayed
-            && (self.ledger.position().stream_sequence + 1..=self.replay_until)
+            && (self.acks.position().stream_sequence + 1..=self.replay_until)
                 .contains(&entry.sequence)
         {
             let gap = entry.time.saturating_sub(stored_at);
@@ -185,7 +182,7 @@ impl Consumer {
         } else if interest.covers(entry.sequence, context.gate) {
             return None;
         }
-        let available = self.cursor.remaining() + self.ledger.queued_count();
+        let available = self.cursor.remaining() + self.acks.queued_count();
         self.ask(available as usize, context);
         Some(Stop::Waiting)
     }
@@ -249,7 +246,7 @@ impl Consumer {
         }
         let due = (config.ack_policy != AckPolicy::None)
             .then(|| now.saturating_add(self.wait(deliveries).max(MILLISECOND)));
-        self.ledger.deliver(record.sequence, due);
+        self.acks.deliver(record.sequence, due);
         if deliveries == 1 {
             self.cursor.advance();
             self.replayed = Some((now, record.time));
@@ -266,7 +263,7 @@ impl Consumer {
         for number in [
             deliveries,
             record.sequence,
-            self.ledger.position().consumer_sequence + 1,
+            self.acks.position().consumer_sequence + 1,
             record.time as u64,
             pending,
         ] {

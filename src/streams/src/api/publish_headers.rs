@@ -2,11 +2,11 @@
 
 use crate::api::StreamConfig;
 use crate::format::Flags;
-use crate::wire;
+use crate::links::protocol;
 
 /// Values of the fields `Nats-…`. A missing field is empty.
 #[derive(Default)]
-pub(crate) struct Directives<'a> {
+pub(crate) struct PublishHeaders<'a> {
     pub(crate) id: &'a [u8],
     pub(crate) expected_stream: &'a [u8],
     pub(crate) expected_sequence: &'a [u8],
@@ -31,11 +31,11 @@ pub(crate) struct Directives<'a> {
     pub(crate) batch: &'a [u8],
 }
 
-impl<'a> Directives<'a> {
+impl<'a> PublishHeaders<'a> {
     /// Reads a header block. Of a repeated field, the first value counts.
     pub(crate) fn parse(headers: &'a [u8]) -> Self {
         let mut all = Self::default();
-        for (name, value) in wire::nats_fields(headers) {
+        for (name, value) in protocol::nats_fields(headers) {
             let field = match name {
                 b"Msg-Id" => &mut all.id,
                 b"Expected-Stream" => &mut all.expected_stream,
@@ -104,7 +104,7 @@ impl<'a> Directives<'a> {
     /// have blanks, and older releases of nats-server leave out the last parts.
     pub(crate) fn origin(&self) -> Option<(String, u64)> {
         let mut words = self.source.split(|byte| *byte == b' ');
-        let (name, sequence) = (words.next()?, wire::number(words.next()?)?);
+        let (name, sequence) = (words.next()?, protocol::number(words.next()?)?);
         let mut parts = Vec::from_iter([name].into_iter().chain(words));
         if parts.len() > 3 {
             parts.pop();

@@ -1,12 +1,13 @@
 //! Output to the links, with its limits, and questions about interest.
 
+pub(crate) mod protocol;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use crate::interface::{LinkCommand, LinkId, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX};
 use crate::runtime::{IdMap, Runtime, TaskId};
-use crate::wire;
 
 /// Bytes that may wait for the link of one consumer.
 const WINDOW_BYTES: usize = 256 << 10;
@@ -27,11 +28,11 @@ pub(crate) enum Purpose {
     Acknowledgement,
     FlowControl,
     /// Deliveries from a mirrored stream or a source.
-    Feed,
+    Source,
     /// The answer to the creation of the consumer for those deliveries.
-    FeedAnswer,
+    SourceAnswer,
     /// Acknowledgements for the chunks of a backup.
-    Snapshot,
+    Backup,
     /// The chunks of a restore.
     Restore,
 }
@@ -45,23 +46,23 @@ impl Purpose {
         Self::Pull,
         Self::Acknowledgement,
         Self::FlowControl,
-        Self::Feed,
-        Self::FeedAnswer,
-        Self::Snapshot,
+        Self::Source,
+        Self::SourceAnswer,
+        Self::Backup,
         Self::Restore,
     ];
 }
 
 /// Destination of the messages of a subscription. It is the sid, so no table is needed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Route {
+pub(crate) struct Address {
     pub(crate) purpose: Purpose,
     pub(crate) task: TaskId,
     /// The consumer or feed, or a number that only makes the sid unique.
     pub(crate) id: u64,
 }
 
-impl Route {
+impl Address {
     fn sid(self) -> String {
         format!(
             "{}{}.{}",
@@ -74,7 +75,7 @@ impl Route {
     #[inline]
     pub(crate) fn parse(sid: &[u8]) -> Option<Self> {
         let (letter, numbers) = sid.split_first()?;
-        let mut numbers = numbers.split(|byte| *byte == b'.').map(wire::number);
+        let mut numbers = numbers.split(|byte| *byte == b'.').map(protocol::number);
         Some(Self {
             purpose: *Purpose::ALL.get(usize::from(letter.wrapping_sub(b'a')))?,
             task: numbers.next()??,
@@ -273,15 +274,16 @@ impl Links {
         std::mem::take(&mut self.state.borrow_mut().waiting_for_room)
     }
 
-    pub(crate) fn subscribe(&self, link: LinkId, subject: &str, queue: &str, route: Route) {
-        if wire::has_separator(subject.as_bytes()) || wire::has_separator(queue.as_bytes()) {
+    pub(crate) fn subscribe(&self, link: LinkId, subject: &str, queue: &str, address: Address) {
+        if protocol::has_separator(subject.as_bytes()) || protocol::has_separator(queue.as_bytes())
+        {
             return;
         }
-        self.add_subscriber(route.task, link);
+        self.add_subscriber(address.task, link);
         let blank = if queue.is_empty() { "" } else { " " };
         self.send(
             link,
-            format!("SUB {subject}{blank}{queue} {}\r\n", route.sid()).into(),
+            format!("SUB {subject}{blank}{queue} {}\r\n", address.sid()).into(),
         );
     }
 
@@ -304,8 +306,8 @@ impl Links {
         self.state.borrow_mut().subscribers.remove(&task);
     }
 
-    pub(crate) fn unsubscribe(&self, link: LinkId, route: Route) {
-        self.send(link, format!("UNSUB {}\r\n", route.sid()).into());
+    pub(crate) fn unsubscribe(&self, link: LinkId, address: Address) {
+        self.send(link, format!("UNSUB {}\r\n", address.sid()).into());
     }
 
     pub(crate) fn ping(&self, link: LinkId) -> Ping {

@@ -1,0 +1,5 @@
+//! The output that waits for a commit.
+
+mod gate;
+
+pub(crate) use gate::Gate;
