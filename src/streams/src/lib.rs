@@ -14,6 +14,7 @@
 pub mod api;
 mod commit;
 mod consumer;
+mod contents;
 mod files;
 mod format;
 mod go_format;

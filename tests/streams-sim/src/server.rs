@@ -44,6 +44,8 @@ pub struct Settings {
     pub options: Options,
     /// Whether messages and file operations are printed.
     pub is_traced: bool,
+    /// Whether the invariants of all streams are checked after each step, which visits all messages.
+    pub checks_invariants: bool,
 }
 
 impl Default for Settings {
@@ -65,6 +67,7 @@ impl Default for Settings {
                 limits: ServerLimits::default(),
             },
             is_traced: false,
+            checks_invariants: true,
         }
     }
 }
@@ -75,6 +78,8 @@ struct Process {
     input: Vec<Input>,
     commands: VecDeque<LinkCommand>,
     jobs: Vec<DiskJob>,
+    /// Jobs that a test holds back.
+    held_jobs: Vec<DiskJob>,
     results: Vec<DiskResult>,
     wake_at: Option<Nanos>,
 }
@@ -176,6 +181,7 @@ impl Server {
             input: Vec::new(),
             commands: VecDeque::new(),
             jobs: Vec::new(),
+            held_jobs: Vec::new(),
             results: Vec::new(),
             wake_at: Some(self.now),
         });
@@ -268,6 +274,21 @@ impl Server {
         self.is_disk_hanging = is_hanging;
     }
 
+    /// Holds back the disk jobs that have not run yet. Later jobs run as usual.
+    pub fn hold_back_jobs(&mut self) {
+        if let Some(process) = &mut self.process {
+            process.held_jobs.append(&mut process.jobs);
+        }
+    }
+
+    /// Lets the jobs run that were held back, and returns their number.
+    pub fn release_jobs(&mut self) -> usize {
+        let process = self.process.as_mut().expect("a running server");
+        let count = process.held_jobs.len();
+        process.jobs.append(&mut process.held_jobs);
+        count
+    }
+
     /// Stops or resumes the throttled links, as a lagging subscriber does.
     pub fn set_lagging(&mut self, is_lagging: bool) {
         self.broker.set_lagging(is_lagging);
@@ -328,6 +349,9 @@ impl Server {
                 process
                     .streams
                     .step(self.now, &mut process.input, &mut output);
+                if self.settings.checks_invariants {
+                    process.streams.check_invariants();
+                }
                 process.commands.extend(output.links);
                 process.jobs.extend(output.jobs);
                 process.wake_at = output.wake_at;

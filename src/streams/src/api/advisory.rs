@@ -159,7 +159,7 @@ impl Advisory<'_> {
             fields.retain(|_, value| value != "");
         }
         (
-            format!("$JS.EVENT.{token}.{subject}"),
+            super::subjects::event(token, &subject),
             body.to_string().into(),
         )
     }

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use super::consumer::{ConsumerConfig, PriorityPolicy};
 use super::error::{ApiError, refuse};
 use super::json::{REQUEST_BYTES_MAX, objects, parse};
+use super::status;
 use super::time::{GoDuration, SECOND, Time, parse_duration};
 use crate::interface::Nanos;
 
@@ -78,13 +79,8 @@ impl PullRequest {
 
     /// Parses a pull, and checks it against the configuration of its consumer.
     pub fn parse(body: &[u8], config: &ConsumerConfig) -> Result<Self, String> {
-        let bad = |reason: &str| {
-            format!(
-                "400 Bad Request - {}",
-                reason.replace(char::is_control, " ")
-            )
-        };
-        refuse!(config.is_push() => "409 Consumer is push based".into());
+        let bad = |reason: &str| status::bad_pull(reason.replace(char::is_control, " "));
+        refuse!(config.is_push() => status::PUSH_BASED.into());
         let body = body.trim_ascii();
         let is_json = body.starts_with(b"{");
         let mut pull = PullRequest::default();
@@ -104,11 +100,11 @@ impl PullRequest {
         refuse! {
             pull.idle_heartbeat > pull.expires / 2 => bad("heartbeat value too large"),
             (1..pull.batch).contains(&config.max_batch) =>
-                format!("409 Exceeded MaxRequestBatch of {}", config.max_batch),
+                status::exceeded("Batch", config.max_batch),
             (1..pull.expires).contains(&config.max_expires) =>
-                format!("409 Exceeded MaxRequestExpires of {}", GoDuration(config.max_expires)),
+                status::exceeded("Expires", GoDuration(config.max_expires)),
             (1..pull.max_bytes).contains(&config.max_bytes) =>
-                format!("409 Exceeded MaxRequestMaxBytes of {}", config.max_bytes),
+                status::exceeded("MaxBytes", config.max_bytes),
             (pull.min_pending, pull.min_ack_pending) != (0, 0)
                 && policy != PriorityPolicy::Overflow => bad("Not a Overflow Priority consumer"),
             !pull.id.is_empty() && policy != PriorityPolicy::PinnedClient =>
@@ -128,20 +124,20 @@ impl GetRequest {
     pub fn parse_direct(body: &[u8], has_subject: bool) -> Result<Self, &'static str> {
         let get: Self = match body {
             b"" => Self::default(),
-            _ => parse_quickly(body).map_err(|_| "408 Malformed Request")?,
+            _ => parse_quickly(body).map_err(|_| status::MALFORMED_REQUEST)?,
         };
         let is_multiple = !get.multi_last.is_empty();
         let is_empty = !get.has_selection() && !is_multiple;
         let is_bad = if has_subject {
             !is_empty || get.batch != 0 || get.up_to_seq != 0 || get.up_to_time.is_some()
         } else {
-            refuse!(is_empty => "408 Empty Request");
+            refuse!(is_empty => status::EMPTY_REQUEST);
             get.has_conflict()
                 || !get.last_by_subj.is_empty() && (get.batch > 0 || is_multiple)
                 || !get.next_by_subj.is_empty() && is_multiple
                 || get.up_to_seq > 0 && get.up_to_time.is_some()
         };
-        refuse!(is_bad => "408 Bad Request");
+        refuse!(is_bad => status::BAD_REQUEST);
         Ok(get)
     }
 

@@ -18,6 +18,16 @@ pub struct ApiError {
 }
 
 impl ApiError {
+    /// Returns the error for a request during which a stream could not read its files.
+    pub(crate) fn read_failed() -> Self {
+        Self::store_failed("the stream cannot read its files")
+    }
+
+    /// Returns the error for a request that a stream refuses after a failed write.
+    pub(crate) fn write_failed() -> Self {
+        Self::store_failed("the stream cannot write its files")
+    }
+
     /// Returns the error 10003 with a reason.
     pub fn bad_request(reason: impl Display) -> Self {
         let description = format!("bad request: {reason}").into();

@@ -23,8 +23,10 @@ mod publish_headers;
 mod request;
 mod response;
 mod source_checks;
+pub(crate) mod status;
 mod stream;
 mod stream_checks;
+pub(crate) mod subjects;
 #[cfg(test)]
 mod tests;
 mod time;

@@ -8,6 +8,7 @@ use super::names::{
     is_valid_literal, is_valid_name, is_valid_pattern,
 };
 use super::stream::{Source, StreamConfig, TransformConfig};
+use super::subjects;
 
 /// Finds a stream of the account by its name.
 type Lookup<'f, 'a> = &'f dyn Fn(&str) -> Option<&'a StreamConfig>;
@@ -157,9 +158,9 @@ impl StreamConfig {
                 !is_valid_literal(prefix) => ApiError::invalid_config(format!(
                     "stream external api prefix {prefix:?} must be a valid subject without \
                      wildcards")),
-                prefix == "$JS.API" || prefix.starts_with("$JS.API.") =>
-                    ApiError::external_api_overlap(prefix, "$JS.API"),
-                is_reserved_destination(format!("{prefix}.")) && !covers("$JS.*.API", prefix) =>
+                prefix == subjects::API || subjects::api_call(prefix.as_bytes()).is_some() =>
+                    ApiError::external_api_overlap(prefix, subjects::API),
+                is_reserved_destination(format!("{prefix}.")) && !covers(subjects::API_OF_DOMAINS, prefix) =>
                     ApiError::invalid_config("stream external api prefix is reserved"),
             }
         }

@@ -8,6 +8,7 @@ use super::names::{
 };
 use super::source_checks::check_transform;
 use super::stream::{Discard, PersistMode, Retention, Storage, StreamConfig};
+use super::subjects;
 use super::time::{GoDuration, MILLISECOND, SECOND};
 use crate::interface::{AccountLimits, Nanos, ServerLimits};
 
@@ -180,12 +181,12 @@ impl StreamConfig {
         }
         for subject in &self.subjects {
             let answers_in = |space| !self.no_ack && overlaps(subject, space);
-            let answers_api = ["$JS.>", "$JSC.>", "$NRG.>"].into_iter().any(answers_in);
+            let answers_api = subjects::ANSWERED.into_iter().any(answers_in);
             refuse! {
                 !is_valid_pattern(subject) => invalid("invalid subject"),
                 subject == ">" && !self.no_ack =>
                     invalid("capturing all subjects requires no-ack to be true"),
-                answers_api && !covers("$JS.EVENT.>", subject) =>
+                answers_api && !covers(subjects::ALL_EVENTS, subject) =>
                     invalid("subjects that overlap with jetstream api require no-ack to be true"),
                 answers_in("$SYS.>") && !covers("$SYS.ACCOUNT.>", subject) =>
                     invalid("subjects that overlap with system api require no-ack to be true"),

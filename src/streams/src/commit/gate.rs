@@ -6,11 +6,11 @@
 use std::rc::Rc;
 
 use crate::api::{Advisory, ApiError, ConsumerEvent, StreamEvent};
-use crate::interface::{LinkId, Mutant, Nanos};
-use crate::links::protocol;
+use crate::interface::{LinkId, Mutant};
 use crate::links::{Links, Ping};
-use crate::runtime::Runtime;
 use crate::services::{Account, Answer, Caller};
+
+use crate::links::protocol;
 
 /// Output that waits for one commit.
 #[derive(Default)]
@@ -39,25 +39,26 @@ impl Held {
     }
 }
 
-/// The way of all output of one stream.
+/// The way of all output of one stream. Only its [`Committer`](super::Committer) opens it.
 pub(crate) struct Gate {
     account: Rc<Account>,
     stream: String,
-    /// An acknowledgement up to its sequence.
+    /// The text of an acknowledgement before its sequence.
     acknowledgement_start: Vec<u8>,
-    /// Highest sequence that clients may see.
-    committed: u64,
+    /// Highest sequence that clients may see. In a stream without files, they may see all.
+    visible: u64,
     /// Messages for the control link that wait for nothing.
     ready: Vec<u8>,
     /// The last sequence of the running commit, and the output that waits for it.
     in_flight: Option<(u64, Held)>,
+    /// The output that waits for the next commit.
     next: Held,
     /// Changes of subscriptions that the answers of the API wait for.
     pings: Vec<Ping>,
 }
 
 /// Appends the answer to a publisher whose message is not stored.
-pub(crate) fn write_refusal(out: &mut Vec<u8>, reply: &[u8], stream: &str, error: &ApiError) {
+fn write_refusal(out: &mut Vec<u8>, reply: &[u8], stream: &str, error: &ApiError) {
     if !reply.is_empty() {
         let (error, stream) = (serde_json::json!(error), serde_json::json!(stream));
         protocol::publish(
@@ -69,7 +70,7 @@ pub(crate) fn write_refusal(out: &mut Vec<u8>, reply: &[u8], stream: &str, error
 }
 
 impl Gate {
-    pub(crate) fn new(account: Rc<Account>, stream: &str) -> Self {
+    pub(super) fn new(account: Rc<Account>, stream: &str) -> Self {
         let domain = match account.services().options().domain.as_str() {
             "" => String::new(),
             domain => format!(r#""domain":{},"#, serde_json::json!(domain)),
@@ -82,7 +83,7 @@ impl Gate {
             .into(),
             account,
             stream: stream.to_owned(),
-            committed: u64::MAX,
+            visible: u64::MAX,
             ready: Vec::new(),
             in_flight: None,
             next: Held::default(),
@@ -90,44 +91,31 @@ impl Gate {
         }
     }
 
-    pub(crate) fn account(&self) -> &Rc<Account> {
-        &self.account
-    }
-
-    pub(crate) fn stream(&self) -> &str {
-        &self.stream
-    }
-
-    pub(crate) fn links(&self) -> &Links {
+    fn links(&self) -> &Links {
         self.account.services().links()
     }
 
-    pub(crate) fn runtime(&self) -> &Rc<Runtime> {
-        self.account.services().runtime()
+    /// Sets the last sequence that clients may see, because recovery has found it in the files.
+    pub(super) fn set_visible(&mut self, sequence: u64) {
+        self.visible = sequence;
     }
 
-    pub(crate) fn now(&self) -> Nanos {
-        self.runtime().now()
+    /// Returns whether clients may see the message with this sequence.
+    #[inline]
+    pub(crate) fn is_visible(&self, sequence: u64) -> bool {
+        sequence <= self.visible || self.account.runtime().mutant() == Some(Mutant::ConsumerAhead)
     }
 
-    /// Returns the control link. Without JetStream in the account, it is one that does not exist.
-    pub(crate) fn control(&self) -> LinkId {
-        self.account
-            .links()
-            .map_or(LinkId(0), |links| links.control)
+    /// Returns whether no output waits for a commit.
+    #[cfg(any(test, feature = "simulated"))]
+    pub(super) fn is_empty(&self) -> bool {
+        self.held_bytes() == 0 && self.next.deliveries.is_empty() && self.in_flight.is_none()
     }
 
-    /// Sets the last sequence that the files have. A stream in memory never calls this.
-    pub(crate) fn set_committed(&mut self, sequence: u64) {
-        self.committed = sequence;
-    }
-
-    pub(crate) fn committed(&self) -> u64 {
-        self.committed
-    }
-
-    pub(crate) fn is_committed(&self, sequence: u64) -> bool {
-        sequence <= self.committed || self.runtime().mutant() == Some(Mutant::ConsumerAhead)
+    /// Returns whether output waits for a running commit.
+    #[cfg(any(test, feature = "simulated"))]
+    pub(super) fn is_in_flight(&self) -> bool {
+        self.in_flight.is_some()
     }
 
     /// Returns the bytes that wait, apart from deliveries, which count for their links.
@@ -177,7 +165,7 @@ impl Gate {
 
     /// Returns the buffer for a message that reveals only the stored message with this sequence.
     pub(crate) fn revealing(&mut self, sequence: u64) -> &mut Vec<u8> {
-        if sequence <= self.committed {
+        if sequence <= self.visible {
             &mut self.ready
         } else {
             self.events()
@@ -215,7 +203,7 @@ impl Gate {
     pub(crate) fn deliver(&mut self, link: LinkId, bytes: Option<Vec<u8>>, revealed: u64) {
         self.links()
             .charge(link, bytes.as_ref().map_or(0, Vec::len));
-        if self.is_committed(revealed) {
+        if self.is_visible(revealed) {
             return self.pass_delivery(link, bytes);
         }
         match &mut self.in_flight {
@@ -232,11 +220,13 @@ impl Gate {
         self.links().send(link, bytes);
     }
 
+    /// Sends output that has waited. No answer and no acknowledgement leaves in any other way.
     fn release(&self, held: Held) {
-        self.links().send(self.control(), held.events);
-        self.links().send(self.control(), held.acknowledgements);
+        self.links().send(self.account.control(), held.events);
+        self.links()
+            .send(self.account.control(), held.acknowledgements);
         for (caller, answer) in held.answers {
-            self.account.answer(&caller, answer, self.pings.clone());
+            caller.answer(&self.account, answer, self.pings.clone());
         }
         held.deliveries
             .into_iter()
@@ -244,11 +234,12 @@ impl Gate {
     }
 
     /// Sends what need not wait. `has_changes` tells whether changes wait for the next commit.
-    pub(crate) fn flush(&mut self, has_changes: bool) {
+    pub(super) fn flush(&mut self, has_changes: bool) {
         let ready = std::mem::take(&mut self.ready);
-        self.links().send(self.control(), ready);
+        self.links().send(self.account.control(), ready);
         if !has_changes {
             let next = std::mem::take(&mut self.next);
+            // Without new changes, the output may still depend on those of the running commit.
             match &mut self.in_flight {
                 Some((_, held)) => held.append(next),
                 None => self.release(next),
@@ -257,22 +248,20 @@ impl Gate {
     }
 
     /// Lets all output so far wait for a commit that ends with the sequence `last`.
-    pub(crate) fn begin_commit(&mut self, last: u64) {
+    pub(super) fn begin_commit(&mut self, last: u64) {
         self.in_flight = Some((last, std::mem::take(&mut self.next)));
-        if self.runtime().mutant() == Some(Mutant::EarlyAcknowledgement) {
-            self.end_commit();
-        }
     }
 
-    pub(crate) fn end_commit(&mut self) {
+    /// Releases the output that has waited for the running commit, because that has succeeded.
+    pub(super) fn end_commit(&mut self) {
         if let Some((last, held)) = self.in_flight.take() {
-            self.committed = last;
+            self.visible = last;
             self.release(held);
         }
     }
 
     /// Answers everybody who waits with an error, because the uncommitted changes are given up.
-    pub(crate) fn fail(&mut self, error: &ApiError) {
+    pub(super) fn fail(&mut self, error: &ApiError) {
         let mut held = self.in_flight.take().unwrap_or_default().1;
         held.append(std::mem::take(&mut self.next));
         // Each acknowledgement has two lines, and its subject is the second word.

@@ -1,5 +1,530 @@
-//! The output that waits for a commit.
+//! Deciding what a stream writes and when, and what its clients may learn.
+//!
+//! A *commit* is one disk job that writes new records, and perhaps one *batch* of the journal. A
+//! stream has at most one commit in flight, and all that arrives meanwhile forms the next one.
+//!
+//! New messages, and changes that a client waits for, are *promises*. They start a commit at once,
+//! and the [`Gate`] holds the output behind them. Everything else reaches the journal a little
+//! later. The *mark* is the last sequence that the journal knows.
+//!
+//! This module starts no job and never waits. It knows neither the store nor the consumers.
 
 mod gate;
+mod health;
+#[cfg(test)]
+mod tests;
 
-pub(crate) use gate::Gate;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::rc::Rc;
+use std::sync::Arc;
+
+pub(crate) use self::gate::Gate;
+use self::health::FailedJob;
+pub(crate) use self::health::Health;
+use crate::api::{ApiError, MILLISECOND, PersistMode, SECOND, SourceInfo, StreamState};
+use crate::files::{Commit, CommitError, JournalWrite};
+use crate::format::{Batch, Journal};
+use crate::interface::{Durability, Mutant, Nanos};
+use crate::runtime::{NEVER, Runtime};
+use crate::services::{Account, StreamName, Summary};
+
+/// Time within which deliveries and plain acknowledgements reach the journal.
+const CONSUMER_DELAY: Nanos = 100 * MILLISECOND;
+
+/// Time within which the mark and the removals by limits reach the journal.
+const MARK_DELAY: Nanos = SECOND;
+
+/// Length below which a journal is never replaced by a snapshot.
+const JOURNAL_BYTES_MIN: usize = 256 << 10;
+
+/// The changes of a stream that no commit has taken yet.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Unwritten {
+    /// Bytes of new records.
+    pub(crate) record_bytes: usize,
+    /// Whether a stream or consumer has been created, updated or deleted.
+    pub(crate) has_definition: bool,
+    /// Whether a stored consumer has delivered a message, or has got an acknowledgement.
+    pub(crate) has_consumer_changes: bool,
+    /// Whether the mark has moved, or messages have been removed.
+    pub(crate) has_progress: bool,
+    /// Whether a removal must reach the disk no later than the next record.
+    pub(crate) has_urgent_removals: bool,
+    /// Whether a segment has become full, sparse or empty.
+    pub(crate) wants_space: bool,
+}
+
+/// What a commit writes to the journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum JournalPart {
+    /// One more batch, with the changes since the last one.
+    Changes,
+    /// A new journal, whose only batch has the whole state.
+    Snapshot,
+}
+
+/// The decisions about one commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Plan {
+    pub(crate) journal: Option<JournalPart>,
+    /// Time by which the sync may follow the commit. With `None`, the commit syncs everything.
+    sync_delay: Option<Nanos>,
+}
+
+/// The end of the journal, and what must be added there.
+#[derive(Default)]
+struct JournalEnd {
+    /// Number of the last batch.
+    number: u64,
+    length: u64,
+    /// Length from which the journal is replaced by a snapshot.
+    length_max: u64,
+    /// Number of batches since the last sync.
+    unsynced_batches: u32,
+    /// Whether a failed write has dropped changes, which only a snapshot has again.
+    needs_snapshot: bool,
+    /// Whether a promise needs the next batch.
+    is_demanded: bool,
+    /// Time of the next batch, if no promise needs it earlier.
+    due: Option<Nanos>,
+}
+
+/// Writes whose sync has been postponed.
+#[derive(Default)]
+struct Unsynced {
+    due: Nanos,
+    /// Paths of the segments.
+    segments: BTreeSet<Arc<str>>,
+}
+
+/// A running commit.
+struct Flight {
+    /// The state of the stream after the commit, if the commit has promises.
+    promised: Option<StreamState>,
+    record_bytes: usize,
+}
+
+/// Owner of the promise "acknowledged means on disk" for one stream.
+pub(crate) struct Committer {
+    account: Rc<Account>,
+    runtime: Rc<Runtime>,
+    name: StreamName,
+    gate: Gate,
+    health: Health,
+    /// What others know about the stream. Like all output, it shows only committed changes.
+    summary: Rc<RefCell<Summary>>,
+    /// Whether the stream has files. Without them, every change counts as committed at once.
+    has_files: bool,
+    /// Highest sequence that the files have.
+    written: u64,
+    journal: JournalEnd,
+    unsynced: Option<Unsynced>,
+    flight: Option<Flight>,
+}
+
+impl Committer {
+    /// Creates the committer of a stream without files. [`resume`](Self::resume) gives it some.
+    pub(crate) fn new(account: Rc<Account>, stream: &str, created: Nanos) -> Self {
+        let summary = Summary {
+            created,
+            ..Summary::default()
+        };
+        Self {
+            runtime: account.runtime().clone(),
+            name: StreamName::new(account.name(), stream),
+            gate: Gate::new(account.clone(), stream),
+            account,
+            health: Health::Writable,
+            summary: Rc::new(RefCell::new(summary)),
+            has_files: false,
+            written: 0,
+            journal: JournalEnd::default(),
+            unsynced: None,
+            flight: None,
+        }
+    }
+
+    /// Goes on behind the files that recovery has read. `last` is their last sequence.
+    pub(crate) fn resume(&mut self, journal: &Journal, last: u64) {
+        assert!(self.flight.is_none(), "recovery waits for the last commit");
+        self.journal = JournalEnd {
+            number: journal.number,
+            length: journal.length,
+            length_max: self.runtime.scaled(JOURNAL_BYTES_MIN) as u64,
+            ..JournalEnd::default()
+        };
+        if journal.has_flaws {
+            // A second flaw could cost the batch whose other copy is already damaged.
+            self.journal.length_max = 0;
+            self.journal.due = Some(0);
+        }
+        self.unsynced = None;
+        self.has_files = true;
+        self.written = last;
+        self.gate.set_visible(last);
+    }
+
+    #[inline]
+    pub(crate) fn gate(&mut self) -> &mut Gate {
+        &mut self.gate
+    }
+
+    #[inline]
+    pub(crate) fn health(&self) -> &Health {
+        &self.health
+    }
+
+    pub(crate) fn summary(&self) -> &Rc<RefCell<Summary>> {
+        &self.summary
+    }
+
+    /// Returns the highest sequence that the files have.
+    pub(crate) fn written(&self) -> u64 {
+        self.written
+    }
+
+    /// Returns the bytes of the answers that wait for a commit.
+    #[inline]
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.gate.held_bytes()
+    }
+
+    /// Returns the bytes of the records in the running commit.
+    pub(crate) fn bytes_in_flight(&self) -> usize {
+        self.flight.as_ref().map_or(0, |flight| flight.record_bytes)
+    }
+
+    /// Returns whether changes are written to files.
+    pub(crate) fn is_writing(&self) -> bool {
+        self.has_files && self.health.is_writing()
+    }
+
+    /// Makes all changes so far a promise.
+    #[inline]
+    pub(crate) fn demand_journal(&mut self) {
+        self.journal.is_demanded = self.is_writing();
+    }
+
+    /// Lets the next commit record what a recovery has decided.
+    pub(crate) fn record_recovery(&mut self) {
+        self.journal.due = Some(0);
+        // Right after a failed write this is no promise. Each failed promise starts a recovery, so
+        // a disk that keeps failing would keep the stream in that circle.
+        if self.health.retry_at() <= self.runtime.now() {
+            self.demand_journal();
+        }
+    }
+
+    /// Makes all changes and all postponed syncs a promise, because the server stops. Returns
+    /// `false` if there are none.
+    pub(crate) fn demand_everything(&mut self, unwritten: &Unwritten) -> bool {
+        let is_needed = self.journal_delay(unwritten).is_some()
+            || self.unsynced.is_some()
+            || self.has_promises(unwritten.record_bytes);
+        if is_needed {
+            self.unsynced.get_or_insert_default().due = 0;
+            self.demand_journal();
+        }
+        is_needed
+    }
+
+    /// Returns whether promises wait for the next commit, given the bytes of new records.
+    #[inline]
+    fn has_promises(&self, record_bytes: usize) -> bool {
+        record_bytes > 0 || self.journal.is_demanded
+    }
+
+    /// Sends the output that waits for no commit, given the bytes of new records.
+    pub(crate) fn flush(&mut self, record_bytes: usize) {
+        self.gate.flush(self.has_promises(record_bytes));
+    }
+
+    /// Shows the current state to others as soon as it is committed.
+    pub(crate) fn show(
+        &mut self,
+        state: &StreamState,
+        origins: Vec<SourceInfo>,
+        unwritten: &Unwritten,
+    ) {
+        let mut summary = self.summary.borrow_mut();
+        summary.origins = origins;
+        // With promises, the state goes into the next commit.
+        if !self.has_promises(unwritten.record_bytes) {
+            let promised = self.flight.as_mut().and_then(|it| it.promised.as_mut());
+            promised.unwrap_or(&mut summary.state).clone_from(state);
+        }
+    }
+
+    /// Returns how long the journal may go without the changes so far, if there are any.
+    fn journal_delay(&self, unwritten: &Unwritten) -> Option<Nanos> {
+        if unwritten.has_consumer_changes || self.journal.needs_snapshot {
+            return Some(CONSUMER_DELAY);
+        }
+        unwritten.has_progress.then_some(MARK_DELAY)
+    }
+
+    /// Sets the time by which the journal gets these changes. Returns whether a commit is due now.
+    pub(crate) fn schedule(&mut self, unwritten: &Unwritten) -> bool {
+        let now = self.runtime.now();
+        if let Some(delay) = self.journal_delay(unwritten) {
+            self.journal.due = Some(self.journal.due.unwrap_or(NEVER).min(now + delay));
+        }
+        self.next_commit(unwritten) <= now
+    }
+
+    /// Returns when the next commit starts.
+    #[inline]
+    pub(crate) fn next_commit(&self, unwritten: &Unwritten) -> Nanos {
+        if self.flight.is_some() || !self.is_writing() {
+            return NEVER;
+        } else if self.has_promises(unwritten.record_bytes) {
+            return 0;
+        }
+        let sync_due = self.unsynced.as_ref().map_or(NEVER, |it| it.due);
+        let space_due = if unwritten.wants_space { 0 } else { NEVER };
+        let due = self.journal.due.unwrap_or(NEVER);
+        due.min(sync_due).min(space_due).max(self.health.retry_at())
+    }
+
+    /// Returns the time by which a sync may follow the answers, if it may.
+    pub(crate) fn sync_interval(&self, mode: PersistMode) -> Option<Nanos> {
+        match self.account.services().options().durability {
+            Durability::Interval(interval) => Some(interval),
+            Durability::Always => (mode == PersistMode::Async).then_some(SECOND),
+        }
+    }
+
+    /// Returns whether the disk is likely to take a copy of a segment, or an index.
+    pub(crate) fn has_room_for_work(&self) -> bool {
+        !self.account.services().is_disk_full() && self.health.retry_at() <= self.runtime.now()
+    }
+
+    /// Decides what the next commit writes to the journal, and whether it syncs.
+    ///
+    /// `interval` is the [`sync_interval`](Self::sync_interval). `frees_space` tells whether the
+    /// commit removes, overwrites or copies records.
+    pub(crate) fn plan(
+        &self,
+        unwritten: &Unwritten,
+        interval: Option<Nanos>,
+        frees_space: bool,
+    ) -> Plan {
+        let now = self.runtime.now();
+        let journal = &self.journal;
+        // Recovery reports a message as lost if it is neither in a file nor removed by the journal.
+        // The removals must therefore be written and synced before their records go.
+        let needs_journal = frees_space
+            || journal.is_demanded
+            || journal.needs_snapshot
+            || unwritten.has_urgent_removals
+            || journal.due.is_some_and(|due| due <= now);
+        // A snapshot needs room beside the old journal.
+        let is_long =
+            journal.length > journal.length_max && !self.account.services().is_disk_full();
+        let part = needs_journal.then_some(match journal.needs_snapshot || is_long {
+            true => JournalPart::Snapshot,
+            false => JournalPart::Changes,
+        });
+        // A snapshot is always synced, so the records up to its mark must be, too. A definition is
+        // synced because a sync interval only puts messages at risk, and not streams or consumers.
+        let needs_sync = frees_space
+            || part == Some(JournalPart::Snapshot)
+            || unwritten.has_definition
+            || self.unsynced.as_ref().is_some_and(|it| it.due <= now);
+        Plan {
+            journal: part,
+            sync_delay: interval.filter(|_| !needs_sync),
+        }
+    }
+
+    /// Completes a commit that has its records, and lets all output so far wait for it.
+    ///
+    /// `batch` is what `plan` asks for. `state` is the state of the stream after the commit. The
+    /// caller must run the commit, and pass its result to [`end`](Self::end).
+    pub(crate) fn begin(
+        &mut self,
+        commit: &mut Commit,
+        plan: Plan,
+        batch: Option<Batch>,
+        unwritten: &Unwritten,
+        state: StreamState,
+    ) {
+        assert!(self.flight.is_none(), "one commit is in flight at a time");
+        assert!(self.is_writing(), "a failed sync ends all writing");
+        assert!(state.last_seq >= self.written, "sequences never go back");
+        let has_promises = self.has_promises(unwritten.record_bytes);
+        commit.journal = batch.map(|batch| self.append_batch(batch, plan, commit));
+        self.plan_sync(commit, plan);
+        if has_promises {
+            self.gate.begin_commit(state.last_seq);
+            if self.runtime.mutant() == Some(Mutant::EarlyAcknowledgement) {
+                self.gate.end_commit();
+            }
+        }
+        self.flight = Some(Flight {
+            promised: has_promises.then_some(state),
+            record_bytes: unwritten.record_bytes,
+        });
+    }
+
+    /// Gives a batch its number and its place in the journal.
+    fn append_batch(&mut self, mut batch: Batch, plan: Plan, commit: &Commit) -> JournalWrite {
+        let journal = &mut self.journal;
+        let is_snapshot = plan.journal == Some(JournalPart::Snapshot);
+        if is_snapshot {
+            journal.number = 0;
+            journal.length = 0;
+        } else if plan.sync_delay.is_some() {
+            // A power failure may keep this batch without an earlier one. Recovery must then tell
+            // that gap from damage.
+            batch.follow_unsynced(journal.unsynced_batches);
+        }
+        journal.number += 1;
+        let write = JournalWrite {
+            offset: journal.length,
+            data: batch.encode(journal.number, commit.directory.salt()),
+        };
+        journal.length += write.data.len() as u64;
+        if is_snapshot {
+            // The limit grows with the state, so snapshots take a fixed share of all writes.
+            journal.length_max = 2 * journal.length + self.runtime.scaled(JOURNAL_BYTES_MIN) as u64;
+        }
+        journal.needs_snapshot = false;
+        journal.is_demanded = false;
+        journal.due = None;
+        write
+    }
+
+    /// Postpones the sync of a commit, or adds the postponed syncs to it.
+    fn plan_sync(&mut self, commit: &mut Commit, plan: Plan) {
+        let Some(delay) = plan.sync_delay else {
+            self.journal.unsynced_batches = 0;
+            commit.unsynced = self.unsynced.take().map(|it| Vec::from_iter(it.segments));
+            return;
+        };
+        commit.is_synced = false;
+        self.journal.unsynced_batches += u32::from(commit.journal.is_some());
+        let unsynced = self.unsynced.get_or_insert(Unsynced {
+            due: self.runtime.now().saturating_add(delay),
+            segments: BTreeSet::new(),
+        });
+        let paths = commit.writes.iter().map(|write| write.path.clone());
+        unsynced.segments.extend(paths);
+    }
+
+    /// Takes the result of the running commit. Its success releases the output that has waited.
+    ///
+    /// An error means that the contents of the stream no longer agree with its files. The caller
+    /// must pass that error to [`give_up`](Self::give_up), and recover the contents.
+    pub(crate) fn end(
+        &mut self,
+        commit: &Commit,
+        result: &Result<(), CommitError>,
+    ) -> Result<(), ApiError> {
+        let promised = self.flight.take().expect("a commit is in flight").promised;
+        let Err(failure) = result else {
+            if let Some(state) = promised {
+                self.written = state.last_seq;
+                self.summary.borrow_mut().state = state;
+                self.gate.end_commit();
+            }
+            return Ok(());
+        };
+        let batch_offset = commit.journal.as_ref().map(|write| write.offset);
+        let error = self.note_failure(failure, FailedJob::Commit { batch_offset });
+        // The changes in the batch have been taken from the contents, so no later batch has them.
+        self.journal.needs_snapshot = true;
+        // Without a promise or a postponed sync, the stream keeps its state and writes it later.
+        let keeps_state = promised.is_none() && commit.unsynced.is_none() && self.is_writing();
+        if keeps_state { Ok(()) } else { Err(error) }
+    }
+
+    /// Takes the failure of the background job of the store. An error means the same as in
+    /// [`end`](Self::end).
+    pub(crate) fn note_failed_work(&mut self, failure: &CommitError) -> Result<(), ApiError> {
+        let error = self.note_failure(failure, FailedJob::Background);
+        // Only a recovery reports the messages of a segment that somebody has removed.
+        let lacks_file =
+            matches!(failure, CommitError::Write(it) if it.kind() == ErrorKind::NotFound);
+        if self.is_writing() && !lacks_file {
+            return Ok(());
+        }
+        Err(error)
+    }
+
+    /// Logs an error of the disk, and returns the error for the clients that it affects.
+    fn note_failure(&mut self, failure: &CommitError, job: FailedJob) -> ApiError {
+        let mut health = self.health.clone();
+        health.note_failure(failure, job, self.runtime.now());
+        if let Some(reason) = health.failure().filter(|_| self.health.is_writing()) {
+            log::error!("{} is {reason}", self.name);
+        }
+        self.set_health(health);
+        let (CommitError::Write(error) | CommitError::Sync(error)) = failure;
+        if let Err(refusal) = self.health.check_changeable() {
+            return refusal;
+        } else if error.kind() != ErrorKind::StorageFull {
+            // The server reports a full disk once for all streams.
+            log::error!("{} cannot write its files: {error}", self.name);
+        }
+        ApiError::store_failed(error)
+    }
+
+    fn set_health(&mut self, health: Health) {
+        let mut summary = self.summary.borrow_mut();
+        summary.failure = health.failure().map(str::to_owned);
+        summary.is_offline = health.is_offline();
+        if !health.is_writing() {
+            // No commit will follow, so no output may wait for one.
+            self.journal = JournalEnd::default();
+            self.unsynced = None;
+        }
+        self.health = health;
+    }
+
+    /// Gives up all uncommitted changes, and answers the clients that wait for them with `error`.
+    pub(crate) fn give_up(&mut self, error: &ApiError) {
+        self.flight = None;
+        self.gate.fail(error);
+    }
+
+    /// Ends all writing, and refuses all requests with this reason.
+    pub(crate) fn go_offline(&mut self, reason: String) {
+        log::error!("{} is offline: {reason}", self.name);
+        self.set_health(Health::Offline { reason });
+    }
+
+    /// Ends all writing, because the stream is deleted.
+    pub(crate) fn close(&mut self) {
+        self.has_files = false;
+        self.journal = JournalEnd::default();
+    }
+
+    /// Panics unless the invariants hold. `last` is the last sequence of the stream.
+    #[cfg(any(test, feature = "simulated"))]
+    pub(crate) fn check_invariants(&self, last: u64, unwritten: &Unwritten) {
+        let has_promises = self.has_promises(unwritten.record_bytes);
+        let promised = self.flight.as_ref().and_then(|it| it.promised.as_ref());
+        assert!(
+            self.is_writing() || !has_promises,
+            "a promise cannot be kept"
+        );
+        assert!(
+            has_promises || promised.is_some() || self.gate.is_empty(),
+            "output waits for no commit"
+        );
+        if !self.has_files || self.health.is_offline() {
+            return;
+        }
+        assert!(self.written <= last, "the files are ahead of the stream");
+        if self.runtime.mutant().is_none() {
+            assert!(
+                !self.gate.is_visible(self.written + 1),
+                "clients see more than the files have"
+            );
+            assert_eq!(self.gate.is_in_flight(), promised.is_some());
+        }
+    }
+}

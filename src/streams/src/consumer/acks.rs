@@ -336,27 +336,60 @@ impl AckState {
         self.written != Some(self.position) || !self.changed.is_empty()
     }
 
-    /// Adds the state to a batch: all of it for a snapshot, else the changes.
-    pub(super) fn write(&mut self, name: &str, batch: &mut Batch, is_snapshot: bool) {
-        let written = self.written.replace(self.position).filter(|_| !is_snapshot);
+    /// Returns the open and the given-up messages from a sequence on, as the journal has them.
+    fn states_from(&self, first: u64) -> impl Iterator<Item = (u64, Option<Unacknowledged>)> {
+        let messages = self.open.range(first..).chain(self.given_up.range(first..));
+        messages.map(|(sequence, message)| (*sequence, Some(*message)))
+    }
+
+    /// Adds the changes since the last call to a batch of the journal.
+    pub(super) fn take_changes(&mut self, name: &str, batch: &mut Batch) {
+        let written = self.written.replace(self.position);
         let first_new = written.map_or(0, |written| written.stream_sequence + 1);
         let changed = std::mem::take(&mut self.changed)
             .into_iter()
-            .filter(|_| !is_snapshot);
-        let changed = changed.map(|sequence| {
-            (
-                sequence,
-                self.get(sequence).or(self.given_up.get(&sequence)).copied(),
-            )
-        });
-        let new = self
-            .open
-            .range(first_new..)
-            .chain(self.given_up.range(first_new..));
+            .map(|sequence| {
+                let state = self.get(sequence).or(self.given_up.get(&sequence));
+                (sequence, state.copied())
+            });
         batch.position(
             name,
             self.position,
-            changed.chain(new.map(|(sequence, message)| (*sequence, Some(*message)))),
+            changed.chain(self.states_from(first_new)),
         );
+    }
+
+    /// Adds the whole state to a snapshot.
+    pub(super) fn write_all(&self, name: &str, batch: &mut Batch) {
+        batch.position(name, self.position, self.states_from(0));
+    }
+
+    /// Panics unless the counts and the queues agree with the open messages.
+    #[cfg(any(test, feature = "simulated"))]
+    pub(super) fn check_invariants(&self) {
+        let Position {
+            stream_sequence,
+            floor,
+            ..
+        } = self.position;
+        assert!(
+            floor <= stream_sequence,
+            "the floor is ahead of the deliveries"
+        );
+        let redelivered = self.open.values().filter(|open| open.deliveries > 1);
+        assert_eq!(redelivered.count() as u64, self.redelivered);
+        let deadlines = std::collections::BTreeSet::from_iter(self.deadlines.iter().map(|it| it.0));
+        for (sequence, open) in &self.open {
+            assert!(
+                *sequence <= stream_sequence,
+                "an open message was never delivered"
+            );
+            assert!(!self.given_up.contains_key(sequence));
+            let will_return = match open.due {
+                QUEUED => self.queue.contains(sequence),
+                due => deadlines.contains(&(due, *sequence)),
+            };
+            assert!(will_return, "an open message is never delivered again");
+        }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::api::{ConsumerConfig, DeliverPolicy};
 use crate::format::{Entry, Position, SEQUENCE_MAX};
-use crate::store::{Fault, Store};
+use crate::store::{Fault, Lookup, Store};
 use crate::subjects::Filter;
 
 /// Finds the next new message of a consumer, and keeps the exact number of those that remain.
@@ -121,16 +121,19 @@ impl Cursor {
         self.remaining = 0;
     }
 
-    /// Returns the next message.
-    pub(super) async fn peek(&mut self, store: &mut Store) -> Result<Option<Entry>, Fault> {
-        match self.initial.first() {
-            _ if self.remaining == 0 => Ok(None),
-            Some(sequence) => store.entry(*sequence).await,
-            None => Ok(store
-                .next(self.next, &self.filter)
-                .await?
-                .inspect(|entry| self.next = entry.sequence)),
+    /// Returns the next message. This does not wait for the disk.
+    pub(super) async fn peek(&mut self, store: &mut Store) -> Result<Lookup, Fault> {
+        if self.remaining == 0 {
+            return Ok(Lookup::Absent);
+        } else if let Some(sequence) = self.initial.first() {
+            return Ok(store.try_entry(*sequence));
         }
+        let lookup = store.try_next(self.next, &self.filter).await?;
+        if let Lookup::Found(Entry { sequence, .. }) | Lookup::Evicted(sequence) = lookup {
+            // No search needs to look at the messages before it again.
+            self.next = sequence;
+        }
+        Ok(lookup)
     }
 
     /// Moves behind the message that [`peek`](Self::peek) has returned.

@@ -1,13 +1,12 @@
 //! Delivering the messages of a consumer.
 
 use super::{Consumer, Context, Mode};
-use crate::api::{AckPolicy, ConsumerEvent, MILLISECOND, PriorityPolicy, ReplayPolicy};
-use crate::commit::Gate;
+use crate::api::{AckPolicy, ConsumerEvent, MILLISECOND, PriorityPolicy, ReplayPolicy, subjects};
 use crate::format::{Entry, Record};
 use crate::interface::Nanos;
 use crate::links::protocol::{Headers, Message, put_number};
 use crate::runtime::NEVER;
-use crate::store::Fault;
+use crate::store::{Fault, Lookup, Reader, Store};
 
 /// Buffers that all consumers of a stream share.
 #[derive(Default)]
@@ -23,21 +22,37 @@ pub(super) struct Scratch {
 enum Stop {
     /// There is no message, or no receiver that may get it.
     Finished,
-    /// An acknowledgement or an answer about interest must come first.
+    /// An acknowledgement, an answer about interest or the end of a disk job must come first.
     Waiting,
     NoRoom,
+    /// The message with this sequence, or the search from there on, needs the disk.
+    Disk(u64),
     Until(Nanos),
 }
 
+/// What a consumer needs before it can deliver more, apart from its clients and its timer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wait {
+    Nothing,
+    /// More room in its link.
+    Room,
+    /// A [`Store::fetch`] from this sequence on.
+    Disk(u64),
+}
+
 impl Consumer {
-    /// Runs the timers and delivers what it can. Returns the time of the next call, and whether one
-    /// is needed when a link has more room or an answer about interest arrives.
+    /// Runs the timers and delivers what it can. Returns the time of the next call.
     pub(super) async fn serve(
         &mut self,
+        store: &mut Store,
+        reader: &mut Reader,
         context: &mut Context<'_>,
         scratch: &mut Scratch,
-    ) -> Result<(Nanos, bool), Fault> {
-        let now = context.gate.now();
+    ) -> Result<(Nanos, Wait), Fault> {
+        if reader.is_busy() {
+            store.collect(reader)?;
+        }
+        let now = context.now();
         self.poll_interest(now);
         self.time_out(context);
         match &mut self.mode {
@@ -45,25 +60,29 @@ impl Consumer {
                 &self.definition.config,
                 self.acks.position(),
                 &mut self.outlet,
-                context.gate,
+                context,
             ),
-            Mode::Push(push) if push.interest().has_receivers().is_none() => self.ask(1, context),
+            Mode::Push(push) if push.interest().has_receivers().is_none() => {
+                self.ask(1, store.last(), context)
+            }
             Mode::Push(_) => {}
         }
         let pause_end = Some(self.config().pause_end()).filter(|end| *end > now);
         if std::mem::replace(&mut self.is_paused, pause_end.is_some()) && pause_end.is_none() {
             let event = ConsumerEvent::Pause(self.config().pause_end());
-            context.gate.advise_of(&self.config().name, event);
+            context.gate().advise_of(&self.config().name, event);
         }
         let stop = if pause_end.is_some() {
             Ok(Stop::Finished)
+        } else if reader.is_busy() {
+            Ok(Stop::Waiting)
         } else {
-            self.deliver(context, scratch).await
+            self.deliver(store, reader, context, scratch).await
         };
         let config = &self.definition.config;
         let timer = match &mut self.mode {
             Mode::Push(push) => {
-                push.run_timer(config, self.acks.position(), &mut self.outlet, context.gate)
+                push.run_timer(config, self.acks.position(), &mut self.outlet, context)
             }
             Mode::Pull(pulls) => {
                 if matches!(stop, Ok(Stop::Finished)) {
@@ -72,72 +91,84 @@ impl Consumer {
                 pulls.next_timer(config)
             }
         };
-        self.outlet.flush(context.gate);
-        let stop = stop?;
-        if stop == Stop::NoRoom {
-            context.gate.links().await_room();
+        self.outlet.flush(context);
+        let mut resume_at = pause_end.unwrap_or(NEVER);
+        let mut wait = Wait::Nothing;
+        match stop? {
+            Stop::NoRoom => {
+                context.links().wake_on_room();
+                wait = Wait::Room;
+            }
+            Stop::Disk(sequence) => wait = Wait::Disk(sequence),
+            Stop::Until(time) => resume_at = time,
+            Stop::Finished | Stop::Waiting => {}
         }
-        let resume_at = if let Stop::Until(time) = stop {
-            time
-        } else {
-            pause_end.unwrap_or(NEVER)
-        };
-        Ok((
-            timer.min(resume_at).min(self.acks.next_deadline()),
-            stop == Stop::NoRoom || self.is_asking(),
-        ))
+        Ok((timer.min(resume_at).min(self.acks.next_deadline()), wait))
     }
 
     async fn deliver(
         &mut self,
+        store: &mut Store,
+        reader: &mut Reader,
         context: &mut Context<'_>,
         scratch: &mut Scratch,
     ) -> Result<Stop, Fault> {
         scratch.reply.clear();
-        for part in ["$JS.ACK.", context.gate.stream(), ".", &self.config().name] {
+        for part in [
+            subjects::ACK,
+            &context.stream().name,
+            ".",
+            &self.config().name,
+        ] {
             scratch.reply.extend_from_slice(part.as_bytes());
         }
         scratch.reply_start = scratch.reply.len();
         if std::mem::take(&mut self.may_skip) && self.config().direct {
             // A crash could undo the message that has displaced the skipped one. A mirror never
             // goes back, so its deliveries wait for that commit.
-            self.outlet.reveal(context.store.last(), context.gate);
+            self.outlet.reveal(store.last(), context);
         }
-        let mut room = self.outlet.room(context.gate);
+        let mut room = self.outlet.room(context);
         // A priority policy looks at all waiting requests for each message.
         let has_policy = self.config().priority_policy != PriorityPolicy::None;
         let work = 20 + if has_policy { self.receiver_count() } else { 0 };
         while self.is_in_use() {
             let limit = self.config().max_ack_pending;
-            let (entry, deliveries) = match self.acks.next_queued() {
+            let (lookup, deliveries) = match self.acks.next_queued() {
                 // An update has lowered the limit since the message was queued.
                 Some((sequence, deliveries)) if deliveries >= self.config().max_deliver as u64 => {
                     self.retry(sequence, context);
-                    context.gate.runtime().pace(300).await;
+                    context.runtime().pace(300).await;
                     continue;
                 }
-                Some((sequence, deliveries)) => {
-                    (context.store.entry(sequence).await?, deliveries + 1)
-                }
+                Some((sequence, deliveries)) => (store.try_entry(sequence), deliveries + 1),
                 None if limit > 0 && self.acks.open_count() >= limit as u64 => {
                     return Ok(Stop::Waiting);
                 }
-                None => (self.cursor.peek(context.store).await?, 1),
+                None => (self.cursor.peek(store).await?, 1),
             };
-            let Some(entry) = entry else { break };
+            let entry = match lookup {
+                Lookup::Found(entry) => entry,
+                Lookup::Absent => break,
+                Lookup::Evicted(sequence) => return Ok(Stop::Disk(sequence)),
+            };
             if room == 0 {
                 return Ok(Stop::NoRoom);
-            } else if let Some(stop) = self.obstacle(&entry, context) {
+            } else if let Some(stop) = self.obstacle(&entry, store.last(), context) {
                 return Ok(stop);
             }
-            let record = context.store.read(&entry).await?;
-            let written = self.send(record, deliveries, context.gate, scratch);
+            let Some(record) = store.try_read(&entry, reader)? else {
+                return Ok(Stop::Disk(entry.sequence));
+            };
+            let written = self.send(record, deliveries, context, scratch);
             if written > 0 && self.config().ack_policy == AckPolicy::None {
                 context.note_done(entry.sequence);
             }
+            if written > 0 {
+                reader.pass(&entry);
+            }
             room = room.saturating_sub(written);
             context
-                .gate
                 .runtime()
                 .pace(work + entry.length as usize / 32)
                 .await;
@@ -145,13 +176,14 @@ impl Consumer {
         Ok(Stop::Finished)
     }
 
-    /// Chooses the receiver of a message, or returns why it cannot leave now.
+    /// Chooses the receiver of a message, or returns why it cannot leave now. `last` is the last
+    /// sequence of the stream.
     #[inline]
-    fn obstacle(&mut self, entry: &Entry, context: &Context) -> Option<Stop> {
+    fn obstacle(&mut self, entry: &Entry, last: u64, context: &Context) -> Option<Stop> {
         let config = &self.definition.config;
         let (interest, mut allowed_at) = match &mut self.mode {
             Mode::Push(push) if push.is_open() => {
-                (push.interest(), push.allowed_at(config, context.stream))
+                (push.interest(), push.allowed_at(config, context.stream()))
             }
             Mode::Push(_) => return Some(Stop::Waiting),
             Mode::Pull(pulls) => {
@@ -177,13 +209,13 @@ impl Consumer {
                 0
             });
         }
-        if allowed_at > context.gate.now() {
+        if allowed_at > context.now() {
             return Some(Stop::Until(allowed_at));
-        } else if interest.covers(entry.sequence, context.gate) {
+        } else if interest.covers(entry.sequence, context) {
             return None;
         }
         let available = self.cursor.remaining() + self.acks.queued_count();
-        self.ask(available as usize, context);
+        self.ask(available as usize, last, context);
         Some(Stop::Waiting)
     }
 
@@ -193,10 +225,10 @@ impl Consumer {
         &mut self,
         record: Record,
         deliveries: u64,
-        gate: &mut Gate,
+        context: &mut Context,
         scratch: &mut Scratch,
     ) -> usize {
-        let (config, reply, now) = (&self.definition.config, &mut scratch.reply, gate.now());
+        let (config, reply, now) = (&self.definition.config, &mut scratch.reply, context.now());
         self.write_reply(&record, deliveries, reply, scratch.reply_start);
         let (mut headers, mut payload) = (record.headers, record.payload);
         let [first_buffer, second_buffer] = &mut scratch.headers;
@@ -210,7 +242,7 @@ impl Consumer {
         reply.push(b'@');
         reply.extend_from_slice(record.subject);
         let outlet = &mut self.outlet;
-        outlet.reveal(record.sequence, gate);
+        outlet.reveal(record.sequence, context);
         let start = outlet.buffer().len();
         match &mut self.mode {
             Mode::Push(push) => {
@@ -221,13 +253,13 @@ impl Consumer {
                     payload,
                 }
                 .publish(outlet.buffer());
-                push.note_delivery(size, config, outlet, gate);
+                push.note_delivery(size, config, outlet, context);
             }
             Mode::Pull(pulls) => {
                 if !pulls.admits(size, outlet) {
                     return 0;
                 }
-                let pin = pulls.pin(config, gate);
+                let pin = pulls.pin(config, context);
                 if !pin.is_empty() {
                     headers = Headers::copy(second_buffer, headers, &["Nats-Pin-Id:"])
                         .text("Pin-Id", pin)

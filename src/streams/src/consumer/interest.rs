@@ -4,7 +4,7 @@
 //! A new answer also holds once for the messages that were stored before its question, so that
 //! constant changes cannot stop the deliveries.
 
-use crate::commit::Gate;
+use super::Context;
 use crate::interface::Receivers;
 use crate::links::PendingAnswer;
 
@@ -21,16 +21,16 @@ pub(super) struct Interest {
 
 impl Interest {
     /// Returns the knowledge for another request with the same subject, if it is current.
-    pub(super) fn inherit(&self, gate: &Gate) -> Self {
+    pub(super) fn inherit(&self, context: &Context) -> Self {
         Self {
-            answer: self.answer.filter(|_| self.is_current(gate)),
+            answer: self.answer.filter(|_| self.is_current(context)),
             ..Self::default()
         }
     }
 
-    fn is_current(&self, gate: &Gate) -> bool {
+    fn is_current(&self, context: &Context) -> bool {
         self.answer
-            .is_some_and(|(_, version)| version == gate.links().interest_version())
+            .is_some_and(|(_, version)| version == context.links().interest_version())
     }
 
     /// Returns the last answer, which may be outdated.
@@ -40,8 +40,8 @@ impl Interest {
 
     /// Returns whether the last answer holds for the delivery of a message.
     #[inline]
-    pub(super) fn covers(&self, sequence: u64, gate: &Gate) -> bool {
-        sequence <= self.covered || self.is_current(gate)
+    pub(super) fn covers(&self, sequence: u64, context: &Context) -> bool {
+        sequence <= self.covered || self.is_current(context)
     }
 
     pub(super) fn is_asking(&self) -> bool {
@@ -49,15 +49,24 @@ impl Interest {
     }
 
     /// Asks, unless the answer is current or on its way. `last` is the stream's last sequence.
-    pub(super) fn ask(&mut self, gate: &Gate, subject: &[u8], receivers: Receivers, last: u64) {
+    pub(super) fn ask(
+        &mut self,
+        context: &Context,
+        subject: &[u8],
+        receivers: Receivers,
+        last: u64,
+    ) {
         // An answer can become outdated while it waits for the next poll.
         let is_awaited = self.question.as_ref().is_some_and(|(pending, _)| {
             pending
                 .get()
-                .is_none_or(|(_, version)| version == gate.links().interest_version())
+                .is_none_or(|(_, version)| version == context.links().interest_version())
         });
-        if !is_awaited && !self.is_current(gate) {
-            self.question = Some((gate.links().ask(gate.control(), subject, receivers), last));
+        if !is_awaited && !self.is_current(context) {
+            self.question = Some((
+                context.links().ask(context.control(), subject, receivers),
+                last,
+            ));
         }
     }
 

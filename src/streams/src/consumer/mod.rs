@@ -8,6 +8,7 @@
 //! | `push.rs`, `pulls.rs`, `interest.rs`, `outlet.rs` | its receivers, and the way to them |
 
 mod acks;
+mod context;
 mod cursor;
 mod deliver;
 mod interest;
@@ -19,40 +20,29 @@ mod table;
 use std::collections::BTreeMap;
 
 use self::acks::AckState;
+pub(crate) use self::context::Context;
 use self::cursor::Cursor;
 use self::outlet::Outlet;
 use self::pulls::Pulls;
 use self::push::Push;
-pub(crate) use self::table::{ConsumerId, Consumers};
+pub(crate) use self::table::Consumers;
 use crate::api::{
     Ack, AckPolicy, ConsumerConfig, ConsumerEvent, ConsumerInfo, Delivery, PullRequest, Retention,
-    SequenceInfo, StreamConfig, Time,
+    SequenceInfo, StreamConfig, Time, status, subjects,
 };
-use crate::commit::Gate;
 use crate::files::ConsumerDefinition;
 use crate::format::{Batch, Position, Unacknowledged};
 use crate::interface::Nanos;
-use crate::links::protocol;
-use crate::runtime::{NEVER, until};
+use crate::links::{Address, Purpose, protocol};
+use crate::runtime::{NEVER, Runtime, until};
 use crate::store::{Fault, Store};
 use crate::subjects::Filter;
 
-/// The parts of a stream that its consumers work with.
-pub(crate) struct Context<'a> {
-    pub(crate) stream: &'a StreamConfig,
-    pub(crate) store: &'a mut Store,
-    pub(crate) gate: &'a mut Gate,
-    /// Messages that a consumer is done with, in a stream whose retention depends on that.
-    pub(crate) done: &'a mut Vec<u64>,
-}
+/// Identifier of a consumer in its stream. It is never used again.
+pub(crate) type ConsumerId = u64;
 
-impl Context<'_> {
-    fn note_done(&mut self, sequence: u64) {
-        if self.stream.retention != Retention::Limits {
-            self.done.push(sequence);
-        }
-    }
-}
+/// The position of a consumer, and its unacknowledged messages by their sequences.
+pub(crate) type Progress = (Position, BTreeMap<u64, Unacknowledged>);
 
 /// Where the messages of a consumer go.
 enum Mode {
@@ -87,29 +77,26 @@ impl Consumer {
     /// Creates a consumer at its stored state, or else at the start that its policy selects.
     pub(crate) async fn new(
         definition: ConsumerDefinition,
-        stored: Option<(Position, BTreeMap<u64, Unacknowledged>)>,
-        context: &mut Context<'_>,
+        stored: Option<Progress>,
+        stream: &StreamConfig,
+        store: &mut Store,
+        now: Nanos,
     ) -> Result<Self, Fault> {
         let config = &definition.config;
         let acks = match stored {
             Some((position, unacknowledged)) => AckState::new(
                 position,
                 unacknowledged,
-                Self::would_be_stored(config, context.store),
+                Self::would_be_stored(config, store),
             ),
             None => AckState::new(
-                cursor::start(
-                    config,
-                    context.store,
-                    context.stream.max_msgs_per_subject != 1,
-                )
-                .await?,
+                cursor::start(config, store, stream.max_msgs_per_subject != 1).await?,
                 BTreeMap::new(),
                 false,
             ),
         };
         let mut consumer = Self {
-            is_stored: Self::would_be_stored(config, context.store),
+            is_stored: Self::would_be_stored(config, store),
             cursor: Cursor::default(),
             acks,
             mode: if config.is_push() {
@@ -123,11 +110,11 @@ impl Consumer {
             replayed: None,
             is_paused: false,
             acknowledged_at: 0,
-            active_at: context.gate.now(),
-            replay_until: context.store.last(),
+            active_at: now,
+            replay_until: store.last(),
             definition,
         };
-        consumer.recount(context.store).await?;
+        consumer.recount(store).await?;
         Ok(consumer)
     }
 
@@ -169,7 +156,7 @@ impl Consumer {
     }
 
     /// Returns the state for a backup.
-    pub(crate) fn progress(&self) -> (Position, BTreeMap<u64, Unacknowledged>) {
+    pub(crate) fn progress(&self) -> Progress {
         (self.acks.position(), self.acks.unacknowledged().collect())
     }
 
@@ -189,21 +176,21 @@ impl Consumer {
     async fn update(
         &mut self,
         config: ConsumerConfig,
-        context: &mut Context<'_>,
+        store: &mut Store,
+        runtime: &Runtime,
     ) -> Result<(), Fault> {
         let filter = Filter::new(config.filters());
         if filter != *self.filter() {
             // The stream reports removals by the filter, so messages outside it cannot stay open.
             for (sequence, _) in self.acks.unacknowledged().collect::<Vec<_>>() {
-                context.gate.runtime().pace(10 + filter.work()).await;
-                let entry = context.store.entry(sequence).await?;
-                if !entry.is_some_and(|entry| {
-                    filter.matches(context.store.subjects().name(entry.subject))
-                }) {
+                runtime.pace(10 + filter.work()).await;
+                let entry = store.entry(sequence).await?;
+                if !entry.is_some_and(|entry| filter.matches(store.subjects().name(entry.subject)))
+                {
                     self.acks.close(sequence);
                 }
             }
-            self.cursor = Cursor::new(filter, self.acks.position(), context.store).await?;
+            self.cursor = Cursor::new(filter, self.acks.position(), store).await?;
         }
         let old = std::mem::replace(&mut self.definition.config, config);
         let new = &self.definition.config;
@@ -216,8 +203,8 @@ impl Consumer {
             self.mode = Mode::Push(Push::default());
             self.acks.shift_deadlines(-NEVER);
         }
-        self.active_at = context.gate.now();
-        self.is_paused = self.config().pause_end() > context.gate.now();
+        self.active_at = runtime.now();
+        self.is_paused = self.config().pause_end() > runtime.now();
         Ok(())
     }
 
@@ -241,13 +228,12 @@ impl Consumer {
         }
     }
 
-    /// Asks for the subscribers of the first `count` subjects whose answers are outdated.
-    fn ask(&mut self, count: usize, context: &Context) {
+    /// Asks for the subscribers of the first `count` subjects whose answers are outdated. `last` is
+    /// the last sequence of the stream.
+    fn ask(&mut self, count: usize, last: u64, context: &Context) {
         match &mut self.mode {
-            Mode::Push(push) => {
-                push.ask(&self.definition.config, context.gate, context.store.last())
-            }
-            Mode::Pull(pulls) => pulls.ask(count, context.gate, context.store.last()),
+            Mode::Push(push) => push.ask(&self.definition.config, context, last),
+            Mode::Pull(pulls) => pulls.ask(count, context, last),
         }
     }
 
@@ -269,12 +255,12 @@ impl Consumer {
     }
 
     /// Waits until the knowledge about subscribers is newer than the request that needs it.
-    pub(crate) async fn refresh_interest(&mut self, context: &Context<'_>) {
+    pub(crate) async fn refresh_interest(&mut self, store: &Store, context: &Context<'_>) {
         // An open question may be older than the request, so it takes two rounds.
         for _ in 0..1 + usize::from(self.is_asking()) {
-            self.ask(usize::MAX, context);
+            self.ask(usize::MAX, store.last(), context);
             until(|| {
-                self.poll_interest(context.gate.now());
+                self.poll_interest(context.now());
                 (!self.is_asking()).then_some(())
             })
             .await;
@@ -307,11 +293,17 @@ impl Consumer {
     }
 
     /// Handles a pull request.
-    pub(crate) async fn pull(&mut self, reply: &[u8], body: &[u8], context: &mut Context<'_>) {
+    pub(crate) async fn pull(
+        &mut self,
+        reply: &[u8],
+        body: &[u8],
+        store: &Store,
+        context: &mut Context<'_>,
+    ) {
         let request = PullRequest::parse(body, self.config());
         let work = self.receiver_count() + self.config().priority_groups.len();
-        context.gate.runtime().pace(work).await;
-        self.active_at = context.gate.now();
+        context.runtime().pace(work).await;
+        self.active_at = context.now();
         self.time_out(context);
         let available = self.cursor.remaining() + self.acks.queued_count();
         // Requests of clients that have gone must not cause a refusal.
@@ -319,30 +311,30 @@ impl Consumer {
         if self.is_in_use()
             && (may_be_refused || self.receiver_count() >= self.config().max_waiting as usize)
         {
-            self.refresh_interest(context).await;
+            self.refresh_interest(store, context).await;
         }
-        let is_backed_up = context.gate.links().is_backed_up(self.outlet.link());
+        let is_backed_up = context.links().is_backed_up(self.outlet.link());
         let status = match (&request, &mut self.mode) {
             (Err(status), _) => Some(status.as_str()),
-            _ if is_backed_up => Some("409 Exceeded MaxWaiting"),
+            _ if is_backed_up => Some(status::EXCEEDED_MAX_WAITING),
             (Ok(request), Mode::Pull(pulls)) => pulls
                 .add(
                     reply,
                     request.clone(),
                     available,
                     &self.definition.config,
-                    context.gate,
+                    context,
                 )
                 .err(),
             (Ok(_), Mode::Push(_)) => None,
         };
         if let Some(status) = status {
-            let has_room = self.outlet.room(context.gate) > 0;
+            let has_room = self.outlet.room(context) > 0;
             protocol::status(
                 if has_room {
                     self.outlet.buffer()
                 } else {
-                    context.gate.revealing(0)
+                    context.gate().revealing(0)
                 },
                 reply,
                 status,
@@ -368,7 +360,7 @@ impl Consumer {
         ack: &Ack,
         context: &mut Context,
     ) -> bool {
-        let (sequence, now) = (delivery.stream_seq, context.gate.now());
+        let (sequence, now) = (delivery.stream_seq, context.now());
         if sequence > self.acks.position().stream_sequence {
             return false;
         }
@@ -377,19 +369,19 @@ impl Consumer {
             Ack::Done | Ack::Next(_) => {
                 if let Some(open) = self.finish(sequence, context)
                     && !self.config().sample_freq.is_empty()
-                    && context.gate.runtime().random() % 100
+                    && context.runtime().random() % 100
                         < self.config().sample_percent().unwrap_or(0)
                 {
                     let wait = self.wait(open.deliveries);
                     let delay = wait - open.due.saturating_sub(now).clamp(0, wait.max(0));
                     context
-                        .gate
+                        .gate()
                         .advise_of(&self.config().name, ConsumerEvent::Acked(delivery, delay));
                 }
             }
             Ack::Term(reason) => {
                 if self.finish(sequence, context).is_some() {
-                    context.gate.advise_of(
+                    context.gate().advise_of(
                         &self.config().name,
                         ConsumerEvent::Terminated(delivery, reason),
                     );
@@ -404,7 +396,7 @@ impl Consumer {
             }
             Ack::Nak(delay) if self.acks.get(sequence).is_some() => {
                 context
-                    .gate
+                    .gate()
                     .advise_of(&self.config().name, ConsumerEvent::Naked(delivery));
                 match delay {
                     0 => self.retry(sequence, context),
@@ -443,8 +435,8 @@ impl Consumer {
             return self.acks.queue(sequence);
         }
         self.acks
-            .give_up(sequence, context.stream.retention != Retention::Limits);
-        context.gate.advise_of(
+            .give_up(sequence, context.stream().retention != Retention::Limits);
+        context.gate().advise_of(
             &self.config().name,
             ConsumerEvent::MaxDeliveries {
                 stream_seq: sequence,
@@ -458,7 +450,7 @@ impl Consumer {
         /// Most messages in one call.
         const STEP: usize = 4096;
         for _ in 0..STEP {
-            let Some(sequence) = self.acks.pop_overdue(context.gate.now()) else {
+            let Some(sequence) = self.acks.pop_overdue(context.now()) else {
                 break;
             };
             self.retry(sequence, context);
@@ -466,9 +458,9 @@ impl Consumer {
     }
 
     /// Handles the answer to a flow control request.
-    pub(crate) fn confirm_flow(&mut self, subject: &[u8], gate: &Gate) {
+    pub(crate) fn confirm_flow(&mut self, subject: &[u8], context: &Context) {
         if let Mode::Push(push) = &mut self.mode {
-            push.confirm_flow(subject, &self.definition.config, &mut self.outlet, gate);
+            push.confirm_flow(subject, &self.definition.config, &mut self.outlet, context);
         }
     }
 
@@ -481,19 +473,61 @@ impl Consumer {
         }
     }
 
-    pub(crate) fn unpin(&mut self, gate: &mut Gate) {
+    pub(crate) fn unpin(&mut self, context: &mut Context) {
         if let Mode::Pull(pulls) = &mut self.mode {
-            pulls.unpin("admin", &self.definition.config, gate);
+            pulls.unpin("admin", &self.definition.config, context);
         }
     }
 
+    /// Adds or removes the subscriptions through which clients reach the consumer.
+    fn set_subscriptions(&self, id: ConsumerId, is_present: bool, context: &mut Context) {
+        let config = self.config();
+        let stream = &context.stream().name;
+        let has_acks = config.ack_policy != AckPolicy::None && !config.sourcing;
+        let subscriptions = [
+            Some((Purpose::Pull, subjects::pulls(stream, &config.name))),
+            has_acks.then(|| {
+                (
+                    Purpose::Acknowledgement,
+                    subjects::acknowledgements(stream, &config.name),
+                )
+            }),
+            config.flow_control.then(|| {
+                (
+                    Purpose::FlowControl,
+                    subjects::flow_control(stream, &config.name, "*"),
+                )
+            }),
+        ];
+        let link = context.control();
+        for (purpose, subject) in subscriptions.into_iter().flatten() {
+            let address = Address {
+                purpose,
+                task: context.runtime().task(),
+                id,
+            };
+            if is_present {
+                context.links().subscribe(link, &subject, "", address);
+            } else {
+                context.links().unsubscribe(link, address);
+            }
+        }
+        context.gate().confirm_subscriptions(link);
+    }
+
+    /// Ends the subscriptions of a consumer that has left its table, and tells its waiting clients.
+    pub(crate) fn close(&mut self, id: ConsumerId, context: &mut Context) {
+        self.set_subscriptions(id, false, context);
+        self.disconnect(status::CONSUMER_DELETED, context);
+    }
+
     /// Ends all waiting requests with a status, and closes the link.
-    fn disconnect(&mut self, status: &str, gate: &mut Gate) {
+    fn disconnect(&mut self, status: &str, context: &mut Context) {
         match &mut self.mode {
             Mode::Pull(pulls) => pulls.end_all(status, &mut self.outlet),
             Mode::Push(push) => *push = Push::default(),
         }
-        self.outlet.close(gate);
+        self.outlet.close(context);
     }
 
     /// Starts the wait for `inactive_threshold` anew.
@@ -522,24 +556,45 @@ impl Consumer {
         self.is_stored && self.acks.has_unwritten_changes()
     }
 
-    /// Adds the consumer to a snapshot, or the changes of its state to another batch.
-    fn write(&mut self, batch: &mut Batch, is_snapshot: bool) {
-        if is_snapshot {
-            batch.define_consumer(&self.config().name, &self.definition.encode());
-        }
-        self.acks
-            .write(&self.definition.config.name, batch, is_snapshot);
+    /// Adds the changes since the last call to a batch of the journal.
+    fn take_changes(&mut self, batch: &mut Batch) {
+        self.acks.take_changes(&self.definition.config.name, batch);
     }
 
-    pub(crate) fn info(&self, gate: &Gate) -> ConsumerInfo {
+    /// Adds the definition and the whole state to a snapshot.
+    fn write_all(&self, batch: &mut Batch) {
+        batch.define_consumer(&self.config().name, &self.definition.encode());
+        self.acks.write_all(&self.config().name, batch);
+    }
+
+    /// Panics unless the state agrees with the messages that the store has.
+    #[cfg(any(test, feature = "simulated"))]
+    fn check_invariants(&self, store: &Store) {
+        self.acks.check_invariants();
+        for (sequence, _) in self.acks.unacknowledged() {
+            let subject = store
+                .inspect(sequence)
+                .expect("an unacknowledged message exists");
+            assert!(subject.is_none_or(|subject| self.filter().matches(subject)));
+        }
+        if let Some(messages) = store.inspect_all() {
+            let remains = |(sequence, subject): &(u64, &[u8])| {
+                self.cursor.contains(*sequence) && self.filter().matches(subject)
+            };
+            let remaining = messages.filter(remains).count() as u64;
+            assert_eq!(remaining, self.cursor.remaining(), "pending messages");
+        }
+    }
+
+    pub(crate) fn info(&self, stream: &str, now: Nanos) -> ConsumerInfo {
         let (config, position) = (self.config(), self.acks.position());
-        let pause_remaining = (config.pause_end() - gate.now()).max(0);
+        let pause_remaining = (config.pause_end() - now).max(0);
         let (num_waiting, priority_groups) = match &self.mode {
             Mode::Push(_) => Default::default(),
             Mode::Pull(pulls) => (pulls.count() as u64, pulls.groups(config)),
         };
         ConsumerInfo {
-            stream_name: gate.stream().to_owned(),
+            stream_name: stream.to_owned(),
             name: config.name.clone(),
             created: Time(self.definition.created),
             config: config.for_response(),
@@ -557,7 +612,7 @@ impl Consumer {
             num_redelivered: self.acks.redelivered_count(),
             num_waiting,
             num_pending: self.cursor.remaining(),
-            ts: Time(gate.now()),
+            ts: Time(now),
             push_bound: config.is_push() && self.is_in_use(),
             paused: pause_remaining > 0,
             pause_remaining,

@@ -1,6 +1,7 @@
 //! The link of a consumer, and the output that it has not passed to the gate yet.
 
-use crate::commit::Gate;
+use super::Context;
+use crate::api::status;
 use crate::format::Position;
 use crate::interface::LinkId;
 use crate::links::protocol::{Headers, Message};
@@ -29,17 +30,18 @@ impl Outlet {
     }
 
     /// Returns how many more bytes the link accepts.
-    pub(super) fn room(&self, gate: &Gate) -> usize {
-        gate.links()
+    pub(super) fn room(&self, context: &Context) -> usize {
+        context
+            .links()
             .room(self.link)
             .saturating_sub(self.buffer.len())
     }
 
     /// Prepares the delivery of a message. Earlier output does not wait for its commit.
     #[inline]
-    pub(super) fn reveal(&mut self, sequence: u64, gate: &mut Gate) {
-        if !gate.is_committed(sequence) && gate.is_committed(self.revealed) {
-            self.flush(gate);
+    pub(super) fn reveal(&mut self, sequence: u64, context: &mut Context) {
+        if !context.gate().is_visible(sequence) && context.gate().is_visible(self.revealed) {
+            self.flush(context);
         }
         self.revealed = self.revealed.max(sequence);
         if self.buffer.is_empty() {
@@ -55,7 +57,7 @@ impl Outlet {
     /// Adds a heartbeat. `stalled` is the subject of an unanswered flow control request, if any.
     pub(super) fn heartbeat(&mut self, subject: &[u8], position: Position, stalled: &str) {
         let mut buffer = Vec::new();
-        let headers = Headers::status(&mut buffer, "100 Idle Heartbeat")
+        let headers = Headers::status(&mut buffer, status::HEARTBEAT)
             .number("Last-Consumer", position.consumer_sequence)
             .number("Last-Stream", position.stream_sequence)
             .text("Consumer-Stalled", stalled)
@@ -68,21 +70,23 @@ impl Outlet {
         .publish(&mut self.buffer);
     }
 
-    pub(super) fn flush(&mut self, gate: &mut Gate) {
+    pub(super) fn flush(&mut self, context: &mut Context) {
         if !self.buffer.is_empty() {
-            self.link.take_if(|link| !gate.links().is_open(*link));
+            self.link.take_if(|link| !context.links().is_open(*link));
             let link = *self
                 .link
-                .get_or_insert_with(|| gate.links().open(gate.account().name(), true));
+                .get_or_insert_with(|| context.links().open(context.account().name(), true));
             self.last_length = self.buffer.len().min(RESERVED_BYTES_MAX);
-            gate.deliver(link, Some(std::mem::take(&mut self.buffer)), self.revealed);
+            context
+                .gate()
+                .deliver(link, Some(std::mem::take(&mut self.buffer)), self.revealed);
         }
     }
 
-    pub(super) fn close(&mut self, gate: &mut Gate) {
-        self.flush(gate);
+    pub(super) fn close(&mut self, context: &mut Context) {
+        self.flush(context);
         if let Some(link) = self.link.take() {
-            gate.deliver(link, None, self.revealed);
+            context.gate().deliver(link, None, self.revealed);
         }
     }
 }

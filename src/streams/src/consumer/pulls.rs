@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 
+use super::Context;
 use super::interest::Interest;
 use super::outlet::Outlet;
 use crate::api::{
     ConsumerConfig, ConsumerEvent, MILLISECOND, PriorityGroupInfo, PriorityPolicy, PullRequest,
-    Time,
+    Time, status,
 };
-use crate::commit::Gate;
 use crate::format::Position;
 use crate::interface::{Nanos, Receivers};
 use crate::links::protocol;
@@ -101,16 +101,16 @@ impl Pulls {
         mut request: PullRequest,
         available: u64,
         config: &ConsumerConfig,
-        gate: &Gate,
+        context: &Context,
     ) -> Result<(), &'static str> {
-        let now = gate.now();
+        let now = context.now();
         match &mut self.pin {
             Some(pin) if pin.id == request.id => pin.seen_at = now,
-            Some(_) if !request.id.is_empty() => return Err("423 Nats-Pin-Id mismatch"),
+            Some(_) if !request.id.is_empty() => return Err(status::PIN_MISMATCH),
             _ => {}
         }
         if request.no_wait && available == 0 && request.expires == 0 {
-            return Err("404 No Messages");
+            return Err(status::NO_MESSAGES);
         }
         let wanted = || {
             self.waiting.iter().fold(0, |sum: u64, pull| {
@@ -118,12 +118,12 @@ impl Pulls {
             })
         };
         if request.no_wait && (1..wanted()).contains(&available) {
-            return Err("408 Requests Pending");
+            return Err(status::REQUESTS_PENDING);
         }
         if self.count() >= config.max_waiting as usize {
             // A client that expects heartbeats notices the silence, and would repeat at once.
             return if request.idle_heartbeat == 0 {
-                Err("409 Exceeded MaxWaiting")
+                Err(status::EXCEEDED_MAX_WAITING)
             } else {
                 Ok(())
             };
@@ -149,7 +149,7 @@ impl Pulls {
             sent_at: now,
             has_messages: false,
             interest: known
-                .map(|pull| pull.interest.inherit(gate))
+                .map(|pull| pull.interest.inherit(context))
                 .unwrap_or_default(),
         };
         if self.waiting.is_empty() {
@@ -162,9 +162,10 @@ impl Pulls {
     }
 
     /// Asks for the receivers of the first `count` requests.
-    pub(super) fn ask(&mut self, count: usize, gate: &Gate, last: u64) {
+    pub(super) fn ask(&mut self, count: usize, context: &Context, last: u64) {
         for pull in self.waiting.iter_mut().take(count) {
-            pull.interest.ask(gate, &pull.reply, Receivers::Any, last);
+            pull.interest
+                .ask(context, &pull.reply, Receivers::Any, last);
             self.needs_poll |= pull.interest.is_asking();
         }
     }
@@ -203,7 +204,7 @@ impl Pulls {
             } else if id.is_empty() {
                 self.waiting.rotate_left(1);
             } else {
-                self.end_first("423 Nats-Wrong-Pin-Id", outlet);
+                self.end_first(status::WRONG_PIN, outlet);
             }
         }
         false
@@ -220,7 +221,7 @@ impl Pulls {
     pub(super) fn admits(&mut self, bytes: usize, outlet: &mut Outlet) -> bool {
         let is_too_large = (1..bytes).contains(&(self.waiting[0].request.max_bytes as usize));
         if is_too_large {
-            self.end_first("409 Message Size Exceeds MaxBytes", outlet);
+            self.end_first(status::MESSAGE_EXCEEDS_MAX_BYTES, outlet);
         }
         !is_too_large
     }
@@ -236,7 +237,7 @@ impl Pulls {
             if pull.request.max_bytes == 0 {
                 pull.request.batch = 0;
             } else if pull.request.batch == 0 {
-                pull.end("409 Batch Completed", outlet);
+                pull.end(status::BATCH_COMPLETED, outlet);
             }
         }
         if pull.request.batch == 0 {
@@ -252,7 +253,7 @@ impl Pulls {
             self.waiting.retain(|pull| {
                 let ends = pull.request.no_wait && (pull.has_messages || pull.expires_at == NEVER);
                 if ends {
-                    protocol::status(outlet.buffer(), &pull.reply, "404 No Messages", &[]);
+                    protocol::status(outlet.buffer(), &pull.reply, status::NO_MESSAGES, &[]);
                 }
                 self.has_no_wait |= pull.request.no_wait && !ends;
                 !ends
@@ -272,25 +273,25 @@ impl Pulls {
         config: &ConsumerConfig,
         position: Position,
         outlet: &mut Outlet,
-        gate: &mut Gate,
+        context: &mut Context,
     ) {
-        let now = gate.now();
+        let now = context.now();
         if self.pin_end(config) <= now {
-            self.unpin("timeout", config, gate);
+            self.unpin("timeout", config, context);
         }
         if self.next_check(config) <= now {
             self.checked_at = now;
-            self.ask(usize::MAX, gate, 0);
+            self.ask(usize::MAX, context, 0);
         }
         if self.due <= now {
             self.waiting.retain_mut(|pull| {
                 if pull.expires_at <= now {
-                    pull.end("408 Request Timeout", outlet);
+                    pull.end(status::REQUEST_TIMEOUT, outlet);
                 } else if pull.due() <= now {
                     pull.sent_at = now;
-                    pull.interest.ask(gate, &pull.reply, Receivers::Any, 0);
+                    pull.interest.ask(context, &pull.reply, Receivers::Any, 0);
                     self.needs_poll |= pull.interest.is_asking();
-                    if outlet.room(gate) > 0 {
+                    if outlet.room(context) > 0 {
                         outlet.heartbeat(&pull.reply, position, "");
                     }
                 }
@@ -325,13 +326,13 @@ impl Pulls {
     /// Returns the id for the header `Nats-Pin-Id`, if the policy has one. Without a pinned client,
     /// that of the first request is pinned.
     #[inline]
-    pub(super) fn pin(&mut self, config: &ConsumerConfig, gate: &mut Gate) -> &str {
+    pub(super) fn pin(&mut self, config: &ConsumerConfig, context: &mut Context) -> &str {
         if config.priority_policy != PriorityPolicy::PinnedClient {
             return "";
         }
         let pin = self.pin.get_or_insert_with(|| {
-            let (id, account) = (gate.runtime().random_name(22), gate.account().clone());
-            gate.advise_of(
+            let (id, account) = (context.runtime().random_name(22), context.account());
+            context.gate().advise_of(
                 &config.name,
                 ConsumerEvent::Pinned {
                     account: account.name(),
@@ -342,17 +343,17 @@ impl Pulls {
             self.waiting[0].request.id.clone_from(&id);
             Pin {
                 id,
-                since: gate.now(),
-                seen_at: gate.now(),
+                since: context.now(),
+                seen_at: context.now(),
             }
         });
         &pin.id
     }
 
-    pub(super) fn unpin(&mut self, reason: &str, config: &ConsumerConfig, gate: &mut Gate) {
+    pub(super) fn unpin(&mut self, reason: &str, config: &ConsumerConfig, context: &mut Context) {
         if self.pin.take().is_some() {
-            let account = gate.account().clone();
-            gate.advise_of(
+            let account = context.account();
+            context.gate().advise_of(
                 &config.name,
                 ConsumerEvent::Unpinned {
                     account: account.name(),

@@ -1,12 +1,12 @@
 //! The receiving end of a push consumer: its interest, heartbeats, flow control and rate limit.
 
+use super::Context;
 use super::interest::Interest;
 use super::outlet::Outlet;
-use crate::api::{ConsumerConfig, SECOND, StreamConfig};
-use crate::commit::Gate;
+use crate::api::{ConsumerConfig, SECOND, StreamConfig, status, subjects};
 use crate::format::Position;
 use crate::interface::{Nanos, Receivers};
-use crate::links::protocol::Message;
+use crate::links::protocol::{Headers, Message};
 use crate::runtime::NEVER;
 
 /// First window of flow control, in bytes. Each answer doubles it.
@@ -84,13 +84,13 @@ impl Push {
         }
     }
 
-    pub(super) fn ask(&mut self, config: &ConsumerConfig, gate: &Gate, last: u64) {
+    pub(super) fn ask(&mut self, config: &ConsumerConfig, context: &Context, last: u64) {
         let receivers = match config.deliver_group.as_bytes() {
             b"" => Receivers::Literal,
             group => Receivers::Group(group.into()),
         };
         self.interest
-            .ask(gate, config.deliver_subject.as_bytes(), receivers, last);
+            .ask(context, config.deliver_subject.as_bytes(), receivers, last);
     }
 
     pub(super) fn poll_interest(&mut self, now: Nanos) {
@@ -108,36 +108,35 @@ impl Push {
         bytes: usize,
         config: &ConsumerConfig,
         outlet: &mut Outlet,
-        gate: &Gate,
+        context: &Context,
     ) {
-        self.sent_at = gate.now();
+        self.sent_at = context.now();
         if config.rate_limit_bps > 0 {
             self.paid_at = self
                 .paid_at
-                .max(gate.now())
+                .max(context.now())
                 .saturating_add(duration(bytes, config));
         }
         if config.flow_control {
             self.flow.unconfirmed += bytes;
-            self.request_flow(config, outlet, gate);
+            self.request_flow(config, outlet, context);
         }
     }
 
-    fn request_flow(&mut self, config: &ConsumerConfig, outlet: &mut Outlet, gate: &Gate) {
+    fn request_flow(&mut self, config: &ConsumerConfig, outlet: &mut Outlet, context: &Context) {
         let flow = &mut self.flow;
         if flow.request.is_empty() && flow.unconfirmed > flow.window() / 2 {
-            flow.request = format!(
-                "$JS.FC.{}.{}.{}",
-                gate.stream(),
-                config.name,
-                gate.runtime().random_name(4)
+            flow.request = subjects::flow_control(
+                &context.stream().name,
+                &config.name,
+                &context.runtime().random_name(4),
             );
             flow.requested = flow.unconfirmed;
             let (subject, reply) = (config.deliver_subject.as_bytes(), flow.request.as_bytes());
             Message {
                 subject,
                 reply,
-                headers: b"NATS/1.0 100 FlowControl Request\r\n\r\n",
+                headers: Headers::status(&mut Vec::new(), status::FLOW_CONTROL).end(),
                 payload: b"",
             }
             .publish(outlet.buffer());
@@ -150,7 +149,7 @@ impl Push {
         subject: &[u8],
         config: &ConsumerConfig,
         outlet: &mut Outlet,
-        gate: &Gate,
+        context: &Context,
     ) {
         if subject == self.flow.request.as_bytes() {
             let Flow {
@@ -164,7 +163,7 @@ impl Push {
                 unconfirmed: unconfirmed - requested,
                 ..Flow::default()
             };
-            self.request_flow(config, outlet, gate);
+            self.request_flow(config, outlet, context);
         }
     }
 
@@ -174,14 +173,14 @@ impl Push {
         config: &ConsumerConfig,
         position: Position,
         outlet: &mut Outlet,
-        gate: &Gate,
+        context: &Context,
     ) -> Nanos {
         if config.idle_heartbeat == 0 || !self.is_bound() {
             return NEVER;
         }
-        if gate.now() - self.sent_at >= config.idle_heartbeat {
-            self.sent_at = gate.now();
-            if outlet.room(gate) > 0 {
+        if context.now() - self.sent_at >= config.idle_heartbeat {
+            self.sent_at = context.now();
+            if outlet.room(context) > 0 {
                 outlet.heartbeat(
                     config.deliver_subject.as_bytes(),
                     position,

@@ -1,37 +1,34 @@
 //! The table of consumers: which one has work, and which ones a message concerns.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
-use super::deliver::Scratch;
-use super::{Consumer, Context};
-use crate::api::{AckPolicy, ConsumerConfig, ConsumerEvent, Delivery, Retention, covers};
-use crate::commit::Gate;
+use super::deliver::{Scratch, Wait};
+use super::{Consumer, ConsumerId, Context};
+use crate::api::{ConsumerConfig, ConsumerEvent, Delivery, Retention, SECOND, covers, status};
 use crate::format::Batch;
 use crate::interface::{LinkId, Nanos};
-use crate::links::{Address, Purpose};
-use crate::runtime::{IdMap, NEVER, Runtime};
-use crate::store::Fault;
+use crate::runtime::{IdMap, NEVER, Place, Runtime, Schedule};
+use crate::store::{Fault, Reader, Store};
 use crate::subjects::FilterIndex;
 
-/// Identifier of a consumer in its stream. It is never used again.
-pub(crate) type ConsumerId = u64;
+/// Most disk jobs for the consumers of one stream at a time, so that commits find a free thread.
+const READS_MAX: usize = 2;
+
+/// Time in which mirrors and sources create their consumers again.
+const SOURCES_RETURN_WITHIN: Nanos = 10 * SECOND;
 
 /// A consumer with its places in the lists of the table.
 struct Slot {
     consumer: Consumer,
-    is_ready: bool,
+    reader: Reader,
+    place: Place,
+    /// Whether the consumer is in [`Consumers::blocked`].
     is_blocked: bool,
-    timer: Nanos,
+    /// Whether the consumer is in [`Consumers::waiting_to_read`].
+    waits_to_read: bool,
+    /// The consumer's part of [`Consumers::receivers`].
     receivers: usize,
-}
-
-impl Slot {
-    #[inline]
-    fn wake(&mut self, id: ConsumerId, ready: &mut VecDeque<ConsumerId>) {
-        if !std::mem::replace(&mut self.is_ready, true) {
-            ready.push_back(id);
-        }
-    }
 }
 
 /// All consumers of one stream.
@@ -45,17 +42,23 @@ pub(crate) struct Consumers {
     filters: FilterIndex,
     /// Result of the last search in `filters`.
     matching: Vec<ConsumerId>,
-    /// Work of that search.
+    /// Work of the last search in `filters`.
     search_work: usize,
     /// Finished messages of a work queue that a mirror or source has not copied yet.
     held_jobs: BTreeSet<u64>,
-    /// Consumers that must be served.
-    ready: VecDeque<ConsumerId>,
-    /// Consumers that wait for room in their link or for an answer about interest.
+    /// Time until which the consumers of mirrors and sources may return for their messages.
+    returns_until: Option<Nanos>,
+    schedule: Schedule<ConsumerId>,
+    /// Consumers that wait for room in their link, an answer about interest, or their disk job.
     blocked: Vec<ConsumerId>,
-    timers: BTreeSet<(Nanos, ConsumerId)>,
+    /// Consumers that need a disk job while [`READS_MAX`] run, in the order of their arrival.
+    waiting_to_read: VecDeque<ConsumerId>,
+    /// Each disk job holds a clone of this.
+    read_permits: Arc<()>,
     /// Consumers whose state differs from that in the journal.
     unwritten: BTreeSet<ConsumerId>,
+    /// Unacknowledged deliveries whose messages were removed, with the names of their consumers.
+    removals: Vec<(String, Delivery)>,
     /// Number of deliver subjects and waiting pull requests.
     receivers: usize,
     /// The link that has the subscriptions, once the stream serves.
@@ -63,34 +66,7 @@ pub(crate) struct Consumers {
     scratch: Scratch,
 }
 
-/// Adds or removes the subscriptions of a consumer.
-fn set_subscriptions(id: ConsumerId, config: &ConsumerConfig, is_present: bool, gate: &mut Gate) {
-    let has_acks = config.ack_policy != AckPolicy::None && !config.sourcing;
-    let subjects = [
-        (Purpose::Pull, "$JS.API.CONSUMER.MSG.NEXT", "", true),
-        (Purpose::Acknowledgement, "$JS.ACK", ".>", has_acks),
-        (Purpose::FlowControl, "$JS.FC", ".*", config.flow_control),
-    ];
-    for (purpose, start, end, _) in subjects.into_iter().filter(|(.., is_needed)| *is_needed) {
-        let address = Address {
-            purpose,
-            task: gate.runtime().task(),
-            id,
-        };
-        if is_present {
-            gate.links().subscribe(
-                gate.control(),
-                &format!("{start}.{}.{}{end}", gate.stream(), config.name),
-                "",
-                address,
-            );
-        } else {
-            gate.links().unsubscribe(gate.control(), address);
-        }
-    }
-    gate.confirm_subscriptions(gate.control());
-}
-
+/// Changes of the table and of the state of its consumers. None of them causes output.
 impl Consumers {
     /// Returns the number of consumers that clients see.
     pub(crate) fn count(&self) -> usize {
@@ -109,7 +85,7 @@ impl Consumers {
             .filter(|consumer| !consumer.config().direct)
     }
 
-    pub(crate) fn ids(&self) -> Vec<ConsumerId> {
+    fn ids(&self) -> Vec<ConsumerId> {
         self.names.values().copied().collect()
     }
 
@@ -126,58 +102,63 @@ impl Consumers {
     #[inline]
     pub(crate) fn wake(&mut self, id: ConsumerId) -> Option<&mut Consumer> {
         let slot = self.slots.get_mut(&id)?;
-        slot.wake(id, &mut self.ready);
+        self.schedule.wake(id, &mut slot.place);
         Some(&mut slot.consumer)
     }
 
     /// Wakes all consumers and changes them.
     fn change_all(&mut self, mut change: impl FnMut(ConsumerId, &mut Consumer)) {
         for (id, slot) in &mut self.slots {
-            slot.wake(*id, &mut self.ready);
+            self.schedule.wake(*id, &mut slot.place);
             change(*id, &mut slot.consumer);
         }
     }
 
-    pub(crate) fn insert(&mut self, consumer: Consumer, gate: &mut Gate) -> ConsumerId {
+    /// Adds a consumer. Its clients reach it after [`subscribe`](Self::subscribe).
+    pub(crate) fn insert(&mut self, consumer: Consumer) -> ConsumerId {
         self.last_id += 1;
         let id = self.last_id;
-        if self.link.is_some() {
-            set_subscriptions(id, consumer.config(), true, gate);
-        }
         self.filters.set(consumer.filter(), id, true);
         self.names.insert(consumer.config().name.clone(), id);
         self.hidden += usize::from(consumer.config().direct);
-        self.slots.insert(
-            id,
-            Box::new(Slot {
-                consumer,
-                is_ready: false,
-                is_blocked: false,
-                timer: NEVER,
-                receivers: 0,
-            }),
-        );
+        let slot = Slot {
+            consumer,
+            reader: Reader::default(),
+            place: Place::default(),
+            is_blocked: false,
+            waits_to_read: false,
+            receivers: 0,
+        };
+        self.slots.insert(id, Box::new(slot));
         self.wake(id);
         id
     }
 
-    /// Removes a consumer that exists, and tells its waiting clients.
-    pub(crate) fn remove(&mut self, id: ConsumerId, gate: &mut Gate) -> Consumer {
-        let Slot {
-            mut consumer,
-            timer,
-            receivers,
-            ..
-        } = *self.slots.remove(&id).expect("the consumer exists");
-        set_subscriptions(id, consumer.config(), false, gate);
-        consumer.disconnect("409 Consumer Deleted", gate);
+    /// Removes a consumer that exists. The caller must [close](Consumer::close) it.
+    pub(crate) fn remove(&mut self, id: ConsumerId) -> Consumer {
+        let slot = self.slots.remove(&id).expect("the consumer exists");
+        let consumer = slot.consumer;
         self.filters.set(consumer.filter(), id, false);
         self.names.remove(&consumer.config().name);
         self.hidden -= usize::from(consumer.config().direct);
-        self.receivers -= receivers;
-        self.timers.remove(&(timer, id));
+        self.receivers -= slot.receivers;
+        self.schedule.remove(id, &slot.place);
         self.unwritten.remove(&id);
+        if slot.waits_to_read {
+            self.waiting_to_read.retain(|other| *other != id);
+        }
         consumer
+    }
+
+    /// Moves all consumers to a new table. This one goes on with the same link and new ids.
+    pub(crate) fn take(&mut self) -> Self {
+        let empty = Self {
+            last_id: self.last_id,
+            link: self.link,
+            returns_until: self.returns_until,
+            ..Self::default()
+        };
+        std::mem::replace(self, empty)
     }
 
     /// Changes a consumer in a way that may change its filter.
@@ -187,7 +168,7 @@ impl Consumers {
         change: impl AsyncFnOnce(&mut Consumer) -> T,
     ) -> T {
         let slot = self.slots.get_mut(&id).expect("the consumer exists");
-        slot.wake(id, &mut self.ready);
+        self.schedule.wake(id, &mut slot.place);
         self.filters.set(slot.consumer.filter(), id, false);
         let result = change(&mut slot.consumer).await;
         self.filters.set(slot.consumer.filter(), id, true);
@@ -198,63 +179,11 @@ impl Consumers {
         &mut self,
         id: ConsumerId,
         config: ConsumerConfig,
-        context: &mut Context<'_>,
+        store: &mut Store,
+        runtime: &Runtime,
     ) -> Result<(), Fault> {
-        self.refilter(id, async |consumer| consumer.update(config, context).await)
+        self.refilter(id, async |it| it.update(config, store, runtime).await)
             .await
-    }
-
-    /// Replaces the stored consumers by those that recovery has found, and recounts the others.
-    pub(crate) async fn revert_to(
-        &mut self,
-        mut stored: BTreeMap<String, Consumer>,
-        context: &mut Context<'_>,
-    ) -> Result<(), Fault> {
-        for id in self.ids() {
-            let old = self.get(id);
-            let identity = |consumer: &Consumer| {
-                (
-                    consumer.definition().created,
-                    consumer.is_stored(),
-                    consumer.config().is_push(),
-                )
-            };
-            let is_same = stored
-                .get(&old.config().name)
-                .map(|new| identity(new) == identity(old));
-            if is_same == Some(true)
-                && let Some(new) = stored.remove(&old.config().name)
-            {
-                self.refilter(id, async |consumer| consumer.revert_to(new))
-                    .await;
-            } else if is_same.is_none() && !old.is_stored() {
-                self.refilter(id, async |consumer| consumer.recount(context.store).await)
-                    .await?;
-            } else {
-                self.remove(id, context.gate);
-            }
-        }
-        for consumer in stored.into_values() {
-            self.insert(consumer, context.gate);
-        }
-        Ok(())
-    }
-
-    /// Ends all pull requests and closes all links. The consumers stay.
-    pub(crate) fn disconnect(&mut self, gate: &mut Gate) {
-        self.change_all(|_, consumer| consumer.disconnect("409 Server Shutdown", gate));
-    }
-
-    /// Subscribes on a new control link.
-    pub(crate) fn reconnect(&mut self, gate: &mut Gate) {
-        if self.link.replace(gate.control()) != Some(gate.control()) {
-            self.change_all(|id, consumer| set_subscriptions(id, consumer.config(), true, gate));
-        }
-    }
-
-    /// Starts the waits for `inactive_threshold` anew, because clients could not connect so far.
-    pub(crate) fn mark_active(&mut self, now: Nanos) {
-        self.change_all(|_, consumer| consumer.mark_active(now));
     }
 
     /// Calls `visit` for the consumers that match a subject, and wakes those for which it returns
@@ -269,7 +198,7 @@ impl Consumers {
             if let Some(slot) = self.slots.get_mut(id)
                 && visit(&mut slot.consumer)
             {
-                slot.wake(*id, &mut self.ready);
+                self.schedule.wake(*id, &mut slot.place);
             }
         }
         self.search_work
@@ -294,33 +223,36 @@ impl Consumers {
         })
     }
 
-    /// Takes a message from the consumers. With a gate, they publish an advisory if it was open.
-    /// Returns the work.
+    /// Takes a message from the consumers, and returns the work. With `is_advised`, an open
+    /// delivery of it is kept for [`advise_of_removals`](Self::advise_of_removals).
     #[inline]
     pub(crate) fn note_removed(
         &mut self,
         sequence: u64,
         subject: &[u8],
-        mut gate: Option<&mut Gate>,
+        is_advised: bool,
     ) -> usize {
         self.held_jobs.remove(&sequence);
-        self.visit(subject, |consumer| {
+        if self.slots.is_empty() {
+            return 0;
+        }
+        let mut removals = std::mem::take(&mut self.removals);
+        let work = self.visit(subject, |consumer| {
             let Some(open) = consumer.note_removed(sequence) else {
                 return false;
             };
-            if let Some(gate) = gate.as_mut().filter(|_| open.consumer_sequence > 0) {
+            if is_advised && open.consumer_sequence > 0 {
                 let delivery = Delivery {
                     consumer_seq: open.consumer_sequence,
                     stream_seq: sequence,
                     deliveries: open.deliveries,
                 };
-                gate.advise_of(
-                    &consumer.config().name,
-                    ConsumerEvent::Terminated(delivery, "Unacknowledged message was deleted"),
-                );
+                removals.push((consumer.config().name.clone(), delivery));
             }
             true
-        })
+        });
+        self.removals = removals;
+        work
     }
 
     /// Notes that a purge of `pattern` has left no message up to the sequence `all`, no matching one
@@ -348,7 +280,7 @@ impl Consumers {
                 _ => 0,
             };
             slot.consumer.note_purge(sequence, is_empty);
-            slot.wake(*id, &mut self.ready);
+            self.schedule.wake(*id, &mut slot.place);
         }
     }
 
@@ -383,17 +315,192 @@ impl Consumers {
         self.change_all(|_, consumer| consumer.adapt_to(retention));
     }
 
+    /// Starts the time in which the consumers of mirrors and sources may return.
+    pub(crate) fn await_returns(&mut self, now: Nanos) {
+        self.returns_until = Some(now + SOURCES_RETURN_WITHIN);
+    }
+
+    /// Returns `true` once, when the time of [`await_returns`](Self::await_returns) is over.
+    #[inline]
+    pub(crate) fn are_returns_overdue(&mut self, now: Nanos) -> bool {
+        self.returns_until.take_if(|end| *end <= now).is_some()
+    }
+
     /// Returns the number of subjects whose subscribers matter.
     pub(crate) fn receiver_count(&self) -> usize {
         self.receivers
     }
 
+    /// Returns when consumers must be served next.
+    pub(crate) fn next_timer(&self) -> Nanos {
+        self.schedule
+            .next_timer()
+            .min(self.returns_until.unwrap_or(NEVER))
+    }
+
+    /// Frees the bytes that the consumers have read ahead.
+    pub(crate) fn rest(&mut self) {
+        self.slots.values_mut().for_each(|slot| slot.reader.rest());
+    }
+
+    /// Returns the consumers that have changed since they were served, and that the journal has.
+    fn changed_since_served(&self) -> impl Iterator<Item = ConsumerId> {
+        let has_changes = |slot: &Slot| slot.consumer.has_unwritten_changes();
+        let ready = self.schedule.ready();
+        ready.filter(move |id| self.slots.get(id).is_some_and(|slot| has_changes(slot)))
+    }
+
+    /// Returns whether the journal lacks changes of consumers.
+    #[inline]
+    pub(crate) fn has_unwritten_changes(&self) -> bool {
+        !self.unwritten.is_empty() || self.changed_since_served().next().is_some()
+    }
+
+    /// Adds the changes since the last call to a batch of the journal.
+    pub(crate) fn take_changes(&mut self, batch: &mut Batch) {
+        let mut ids = std::mem::take(&mut self.unwritten);
+        ids.extend(self.changed_since_served());
+        for id in ids {
+            if let Some(slot) = self.slots.get_mut(&id) {
+                slot.consumer.take_changes(batch);
+            }
+        }
+    }
+
+    /// Adds all stored consumers to a snapshot.
+    pub(crate) fn write_all(&self, batch: &mut Batch) {
+        for id in BTreeSet::from_iter(self.slots.keys()) {
+            let consumer = self.get(*id);
+            if consumer.is_stored() {
+                consumer.write_all(batch);
+            }
+        }
+    }
+
+    /// Panics unless the lists of the table agree with its consumers, and these with the store.
+    #[cfg(any(test, feature = "simulated"))]
+    pub(crate) fn check_invariants(&self, store: &Store) {
+        let count = |is_counted: fn(&Slot) -> usize| {
+            self.slots.values().map(|it| is_counted(it)).sum::<usize>()
+        };
+        assert_eq!(self.names.len(), self.slots.len());
+        assert_eq!(self.hidden, count(|it| it.consumer.config().direct.into()));
+        assert_eq!(self.receivers, count(|it| it.receivers));
+        assert_eq!(
+            self.waiting_to_read.len(),
+            count(|it| it.waits_to_read.into())
+        );
+        assert!(Arc::strong_count(&self.read_permits) <= 1 + READS_MAX);
+        let changed = BTreeSet::from_iter(self.changed_since_served());
+        for (id, slot) in &self.slots {
+            slot.consumer.check_invariants(store);
+            let is_listed = self.unwritten.contains(id) || changed.contains(id);
+            let is_forgotten = slot.consumer.has_unwritten_changes() && !is_listed;
+            assert!(!is_forgotten, "no batch will get the changes of a consumer");
+        }
+    }
+}
+
+/// Serving the clients of the consumers.
+impl Consumers {
+    /// Subscribes to the subjects of a new consumer, if the stream serves.
+    pub(crate) fn subscribe(&self, id: ConsumerId, context: &mut Context) {
+        if self.link.is_some() {
+            self.get(id).set_subscriptions(id, true, context);
+        }
+    }
+
+    /// Ends the subscriptions and the waiting requests of all consumers.
+    ///
+    /// This relies on no list or count of the table, so it also works after a panic.
+    pub(crate) fn close(self, context: &mut Context) {
+        for (id, mut slot) in self.slots {
+            slot.consumer.close(id, context);
+        }
+    }
+
+    /// Joins the consumers that recovery has found with the `old` ones, which have the clients.
+    ///
+    /// A stored consumer gets the state of the journal. A consumer in memory is counted again.
+    pub(crate) async fn take_over(
+        &mut self,
+        old: Self,
+        store: &mut Store,
+        context: &mut Context<'_>,
+    ) -> Result<(), Fault> {
+        let recovered = std::mem::replace(self, old);
+        let by_name = |slot: Box<Slot>| (slot.consumer.config().name.clone(), slot.consumer);
+        let mut stored = BTreeMap::from_iter(recovered.slots.into_values().map(by_name));
+        // The old removals are undone, and the old bytes may belong to a file that is gone.
+        self.removals = recovered.removals;
+        for slot in self.slots.values_mut() {
+            slot.reader = Reader::default();
+        }
+        let identity = |it: &Consumer| {
+            (
+                it.definition().created,
+                it.is_stored(),
+                it.config().is_push(),
+            )
+        };
+        for id in self.ids() {
+            let old = self.get(id);
+            let name = &old.config().name;
+            let is_same = stored.get(name).map(|new| identity(new) == identity(old));
+            if is_same == Some(true)
+                && let Some(new) = stored.remove(name)
+            {
+                self.refilter(id, async |it| it.revert_to(new)).await;
+            } else if is_same.is_none() && !old.is_stored() {
+                self.refilter(id, async |it| it.recount(store).await)
+                    .await?;
+            } else {
+                self.remove(id).close(id, context);
+            }
+        }
+        for consumer in stored.into_values() {
+            let id = self.insert(consumer);
+            self.subscribe(id, context);
+        }
+        Ok(())
+    }
+
+    /// Ends all pull requests and closes all links. The consumers stay.
+    pub(crate) fn disconnect(&mut self, context: &mut Context) {
+        self.change_all(|_, consumer| consumer.disconnect(status::SERVER_SHUTDOWN, context));
+    }
+
+    /// Starts to serve on the current control link of the account.
+    pub(crate) fn reconnect(&mut self, context: &mut Context) {
+        self.disconnect(context);
+        if self.link.replace(context.control()) != Some(context.control()) {
+            self.change_all(|id, consumer| consumer.set_subscriptions(id, true, context));
+        }
+        // No client could connect so far, so all waits start now.
+        self.change_all(|_, consumer| consumer.mark_active(context.now()));
+        self.await_returns(context.now());
+    }
+
+    #[inline]
+    pub(crate) fn has_removals_to_advise(&self) -> bool {
+        !self.removals.is_empty()
+    }
+
+    /// Publishes an advisory for each open delivery whose message has been removed.
+    #[cold]
+    pub(crate) fn advise_of_removals(&mut self, context: &mut Context) {
+        for (name, delivery) in std::mem::take(&mut self.removals) {
+            let event = ConsumerEvent::Terminated(delivery, "Unacknowledged message was deleted");
+            context.gate().advise_of(&name, event);
+        }
+    }
+
     /// Asks again for the subscribers of all deliver subjects. A pull waits without a question,
     /// because its client may reconnect before the next message.
-    pub(crate) fn ask_all(&mut self, context: &Context) {
+    pub(crate) fn ask_all(&mut self, store: &Store, context: &Context) {
         for (id, slot) in &mut self.slots {
             if slot.consumer.config().is_push() {
-                slot.consumer.ask(1, context);
+                slot.consumer.ask(1, store.last(), context);
             }
             if slot.consumer.is_asking() && !std::mem::replace(&mut slot.is_blocked, true) {
                 self.blocked.push(*id);
@@ -406,93 +513,78 @@ impl Consumers {
         for id in self.blocked.drain(..) {
             if let Some(slot) = self.slots.get_mut(&id) {
                 slot.is_blocked = false;
-                slot.wake(id, &mut self.ready);
+                self.schedule.wake(id, &mut slot.place);
             }
         }
-        while self.timers.first().is_some_and(|(time, _)| *time <= now)
-            && let Some((_, id)) = self.timers.pop_first()
-            && let Some(slot) = self.slots.get_mut(&id)
-        {
-            slot.timer = NEVER;
-            slot.wake(id, &mut self.ready);
+        while let Some(id) = self.schedule.pop_due(now) {
+            if let Some(slot) = self.slots.get_mut(&id) {
+                self.schedule.fire(id, &mut slot.place);
+            }
         }
     }
 
-    /// Returns when consumers must be served next.
-    pub(crate) fn next_timer(&self) -> Nanos {
-        if self.ready.is_empty() {
-            self.timers.first().map_or(NEVER, |(time, _)| *time)
-        } else {
-            0
+    fn has_read_permit(&self) -> bool {
+        Arc::strong_count(&self.read_permits) <= READS_MAX
+    }
+
+    /// Returns the next consumer to serve, and whether the next disk job is its.
+    #[inline]
+    fn next_to_serve(&mut self) -> Option<(ConsumerId, bool)> {
+        if let Some(id) = self.schedule.pop_ready() {
+            return Some((id, self.waiting_to_read.is_empty()));
+        } else if self.waiting_to_read.is_empty() || !self.has_read_permit() {
+            return None;
         }
+        let id = self.waiting_to_read.pop_front()?;
+        self.slots.get_mut(&id)?.waits_to_read = false;
+        Some((id, true))
     }
 
     /// Serves the consumers that have been woken. Stops at one that has been inactive for too
     /// long, and returns it.
     pub(crate) async fn serve(
         &mut self,
+        store: &mut Store,
         context: &mut Context<'_>,
     ) -> Result<Option<ConsumerId>, Fault> {
-        while let Some(id) = self.ready.pop_front() {
+        while let Some((id, is_next_to_read)) = self.next_to_serve() {
             let Some(slot) = self.slots.get_mut(&id) else {
                 continue;
             };
-            let served = slot.consumer.serve(context, &mut self.scratch).await;
-            let (timer, is_blocked) = served.inspect_err(|_| self.ready.push_back(id))?;
-            slot.is_ready = false;
+            slot.place.leave_queue();
+            let consumer = &mut slot.consumer;
+            let served = consumer
+                .serve(store, &mut slot.reader, context, &mut self.scratch)
+                .await;
+            let (timer, wait) = served.inspect_err(|_| self.schedule.wake(id, &mut slot.place))?;
+            if let Wait::Disk(sequence) = wait {
+                if is_next_to_read && Arc::strong_count(&self.read_permits) <= READS_MAX {
+                    store.fetch(sequence, &mut slot.reader, self.read_permits.clone());
+                } else if !std::mem::replace(&mut slot.waits_to_read, true) {
+                    self.waiting_to_read.push_back(id);
+                }
+            }
+            let is_blocked = wait == Wait::Room || consumer.is_asking() || slot.reader.is_busy();
             if is_blocked && !std::mem::replace(&mut slot.is_blocked, true) {
                 self.blocked.push(id);
             }
-            if slot.consumer.has_unwritten_changes() {
+            if consumer.has_unwritten_changes() {
                 self.unwritten.insert(id);
             }
-            self.receivers -=
-                std::mem::replace(&mut slot.receivers, slot.consumer.receiver_count());
+            self.receivers -= std::mem::replace(&mut slot.receivers, consumer.receiver_count());
             self.receivers += slot.receivers;
             let inactive_at = if is_blocked {
                 NEVER
             } else {
-                slot.consumer.inactive_at()
+                consumer.inactive_at()
             };
-            if inactive_at <= context.gate.now() {
+            if inactive_at <= context.now() {
                 return Ok(Some(id));
-            } else if timer.min(inactive_at) < slot.timer {
-                self.timers.remove(&(slot.timer, id));
-                slot.timer = timer.min(inactive_at);
-                self.timers.insert((slot.timer, id));
             }
-            context.gate.runtime().pace(20 + slot.receivers).await;
+            self.schedule
+                .wake_at(id, &mut slot.place, timer.min(inactive_at));
+            context.runtime().pace(20 + slot.receivers).await;
         }
         Ok(None)
-    }
-
-    /// Returns whether the journal lacks changes of consumers.
-    pub(crate) fn has_unwritten_changes(&mut self) -> bool {
-        let has_changes = |id: &&ConsumerId| {
-            self.slots
-                .get(*id)
-                .is_some_and(|slot| slot.consumer.has_unwritten_changes())
-        };
-        self.unwritten.extend(self.ready.iter().filter(has_changes));
-        !self.unwritten.is_empty()
-    }
-
-    /// Adds all stored consumers to a snapshot, or their changes to another batch.
-    pub(crate) fn write(&mut self, batch: &mut Batch, is_snapshot: bool) {
-        if is_snapshot {
-            self.unwritten.extend(
-                self.slots
-                    .iter()
-                    .filter(|(_, slot)| slot.consumer.is_stored())
-                    .map(|(id, _)| id),
-            );
-        }
-        if self.has_unwritten_changes() {
-            for id in std::mem::take(&mut self.unwritten) {
-                self.slots
-                    .entry(id)
-                    .and_modify(|slot| slot.consumer.write(batch, is_snapshot));
-            }
-        }
     }
 }

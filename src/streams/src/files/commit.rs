@@ -7,6 +7,9 @@ use super::directory::{Directory, ROOT, SegmentName, TEMPORARY};
 use crate::format::{HEAD_BYTES, stored_length};
 use crate::interface::{Disk, Mutant};
 
+/// Space that is kept for journals, so that a purge works on a full disk.
+pub(crate) const RESERVE_BYTES: usize = 1 << 20;
+
 /// New records of a segment.
 pub(crate) struct SegmentWrite {
     pub(crate) path: Arc<str>,
@@ -97,6 +100,24 @@ pub(crate) fn erase(
 }
 
 impl Commit {
+    /// Creates a commit that only writes and syncs new records.
+    pub(crate) fn new(
+        directory: Directory,
+        writes: Vec<SegmentWrite>,
+        mutant: Option<Mutant>,
+    ) -> Self {
+        Self {
+            directory,
+            writes,
+            journal: None,
+            is_synced: true,
+            unsynced: None,
+            erasures: Vec::new(),
+            garbage: Vec::new(),
+            mutant,
+        }
+    }
+
     /// Writes the commit. Also returns whether the disk was full, so that the reserve is gone.
     pub(crate) fn run(&mut self, disk: &dyn Disk) -> (Result<(), CommitError>, bool) {
         let mut is_full = false;

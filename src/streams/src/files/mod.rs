@@ -16,7 +16,9 @@ pub(crate) use aside::{set_directory_aside, set_segment_aside, take_duplicates};
 pub(crate) use blocks::read_around;
 pub(crate) use builder::Builder;
 pub use check::{Check, check};
-pub(crate) use commit::{Commit, CommitError, JournalWrite, SegmentWrite, erase, restore_reserve};
+pub(crate) use commit::{
+    Commit, CommitError, JournalWrite, RESERVE_BYTES, SegmentWrite, erase, restore_reserve,
+};
 pub(crate) use definition::{ConsumerDefinition, StreamDefinition};
 pub(crate) use directory::{Directory, ROOT, SegmentName};
 pub(crate) use read::{Found, FoundSegment, Trust, find_streams, list_segment, open, open_until};

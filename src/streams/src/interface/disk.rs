@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Files below the store directory.
 ///
@@ -64,6 +65,9 @@ pub trait Disk: Send + Sync {
 /// Blocking calls of a job, with a result of any type.
 type Work = Box<dyn FnOnce(&dyn Disk) -> Box<dyn Any + Send> + Send>;
 
+/// The value that a job has returned, or its panic.
+pub(crate) type JobValue = Result<Box<dyn Any + Send>, Box<dyn Any + Send>>;
+
 /// Sequence of blocking file operations.
 pub struct DiskJob {
     pub(crate) id: u64,
@@ -72,10 +76,12 @@ pub struct DiskJob {
 
 impl DiskJob {
     /// Runs the job. The result must go back to the streams as [`Input::Disk`](super::Input::Disk).
+    ///
+    /// A panic of the job is a part of the result.
     pub fn run(self, disk: &dyn Disk) -> DiskResult {
         DiskResult {
             id: self.id,
-            value: (self.work)(disk),
+            value: catch_unwind(AssertUnwindSafe(|| (self.work)(disk))),
         }
     }
 }
@@ -83,5 +89,5 @@ impl DiskJob {
 /// Result of a [`DiskJob`].
 pub struct DiskResult {
     pub(crate) id: u64,
-    pub(crate) value: Box<dyn Any + Send>,
+    pub(crate) value: JobValue,
 }

@@ -5,6 +5,7 @@ mod links;
 mod options;
 mod report;
 
+pub(crate) use disk::JobValue;
 pub use disk::{Disk, DiskJob, DiskResult};
 pub use links::{LinkCommand, LinkEvent, LinkId, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX};
 pub use options::{AccountLimits, Durability, Mutant, Options, ServerLimits, Setup};

@@ -2,12 +2,12 @@
 
 pub(crate) mod protocol;
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use crate::interface::{LinkCommand, LinkId, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX};
-use crate::runtime::{IdMap, Runtime, TaskId};
+use crate::runtime::{Guarded, IdMap, Runtime, TaskId};
 
 /// Bytes that may wait for the link of one consumer.
 const WINDOW_BYTES: usize = 256 << 10;
@@ -107,12 +107,29 @@ struct Link {
     pongs: u64,
 }
 
+/// Sums of the charged bytes of all links.
+#[derive(Default)]
+struct Charged {
+    /// Bytes of the links that are not throttled.
+    answers: usize,
+    /// Bytes of the throttled links, which belong to consumers and backups.
+    deliveries: usize,
+}
+
+impl Charged {
+    fn of(&mut self, link: &Link) -> &mut usize {
+        match link.is_throttled {
+            true => &mut self.deliveries,
+            false => &mut self.answers,
+        }
+    }
+}
+
 #[derive(Default)]
 struct State {
     links: IdMap<LinkId, Link>,
     commands: Vec<LinkCommand>,
-    /// Sum of the charged bytes of the links that are not throttled, and of those that are.
-    charged: [usize; 2],
+    charged: Charged,
     waiting_for_room: BTreeSet<TaskId>,
     waiting_for_pongs: Vec<(Vec<Ping>, LinkId, Vec<u8>)>,
     questions: IdMap<u64, (TaskId, PendingAnswer)>,
@@ -123,7 +140,7 @@ struct State {
 /// All links.
 pub(crate) struct Links {
     runtime: Rc<Runtime>,
-    state: RefCell<State>,
+    state: Guarded<State>,
     interest_version: Cell<u64>,
 }
 
@@ -131,29 +148,37 @@ impl Links {
     pub(crate) fn new(runtime: Rc<Runtime>) -> Self {
         Self {
             runtime,
-            state: RefCell::default(),
+            state: Guarded::default(),
             interest_version: Cell::new(0),
         }
     }
 
+    /// Returns whether no panic has interrupted a change of the links.
+    pub(crate) fn is_intact(&self) -> bool {
+        self.state.is_intact()
+    }
+
     pub(crate) fn command(&self, command: LinkCommand) {
-        self.state.borrow_mut().commands.push(command);
+        self.state.change(|state| state.commands.push(command));
     }
 
     /// Moves the commands so far to `commands`.
     pub(crate) fn take_commands(&self, commands: &mut Vec<LinkCommand>) {
-        commands.append(&mut self.state.borrow_mut().commands);
+        self.state
+            .change(|state| commands.append(&mut state.commands));
     }
 
     pub(crate) fn open(&self, account: &str, is_throttled: bool) -> LinkId {
         let link = LinkId(self.runtime.next_id());
-        self.state.borrow_mut().links.insert(
-            link,
-            Link {
-                is_throttled,
-                ..Link::default()
-            },
-        );
+        self.state.change(|state| {
+            state.links.insert(
+                link,
+                Link {
+                    is_throttled,
+                    ..Link::default()
+                },
+            );
+        });
         self.command(LinkCommand::Open {
             link,
             account: account.to_owned(),
@@ -165,17 +190,18 @@ impl Links {
     /// Opens a link for the messages of streams in files.
     pub(crate) fn open_pausable(&self, account: &str) -> LinkId {
         let link = self.open(account, false);
-        self.state
-            .borrow_mut()
-            .links
-            .entry(link)
-            .and_modify(|link| link.is_pausable = true);
+        self.state.change(|state| {
+            state
+                .links
+                .entry(link)
+                .and_modify(|link| link.is_pausable = true);
+        });
         link
     }
 
     pub(crate) fn is_pausable(&self, link: LinkId) -> bool {
         self.state
-            .borrow()
+            .get()
             .links
             .get(&link)
             .is_some_and(|link| link.is_pausable)
@@ -184,39 +210,45 @@ impl Links {
     /// Forgets all links, because the server has stopped. All questions get the answer "no".
     pub(crate) fn end(&self) {
         self.state
-            .take()
+            .change(std::mem::take)
             .questions
             .values()
             .for_each(|(_, answer)| answer.set(Some((false, self.interest_version()))));
     }
 
     pub(crate) fn is_open(&self, link: LinkId) -> bool {
-        self.state.borrow().links.contains_key(&link)
+        self.state.get().links.contains_key(&link)
     }
 
     pub(crate) fn close(&self, link: LinkId) {
         self.refund(link, usize::MAX);
-        if self.state.borrow_mut().links.remove(&link).is_some() {
+        if self
+            .state
+            .change(|state| state.links.remove(&link))
+            .is_some()
+        {
             self.command(LinkCommand::Close(link));
         }
     }
 
     /// Counts bytes against the room of a link.
     pub(crate) fn charge(&self, link: LinkId, bytes: usize) {
-        let state = &mut *self.state.borrow_mut();
-        if let Some(link) = state.links.get_mut(&link) {
-            link.charged += bytes;
-            state.charged[usize::from(link.is_throttled)] += bytes;
-        }
+        self.state.change(|state| {
+            if let Some(link) = state.links.get_mut(&link) {
+                link.charged += bytes;
+                *state.charged.of(link) += bytes;
+            }
+        });
     }
 
     /// Gives back the room of bytes that have been taken or dropped.
     pub(crate) fn refund(&self, link: LinkId, bytes: usize) {
-        let state = &mut *self.state.borrow_mut();
-        if let Some(link) = state.links.get_mut(&link) {
-            state.charged[usize::from(link.is_throttled)] -= bytes.min(link.charged);
-            link.charged = link.charged.saturating_sub(bytes);
-        }
+        self.state.change(|state| {
+            if let Some(link) = state.links.get_mut(&link) {
+                *state.charged.of(link) -= bytes.min(link.charged);
+                link.charged = link.charged.saturating_sub(bytes);
+            }
+        });
     }
 
     pub(crate) fn send(&self, link: LinkId, bytes: Vec<u8>) {
@@ -226,21 +258,21 @@ impl Links {
             return;
         }
         self.charge(link, bytes.len());
-        let commands = &mut self.state.borrow_mut().commands;
-        match commands.last_mut() {
-            Some(LinkCommand::Send(last, before))
-                if *last == link && bytes.len() <= MERGED_BYTES_MAX =>
-            {
-                before.extend(bytes)
-            }
-            _ => commands.push(LinkCommand::Send(link, bytes)),
-        }
+        self.state
+            .change(|State { commands, .. }| match commands.last_mut() {
+                Some(LinkCommand::Send(last, before))
+                    if *last == link && bytes.len() <= MERGED_BYTES_MAX =>
+                {
+                    before.extend(bytes)
+                }
+                _ => commands.push(LinkCommand::Send(link, bytes)),
+            });
     }
 
     /// Returns how many bytes a consumer may add to its link. Its last message may exceed this.
     pub(crate) fn room(&self, link: Option<LinkId>) -> usize {
-        let state = self.state.borrow();
-        let window = if state.charged[1] < ALL_WINDOWS_BYTES {
+        let state = self.state.get();
+        let window = if state.charged.deliveries < ALL_WINDOWS_BYTES {
             WINDOW_BYTES
         } else {
             TAKEN_BYTES_UNREPORTED_MAX
@@ -253,25 +285,25 @@ impl Links {
 
     /// Returns whether the link of a consumer holds so much that no request may add a status.
     pub(crate) fn is_backed_up(&self, link: Option<LinkId>) -> bool {
-        link.and_then(|link| Some(self.state.borrow().links.get(&link)?.charged))
+        link.and_then(|link| Some(self.state.get().links.get(&link)?.charged))
             > Some(ALL_WINDOWS_BYTES)
     }
 
     pub(crate) fn is_congested(&self) -> bool {
-        self.state.borrow().charged[0] > ANSWER_BYTES_MAX
+        self.state.get().charged.answers > ANSWER_BYTES_MAX
     }
 
     /// Lets the current task be woken when any link has more room.
-    pub(crate) fn await_room(&self) {
-        self.state
-            .borrow_mut()
-            .waiting_for_room
-            .insert(self.runtime.task());
+    pub(crate) fn wake_on_room(&self) {
+        self.state.change(|state| {
+            state.waiting_for_room.insert(self.runtime.task());
+        });
     }
 
-    /// Returns the tasks that have called [`await_room`](Self::await_room), and forgets them.
+    /// Returns the tasks that have called [`wake_on_room`](Self::wake_on_room), and forgets them.
     pub(crate) fn take_waiting_tasks(&self) -> BTreeSet<TaskId> {
-        std::mem::take(&mut self.state.borrow_mut().waiting_for_room)
+        self.state
+            .change(|state| std::mem::take(&mut state.waiting_for_room))
     }
 
     pub(crate) fn subscribe(&self, link: LinkId, subject: &str, queue: &str, address: Address) {
@@ -288,22 +320,25 @@ impl Links {
     }
 
     fn add_subscriber(&self, task: TaskId, link: LinkId) {
-        let state = &mut *self.state.borrow_mut();
-        let own = state.subscribers.entry(task).or_default();
-        own.retain(|other| *other != link && state.links.contains_key(other));
-        own.push(link);
+        self.state.change(|state| {
+            let own = state.subscribers.entry(task).or_default();
+            own.retain(|other| *other != link && state.links.contains_key(other));
+            own.push(link);
+        });
     }
 
     /// Returns whether a task has ever subscribed on an open link. Returns `None` if it has no
     /// subscriptions at all.
     #[inline]
     pub(crate) fn has_subscribed(&self, task: TaskId, link: LinkId) -> Option<bool> {
-        Some(self.state.borrow().subscribers.get(&task)?.contains(&link))
+        Some(self.state.get().subscribers.get(&task)?.contains(&link))
     }
 
     /// Forgets the subscriptions of a task that has ended.
     pub(crate) fn forget_subscriber(&self, task: TaskId) {
-        self.state.borrow_mut().subscribers.remove(&task);
+        self.state.change(|state| {
+            state.subscribers.remove(&task);
+        });
     }
 
     pub(crate) fn unsubscribe(&self, link: LinkId, address: Address) {
@@ -312,28 +347,27 @@ impl Links {
 
     pub(crate) fn ping(&self, link: LinkId) -> Ping {
         self.send(link, b"PING\r\n".into());
-        let mut state = self.state.borrow_mut();
+        let count = |link: &mut Link| {
+            link.pings += 1;
+            link.pings
+        };
         Ping(
             link,
-            state.links.get_mut(&link).map_or(0, |link| {
-                link.pings += 1;
-                link.pings
-            }),
+            self.state
+                .change(|state| state.links.get_mut(&link).map_or(0, count)),
         )
     }
 
     pub(crate) fn note_pong(&self, link: LinkId) {
-        self.state
-            .borrow_mut()
-            .links
-            .entry(link)
-            .and_modify(|link| link.pongs += 1);
+        self.state.change(|state| {
+            state.links.entry(link).and_modify(|link| link.pongs += 1);
+        });
     }
 
     /// Returns whether the PONG has arrived, or never will.
     pub(crate) fn is_confirmed(&self, Ping(link, number): Ping) -> bool {
         self.state
-            .borrow()
+            .get()
             .links
             .get(&link)
             .is_none_or(|link| link.pongs >= number)
@@ -342,7 +376,7 @@ impl Links {
     /// Returns whether every PING has its PONG.
     pub(crate) fn are_all_confirmed(&self) -> bool {
         self.state
-            .borrow()
+            .get()
             .links
             .values()
             .all(|link| link.pongs >= link.pings)
@@ -355,15 +389,15 @@ impl Links {
         } else {
             self.charge(link, bytes.len());
             self.state
-                .borrow_mut()
-                .waiting_for_pongs
-                .push((pings, link, bytes));
+                .change(|state| state.waiting_for_pongs.push((pings, link, bytes)));
         }
     }
 
     /// Sends what no longer waits for a PONG.
     pub(crate) fn send_confirmed(&self) {
-        let waiting = std::mem::take(&mut self.state.borrow_mut().waiting_for_pongs);
+        let waiting = self
+            .state
+            .change(|state| std::mem::take(&mut state.waiting_for_pongs));
         for (pings, link, bytes) in waiting {
             self.refund(link, bytes.len());
             self.send_after(pings, link, bytes);
@@ -384,10 +418,11 @@ impl Links {
             return Rc::new(Cell::new(Some((false, self.interest_version()))));
         }
         let (id, answer) = (self.runtime.next_id(), PendingAnswer::default());
-        self.state
-            .borrow_mut()
-            .questions
-            .insert(id, (self.runtime.task(), answer.clone()));
+        self.state.change(|state| {
+            state
+                .questions
+                .insert(id, (self.runtime.task(), answer.clone()));
+        });
         self.command(LinkCommand::Ask(Question {
             id,
             link,
@@ -399,7 +434,7 @@ impl Links {
 
     /// Stores the answer to a question, and returns the task to wake.
     pub(crate) fn note_answer(&self, id: u64, has_receivers: bool) -> Option<TaskId> {
-        let (task, answer) = self.state.borrow_mut().questions.remove(&id)?;
+        let (task, answer) = self.state.change(|state| state.questions.remove(&id))?;
         answer.set(Some((has_receivers, self.interest_version())));
         Some(task)
     }

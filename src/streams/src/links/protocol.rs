@@ -253,23 +253,6 @@ impl<'a> Headers<'a> {
     }
 }
 
-/// Returns the first `N` numbers of the reply subject of a delivery: deliveries, stream sequence,
-/// consumer sequence, time and pending messages.
-#[inline]
-pub(crate) fn delivery_numbers<const N: usize>(reply: &[u8]) -> Option<[u64; N]> {
-    let (mut tokens, mut numbers) = (
-        reply
-            .strip_prefix(b"$JS.ACK.")?
-            .split(|byte| *byte == b'.')
-            .skip(2),
-        [0; N],
-    );
-    for place in &mut numbers {
-        *place = number(tokens.next()?)?;
-    }
-    Some(numbers)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,15 +3,22 @@
 //! A *task* is the work of one stream. It is a future that [`Streams`](crate::Streams) polls, so
 //! that it can wait for the disk in the middle of an operation while other streams go on.
 
-use std::any::Any;
-use std::cell::{Cell, RefCell};
+mod panics;
+mod schedule;
+mod share;
+
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::marker::PhantomData;
+use std::panic::resume_unwind;
 use std::rc::Rc;
 use std::task::Poll;
 
-use crate::interface::{Disk, DiskJob, DiskResult, Mutant, Nanos, Setup};
+pub(crate) use self::panics::{Guarded, Panic, catch_panic};
+pub(crate) use self::schedule::{Place, Schedule};
+pub(crate) use self::share::Share;
+use crate::interface::{Disk, DiskJob, DiskResult, JobValue, Mutant, Nanos, Setup};
 
 /// Time of an event that is not planned.
 pub(crate) const NEVER: Nanos = Nanos::MAX;
@@ -44,7 +51,16 @@ impl std::hash::BuildHasher for FixedHasher {
 }
 
 /// Place for the result of a disk job.
-type Outcome = Rc<Cell<Option<Box<dyn Any + Send>>>>;
+type Outcome = Rc<Cell<Option<JobValue>>>;
+
+/// The disk jobs that have not ended.
+#[derive(Default)]
+struct Jobs {
+    /// Jobs that the caller of the streams has not got yet.
+    new: Vec<DiskJob>,
+    /// All jobs by their ids, with the tasks that have started them.
+    running: BTreeMap<u64, (TaskId, Outcome)>,
+}
 
 /// Services that all tasks share.
 pub(crate) struct Runtime {
@@ -53,8 +69,7 @@ pub(crate) struct Runtime {
     task: Cell<TaskId>,
     work: Cell<usize>,
     counter: Cell<u64>,
-    new_jobs: RefCell<Vec<DiskJob>>,
-    running_jobs: RefCell<BTreeMap<u64, (TaskId, Outcome)>>,
+    jobs: Guarded<Jobs>,
 }
 
 /// Disk job that has been started. Its end wakes the task that has started it.
@@ -65,9 +80,19 @@ pub(crate) struct Job<T> {
 
 impl<T: 'static> Job<T> {
     /// Returns the result if the job has ended.
+    ///
+    /// # Panics
+    /// If the job has panicked. The panic thereby belongs to the task that has started the job.
     pub(crate) fn take(&self) -> Option<T> {
-        let value = self.outcome.take()?.downcast();
-        Some(*value.expect("a job returns the type that it was started with"))
+        let value = self
+            .outcome
+            .take()?
+            .unwrap_or_else(|panic| resume_unwind(panic));
+        Some(
+            *value
+                .downcast()
+                .expect("a job returns the type that it was started with"),
+        )
     }
 
     /// Waits for the result.
@@ -90,8 +115,7 @@ impl Runtime {
             task: Cell::new(0),
             work: Cell::new(0),
             counter: Cell::new(0),
-            new_jobs: RefCell::default(),
-            running_jobs: RefCell::default(),
+            jobs: Guarded::default(),
         }
     }
 
@@ -120,10 +144,16 @@ impl Runtime {
         self.work.get() >= WORK_PER_POLL
     }
 
+    /// Charges work in units of about 10 ns. The next [`pace`](Self::pace) acts on it.
+    #[inline]
+    pub(crate) fn charge(&self, work: usize) {
+        self.work.set(self.work.get() + work);
+    }
+
     /// Charges work in units of about 10 ns, and lets other tasks run if the budget is spent.
     #[inline]
     pub(crate) fn pace(&self, work: usize) -> impl Future<Output = ()> {
-        self.work.set(self.work.get() + work);
+        self.charge(work);
         until(|| (!self.is_budget_spent()).then_some(()))
     }
 
@@ -171,13 +201,14 @@ impl Runtime {
         &self,
         work: impl FnOnce(&dyn Disk) -> T + Send + 'static,
     ) -> Job<T> {
-        let (id, outcome) = (self.next_id(), Outcome::default());
-        self.running_jobs
-            .borrow_mut()
-            .insert(id, (self.task(), outcome.clone()));
-        self.new_jobs.borrow_mut().push(DiskJob {
-            id,
-            work: Box::new(|disk| Box::new(work(disk))),
+        let id = self.next_id();
+        let outcome = Outcome::default();
+        self.jobs.change(|jobs| {
+            jobs.running.insert(id, (self.task(), outcome.clone()));
+            jobs.new.push(DiskJob {
+                id,
+                work: Box::new(|disk| Box::new(work(disk))),
+            });
         });
         Job {
             outcome,
@@ -187,48 +218,39 @@ impl Runtime {
 
     /// Moves the jobs that have been started to `jobs`.
     pub(crate) fn take_jobs(&self, jobs: &mut Vec<DiskJob>) {
-        jobs.append(&mut self.new_jobs.borrow_mut());
+        self.jobs.change(|own| jobs.append(&mut own.new));
+    }
+
+    /// Drops the jobs that the current task has started during this step.
+    pub(crate) fn cancel_new_jobs(&self) {
+        self.jobs.change(|Jobs { new, running }| {
+            for job in new
+                .extract_if(.., |job| running[&job.id].0 == self.task())
+                .collect::<Vec<_>>()
+            {
+                running.remove(&job.id);
+            }
+        });
+    }
+
+    /// Returns whether any job of the current task runs, even one whose result nobody awaits.
+    pub(crate) fn has_running_jobs(&self) -> bool {
+        self.jobs
+            .get()
+            .running
+            .values()
+            .any(|(task, _)| *task == self.task())
+    }
+
+    /// Returns whether no panic has interrupted a change of the list of jobs.
+    pub(crate) fn is_intact(&self) -> bool {
+        self.jobs.is_intact()
     }
 
     /// Stores the result of a job, and returns the task to wake.
     pub(crate) fn finish_job(&self, result: DiskResult) -> Option<TaskId> {
-        let (task, outcome) = self.running_jobs.borrow_mut().remove(&result.id)?;
+        let (task, outcome) = self.jobs.change(|jobs| jobs.running.remove(&result.id))?;
         outcome.set(Some(result.value));
         Some(task)
-    }
-}
-
-/// One owner's part of a total. The part leaves the total when it is dropped.
-pub(crate) struct Share {
-    total: Rc<Cell<u64>>,
-    own: u64,
-}
-
-impl Share {
-    pub(crate) fn new(total: &Rc<Cell<u64>>) -> Self {
-        Self {
-            total: total.clone(),
-            own: 0,
-        }
-    }
-
-    pub(crate) fn set(&mut self, own: u64) {
-        self.total.set(self.others().wrapping_add(own));
-        self.own = own;
-    }
-
-    pub(crate) fn own(&self) -> u64 {
-        self.own
-    }
-
-    /// Returns the sum of all other parts.
-    pub(crate) fn others(&self) -> u64 {
-        self.total.get().wrapping_sub(self.own)
-    }
-}
-
-impl Drop for Share {
-    fn drop(&mut self) {
-        self.set(0);
     }
 }

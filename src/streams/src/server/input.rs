@@ -3,7 +3,7 @@
 use gnatsd_core::proto::Malformed;
 
 use super::Streams;
-use crate::api::{Advisory, ApiError, SECOND};
+use crate::api::{Advisory, ApiError, SECOND, status};
 use crate::interface::{LinkEvent, LinkId, Nanos};
 use crate::links::protocol::{self, Message, Operation, Unread};
 use crate::links::{Address, Purpose};
@@ -217,7 +217,8 @@ impl Streams {
             Message {
                 subject: reply,
                 reply: b"",
-                headers: b"NATS/1.0 429 Too Many Requests\r\n\r\n",
+                headers: protocol::Headers::status(&mut Vec::new(), status::TOO_MANY_REQUESTS)
+                    .end(),
                 payload,
             }
             .publish(&mut out);

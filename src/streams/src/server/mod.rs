@@ -15,14 +15,14 @@ use self::deferred::Deferred;
 use self::input::Refusals;
 use self::start::Start;
 use self::tasks::Tasks;
-use crate::api::{MILLISECOND, SECOND};
-use crate::files;
+use crate::api::{MILLISECOND, SECOND, subjects};
+use crate::files::{self, RESERVE_BYTES};
 use crate::interface::{Input, LinkCommand, LinkId, Nanos, Options, Output, Phase, Setup};
 use crate::links::{Address, Purpose};
 use crate::runtime::{IdMap, Job, NEVER};
 use crate::services::Account;
 use crate::services::Services;
-use crate::stream::{Command, Item, Items, RESERVE_BYTES};
+use crate::stream::{Command, Item};
 
 /// Shortest time between two checks of all consumers for their subscribers.
 const INTEREST_PERIOD: Nanos = 5 * MILLISECOND;
@@ -144,6 +144,14 @@ impl Streams {
         .filter(|time| *time != NEVER);
     }
 
+    /// Panics unless the invariants hold for each stream that is not in the middle of a turn.
+    #[cfg(any(test, feature = "simulated"))]
+    pub fn check_invariants(&self) {
+        self.tasks
+            .streams()
+            .for_each(|stream| stream.check_invariants());
+    }
+
     fn handle(&mut self, input: Input) {
         match input {
             Input::Links {
@@ -180,7 +188,7 @@ impl Streams {
         for (stream, mailbox) in self.tasks.run(self.services.runtime()) {
             self.services.links().forget_subscriber(stream.task());
             // A request behind the deletion of a stream may create it again.
-            for item in mailbox.take(Items::default()).drain() {
+            for item in mailbox.take().drain() {
                 if let Item::Command(command) = item
                     && let Command::Api(caller, request) = *command
                 {
@@ -201,7 +209,7 @@ impl Streams {
             let link = links.open(&self.services.options().system_account, false);
             links.subscribe(
                 link,
-                "$JS.API.>",
+                subjects::ALL_OF_API,
                 "",
                 Address {
                     purpose: Purpose::Api,

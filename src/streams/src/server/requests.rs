@@ -20,8 +20,6 @@ use crate::runtime::TaskId;
 use crate::services::{Account, Caller, Listed};
 use crate::stream::{Command, Stream};
 
-const API_PREFIX: &[u8] = b"$JS.API.";
-
 /// Length up to which the body of a request or an answer does not count as work.
 const SMALL_BODY_BYTES: usize = 4096;
 
@@ -58,7 +56,7 @@ impl Streams {
         let account = self
             .accounts
             .find_or_add(&svc.unwrap_or(acc), &self.services);
-        let call = message.subject.strip_prefix(API_PREFIX).unwrap_or_default();
+        let call = api::subjects::api_call(message.subject).unwrap_or_default();
         // An import of the API under a prefix also brings the puts to `<prefix>.$KV.…` here.
         if !call.first().is_some_and(u8::is_ascii_uppercase) {
             return;
@@ -77,7 +75,7 @@ impl Streams {
         } else if let Some((mut caller, _)) = self.deferred.push(account.name(), request) {
             self.refusals.add();
             caller.kind = Request::parse(call, b"", false).0;
-            account.answer(&caller, Err(ApiError::TOO_MANY_REQUESTS), Vec::new());
+            caller.answer(&account, Err(ApiError::TOO_MANY_REQUESTS), Vec::new());
         }
     }
 
@@ -96,7 +94,7 @@ impl Streams {
     }
 
     fn parse_request(&mut self, account: &Rc<Account>, (mut caller, level): Unparsed) {
-        let call = &caller.subject[API_PREFIX.len()..];
+        let call = api::subjects::api_call(&caller.subject).unwrap_or_default();
         let (kind, request) = Request::parse(call, &caller.body, self.services.options().is_strict);
         caller.kind = kind;
         let work = request
@@ -121,7 +119,7 @@ impl Streams {
             Ok(request) => return self.dispatch(account, caller, request),
             Err(error) => error,
         };
-        account.answer(&caller, Err(error), Vec::new());
+        caller.answer(&account, Err(error), Vec::new());
     }
 
     pub(super) fn dispatch(&mut self, account: &Rc<Account>, caller: Caller, mut request: Request) {
@@ -159,7 +157,7 @@ impl Streams {
             }
             Err(error) => Err(error),
         };
-        account.answer(&caller, answer, Vec::new());
+        caller.answer(&account, answer, Vec::new());
     }
 
     fn handler(&mut self, account: &Account, request: &mut Request) -> Result<Handler, ApiError> {
@@ -230,7 +228,7 @@ impl Streams {
             config,
         };
         self.tasks.spawn(task, |mailbox| {
-            let mut stream = Stream::new(task, mailbox, account.clone(), definition, None);
+            let mut stream = Stream::new(mailbox, account.clone(), definition, None);
             prepare(&mut stream);
             Box::pin(async move {
                 stream.turn().await;
@@ -252,7 +250,7 @@ impl Streams {
             },
         );
         self.tasks.spawn(task, |mailbox| {
-            let mut stream = Stream::new(task, mailbox, account.clone(), definition, directory);
+            let mut stream = Stream::new(mailbox, account.clone(), definition, directory);
             Box::pin(async move {
                 stream.create(caller).await;
                 stream.turn().await;

@@ -2,18 +2,19 @@
 
 use std::cell::Cell;
 use std::io;
+use std::pin::pin;
 use std::rc::Rc;
 
 use gnatsd_core::quote::Printable;
 
 use super::Streams;
 use crate::api::{SECOND, StreamConfig};
-use crate::files::{self, Directory, StreamDefinition, Trust};
+use crate::files::{self, Directory, RESERVE_BYTES, StreamDefinition, Trust};
 use crate::go_format::{self, GoStream};
 use crate::interface::{Disk, Nanos, Phase, Usage};
-use crate::runtime::Job;
+use crate::runtime::{Job, catch_panic};
 use crate::services::Services;
-use crate::stream::{Command, RESERVE_BYTES, Stream};
+use crate::stream::{Command, Stream};
 
 /// Most streams that are loaded at the same time. It bounds the memory for their listings.
 const LOADING_MAX: usize = 32;
@@ -154,10 +155,12 @@ impl Streams {
             self.services.runtime().next_id(),
         );
         let load = async move |mailbox| {
+            let opened = directory.clone();
             let job = services
                 .runtime()
-                .spawn(move |disk| (files::open(disk, &directory, Trust::AfterSync), directory));
-            let (found, directory) = job.wait().await;
+                .spawn(move |disk| files::open(disk, &opened, Trust::AfterSync));
+            let found = catch_panic(pin!(job.wait())).await;
+            let found = found.unwrap_or_else(|panic| Err(io::Error::other(panic.to_string())));
             let definition = found
                 .as_ref()
                 .map(|found| found.definition.clone())
@@ -180,8 +183,8 @@ impl Streams {
                 );
                 return None;
             }
-            let mut stream = Stream::new(task, mailbox, account, definition, Some(directory));
-            stream.recover(found, Trust::AfterSync).await;
+            let mut stream = Stream::new(mailbox, account, definition, Some(directory.clone()));
+            stream.load(directory, found).await;
             stream.turn().await;
             Some(stream)
         };

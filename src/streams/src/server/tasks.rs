@@ -1,12 +1,12 @@
 //! The tasks of all streams: which one runs next, and how much input waits for each.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use crate::interface::{LinkId, Nanos};
-use crate::runtime::{IdMap, NEVER, Runtime, TaskId};
+use crate::runtime::{IdMap, Place, Runtime, Schedule, TaskId};
 use crate::stream::{Command, Mailbox, Stream};
 
 /// Backlog of a stream from which the link for its messages is paused.
@@ -26,8 +26,7 @@ struct Task {
     /// The stream between its turns.
     stream: Option<Box<Stream>>,
     turn: Option<Turn>,
-    is_ready: bool,
-    timer: Nanos,
+    place: Place,
     /// The backlog at the last poll.
     backlog: usize,
     /// The link that brings the stream's messages, if it can be paused.
@@ -40,8 +39,7 @@ struct Task {
 #[derive(Default)]
 pub(super) struct Tasks {
     tasks: IdMap<TaskId, Task>,
-    ready: VecDeque<TaskId>,
-    timers: BTreeSet<(Nanos, TaskId)>,
+    schedule: Schedule<TaskId>,
     backlog: usize,
     /// Tasks whose backlog is not small.
     loaded: BTreeSet<TaskId>,
@@ -54,7 +52,7 @@ pub(super) struct Tasks {
 impl Tasks {
     /// Adds a task with its first work.
     pub(super) fn spawn(&mut self, id: TaskId, start: impl FnOnce(Rc<Mailbox>) -> Turn) {
-        let mailbox = Rc::<Mailbox>::default();
+        let mailbox = Rc::new(Mailbox::new(id));
         let turn = Some(start(mailbox.clone()));
         self.tasks.insert(
             id,
@@ -62,8 +60,7 @@ impl Tasks {
                 mailbox,
                 stream: None,
                 turn,
-                is_ready: false,
-                timer: NEVER,
+                place: Place::default(),
                 backlog: 0,
                 link: None,
                 checks: self.checks,
@@ -100,9 +97,7 @@ impl Tasks {
     #[inline]
     fn woken(&mut self, id: TaskId) -> Option<&mut Task> {
         let task = self.tasks.get_mut(&id)?;
-        if !std::mem::replace(&mut task.is_ready, true) {
-            self.ready.push_back(id);
-        }
+        self.schedule.wake(id, &mut task.place);
         Some(task)
     }
 
@@ -182,27 +177,31 @@ impl Tasks {
     }
 
     pub(super) fn next_timer(&self) -> Nanos {
-        if self.ready.is_empty() {
-            self.timers.first().map_or(NEVER, |(time, _)| *time)
-        } else {
-            0
-        }
+        self.schedule.next_timer()
+    }
+
+    /// Returns the streams that are between two turns.
+    #[cfg(any(test, feature = "simulated"))]
+    pub(super) fn streams(&self) -> impl Iterator<Item = &Stream> {
+        self.tasks
+            .values()
+            .filter_map(|task| task.stream.as_deref())
     }
 
     /// Polls each task that has work once. Returns the streams that have ended, with their input.
     pub(super) fn run(&mut self, runtime: &Runtime) -> Vec<(Box<Stream>, Rc<Mailbox>)> {
-        while self
-            .timers
-            .first()
-            .is_some_and(|(time, _)| *time <= runtime.now())
-            && let Some((_, id)) = self.timers.pop_first()
-        {
-            if let Some(task) = self.woken(id) {
-                task.timer = NEVER;
+        while let Some(id) = self.schedule.pop_due(runtime.now()) {
+            if let Some(task) = self.tasks.get_mut(&id) {
+                self.schedule.fire(id, &mut task.place);
             }
         }
-        let ended = (0..self.ready.len())
-            .filter_map(|_| self.ready.pop_front().and_then(|id| self.poll(id, runtime)))
+        let count = self.schedule.ready().len();
+        let ended = (0..count)
+            .filter_map(|_| {
+                self.schedule
+                    .pop_ready()
+                    .and_then(|id| self.poll(id, runtime))
+            })
             .collect();
         runtime.enter(0);
         ended
@@ -210,7 +209,7 @@ impl Tasks {
 
     fn poll(&mut self, id: TaskId, runtime: &Runtime) -> Option<(Box<Stream>, Rc<Mailbox>)> {
         let task = self.tasks.get_mut(&id)?;
-        task.is_ready = false;
+        task.place.leave_queue();
         runtime.enter(id);
         // A turn that has waited may have missed a reason to wake, so another one follows it.
         let was_waiting = task.turn.is_some();
@@ -236,12 +235,8 @@ impl Tasks {
             Poll::Pending => runtime.is_budget_spent(),
             Poll::Ready(Some(stream)) if !is_over => {
                 set(&mut self.watching, id, stream.receiver_count() > 0);
-                let timer = stream.next_timer();
-                if timer < task.timer {
-                    self.timers
-                        .remove(&(std::mem::replace(&mut task.timer, timer), id));
-                    self.timers.insert((timer, id));
-                }
+                self.schedule
+                    .wake_at(id, &mut task.place, stream.next_timer());
                 (task.stream, task.turn) = (Some(stream), None);
                 // A stream that was not watching yet has missed the checks during its turn.
                 if task.checks != self.checks && self.watching.contains(&id) {
@@ -250,7 +245,7 @@ impl Tasks {
                 was_waiting
             }
             Poll::Ready(stream) => {
-                self.timers.remove(&(task.timer, id));
+                self.schedule.remove(id, &task.place);
                 return stream.zip(self.tasks.remove(&id).map(|task| task.mailbox));
             }
         };

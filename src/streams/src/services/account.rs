@@ -4,15 +4,13 @@ use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::{Services, Totals};
 use crate::api::{
-    self, Advisory, ApiError, SourceInfo, Storage, StreamConfig, StreamInfo, StreamRequest,
-    StreamState, Time,
+    ApiError, SourceInfo, Storage, StreamConfig, StreamInfo, StreamRequest, StreamState, Time,
 };
 use crate::interface::{AccountLimits, LinkId, Nanos, Usage};
-use crate::links::Ping;
-use crate::links::protocol;
-use crate::runtime::{Share, TaskId};
+
+use super::{Scopes, Services, Totals};
+use crate::runtime::{Guarded, Runtime, Share, TaskId};
 use crate::subjects::Prefixes;
 
 /// The two links of an account.
@@ -56,37 +54,23 @@ pub(crate) struct Listed {
     pub(crate) config: Rc<StreamConfig>,
     pub(crate) summary: Rc<RefCell<Summary>>,
     /// The stream's `max_bytes`, in the totals of the server and of the account.
-    reserved: [Share; 2],
+    reserved: Scopes<Share>,
 }
 
-/// A request of the API that waits for its answer.
+/// The streams of an account.
 #[derive(Default)]
-pub(crate) struct Caller {
-    /// The kind of the response, such as `stream_info`.
-    pub(crate) kind: &'static str,
-    pub(crate) reply: Vec<u8>,
-    pub(crate) subject: Vec<u8>,
-    /// The value of the header `Nats-Request-Info`.
-    pub(crate) client: Vec<u8>,
-    pub(crate) body: Vec<u8>,
-    /// The purge of an account that this deletion is part of, with the account that has asked.
-    pub(crate) purge: Option<Rc<(Rc<Account>, Caller)>>,
+struct Catalogue {
+    streams: BTreeMap<String, Listed>,
+    prefixes: Prefixes,
 }
 
-impl Caller {
-    /// Returns about how many bytes the request takes while it waits.
-    pub(crate) fn weight(&self) -> usize {
-        1024 + self.reply.len() + self.subject.len() + self.client.len() + 2 * self.body.len()
-    }
-
-    /// Returns the successful answer with a body.
-    pub(crate) fn success(&self, body: &impl serde::Serialize) -> Answer {
-        Ok(api::response(self.kind, body))
+impl Catalogue {
+    fn remove(&mut self, name: &str) {
+        if let Some(old) = self.streams.remove(name) {
+            self.prefixes.remove(name, &old.config.subjects);
+        }
     }
 }
-
-/// The JSON of a successful request, or the error.
-pub(crate) type Answer = Result<Vec<u8>, ApiError>;
 
 /// An account that has streams or has sent a request.
 pub(crate) struct Account {
@@ -95,8 +79,7 @@ pub(crate) struct Account {
     /// `None` if the account does not have JetStream.
     limits: Cell<Option<AccountLimits>>,
     links: Cell<Option<AccountLinks>>,
-    streams: RefCell<BTreeMap<String, Listed>>,
-    prefixes: RefCell<Prefixes>,
+    catalogue: Guarded<Catalogue>,
     totals: [Totals; 2],
     api_requests: Cell<u64>,
     api_errors: Cell<u64>,
@@ -109,8 +92,7 @@ impl Account {
             services,
             limits: Cell::new(None),
             links: Cell::new(None),
-            streams: RefCell::default(),
-            prefixes: RefCell::default(),
+            catalogue: Guarded::default(),
             totals: Default::default(),
             api_requests: Cell::new(0),
             api_errors: Cell::new(0),
@@ -145,8 +127,22 @@ impl Account {
         &self.name
     }
 
-    pub(crate) fn services(&self) -> &Services {
+    #[inline]
+    pub(crate) fn services(&self) -> &Rc<Services> {
         &self.services
+    }
+
+    #[inline]
+    pub(crate) fn runtime(&self) -> &Rc<Runtime> {
+        self.services.runtime()
+    }
+
+    /// Returns whether no panic has interrupted a change of what the streams of this account share
+    /// with each other or with the server.
+    pub(crate) fn is_intact(&self) -> bool {
+        self.catalogue.is_intact()
+            && self.services.links().is_intact()
+            && self.runtime().is_intact()
     }
 
     pub(crate) fn is_enabled(&self) -> bool {
@@ -170,17 +166,31 @@ impl Account {
         self.links.get()
     }
 
-    /// Returns the catalogue. The borrow must end before a task waits.
-    pub(crate) fn streams(&self) -> Ref<'_, BTreeMap<String, Listed>> {
-        self.streams.borrow()
+    /// Returns the control link. Without JetStream in the account, it is one that does not exist.
+    #[inline]
+    pub(crate) fn control(&self) -> LinkId {
+        self.links().map_or(LinkId(0), |links| links.control)
     }
 
-    /// Returns the totals of the server and of the account.
-    pub(crate) fn totals(&self, storage: Storage) -> [&Totals; 2] {
-        [
-            self.services.totals(storage),
-            &self.totals[storage as usize],
-        ]
+    /// Returns the catalogue. The borrow must end before a task waits.
+    pub(crate) fn streams(&self) -> Ref<'_, BTreeMap<String, Listed>> {
+        Ref::map(self.catalogue.get(), |it| &it.streams)
+    }
+
+    fn totals(&self, storage: Storage) -> Scopes<&Totals> {
+        Scopes {
+            server: self.services.totals(storage),
+            account: &self.totals[storage as usize],
+        }
+    }
+
+    /// Returns empty parts of the bytes that the server and the account use.
+    pub(crate) fn used_shares(&self, storage: Storage) -> Scopes<Share> {
+        let totals = self.totals(storage);
+        Scopes {
+            server: Share::new(&totals.server.used),
+            account: Share::new(&totals.account.used),
+        }
     }
 
     /// Adds a stream to the catalogue or updates it, and reserves its `max_bytes`.
@@ -190,33 +200,27 @@ impl Account {
         config: Rc<StreamConfig>,
         summary: Rc<RefCell<Summary>>,
     ) {
-        let mut reserved = self
-            .totals(config.storage)
-            .map(|totals| Share::new(&totals.reserved));
-        reserved
-            .iter_mut()
-            .for_each(|share| share.set(config.max_bytes.max(0) as u64));
-        self.unlist(&config.name);
-        self.prefixes
-            .borrow_mut()
-            .add(&config.name, &config.subjects);
-        self.streams.borrow_mut().insert(
-            config.name.clone(),
-            Listed {
-                task,
-                config,
-                summary,
-                reserved,
-            },
-        );
+        let totals = self.totals(config.storage);
+        let mut reserved = Scopes {
+            server: Share::new(&totals.server.reserved),
+            account: Share::new(&totals.account.reserved),
+        };
+        reserved.set(config.max_bytes.max(0) as u64);
+        let listed = Listed {
+            task,
+            config: config.clone(),
+            summary,
+            reserved,
+        };
+        self.catalogue.change(|catalogue| {
+            catalogue.remove(&config.name);
+            catalogue.prefixes.add(&config.name, &config.subjects);
+            catalogue.streams.insert(config.name.clone(), listed);
+        });
     }
 
     pub(crate) fn unlist(&self, name: &str) {
-        if let Some(old) = self.streams.borrow_mut().remove(name) {
-            self.prefixes
-                .borrow_mut()
-                .remove(name, &old.config.subjects);
-        }
+        self.catalogue.change(|catalogue| catalogue.remove(name));
     }
 
     /// Applies the defaults to the configuration of a request, and checks it by itself.
@@ -236,7 +240,7 @@ impl Account {
         let streams = self.streams();
         let before = streams
             .get(&config.name)
-            .map(|listed| listed.reserved[0].own());
+            .map(|listed| listed.reserved.server.own());
         if before.is_none()
             && self
                 .limits()
@@ -248,22 +252,18 @@ impl Account {
         // A new stream without `max_bytes` needs at least one byte.
         let more = (config.max_bytes.max(before.is_none().into()) as u64)
             .saturating_sub(before.unwrap_or(0));
-        let limits = [
-            self.services.limit(config.storage),
-            self.limit(config.storage),
-        ];
-        if self
-            .totals(config.storage)
-            .iter()
-            .zip(limits)
-            .any(|(totals, limit)| more > limit.saturating_sub(totals.reserved.get()))
+        let totals = self.totals(config.storage);
+        let exceeds =
+            |limit: u64, totals: &Totals| more > limit.saturating_sub(totals.reserved.get());
+        if exceeds(self.services.limit(config.storage), totals.server)
+            || exceeds(self.limit(config.storage), totals.account)
         {
             return Err(match config.storage {
                 Storage::File => ApiError::STORAGE_EXCEEDED,
                 Storage::Memory => ApiError::MEMORY_EXCEEDED,
             });
         }
-        let prefixes = self.prefixes.borrow();
+        let prefixes = &self.catalogue.get().prefixes;
         let names = prefixes.candidates(&config.subjects).into_iter();
         config.check_overlap(names.map(|name| &*streams[name].config))
     }
@@ -286,50 +286,10 @@ impl Account {
         }
     }
 
-    /// Answers a request as soon as `pings` are confirmed, and publishes its audit.
-    pub(crate) fn answer(&self, caller: &Caller, answer: Answer, pings: Vec<Ping>) {
-        if let Some(purge) = &caller.purge {
-            // The requester takes the first answer: an error, or the success of the last deletion.
-            if answer.is_err() || Rc::strong_count(purge) == 1 {
-                let (account, caller) = &**purge;
-                account.answer(
-                    caller,
-                    answer.and(caller.success(&serde_json::json!({ "initiated": true }))),
-                    pings,
-                );
-            }
-            return;
-        }
-        // As in nats-server, reading a message is neither counted nor audited.
-        let is_audited = caller.kind != "stream_msg_get" || answer.is_err();
-        self.api_requests
-            .set(self.api_requests.get() + u64::from(is_audited));
+    /// Counts an answered request of the API.
+    pub(super) fn count_request(&self, has_failed: bool) {
+        self.api_requests.update(|count| count + 1);
         self.api_errors
-            .set(self.api_errors.get() + u64::from(answer.is_err()));
-        let response = answer.unwrap_or_else(|error| api::error_response(caller.kind, &error));
-        let mut out = Vec::new();
-        protocol::publish(&mut out, &caller.reply, &response);
-        self.services
-            .links()
-            .send_after(pings, self.services.api_link(), out);
-        if let Some(links) = self.links().filter(|_| is_audited) {
-            let server = self.services.runtime().server_name();
-            let Caller {
-                client,
-                subject,
-                body: request,
-                ..
-            } = caller;
-            self.services.advise(
-                links.control,
-                Advisory::Api {
-                    server,
-                    client,
-                    subject,
-                    request,
-                    response: &response,
-                },
-            );
-        }
+            .update(|count| count + u64::from(has_failed));
     }
 }

@@ -1,11 +1,17 @@
 //! What all accounts and streams of a server share.
 
 mod account;
+mod caller;
+mod name;
+#[cfg(test)]
+pub(crate) mod test_support;
 
 use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
 
-pub(crate) use self::account::{Account, Answer, Caller, Listed, Summary};
+pub(crate) use self::account::{Account, Listed, Summary};
+pub(crate) use self::caller::{Answer, Caller};
+pub(crate) use self::name::StreamName;
 use crate::api::{Advisory, Storage};
 use crate::interface::{LinkId, Options, Setup};
 use crate::links::Links;
@@ -19,6 +25,20 @@ pub(crate) struct Totals {
     pub(crate) reserved: Rc<Cell<u64>>,
 }
 
+/// One value for the server, and one for an account.
+pub(crate) struct Scopes<T> {
+    pub(crate) server: T,
+    pub(crate) account: T,
+}
+
+impl Scopes<Share> {
+    /// Sets the own part of both totals.
+    pub(crate) fn set(&mut self, own: u64) {
+        self.server.set(own);
+        self.account.set(own);
+    }
+}
+
 /// Services, options and totals of the server.
 pub(crate) struct Services {
     runtime: Rc<Runtime>,
@@ -29,6 +49,7 @@ pub(crate) struct Services {
     totals: [Totals; 2],
     cached_entries: Rc<Cell<u64>>,
     copied_bytes: Rc<Cell<u64>>,
+    window_bytes: Rc<Cell<u64>>,
     unpacking: Rc<Cell<u64>>,
     is_disk_full: Cell<bool>,
     lost_messages: Cell<u64>,
@@ -45,6 +66,7 @@ impl Services {
             totals: Default::default(),
             cached_entries: Rc::default(),
             copied_bytes: Rc::default(),
+            window_bytes: Rc::default(),
             unpacking: Rc::default(),
             is_disk_full: Cell::new(false),
             lost_messages: Cell::new(0),
@@ -97,6 +119,11 @@ impl Services {
     /// Returns a new store's part of the bytes in copies of segments.
     pub(crate) fn copy_share(&self) -> Share {
         Share::new(&self.copied_bytes)
+    }
+
+    /// Returns an empty part of the bytes that all consumers have read ahead.
+    pub(crate) fn window_share(&self) -> Share {
+        Share::new(&self.window_bytes)
     }
 
     /// Returns a part of the number of archives that are being unpacked.

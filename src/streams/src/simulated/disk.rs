@@ -46,6 +46,8 @@ struct State {
     is_killed: bool,
     capacity: Option<u64>,
     cache_miss_percent: u64,
+    /// A part of the paths whose reads and writes panic.
+    panicking: Option<String>,
     counts: Counts,
     failed_syncs: Vec<String>,
     is_traced: bool,
@@ -179,6 +181,20 @@ impl SimulatedDisk {
         self.state().cache_miss_percent = percent;
     }
 
+    /// Lets each read and write panic whose path contains `part`, like a fault in the program.
+    pub fn set_panicking(&self, part: Option<&str>) {
+        self.state().panicking = part.map(str::to_owned);
+    }
+
+    fn panic_if_planted(&self, path: &str) {
+        let is_planted = self
+            .state()
+            .panicking
+            .as_ref()
+            .is_some_and(|it| path.contains(it));
+        assert!(!is_planted, "planted panic");
+    }
+
     /// Returns the size of all files, each in whole sectors.
     pub fn used_bytes(&self) -> u64 {
         self.state().used_bytes()
@@ -274,6 +290,7 @@ impl Disk for SimulatedDisk {
     }
 
     fn read(&self, path: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        self.panic_if_planted(path);
         let (mut state, len) = (self.state(), buffer.len());
         state.begin(Fault::Read, format_args!("read {path} {offset}+{len}"))?;
         let len = state.tree.file(path)?.read(offset, buffer);
@@ -282,6 +299,7 @@ impl Disk for SimulatedDisk {
     }
 
     fn read_if_cached(&self, path: &str, offset: u64, buffer: &mut [u8]) -> usize {
+        self.panic_if_planted(path);
         let state = &mut *self.state();
         let mut len = buffer.len();
         if state.random.chance(state.cache_miss_percent) {
@@ -294,6 +312,7 @@ impl Disk for SimulatedDisk {
     }
 
     fn write(&self, path: &str, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.panic_if_planted(path);
         let (mut state, offset, len) = (self.state(), offset as usize, data.len());
         let was_killed = state.is_killed;
         let mut result = state.begin(Fault::Write, format_args!("write {path} {offset}+{len}"));

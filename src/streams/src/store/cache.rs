@@ -4,7 +4,7 @@ use std::io;
 
 use super::{Fault, Store};
 use crate::files::{self, Trust};
-use crate::format::Entry;
+use crate::format::{Entry, SegmentIndex};
 
 /// Number of entries in the cache of all stores, which is 64 MiB.
 const CACHED_ENTRIES_MAX: usize = (64 << 20) / size_of::<Entry>();
@@ -30,7 +30,16 @@ impl Store {
         let job = self
             .runtime
             .spawn(move |disk| files::list_segment(disk, &directory, name, Trust::AsTheyAre));
-        let mut listing = job.wait().await.map_err(Fault::Disk)?.listing;
+        let found = job.wait().await.map_err(Fault::Disk)?;
+        self.set_entries(place, found.listing)
+    }
+
+    /// Gives a segment the entries that it had evicted.
+    pub(super) fn set_entries(
+        &mut self,
+        place: usize,
+        mut listing: SegmentIndex,
+    ) -> Result<(), Fault> {
         let segment = &mut self.segments[place];
         let (live, mut entries) = (segment.live_runs(), std::mem::take(&mut listing.entries));
         let (mut is_live, mut ids) = (live.tester(), vec![None; listing.subject_count()]);

@@ -87,13 +87,12 @@ impl Store {
         segment.is_doubtful || self.losses.sequences.overlaps(segment.name.first..end)
     }
 
-    /// Adds the losses to a snapshot, or to another batch if they have changed.
-    pub(super) fn write_losses(&mut self, batch: &mut Batch, is_snapshot: bool) {
+    /// Adds the losses to a batch of the journal if they have changed since the last call.
+    pub(super) fn take_losses(&mut self, batch: &mut Batch) {
         if self.losses.sequences.is_empty() {
             self.losses.purges.clear();
         }
-        let has_changed = std::mem::take(&mut self.has_new_losses);
-        if has_changed || (is_snapshot && !self.losses.sequences.is_empty()) {
+        if std::mem::take(&mut self.has_new_losses) {
             batch.losses(&self.losses);
         }
     }

@@ -10,6 +10,7 @@
 //! | `search.rs` | finding and counting messages |
 //! | `cache.rs` | loading and evicting entries |
 //! | `read.rs` | reading the bytes of a message |
+//! | `reader.rs` | searching and reading for consumers, which do not wait for the disk |
 //! | `copies.rs` | keeping segments in memory for gets |
 //! | `write.rs` | the store's part of a commit |
 //! | `losses.rs` | messages that are lost, but may return |
@@ -17,8 +18,11 @@
 
 mod cache;
 mod copies;
+#[cfg(any(test, feature = "simulated"))]
+mod invariants;
 mod losses;
 mod read;
+mod reader;
 mod search;
 mod segment;
 mod space;
@@ -26,14 +30,16 @@ mod subjects;
 mod write;
 
 use std::collections::VecDeque;
-use std::io;
 use std::ops::Range;
 use std::rc::Rc;
+use std::{fmt, io};
 
 use self::read::Window;
+pub(crate) use self::reader::{Lookup, Reader};
 use self::segment::{REMOVED, Segment};
 use self::space::Space;
 pub(crate) use self::subjects::{SubjectId, Subjects};
+use crate::api::ApiError;
 use crate::files::{Directory, FoundSegment, SegmentName};
 use crate::format::{Ending, Entry, FileKind, Flags, Losses, Record, SEGMENT_BYTES, Salt};
 use crate::interface::Nanos;
@@ -44,13 +50,31 @@ use crate::services::Services;
 /// until much of the segment is removed.
 const MEMORY_SEGMENT_BYTES: usize = 512 << 10;
 
-/// Reason for which a store cannot answer.
+/// Reason for which an operation on a stream cannot go on. Only the turn of the stream resolves it.
 #[derive(Debug)]
 pub(crate) enum Fault {
     /// The record with this sequence has a wrong checksum. The stream must remove the message.
     Damaged(u64),
     /// A file cannot be read, or does not have what it should. The stream must be loaded again.
     Disk(io::Error),
+    /// A commit has failed. Its clients get this error, and the stream must be loaded again.
+    Commit(Box<ApiError>),
+}
+
+impl Fault {
+    pub(crate) fn commit(error: ApiError) -> Self {
+        Self::Commit(Box::new(error))
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
+        match self {
+            Self::Damaged(sequence) => write!(formatter, "message {sequence} is damaged"),
+            Self::Disk(error) => error.fmt(formatter),
+            Self::Commit(error) => error.fmt(formatter),
+        }
+    }
 }
 
 /// The messages of one stream.
@@ -86,6 +110,8 @@ pub(crate) struct Store {
     cached: Share,
     /// This store's part of the bytes in copies of segments.
     copied: Share,
+    /// An empty part of the bytes that all consumers have read ahead.
+    windows: Share,
     space: Space,
 }
 
@@ -119,6 +145,7 @@ impl Store {
             window: Window::default(),
             cached: services.cache_share(),
             copied: services.copy_share(),
+            windows: services.window_share(),
             space: Space::default(),
         }
     }

@@ -1,16 +1,20 @@
 //! Reading messages: from memory, or through one buffer from the page cache of the system.
 
+use std::io;
+
+use super::segment::Segment;
 use super::{Fault, Store};
-use crate::files::{self, SegmentName};
+use crate::files::{self, Directory, SegmentName};
 use crate::format::{Entry, Flags, Record};
+use crate::interface::Disk;
 
 /// Most bytes that are read ahead.
-const WINDOW_BYTES_MAX: usize = 128 << 10;
+pub(super) const WINDOW_BYTES_MAX: usize = 128 << 10;
 
 /// Largest jump after which reads still count as consecutive.
 const JUMP_BYTES_MAX: usize = 4096;
 
-/// The bytes that were read last. The window grows while reads are consecutive.
+/// Consecutive bytes of one segment.
 #[derive(Default)]
 pub(super) struct Window {
     /// The whole name counts, because a restored file can have the number of another one.
@@ -21,9 +25,54 @@ pub(super) struct Window {
 }
 
 impl Window {
+    /// Returns the bytes of memory that the window takes.
+    pub(super) fn bytes(&self) -> usize {
+        self.buffer.len()
+    }
+
+    /// Returns whether the window has all that the file of a segment has of a message.
+    #[inline]
+    pub(super) fn has(&self, segment: &Segment, entry: &Entry) -> bool {
+        let offset = entry.offset as usize;
+        let end = segment.written_end().min(offset + entry.length as usize);
+        self.segment == Some(segment.name)
+            && (self.start..end).contains(&offset)
+            && end <= self.start + self.length
+    }
+
+    /// Returns whether no further message in the segment of `entry` starts within the window.
+    #[inline]
+    pub(super) fn ends_with(&self, entry: &Entry) -> bool {
+        entry.offset as usize + entry.length as usize >= self.start + self.length
+    }
+
+    /// Places the window. Its bytes must then be read.
+    pub(super) fn move_to(&mut self, segment: SegmentName, start: usize, length: usize) {
+        if self.buffer.len() < length {
+            self.buffer = vec![0; length];
+        }
+        self.segment = Some(segment);
+        self.start = start;
+        self.length = length;
+    }
+
+    /// Reads the bytes of the window. This blocks.
+    pub(super) fn fill(
+        &mut self,
+        disk: &dyn Disk,
+        directory: &Directory,
+        path: &str,
+    ) -> io::Result<()> {
+        // An unreadable page and a missing end become zeros, so their messages fail the checksum.
+        let buffer = &mut self.buffer[..self.length];
+        let count = files::read_around(disk, directory, path, self.start as u64, buffer)?.count;
+        buffer[count..].fill(0);
+        Ok(())
+    }
+
     fn from(&self, offset: usize) -> &[u8] {
         self.buffer[..self.length]
-            .get(offset - self.start..)
+            .get(offset.wrapping_sub(self.start)..)
             .unwrap_or_default()
     }
 }
@@ -31,21 +80,39 @@ impl Window {
 impl Store {
     /// Returns a message. One that comes from a file is verified.
     pub(crate) async fn read(&mut self, entry: &Entry) -> Result<Record<'_>, Fault> {
-        let (place, offset) = (self.segment_of(entry.sequence), entry.offset as usize);
-        let (segment, window) = (&self.segments[place], &self.window);
-        let end = segment.written_end().min(offset + entry.length as usize);
-        let is_in_window = window.segment == Some(segment.name)
-            && window.start <= offset
-            && end <= window.start + window.length;
-        let is_copied = segment.is_copied(entry);
-        if offset < end && !is_copied && !is_in_window && !self.fill_window(place, offset, end) {
+        let place = self.segment_of(entry.sequence);
+        if !self.prepare_read(place, entry) {
             Box::pin(self.fill_window_from_disk(place)).await?;
         }
+        self.decode(place, entry, None)
+    }
+
+    /// Returns whether a message is in memory, after it was taken from the page cache if necessary.
+    #[inline]
+    pub(super) fn prepare_read(&mut self, place: usize, entry: &Entry) -> bool {
         let segment = &self.segments[place];
+        entry.offset as usize >= segment.written_end()
+            || segment.is_copied(entry)
+            || self.window.has(segment, entry)
+            || self.fill_window(place, entry)
+    }
+
+    /// Returns a message that is in memory. `window` replaces the window of the store.
+    #[inline]
+    pub(super) fn decode<'a>(
+        &'a mut self,
+        place: usize,
+        entry: &Entry,
+        window: Option<&'a Window>,
+    ) -> Result<Record<'a>, Fault> {
+        let segment = &self.segments[place];
+        let offset = entry.offset as usize;
         let record = match segment.buffered(offset) {
             Some(bytes) => Record::decode_unverified(bytes),
-            None if is_copied => Record::decode(&segment.copy[offset..], self.salt()),
-            None => Record::decode(self.window.from(offset), self.salt()),
+            None if segment.is_copied(entry) => {
+                Record::decode(&segment.copy[offset..], self.salt())
+            }
+            None => Record::decode(window.unwrap_or(&self.window).from(offset), self.salt()),
         };
         match record.filter(|record| record.sequence == entry.sequence) {
             Some(record) if !record.flags.has(Flags::COMPRESSED) => Ok(record),
@@ -57,9 +124,15 @@ impl Store {
         }
     }
 
-    /// Moves the window to `start`. Returns whether the page cache had the bytes up to `end`.
-    fn fill_window(&mut self, place: usize, start: usize, end: usize) -> bool {
-        let (segment, window) = (&self.segments[place], &mut self.window);
+    /// Moves the window to a message. Returns whether the page cache had all of that message.
+    ///
+    /// The window grows while reads are consecutive.
+    fn fill_window(&mut self, place: usize, entry: &Entry) -> bool {
+        let segment = &self.segments[place];
+        let window = &mut self.window;
+        let start = entry.offset as usize;
+        let available = segment.written_end() - start;
+        let needed = available.min(entry.length as usize);
         let is_consecutive = window.segment == Some(segment.name)
             && (window.start..=window.start + window.length + JUMP_BYTES_MAX).contains(&start);
         let ahead = if is_consecutive {
@@ -67,33 +140,29 @@ impl Store {
         } else {
             0
         };
-        let length = ahead.clamp(end - start, segment.written_end() - start);
-        if window.buffer.len() < length {
-            window.buffer = vec![0; length];
+        window.move_to(segment.name, start, ahead.clamp(needed, available));
+        let buffer = &mut window.buffer[..window.length];
+        let count = self
+            .runtime
+            .read_if_cached(&segment.path, start as u64, buffer);
+        if count < needed {
+            // The window keeps its place for a job, but has no valid bytes.
+            window.segment = None;
+            return false;
         }
-        let count =
-            self.runtime
-                .read_if_cached(&segment.path, start as u64, &mut window.buffer[..length]);
-        let is_enough = count >= end - start;
-        window.segment = Some(segment.name);
-        window.start = start;
-        window.length = if is_enough { count } else { length };
-        is_enough
+        window.length = count;
+        true
     }
 
+    /// Lets a job read the window that [`fill_window`](Self::fill_window) has placed.
     async fn fill_window_from_disk(&mut self, place: usize) -> Result<(), Fault> {
-        let (path, mut window) = (
-            self.segments[place].path.clone(),
-            std::mem::take(&mut self.window),
-        );
         let directory = self.directory.clone().expect("only files are read");
-        let job = self.runtime.spawn(move |disk| {
-            // An unreadable page becomes zeros, so its messages fail their checksums.
-            let buffer = &mut window.buffer[..window.length];
-            window.length =
-                files::read_around(disk, &directory, &path, window.start as u64, buffer)?.count;
-            Ok(window)
-        });
+        let path = self.segments[place].path.clone();
+        let mut window = std::mem::take(&mut self.window);
+        window.segment = Some(self.segments[place].name);
+        let job = self
+            .runtime
+            .spawn(move |disk| window.fill(disk, &directory, &path).map(|()| window));
         self.window = job.wait().await.map_err(Fault::Disk)?;
         Ok(())
     }

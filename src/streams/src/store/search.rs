@@ -16,7 +16,7 @@ const SCAN_STEP_WORK: usize = 1024;
 impl Store {
     /// Returns the entry of a message if it exists and is in memory.
     #[inline(always)]
-    fn resident(&mut self, sequence: u64) -> Option<Entry> {
+    pub(super) fn resident(&mut self, sequence: u64) -> Option<Entry> {
         let segment = self.segments.get_mut(self.segment_of(sequence))?;
         segment.used_at = self.runtime.now();
         segment
@@ -102,33 +102,58 @@ impl Store {
         Ok(first)
     }
 
+    /// Returns the message with a sequence if its entry is in memory and matches a filter.
+    #[inline]
+    pub(super) fn resident_match(&mut self, sequence: u64, filter: &Filter) -> Option<Entry> {
+        self.runtime.charge(filter.work());
+        let entry = self.resident(sequence)?;
+        let matches = filter.is_everything() || filter.matches(self.subjects.name(entry.subject));
+        matches.then_some(entry)
+    }
+
+    /// Returns a sequence below which no message matches a filter.
+    pub(super) fn lowest_match(&self, filter: &Filter) -> u64 {
+        let Some([literal]) = filter.literals() else {
+            return self.floor;
+        };
+        let first = self
+            .subjects
+            .find(literal)
+            .map(|id| self.subjects.get(id).first);
+        first.unwrap_or(self.last + 1).max(self.floor)
+    }
+
     /// Returns the first message from a sequence on that matches a filter.
     pub(crate) async fn next(
         &mut self,
         from: u64,
         filter: &Filter,
     ) -> Result<Option<Entry>, Fault> {
-        self.runtime.pace(filter.work()).await;
-        let matches = |entry: &Entry, subjects: &Subjects| {
-            filter.is_everything() || filter.matches(subjects.name(entry.subject))
-        };
-        if let Some(entry) = self
-            .resident(from)
-            .filter(|entry| matches(entry, &self.subjects))
-        {
-            return Ok(Some(entry));
+        self.runtime.pace(0).await;
+        match self.resident_match(from, filter) {
+            None => self.next_within(from..=self.last, filter).await,
+            found => Ok(found),
         }
+    }
+
+    /// Returns the first message in `range` that matches a filter.
+    pub(super) async fn next_within(
+        &mut self,
+        range: RangeInclusive<u64>,
+        filter: &Filter,
+    ) -> Result<Option<Entry>, Fault> {
         let Some([literal]) = filter.literals() else {
-            return self.scan(from..=self.last, filter.work(), matches).await;
+            let matches = |entry: &Entry, subjects: &Subjects| {
+                filter.is_everything() || filter.matches(subjects.name(entry.subject))
+            };
+            return self.scan(range, filter.work(), matches).await;
         };
         let Some(id) = self.subjects.find(literal) else {
             return Ok(None);
         };
         let subject = self.subjects.get(id);
-        self.scan(from.max(subject.first)..=subject.last, 1, |entry, _| {
-            entry.subject == id
-        })
-        .await
+        let range = subject.first.max(*range.start())..=subject.last.min(*range.end());
+        self.scan(range, 1, |entry, _| entry.subject == id).await
     }
 
     /// Returns the oldest message of a subject that has messages.

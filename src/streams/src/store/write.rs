@@ -75,18 +75,25 @@ impl Store {
         }
     }
 
-    /// Adds the mark and the removals to a batch: all of them for a snapshot, else the new ones.
-    pub(crate) fn write_progress(&mut self, batch: &mut Batch, is_snapshot: bool) {
-        let mut new = std::mem::take(&mut self.removed);
-        new.push(1..self.floor);
-        let removed = if is_snapshot {
-            self.sequences().gaps(1..self.last + 1)
-        } else {
-            Runs::from_unordered(new)
-        };
+    /// Adds the mark, and the removals and losses since the last call, to a batch of the journal.
+    pub(crate) fn take_progress(&mut self, batch: &mut Batch) {
+        let mut removed = std::mem::take(&mut self.removed);
+        removed.push(1..self.floor);
+        self.write_removals(batch, &Runs::from_unordered(removed));
+        self.take_losses(batch);
+    }
+
+    /// Adds the mark, and all removals and losses, to a snapshot.
+    pub(crate) fn write_progress(&self, batch: &mut Batch) {
+        self.write_removals(batch, &self.sequences().gaps(1..self.last + 1));
+        if !self.losses.sequences.is_empty() {
+            batch.losses(&self.losses);
+        }
+    }
+
+    fn write_removals(&self, batch: &mut Batch, removed: &Runs) {
         // The journal must go on expecting a lost message, or its file would be deleted as unused.
         let removed = removed.without(&self.losses.sequences);
         batch.progress(self.last, self.last_time, &removed);
-        self.write_losses(batch, is_snapshot);
     }
 }

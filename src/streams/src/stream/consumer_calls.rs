@@ -1,89 +1,144 @@
 //! Requests, pulls and acknowledgements for the consumers of a stream.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{Failure, Stage, Stream, refuse_if};
+use super::failure::{Failure, refuse_if};
 use crate::api::{
     self, Ack, AckPolicy, Action, ApiError, ConsumerCall, ConsumerConfig, ConsumerEvent,
-    ConsumerInfo, CreateConsumer, DeliverPolicy, Delivery, PauseInfo, PullRequest, Retention,
+    ConsumerInfo, CreateConsumer, DeliverPolicy, Delivery, LIST_PAGE, NAMES_PAGE, Page, PauseInfo,
+    PullRequest, Retention, status,
 };
-use crate::consumer::{Consumer, ConsumerId};
+use crate::commit::Committer;
+use crate::consumer::{Consumer, ConsumerId, Consumers, Context};
+use crate::contents::Contents;
 use crate::files::ConsumerDefinition;
 use crate::links::protocol::{self, Message};
-use crate::store::Fault;
+use crate::services::Account;
+use crate::store::{Fault, Store};
 
 /// Number of consumers for mirrors and sources that no limit for consumers counts.
 const HIDDEN_CONSUMERS: usize = 1024;
 
-impl Stream {
-    pub(super) async fn create_consumer(
-        &mut self,
-        request: CreateConsumer,
-    ) -> Result<ConsumerInfo, Failure> {
+/// Result of `CONSUMER.CREATE`.
+pub(super) struct Created {
+    pub(super) info: ConsumerInfo,
+    /// The consumer, if it is new, stored and push based.
+    pub(super) new_push_consumer: Option<ConsumerId>,
+}
+
+/// Handler of everything that clients send to the consumers of a stream.
+pub(super) struct ConsumerCalls<'a> {
+    pub(super) account: &'a Account,
+    pub(super) contents: &'a mut Contents,
+    pub(super) committer: &'a mut Committer,
+}
+
+impl ConsumerCalls<'_> {
+    #[inline]
+    fn parts(&mut self) -> (&mut Consumers, &mut Store, Context<'_>) {
+        self.contents
+            .with_consumers(self.account, self.committer.gate())
+    }
+
+    fn consumer(&self, id: ConsumerId) -> &Consumer {
+        self.contents.consumers().get(id)
+    }
+
+    /// Creates or updates a consumer.
+    pub(super) async fn create(&mut self, request: CreateConsumer) -> Result<Created, Failure> {
         let CreateConsumer {
             mut config,
             action,
             pedantic,
             ..
         } = request;
-        let server = self.account.services().options().limits;
         let may_repeat = action != Action::Create || !self.needs_default_threshold(&config);
-        let existing = self.consumers.find(&config.name);
+        let existing = self.contents.consumers().find(&config.name);
         if let Some(id) = existing
             && action != Action::Create
             && !config.is_durable()
         {
             // A consumer that an update names only by `name` stays durable.
-            config
-                .durable_name
-                .clone_from(&self.consumers.get(id).config().durable_name);
+            let old = self.consumer(id).config();
+            config.durable_name.clone_from(&old.durable_name);
         }
-        self.runtime.pace(config.filters().len().pow(2)).await;
-        config.check(pedantic, &server, &self.account.limits(), &self.config)?;
+        let work = config.filters().len().pow(2);
+        self.account.runtime().pace(work).await;
+        let server = self.account.services().options().limits;
+        config.check(
+            pedantic,
+            &server,
+            &self.account.limits(),
+            self.contents.config(),
+        )?;
         if config.sourcing {
             self.check_continuity(&config).await?;
         }
         if let Some(id) =
-            existing.filter(|id| config.sourcing && self.consumers.get(*id).config().sourcing)
+            existing.filter(|id| config.sourcing && self.consumer(*id).config().sourcing)
         {
             self.confirm_copies(id, config.opt_start_seq.saturating_sub(1));
-            self.consumers.remove(id, &mut self.gate);
+            self.remove(id);
         } else if let Some(id) = existing {
-            let old = self.consumer_info(id).await;
-            config.set_pause(old.config.pause_until);
-            if may_repeat && config == *self.consumers.get(id).config() {
-                return Ok(old);
-            }
-            refuse_if(action == Action::Create, ApiError::CONSUMER_EXISTS)?;
-            self.check_partition(&config).await?;
-            config.check_update(&old.config, old.push_bound)?;
-            self.update_consumer(id, config).await?;
-            return Ok(self.consumer_info(id).await);
+            return Ok(Created {
+                info: self.create_again(id, config, action, may_repeat).await?,
+                new_push_consumer: None,
+            });
         }
         refuse_if(action == Action::Update, ApiError::CONSUMER_DOES_NOT_EXIST)?;
+        self.add(config).await
+    }
+
+    /// Handles a request that names a consumer that exists.
+    async fn create_again(
+        &mut self,
+        id: ConsumerId,
+        mut config: ConsumerConfig,
+        action: Action,
+        may_repeat: bool,
+    ) -> Result<ConsumerInfo, Failure> {
+        let old = self.info(id).await;
+        config.set_pause(old.config.pause_until);
+        if may_repeat && config == *self.consumer(id).config() {
+            return Ok(old);
+        }
+        refuse_if(action == Action::Create, ApiError::CONSUMER_EXISTS)?;
+        self.check_partition(&config).await?;
+        config.check_update(&old.config, old.push_bound)?;
+        self.update(id, config).await?;
+        Ok(self.info(id).await)
+    }
+
+    async fn add(&mut self, mut config: ConsumerConfig) -> Result<Created, Failure> {
         self.check_room_for(&config)?;
         self.check_partition(&config).await?;
-        self.check_consumer_changeable(&config)?;
-        while config.name.is_empty() || self.consumers.find(&config.name).is_some() {
-            config.name = self.runtime.random_name(8);
+        self.check_changeable(&config)?;
+        let runtime = self.account.runtime();
+        while config.name.is_empty() || self.contents.consumers().find(&config.name).is_some() {
+            config.name = runtime.random_name(8);
         }
+        let gate = self.committer.gate();
         if !config.direct {
-            self.gate.advise_of(&config.name, ConsumerEvent::Created);
+            gate.advise_of(&config.name, ConsumerEvent::Created);
         }
-        if config.pause_end() > self.runtime.now() {
-            self.gate
-                .advise_of(&config.name, ConsumerEvent::Pause(config.pause_end()));
+        if config.pause_end() > runtime.now() {
+            gate.advise_of(&config.name, ConsumerEvent::Pause(config.pause_end()));
         }
-        let is_stored_push = config.is_push() && Consumer::would_be_stored(&config, &self.store);
         let definition = ConsumerDefinition {
-            created: self.runtime.now(),
+            created: runtime.now(),
             config,
         };
-        let consumer = Consumer::new(definition, None, &mut self.with_consumers().1).await?;
-        let id = self.consumers.insert(consumer, &mut self.gate);
-        self.new_push_consumer = is_stored_push.then_some(id);
-        self.store_definition(id);
-        Ok(self.consumer_info(id).await)
+        let id = self.contents.add_consumer(definition, None).await?;
+        let (consumers, _, mut context) = self.parts();
+        consumers.subscribe(id, &mut context);
+        let is_stored = self.consumer(id).is_stored();
+        if is_stored {
+            self.committer.demand_journal();
+        }
+        Ok(Created {
+            new_push_consumer: (is_stored && self.consumer(id).config().is_push()).then_some(id),
+            info: self.info(id).await,
+        })
     }
 
     /// Checks that the position of a mirror or source belongs to this stream, and not to a deleted
@@ -92,8 +147,8 @@ impl Stream {
         let Some((seen_at, is_mirror)) = config.origin_seen() else {
             return Ok(());
         };
-        let state = self.state().await?;
-        let created = self.summary.borrow().created;
+        let state = self.contents.state().await?;
+        let created = self.contents.created();
         // A stream that is restored from a backup has older messages, and keeps their sequences.
         let is_restored = (1..created).contains(&state.first_ts.0);
         let misses_nothing = is_mirror && state.first_seq >= config.opt_start_seq;
@@ -102,30 +157,26 @@ impl Stream {
     }
 
     /// Checks that the limits and the retention policy allow a further consumer.
-    fn check_room_for(&self, config: &ConsumerConfig) -> Result<(), Failure> {
+    fn check_room_for(&self, config: &ConsumerConfig) -> Result<(), ApiError> {
+        let stream = self.contents.config();
+        let consumers = self.contents.consumers();
         let server = self.account.services().options().limits;
         let limits = [
-            self.config.max_consumers.try_into().ok(),
+            stream.max_consumers.try_into().ok(),
             self.account.limits().max_consumers,
         ];
-        let limit = limits
-            .into_iter()
-            .flatten()
-            .filter(|limit| *limit > 0)
-            .min()
-            .or(server.default_max_consumers);
+        let limits = limits.into_iter().flatten().filter(|limit| *limit > 0);
+        let limit = limits.min().or(server.default_max_consumers);
         let count = if config.direct {
-            self.consumers
-                .hidden_count()
-                .saturating_sub(HIDDEN_CONSUMERS)
+            consumers.hidden_count().saturating_sub(HIDDEN_CONSUMERS)
         } else {
-            self.consumers.count()
+            consumers.count()
         };
         refuse_if(
             limit.is_some_and(|limit| count as u64 >= limit),
             ApiError::MAX_CONSUMERS,
         )?;
-        if self.config.retention == Retention::WorkQueue && !config.direct {
+        if stream.retention == Retention::WorkQueue && !config.direct {
             refuse_if(
                 config.ack_policy != AckPolicy::Explicit,
                 ApiError::WORK_QUEUE_NEEDS_EXPLICIT_ACK,
@@ -145,13 +196,14 @@ impl Stream {
     /// Returns whether the server chooses `inactive_threshold`. nats-server refuses to create such
     /// a consumer twice, and nats.java expects that.
     fn needs_default_threshold(&self, config: &ConsumerConfig) -> bool {
-        let inherited = self.config.consumer_limits.inactive_threshold;
+        let inherited = self.contents.config().consumer_limits.inactive_threshold;
         config.durable_name.is_empty() && config.inactive_threshold <= 0 && inherited <= 0
     }
 
-    fn check_consumer_changeable(&self, config: &ConsumerConfig) -> Result<(), ApiError> {
-        if Consumer::would_be_stored(config, &self.store) {
-            self.check_changeable()
+    /// Checks that the journal can take a change of the consumer, if that is stored.
+    fn check_changeable(&self, config: &ConsumerConfig) -> Result<(), ApiError> {
+        if Consumer::would_be_stored(config, self.contents.store()) {
+            self.committer.health().check_changeable()
         } else {
             Ok(())
         }
@@ -159,13 +211,13 @@ impl Stream {
 
     /// Checks that no other consumer of a work queue gets the same messages.
     async fn check_partition(&self, config: &ConsumerConfig) -> Result<(), ApiError> {
-        if self.config.retention != Retention::WorkQueue || config.direct {
+        if self.contents.config().retention != Retention::WorkQueue || config.direct {
             return Ok(());
         }
-        let others = self.consumers.visible().map(Consumer::config);
+        let others = self.contents.consumers().visible().map(Consumer::config);
         for other in others.filter(|other| other.name != config.name) {
             let count = config.filters().len() + other.filters().len();
-            self.runtime.pace(20 + count.pow(2)).await;
+            self.account.runtime().pace(20 + count.pow(2)).await;
             refuse_if(
                 config.shares_messages_with(other)?,
                 ApiError::WORK_QUEUE_NOT_UNIQUE,
@@ -174,139 +226,150 @@ impl Stream {
         Ok(())
     }
 
-    fn store_definition(&mut self, id: ConsumerId) {
-        let consumer = self.consumers.get(id);
-        if consumer.is_stored() {
-            self.committer
-                .batch()
-                .define_consumer(&consumer.config().name, &consumer.definition().encode());
-            self.demand_journal();
+    async fn update(&mut self, id: ConsumerId, config: ConsumerConfig) -> Result<(), Failure> {
+        self.check_changeable(&config)?;
+        let has_new_filter = self.consumer(id).config().filters() != config.filters();
+        self.contents.update_consumer(id, config).await?;
+        if self.consumer(id).is_stored() {
+            self.committer.demand_journal();
         }
-    }
-
-    async fn update_consumer(
-        &mut self,
-        id: ConsumerId,
-        config: ConsumerConfig,
-    ) -> Result<(), Failure> {
-        self.check_consumer_changeable(&config)?;
-        let (consumers, mut context) = self.with_consumers();
-        let has_new_filter = consumers.get(id).config().filters() != config.filters();
-        consumers.update(id, config, &mut context).await?;
-        self.store_definition(id);
         if has_new_filter {
-            self.remove_unneeded().await?;
+            self.contents.remove_unneeded().await?;
         }
         Ok(())
     }
 
-    pub(super) async fn delete_consumer(&mut self, id: ConsumerId) -> Result<(), Fault> {
-        let consumer = self.consumers.remove(id, &mut self.gate);
+    /// Removes a consumer that exists, and tells its waiting clients.
+    fn remove(&mut self, id: ConsumerId) -> Consumer {
+        let mut consumer = self.contents.remove_consumer(id);
+        consumer.close(id, &mut self.parts().2);
         if consumer.is_stored() {
-            self.committer
-                .batch()
-                .delete_consumer(&consumer.config().name);
-            self.demand_journal();
+            self.committer.demand_journal();
         }
-        // The consumer of a mirror comes back under another name, and still needs its messages.
+        consumer
+    }
+
+    /// Deletes a consumer that exists, with the messages that only it has needed.
+    pub(super) async fn delete(&mut self, id: ConsumerId) -> Result<(), Fault> {
+        let consumer = self.remove(id);
+        // The consumer of a mirror comes back, and still needs its messages.
         if consumer.config().direct {
-            self.interest_check_at = self.runtime.now() + super::FEEDS_RETURN_WITHIN;
+            let (consumers, _, context) = self.parts();
+            consumers.await_returns(context.now());
             return Ok(());
         }
-        self.gate
-            .advise_of(&consumer.config().name, ConsumerEvent::Deleted);
-        self.remove_unneeded().await
+        let gate = self.committer.gate();
+        gate.advise_of(&consumer.config().name, ConsumerEvent::Deleted);
+        self.contents.remove_unneeded().await
     }
 
-    /// Drops the pulls of clients that have gone, and finds out whether a push consumer is bound.
-    pub(super) async fn refresh_interest(&mut self, id: ConsumerId) {
-        let (consumers, context) = self.with_consumers();
+    /// Returns the state of a consumer, without the pulls of clients that have gone.
+    async fn info(&mut self, id: ConsumerId) -> ConsumerInfo {
+        let (consumers, store, context) = self.parts();
         if let Some(consumer) = consumers.wake(id) {
-            consumer.refresh_interest(&context).await;
+            consumer.refresh_interest(store, &context).await;
         }
+        consumers
+            .get(id)
+            .info(&context.stream().name, context.now())
     }
 
-    async fn consumer_info(&mut self, id: ConsumerId) -> ConsumerInfo {
-        self.refresh_interest(id).await;
-        self.consumers.get(id).info(&self.gate)
+    /// Returns the body of the answer to `CONSUMER.NAMES`.
+    pub(super) fn names(&self, offset: i64) -> Value {
+        let consumers = self.contents.consumers();
+        let page = Page::new(consumers.count(), offset, NAMES_PAGE);
+        let listed = consumers.visible().skip(page.offset).take(page.limit);
+        page.with(
+            "consumers",
+            Vec::from_iter(listed.map(|it| &it.config().name)),
+        )
     }
 
-    pub(super) async fn call_consumer(
+    /// Returns the body of the answer to `CONSUMER.LIST`.
+    pub(super) async fn list(&mut self, offset: i64) -> Value {
+        let (consumers, store, context) = self.parts();
+        let page = Page::new(consumers.count(), offset, LIST_PAGE);
+        let listed = consumers.visible().skip(page.offset).take(page.limit);
+        let ids = Vec::from_iter(listed.filter_map(|it| consumers.find(&it.config().name)));
+        for id in &ids {
+            if let Some(consumer) = consumers.wake(*id) {
+                consumer.refresh_interest(store, &context).await;
+            }
+        }
+        let info = |id| {
+            consumers
+                .get(id)
+                .info(&context.stream().name, context.now())
+        };
+        page.with_details("consumers", ids.into_iter().map(info))
+    }
+
+    /// Handles a request for one consumer, and returns the response of the type `kind`.
+    pub(super) async fn call(
         &mut self,
         kind: &str,
         name: &str,
         call: ConsumerCall,
     ) -> Result<Vec<u8>, Failure> {
-        let id = self
-            .consumers
-            .find(name)
-            .ok_or(ApiError::CONSUMER_NOT_FOUND)?;
-        let config = self.consumers.get(id).config();
+        let found = self.contents.consumers().find(name);
+        let id = found.ok_or(ApiError::CONSUMER_NOT_FOUND)?;
+        let config = self.consumer(id).config();
         Ok(match call {
-            ConsumerCall::Info => api::response(kind, &self.consumer_info(id).await),
+            ConsumerCall::Info => api::response(kind, &self.info(id).await),
             ConsumerCall::Delete => {
-                self.check_consumer_changeable(config)?;
-                self.delete_consumer(id).await?;
+                self.check_changeable(config)?;
+                self.delete(id).await?;
                 api::response(kind, &json!({ "success": true }))
             }
             ConsumerCall::Pause(until) => {
-                let (mut config, pause_until) = (config.clone(), until.unwrap_or_default());
+                let mut config = config.clone();
                 config.set_pause(until);
-                self.update_consumer(id, config).await?;
-                self.gate
-                    .advise_of(name, ConsumerEvent::Pause(pause_until.0));
-                let pause_remaining = (pause_until.0 - self.runtime.now()).max(0);
-                api::response(
-                    kind,
-                    &PauseInfo {
-                        paused: pause_remaining > 0,
-                        pause_until,
-                        pause_remaining,
-                    },
-                )
+                self.update(id, config).await?;
+                let pause_until = until.unwrap_or_default();
+                let gate = self.committer.gate();
+                gate.advise_of(name, ConsumerEvent::Pause(pause_until.0));
+                let pause_remaining = (pause_until.0 - self.account.runtime().now()).max(0);
+                let info = PauseInfo {
+                    paused: pause_remaining > 0,
+                    pause_until,
+                    pause_remaining,
+                };
+                api::response(kind, &info)
             }
             ConsumerCall::Unpin(group) => {
                 refuse_if(
                     !config.priority_groups.contains(&group),
                     ApiError::UNKNOWN_PRIORITY_GROUP,
                 )?;
-                if let Some(consumer) = self.consumers.wake(id) {
-                    consumer.unpin(&mut self.gate);
+                let (consumers, _, mut context) = self.parts();
+                if let Some(consumer) = consumers.wake(id) {
+                    consumer.unpin(&mut context);
                 }
                 api::response(kind, &json!({}))
             }
         })
     }
 
-    pub(super) async fn pull(&mut self, id: ConsumerId, message: Message<'_>) {
-        self.await_room().await;
-        let is_serving = self.stage == Stage::Serving;
-        let (consumers, mut context) = self.with_consumers();
+    /// Handles a pull request. Without `is_serving`, the server is about to stop.
+    pub(super) async fn pull(&mut self, id: ConsumerId, message: Message<'_>, is_serving: bool) {
+        let Message { reply, payload, .. } = message;
+        let level = protocol::nats_field(message.headers, "Required-Api-Level");
+        let (consumers, store, mut context) = self.parts();
         let status = match consumers.wake(id) {
-            _ if message.reply.is_empty() => return,
-            _ if !protocol::nats_field(message.headers, "Required-Api-Level")
-                .is_none_or(api::is_level_supported) =>
-            {
-                "412 Required Api Level"
-            }
+            _ if reply.is_empty() => return,
+            _ if !level.is_none_or(api::is_level_supported) => status::REQUIRED_API_LEVEL,
             Some(consumer) if is_serving => {
-                return consumer
-                    .pull(message.reply, message.payload, &mut context)
-                    .await;
+                return consumer.pull(reply, payload, store, &mut context).await;
             }
             Some(consumer) => {
-                let request = PullRequest::parse(message.payload, consumer.config());
+                let request = PullRequest::parse(payload, consumer.config());
                 let rest = request.unwrap_or_default().pending_fields();
-                return protocol::status(
-                    context.gate.events(),
-                    message.reply,
-                    "409 Server Shutdown",
-                    &rest,
-                );
+                let out = context.gate().events();
+                return protocol::status(out, reply, status::SERVER_SHUTDOWN, &rest);
             }
-            None => "409 Consumer Deleted",
+            None => status::CONSUMER_DELETED,
         };
-        protocol::status(self.gate.events(), message.reply, status, &[]);
+        protocol::status(context.gate().events(), reply, status, &[]);
     }
 
     /// Handles the answer to a flow control request, or the position of a mirror or source.
@@ -315,64 +378,80 @@ impl Stream {
         id: ConsumerId,
         message: Message<'_>,
     ) -> Result<(), Fault> {
-        if let Some(consumer) = self.consumers.wake(id) {
-            consumer.confirm_flow(message.subject, &self.gate);
+        let (consumers, _, context) = self.parts();
+        if let Some(consumer) = consumers.wake(id) {
+            consumer.confirm_flow(message.subject, &context);
         }
-        if let Some(position) =
-            protocol::nats_field(message.headers, "Last-Stream").and_then(protocol::number)
-        {
+        let position = protocol::nats_field(message.headers, "Last-Stream");
+        if let Some(position) = position.and_then(protocol::number) {
             self.confirm_copies(id, position);
         }
-        self.remove_done().await
+        self.contents.remove_done().await
     }
 
+    /// Notes that a mirror or source has committed all messages up to `position`.
     fn confirm_copies(&mut self, id: ConsumerId, position: u64) {
-        let (consumers, mut context) = self.with_consumers();
-        if let Some(consumer) = consumers
-            .wake(id)
-            .filter(|consumer| consumer.config().sourcing)
-        {
+        let (consumers, _, mut context) = self.parts();
+        if let Some(consumer) = consumers.wake(id).filter(|it| it.config().sourcing) {
             consumer.finish(position, &mut context);
         }
     }
 
-    pub(super) async fn acknowledge(
+    /// Handles an acknowledgement. Returns the body of the pull request that `+NXT` contains.
+    #[inline]
+    pub(super) async fn acknowledge<'m>(
         &mut self,
         id: ConsumerId,
-        message: Message<'_>,
-    ) -> Result<(), Fault> {
-        let (consumers, mut context) = self.with_consumers();
-        let (Some([deliveries, stream_seq, consumer_seq]), Some(consumer)) = (
-            protocol::delivery_numbers(message.subject),
-            consumers.wake(id),
-        ) else {
-            return Ok(());
+        message: Message<'m>,
+    ) -> Result<Option<&'m [u8]>, Fault> {
+        let (consumers, _, mut context) = self.parts();
+        let Some([deliveries, stream_seq, consumer_seq]) =
+            api::subjects::delivery_numbers(message.subject)
+        else {
+            return Ok(None);
+        };
+        let Some(consumer) = consumers.wake(id) else {
+            return Ok(None);
+        };
+        let delivery = Delivery {
+            consumer_seq,
+            stream_seq,
+            deliveries,
         };
         let ack = Ack::parse(message.payload);
-        let is_known = consumer.acknowledge(
-            Delivery {
-                consumer_seq,
-                stream_seq,
-                deliveries,
-            },
-            &ack,
-            &mut context,
-        );
-        let is_durable = consumer.is_stored() || self.config.retention != Retention::Limits;
-        if !self.done.is_empty() {
-            self.remove_done().await?;
+        let is_known = consumer.acknowledge(delivery, &ack, &mut context);
+        let is_durable = consumer.is_stored() || context.stream().retention != Retention::Limits;
+        if self.contents.has_done_messages() {
+            self.contents.remove_done().await?;
         }
-        if let Ack::Next(payload) = ack {
-            Box::pin(self.pull(id, Message { payload, ..message })).await;
-        } else if is_known
+        if let Ack::Next(body) = ack {
+            return Ok(Some(body));
+        }
+        // A confirmation is a promise, so a stream that cannot write sends none.
+        if is_known
             && !message.reply.is_empty()
-            && (!is_durable || self.check_changeable().is_ok())
+            && (!is_durable || self.committer.health().is_writing())
         {
             if is_durable {
-                self.demand_journal();
+                self.committer.demand_journal();
             }
-            protocol::publish(self.gate.events(), message.reply, b"");
+            protocol::publish(self.committer.gate().events(), message.reply, b"");
         }
-        Ok(())
+        Ok(None)
+    }
+
+    /// Serves the consumers that have work, and deletes those that are inactive.
+    pub(super) async fn serve(&mut self) -> Result<(), Fault> {
+        let (consumers, _, context) = self.parts();
+        consumers.wake_waiting(context.now());
+        loop {
+            let (consumers, store, mut context) = self.parts();
+            let inactive = consumers.serve(store, &mut context).await?;
+            if self.contents.has_done_messages() {
+                self.contents.remove_done().await?;
+            }
+            let Some(id) = inactive else { return Ok(()) };
+            Box::pin(self.delete(id)).await?;
+        }
     }
 }

@@ -1,12 +1,17 @@
 //! Reading single messages and batches without a consumer.
+//!
+//! A damaged message ends a get with [`Fault::Damaged`]. The turn then removes that message, and
+//! calls again.
 
 use std::io::Write;
 
-use super::Stream;
-use crate::api::{self, GetRequest, StoredMessage, Time};
+use crate::api::{self, GetRequest, StoredMessage, StreamConfig, Time, status};
+use crate::commit::Gate;
+use crate::contents::Contents;
 use crate::format::{Entry, HEAD_BYTES, Record, SEQUENCE_MAX};
 use crate::links::protocol::{self, Headers, Message};
-use crate::store::Fault;
+use crate::services::Account;
+use crate::store::{Fault, Store};
 use crate::subjects::Filter;
 
 /// Most bytes in the answer to a batched get. Its last status tells how many messages remain.
@@ -35,219 +40,261 @@ pub(super) fn describe<'a>(buffer: &'a mut Vec<u8>, record: &Record, stream: &st
     })
 }
 
-impl Stream {
-    async fn start_of(&mut self, request: &GetRequest) -> Result<u64, Fault> {
-        match request.start_time {
-            Some(Time(time)) => self.store.sequence_at(time).await,
-            None => Ok(request.seq.min(SEQUENCE_MAX)),
+/// Returns the lowest sequence that a request may get.
+async fn start_of(store: &mut Store, request: &GetRequest) -> Result<u64, Fault> {
+    match request.start_time {
+        Some(Time(time)) => store.sequence_at(time).await,
+        None => Ok(request.seq.min(SEQUENCE_MAX)),
+    }
+}
+
+/// Finds the one message that a request selects.
+async fn select(
+    store: &mut Store,
+    request: &GetRequest,
+    last_by_subject: &[u8],
+) -> Result<Option<Entry>, Fault> {
+    let entry = if last_by_subject.is_empty() {
+        let from = start_of(store, request).await?;
+        match request.next_by_subj.as_str() {
+            "" => store.entry(from).await?,
+            pattern => store.next(from, &Filter::new([pattern])).await?,
+        }
+    } else {
+        store.last_by_subject(last_by_subject).await?
+    };
+    Ok(entry.inspect(|entry| store.note_get(entry)))
+}
+
+/// Returns the message for `STREAM.MSG.GET`.
+pub(super) async fn get(
+    store: &mut Store,
+    request: &GetRequest,
+) -> Result<Option<StoredMessage>, Fault> {
+    let Some(entry) = select(store, request, request.last_by_subj.as_bytes()).await? else {
+        return Ok(None);
+    };
+    let record = store.read(&entry).await?;
+    Ok(Some(StoredMessage::new(
+        record.sequence,
+        record.time,
+        record.subject,
+        if request.no_hdr { &[] } else { record.headers },
+        record.payload,
+    )))
+}
+
+/// Returns whether a mirror has got a direct get for an origin that is in the same account.
+pub(super) fn is_for_origin(account: &Account, config: &StreamConfig, message: Message) -> bool {
+    let name = message.subject.split(|byte| *byte == b'.').nth(4);
+    config.mirror.as_ref().is_some_and(|mirror| {
+        mirror.external.is_none()
+            && mirror.name != config.name
+            && name == Some(mirror.name.as_bytes())
+            && account.streams().contains_key(&mirror.name)
+    })
+}
+
+/// A request to `$JS.API.DIRECT.GET`, and how much of it has been answered.
+pub(super) struct DirectGet<'a> {
+    message: Message<'a>,
+    batch: Option<Box<Batch>>,
+}
+
+/// The messages of a batch that have not been sent.
+struct Batch {
+    filter: Filter,
+    /// The sequences for `multi_last`. Without them, all matching messages from `from` on count.
+    chosen: std::vec::IntoIter<u64>,
+    from: u64,
+    /// Highest sequence that `multi_last` has considered.
+    until: u64,
+    /// Number of matching messages from `from` on.
+    pending: u64,
+    /// Number of messages that the request still allows.
+    messages_left: u64,
+    /// Sequence of the message that was sent last.
+    previous: u64,
+    sent_bytes: u64,
+}
+
+/// Converts a limit of a request, in which 0 means "no limit".
+fn or_endless(limit: i64) -> u64 {
+    if limit > 0 { limit as u64 } else { u64::MAX }
+}
+
+impl<'a> DirectGet<'a> {
+    #[inline]
+    pub(super) fn new(message: Message<'a>) -> Self {
+        Self {
+            message,
+            batch: None,
         }
     }
 
-    /// Finds the one message that a request selects.
-    async fn select(
+    /// Sends the answers. After a fault, a further call sends those that are missing.
+    pub(super) async fn answer(
         &mut self,
-        request: &GetRequest,
-        last_by_subject: &[u8],
-    ) -> Result<Option<Entry>, Fault> {
-        let entry = if last_by_subject.is_empty() {
-            let from = self.start_of(request).await?;
-            match request.next_by_subj.as_str() {
-                "" => self.store.entry(from).await?,
-                pattern => self.store.next(from, &Filter::new([pattern])).await?,
-            }
-        } else {
-            self.store.last_by_subject(last_by_subject).await?
-        };
-        Ok(entry.inspect(|entry| self.store.note_get(entry)))
-    }
-
-    /// Answers `STREAM.MSG.GET`.
-    pub(super) async fn get(
-        &mut self,
-        request: &GetRequest,
-    ) -> Result<Option<StoredMessage>, Fault> {
-        while let Some(entry) = self
-            .select(request, request.last_by_subj.as_bytes())
-            .await?
-        {
-            match self.store.read(&entry).await {
-                Ok(Record {
-                    sequence,
-                    time,
-                    subject,
-                    headers,
-                    payload,
-                    ..
-                }) => {
-                    return Ok(Some(StoredMessage::new(
-                        sequence,
-                        time,
-                        subject,
-                        if request.no_hdr { &[] } else { headers },
-                        payload,
-                    )));
-                }
-                Err(fault) => self.lose(fault).await?,
-            }
-        }
-        Ok(None)
-    }
-
-    /// Publishes a direct get again if it is for an origin that has appeared in the same account,
-    /// and leaves further ones to that stream. Returns whether it has done so.
-    pub(super) fn pass_to_origin(&mut self, message: Message) -> bool {
-        let name = message.subject.split(|byte| *byte == b'.').nth(4);
-        let is_for_origin = self.config.mirror.as_ref().is_some_and(|mirror| {
-            mirror.external.is_none()
-                && mirror.name != self.config.name
-                && name == Some(mirror.name.as_bytes())
-                && self.account.streams().contains_key(&mirror.name)
-        });
-        if is_for_origin {
-            self.subscriptions
-                .update(Some(&self.config), &mut self.gate);
-            message.publish(self.gate.events());
-        }
-        is_for_origin
-    }
-
-    pub(super) async fn direct_get(&mut self, message: Message<'_>) -> Result<(), Fault> {
-        self.await_room().await;
-        let (reply, subject) = (
-            message.reply,
-            message.subject.splitn(6, |byte| *byte == b'.').nth(5),
-        );
+        contents: &mut Contents,
+        gate: &mut Gate,
+        buffer: &mut Vec<u8>,
+    ) -> Result<(), Fault> {
+        let message = self.message;
+        let subject = message.subject.splitn(6, |byte| *byte == b'.').nth(5);
+        let level = protocol::nats_field(message.headers, "Required-Api-Level");
         let status = match GetRequest::parse_direct(message.payload, subject.is_some()) {
-            _ if !protocol::nats_field(message.headers, "Required-Api-Level")
-                .is_none_or(api::is_level_supported) =>
-            {
-                "412 Required Api Level"
-            }
+            _ if !level.is_none_or(api::is_level_supported) => status::REQUIRED_API_LEVEL,
             Err(status) => status,
             Ok(request) if request.batch > 0 || !request.multi_last.is_empty() => {
-                match Box::pin(self.get_batch(reply, &request)).await? {
-                    Some(status) => status,
-                    None => return Ok(()),
-                }
+                return Box::pin(self.answer_batch(contents, gate, &request, buffer)).await;
             }
             Ok(request) => {
-                while let Some(entry) = self
-                    .select(&request, subject.unwrap_or(request.last_by_subj.as_bytes()))
-                    .await?
-                {
-                    if self.send(reply, &entry, &request, None).await? {
-                        return Ok(());
-                    }
+                let subject = subject.unwrap_or(request.last_by_subj.as_bytes());
+                if let Some(entry) = select(contents.search(), &request, subject).await? {
+                    let out = gate.revealing(entry.sequence);
+                    return send(contents, out, message.reply, &entry, &request, None, buffer)
+                        .await;
                 }
-                "404 Message Not Found"
+                status::MESSAGE_NOT_FOUND
             }
         };
-        protocol::status(self.gate.events(), reply, status, &[]);
+        protocol::status(gate.events(), message.reply, status, &[]);
         Ok(())
     }
 
-    /// Sends a message. In a batch, `place` has the number of following messages and the sequence
-    /// of the previous one. Returns `false` if the message was damaged.
-    async fn send(
+    async fn answer_batch(
         &mut self,
-        reply: &[u8],
-        entry: &Entry,
+        contents: &mut Contents,
+        gate: &mut Gate,
         request: &GetRequest,
-        place: Option<(u64, u64)>,
-    ) -> Result<bool, Fault> {
-        self.runtime.pace(100 + entry.length as usize / 32).await;
-        let record = match self.store.read(entry).await {
-            Ok(record) => record,
-            Err(fault) => return Box::pin(self.lose(fault)).await.map(|()| false),
+        buffer: &mut Vec<u8>,
+    ) -> Result<(), Fault> {
+        let reply = self.message.reply;
+        let batch = match &mut self.batch {
+            Some(batch) => batch,
+            None => match Batch::new(contents.search(), request).await? {
+                Ok(batch) => self.batch.insert(Box::new(batch)),
+                Err(status) => {
+                    protocol::status(gate.events(), reply, status, &[]);
+                    return Ok(());
+                }
+            },
         };
-        let (pending, previous) = place.unzip();
-        let headers = describe(&mut self.header_buffer, &record, &self.config.name)
-            .number("Num-Pending", pending)
-            .number("Last-Sequence", previous)
-            .end();
-        let out = if place.is_some() {
-            self.gate.events()
-        } else {
-            self.gate.revealing(entry.sequence)
-        };
-        Message {
-            subject: reply,
-            reply: b"",
-            headers: if request.no_hdr { &[] } else { headers },
-            payload: record.payload,
-        }
-        .publish(out);
-        Ok(true)
-    }
-
-    /// Sends a batch, or returns the status that takes its place.
-    async fn get_batch(
-        &mut self,
-        reply: &[u8],
-        request: &GetRequest,
-    ) -> Result<Option<&'static str>, Fault> {
-        let (mut from, filter) = (
-            self.start_of(request).await?,
-            Filter::new([&request.next_by_subj]),
-        );
-        let until = match request.up_to_time {
-            Some(Time(time)) => self.store.sequence_at(time).await? - 1,
-            None if request.up_to_seq > 0 => request.up_to_seq,
-            None => self.store.last(),
-        };
-        let (is_multiple, mut chosen) = (!request.multi_last.is_empty(), Vec::new());
-        if is_multiple {
-            chosen = self
-                .store
-                .last_per_subject(&Filter::new(&request.multi_last), until)
-                .await?;
-            match chosen.len() {
-                0 => return Ok(Some("404 No Results")),
-                1..=SUBJECTS_MAX => chosen.retain(|sequence| *sequence >= from),
-                _ => return Ok(Some("413 Too Many Results")),
-            }
-        }
-        let mut pending = if is_multiple {
-            chosen.len() as u64
-        } else {
-            self.store.count(from, &filter).await?
-        };
-        if pending == 0 && !is_multiple {
-            return Ok(Some("404 Message Not Found"));
-        }
-        let or_endless = |limit: i64| if limit > 0 { limit as u64 } else { u64::MAX };
-        let (mut previous, mut bytes, mut chosen) = (0, 0, chosen.into_iter());
-        for _ in 0..pending.min(or_endless(request.batch)) {
-            let Some(entry) = self
-                .store
-                .next(chosen.next().unwrap_or(from), &filter)
-                .await?
-            else {
-                break;
-            };
-            (from, pending) = (entry.sequence + 1, pending - 1);
-            if self
-                .send(reply, &entry, request, Some((pending, previous)))
-                .await?
+        while let Some(entry) = batch.next(contents.search()).await? {
+            let place = Some((batch.pending, batch.previous));
+            send(
+                contents,
+                gate.events(),
+                reply,
+                &entry,
+                request,
+                place,
+                buffer,
+            )
+            .await?;
+            batch.previous = entry.sequence;
+            batch.sent_bytes += u64::from(entry.length) - HEAD_BYTES as u64;
+            if batch.sent_bytes >= or_endless(request.max_bytes)
+                || gate.held_bytes() >= BATCH_BYTES_MAX
             {
-                previous = entry.sequence;
-                bytes += u64::from(entry.length) - HEAD_BYTES as u64;
-            }
-            if bytes >= or_endless(request.max_bytes) || self.gate.held_bytes() >= BATCH_BYTES_MAX {
                 break;
             }
         }
         let fields = [
-            ("Num-Pending", pending),
-            ("Last-Sequence", previous),
-            ("UpTo-Sequence", until),
+            ("Num-Pending", batch.pending),
+            ("Last-Sequence", batch.previous),
+            ("UpTo-Sequence", batch.until),
         ];
-        protocol::status(
-            self.gate.events(),
-            reply,
-            "204 EOB",
-            &fields[..2 + usize::from(is_multiple)],
-        );
-        Ok(None)
+        let count = if request.multi_last.is_empty() { 2 } else { 3 };
+        protocol::status(gate.events(), reply, status::END_OF_BATCH, &fields[..count]);
+        Ok(())
     }
+}
+
+impl Batch {
+    /// Selects the messages of a request, or returns the status that takes their place.
+    async fn new(
+        store: &mut Store,
+        request: &GetRequest,
+    ) -> Result<Result<Self, &'static str>, Fault> {
+        let from = start_of(store, request).await?;
+        let filter = Filter::new([&request.next_by_subj]);
+        let until = match request.up_to_time {
+            Some(Time(time)) => store.sequence_at(time).await? - 1,
+            None if request.up_to_seq > 0 => request.up_to_seq,
+            None => store.last(),
+        };
+        let mut chosen = Vec::new();
+        let pending = if request.multi_last.is_empty() {
+            match store.count(from, &filter).await? {
+                0 => return Ok(Err(status::MESSAGE_NOT_FOUND)),
+                count => count,
+            }
+        } else {
+            let subjects = Filter::new(&request.multi_last);
+            chosen = store.last_per_subject(&subjects, until).await?;
+            match chosen.len() {
+                0 => return Ok(Err(status::NO_RESULTS)),
+                1..=SUBJECTS_MAX => chosen.retain(|sequence| *sequence >= from),
+                _ => return Ok(Err(status::TOO_MANY_RESULTS)),
+            }
+            chosen.len() as u64
+        };
+        Ok(Ok(Self {
+            filter,
+            chosen: chosen.into_iter(),
+            from,
+            until,
+            pending,
+            messages_left: pending.min(or_endless(request.batch)),
+            previous: 0,
+            sent_bytes: 0,
+        }))
+    }
+
+    /// Takes the next message.
+    async fn next(&mut self, store: &mut Store) -> Result<Option<Entry>, Fault> {
+        if self.messages_left == 0 {
+            return Ok(None);
+        }
+        let from = self.chosen.next().unwrap_or(self.from);
+        let entry = store.next(from, &self.filter).await?;
+        Ok(entry.inspect(|entry| {
+            self.from = entry.sequence + 1;
+            self.pending -= 1;
+            self.messages_left -= 1;
+        }))
+    }
+}
+
+/// Appends a stored message to `out`. In a batch, `place` has the number of following messages and
+/// the sequence of the previous one.
+async fn send(
+    contents: &mut Contents,
+    out: &mut Vec<u8>,
+    reply: &[u8],
+    entry: &Entry,
+    request: &GetRequest,
+    place: Option<(u64, u64)>,
+    buffer: &mut Vec<u8>,
+) -> Result<(), Fault> {
+    contents
+        .runtime()
+        .pace(100 + entry.length as usize / 32)
+        .await;
+    let config = contents.config().clone();
+    let record = contents.search().read(entry).await?;
+    let (pending, previous) = place.unzip();
+    let headers = describe(buffer, &record, &config.name)
+        .number("Num-Pending", pending)
+        .number("Last-Sequence", previous)
+        .end();
+    Message {
+        subject: reply,
+        reply: b"",
+        headers: if request.no_hdr { &[] } else { headers },
+        payload: record.payload,
+    }
+    .publish(out);
+    Ok(())
 }

@@ -5,6 +5,7 @@ use std::cell::{Cell, RefCell};
 use crate::api::Request;
 use crate::links::Address;
 use crate::links::protocol::Message;
+use crate::runtime::TaskId;
 use crate::services::Caller;
 
 /// Input of a stream that is not a message of one of its subscriptions.
@@ -66,9 +67,11 @@ impl Items {
 }
 
 /// The queue between the server and one stream.
-#[derive(Default)]
 pub(crate) struct Mailbox {
+    task: TaskId,
     waiting: RefCell<Items>,
+    /// The empty buffers of the input that was handled last.
+    spare: Cell<Items>,
     /// Bytes that the stream has taken, and that are not written and answered yet.
     taken: Cell<usize>,
     /// Whether publishers get no answers.
@@ -76,6 +79,21 @@ pub(crate) struct Mailbox {
 }
 
 impl Mailbox {
+    pub(crate) fn new(task: TaskId) -> Self {
+        Self {
+            task,
+            waiting: RefCell::default(),
+            spare: Cell::default(),
+            taken: Cell::new(0),
+            is_silent: Cell::new(false),
+        }
+    }
+
+    /// Returns the task of the stream.
+    pub(super) fn task(&self) -> TaskId {
+        self.task
+    }
+
     #[inline]
     pub(crate) fn push_message(&self, address: Address, message: Message) {
         let waiting = &mut *self.waiting.borrow_mut();
@@ -125,12 +143,23 @@ impl Mailbox {
         self.taken.set(bytes);
     }
 
-    /// Takes all input. The buffers of `used` serve for the next.
-    pub(crate) fn take(&self, mut used: Items) -> Items {
-        used.bytes.clear();
-        used.weight = 0;
-        let items = self.waiting.replace(used);
+    /// Takes all input.
+    pub(crate) fn take(&self) -> Items {
+        let items = self.waiting.replace(self.spare.take());
         self.taken.set(self.taken.get() + items.weight);
         items
+    }
+
+    /// Keeps the buffers of input that has been handled, for later input.
+    pub(super) fn give_back(&self, mut used: Items) {
+        used.bytes.clear();
+        used.weight = 0;
+        self.spare.set(used);
+    }
+
+    /// Frees the buffers. No input may wait.
+    pub(super) fn rest(&self) {
+        self.waiting.take();
+        self.spare.take();
     }
 }

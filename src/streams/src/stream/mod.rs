@@ -1,67 +1,73 @@
-//! One stream: the rules between its input, its store and its consumers.
+//! One stream, and the *turn* in which it handles its input.
+//!
+//! The turn is the only code that runs a commit, reads the files again, or turns damage into loss.
+//! The handlers in the other files change the [`Contents`] and write to the gate. They return a
+//! [`Fault`] if they cannot go on, and never call this file.
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `mod.rs`, `mailbox.rs` | a turn, and its input |
-//! | `publish.rs`, `ids.rs` | checking and storing a message |
-//! | `retention.rs`, `lifetimes.rs` | removing messages by limits, requests and time |
+//! | `mailbox.rs`, `subscriptions.rs` | the input, and where it comes from |
+//! | `publish.rs`, `checks.rs`, `sources.rs` | messages of publishers and of other streams |
 //! | `get.rs`, `calls.rs`, `consumer_calls.rs` | requests |
-//! | `subscriptions.rs`, `feed.rs` | where messages come from |
-//! | `commit.rs`, `recover.rs` | writing and loading |
-//! | `snapshot.rs`, `restore.rs` | backups |
+//! | `backup.rs`, `restore.rs` | backups |
+//! | `writing.rs` | the exchange between the contents and the committer |
 
 mod backup;
 mod calls;
-mod commit;
+mod checks;
 mod consumer_calls;
+mod failure;
 mod get;
-mod ids;
-mod lifetimes;
 mod mailbox;
 mod publish;
-mod recover;
 mod restore;
-mod retention;
 mod sources;
 mod subscriptions;
+mod writing;
 
-use std::cell::RefCell;
-use std::fmt;
+use std::io;
+use std::pin::pin;
 use std::rc::Rc;
 
-use gnatsd_core::quote::Printable;
+use serde_json::json;
 
-use self::backup::Backup;
-use self::commit::Committer;
-pub(crate) use self::commit::RESERVE_BYTES;
-use self::ids::Ids;
-use self::lifetimes::Lifetimes;
-pub(crate) use self::mailbox::{Command, Item, Items, Mailbox};
-use self::restore::Restore;
+use self::backup::Backups;
+use self::consumer_calls::ConsumerCalls;
+use self::failure::{Failure, refuse_if};
+use self::get::DirectGet;
+pub(crate) use self::mailbox::{Command, Item, Mailbox};
+use self::publish::{Buffers, Intake};
+use self::restore::{Restore, Step};
 use self::sources::Sources;
 use self::subscriptions::Subscriptions;
+use self::writing::CommitJob;
 use crate::api::{
-    ApiError, Compression, ConsumerInfo, Lost, SECOND, StreamConfig, StreamState, SubjectTransform,
-    Time,
+    self, ApiError, ConsumerInfo, MILLISECOND, Request, SECOND, StreamCall, StreamConfig,
+    StreamEvent, StreamInfo,
 };
-use crate::commit::Gate;
-use crate::consumer::{ConsumerId, Consumers, Context};
-use crate::files::{Directory, StreamDefinition};
+use crate::commit::Committer;
+use crate::consumer::ConsumerId;
+use crate::contents::{Contents, Reading};
+use crate::files::{self, Builder, Directory, Found, StreamDefinition, Trust};
 use crate::go_format::GoStream;
 use crate::interface::Nanos;
 use crate::links::protocol::Message;
 use crate::links::{Address, Purpose};
-use crate::runtime::{NEVER, Runtime, Share, TaskId};
-use crate::services::{Account, Summary};
-use crate::store::{Fault, Store};
+use crate::runtime::{NEVER, Panic, Runtime, TaskId, catch_panic, until};
+use crate::services::{Account, Caller, Summary};
+use crate::store::Fault;
 
 /// Time without input after which a stream frees its buffers.
 const REST_AFTER: Nanos = 2 * SECOND;
 
-/// Time in which mirrors and sources create their consumers again.
-const FEEDS_RETURN_WITHIN: Nanos = 10 * SECOND;
+/// Time by which the answer precedes the backlog of a stored push consumer. nats.go otherwise calls
+/// the handler before `Subscribe` has returned.
+const ANSWER_LEAD: Nanos = MILLISECOND;
 
-/// What a stream does.
+/// Bytes of answers from which a stream handles no request until they have left.
+const HELD_BYTES_MAX: usize = 16 << 20;
+
+/// Part of its life that a stream is in.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     /// The server is starting, or the account does not have JetStream. Nothing expires.
@@ -73,320 +79,498 @@ enum Stage {
     Ended,
 }
 
+/// The times that belong to the turn itself.
+#[derive(Default)]
+struct Timers {
+    /// Expiry and deliveries wait until this time after a failed read.
+    resume_at: Nanos,
+    /// Time at which the stream frees its buffers.
+    rest_at: Nanos,
+}
+
+/// Why a stream only reserves its name.
+enum Reservation {
+    /// A client is sending a backup.
+    Restore(Box<Restore>),
+    /// This stream of nats-server could not be imported.
+    Go(GoStream),
+}
+
+/// The successful answer to a request of the API.
+struct Reply {
+    body: Vec<u8>,
+    /// The stored push consumer that the request has created.
+    new_push_consumer: Option<ConsumerId>,
+}
+
 /// A stream with its consumers.
 pub(crate) struct Stream {
-    task: TaskId,
     account: Rc<Account>,
-    runtime: Rc<Runtime>,
     mailbox: Rc<Mailbox>,
     stage: Stage,
-    config: Rc<StreamConfig>,
-    transform: Option<SubjectTransform>,
-    republish: Option<SubjectTransform>,
-    summary: Rc<RefCell<Summary>>,
-    /// The bytes of the messages, in the totals of the server and of the account.
-    used: [Share; 2],
-    store: Store,
+    contents: Contents,
     committer: Committer,
-    gate: Gate,
-    consumers: Consumers,
-    /// The stored push consumer that the current request has created.
-    new_push_consumer: Option<ConsumerId>,
-    /// Messages that consumers are done with, and that retention may remove.
-    done: Vec<u64>,
-    ids: Ids,
-    lifetimes: Lifetimes,
-    feeds: Sources,
+    commit_job: Option<CommitJob>,
+    intake: Intake,
+    sources: Sources,
     subscriptions: Subscriptions,
-    snapshots: Vec<Backup>,
-    restore: Option<Box<Restore>>,
-    /// The stream of nats-server whose name this offline stream reserves.
-    go_stream: Option<GoStream>,
-    /// The last sequences that were found damaged or missing.
-    lost: Vec<u64>,
-    /// When all messages are checked for interest, because consumers in memory have vanished.
-    interest_check_at: Nanos,
-    /// Timers and deliveries wait until this time after a failed read.
-    resume_at: Nanos,
-    rest_at: Nanos,
-    used_items: Items,
-    subject_buffer: Vec<u8>,
-    header_buffer: Vec<u8>,
+    backups: Backups,
+    reservation: Option<Reservation>,
+    timers: Timers,
+    buffers: Buffers,
 }
 
-/// Names the stream in the log.
-impl fmt::Display for Stream {
-    fn fmt(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
-        write!(
-            formatter,
-            "Stream '{} > {}'",
-            Printable(self.account.name().as_bytes()),
-            Printable(self.config.name.as_bytes())
-        )
-    }
-}
-
+/// The start of a stream, and what the server asks it between two turns.
 impl Stream {
-    /// Lists an empty stream in its account. [`create`](Self::create) or
-    /// [`recover`](Self::recover) must follow.
+    /// Lists an empty stream in its account.
+    ///
+    /// [`create`](Self::create), [`load`](Self::load), [`start_restore`](Self::start_restore) or
+    /// [`reserve`](Self::reserve) must follow.
     pub(crate) fn new(
-        task: TaskId,
         mailbox: Rc<Mailbox>,
         account: Rc<Account>,
         definition: StreamDefinition,
         directory: Option<Directory>,
     ) -> Box<Self> {
-        let (
-            runtime,
-            StreamDefinition {
-                created, config, ..
-            },
-        ) = (account.services().runtime().clone(), definition);
+        let StreamDefinition {
+            created, config, ..
+        } = definition;
         let mut stream = Box::new(Self {
-            task,
             mailbox,
             stage: Stage::Detached,
-            config: Rc::default(),
-            transform: None,
-            republish: None,
-            summary: Rc::new(RefCell::new(Summary {
-                created,
-                ..Summary::default()
-            })),
-            used: account
-                .totals(config.storage)
-                .map(|totals| Share::new(&totals.used)),
-            store: Store::new(account.services(), directory),
-            committer: Committer::default(),
-            gate: Gate::new(account.clone(), &config.name),
-            consumers: Consumers::default(),
-            new_push_consumer: None,
-            done: Vec::new(),
-            ids: Ids::default(),
-            lifetimes: Lifetimes::default(),
-            feeds: Sources::default(),
+            committer: Committer::new(account.clone(), &config.name, created),
+            commit_job: None,
+            intake: Intake::new(account.clone(), &config),
+            sources: Sources::new(account.clone()),
             subscriptions: Subscriptions::default(),
-            snapshots: Vec::new(),
-            restore: None,
-            go_stream: None,
-            lost: Vec::new(),
-            interest_check_at: NEVER,
-            resume_at: 0,
-            rest_at: 0,
-            used_items: Items::default(),
-            subject_buffer: Vec::new(),
-            header_buffer: Vec::new(),
+            backups: Backups::new(account.clone()),
+            reservation: None,
+            timers: Timers::default(),
+            buffers: Buffers::default(),
+            contents: Contents::new(&account, created, config, directory),
             account,
-            runtime,
         });
-        stream.set_config(config);
+        stream.apply_config();
         stream
     }
 
-    fn set_config(&mut self, config: StreamConfig) {
-        self.transform = config
-            .subject_transform
-            .as_ref()
-            .and_then(|rule| rule.compile().ok());
-        self.republish = config
-            .republish
-            .as_ref()
-            .and_then(|rule| rule.compile().ok());
-        self.store.configure(
-            config.compression != Compression::None,
-            config.max_msgs_per_subject > 1,
+    /// Writes the directory of a new stream, and answers the request for it.
+    pub(crate) async fn create(&mut self, caller: Caller) {
+        let created = catch_panic(pin!(self.try_to_create())).await;
+        let answer = match created {
+            Ok(Ok(info)) => caller.success(&info),
+            Ok(Err(failure)) => {
+                self.end();
+                Err(failure.split().0)
+            }
+            Err(panic) => Err(self.contain(panic)),
+        };
+        self.committer.gate().answer(caller, answer);
+    }
+
+    async fn try_to_create(&mut self) -> Result<StreamInfo, Failure> {
+        let definition = self.contents.definition();
+        let last = definition.config.first_seq.saturating_sub(1);
+        if let Some(directory) = self.directory() {
+            let new = directory.clone();
+            let job = self.runtime().spawn(move |disk| {
+                Builder::new(disk, new.clone(), definition)?.finish(last, 0)?;
+                files::open(disk, &new, Trust::AsTheyAre).inspect_err(|_| drop(new.delete(disk)))
+            });
+            let found = job.wait().await.map_err(|error| {
+                log::error!("{} cannot be created: {error}", self.contents.name());
+                ApiError::stream_create(error.kind())
+            })?;
+            self.recover(directory, Ok(found), Trust::AsTheyAre).await;
+        }
+        self.contents.skip_to(last, 0);
+        self.attach();
+        self.committer.gate().advise(StreamEvent::Created);
+        Ok(StreamInfo {
+            did_create: true,
+            ..self.info().await?
+        })
+    }
+
+    /// Reads the files of a stream at the start of the server.
+    pub(crate) async fn load(&mut self, directory: Directory, found: io::Result<Found>) {
+        let loaded = catch_panic(pin!(self.recover(directory, found, Trust::AfterSync))).await;
+        if let Err(panic) = loaded {
+            self.contain(panic);
+        }
+    }
+
+    /// Answers the request for a restore that announces `bytes` of messages.
+    pub(crate) fn start_restore(&mut self, caller: Caller, bytes: u64) {
+        let restore = Restore::new(
+            self.account.clone(),
+            self.contents.config(),
+            self.task(),
+            &caller,
         );
-        self.feeds.configure(&config, &mut self.gate);
-        self.mailbox.set_silent(config.no_ack);
-        self.config = Rc::new(config);
-        self.account
-            .list(self.task, self.config.clone(), self.summary.clone());
-        if self.stage != Stage::Detached {
-            self.subscriptions
-                .update(Some(&self.config), &mut self.gate);
+        let answer = restore.invite(bytes, self.committer.gate());
+        match answer {
+            Ok(_) => self.reservation = Some(Reservation::Restore(Box::new(restore))),
+            Err(_) => self.end(),
         }
+        let answer = answer.and_then(|body| caller.success(&body));
+        self.committer.gate().answer(caller, answer);
     }
 
-    fn definition(&self) -> StreamDefinition {
-        StreamDefinition {
-            account: self.account.name().to_owned(),
-            created: self.summary.borrow().created,
-            config: (*self.config).clone(),
-        }
-    }
-
-    fn with_consumers(&mut self) -> (&mut Consumers, Context<'_>) {
-        (
-            &mut self.consumers,
-            Context {
-                stream: &self.config,
-                store: &mut self.store,
-                gate: &mut self.gate,
-                done: &mut self.done,
-            },
-        )
-    }
-
-    pub(crate) fn task(&self) -> TaskId {
-        self.task
+    /// Keeps the name of a stream that could not be imported, until a client deletes it.
+    pub(crate) fn reserve(&mut self, stream: GoStream, reason: String) {
+        self.go_offline(reason);
+        self.reservation = Some(Reservation::Go(stream));
     }
 
     pub(crate) fn account(&self) -> &Rc<Account> {
         &self.account
     }
 
+    pub(crate) fn task(&self) -> TaskId {
+        self.mailbox.task()
+    }
+
     pub(crate) fn has_ended(&self) -> bool {
         self.stage == Stage::Ended
     }
 
+    /// Returns whether any answer waits for the disk.
+    pub(crate) fn has_waiting_answers(&self) -> bool {
+        self.committer.held_bytes() > 0
+    }
+
+    /// Returns the number of subjects whose subscribers matter to the consumers.
+    pub(crate) fn receiver_count(&self) -> usize {
+        self.contents.consumers().receiver_count()
+    }
+
+    pub(crate) fn consumer_infos(&self) -> impl Iterator<Item = ConsumerInfo> {
+        let consumers = self.contents.consumers().visible();
+        consumers.map(|it| it.info(&self.contents.config().name, self.runtime().now()))
+    }
+
+    /// Returns when the stream needs a turn without new input.
+    pub(crate) fn next_timer(&self) -> Nanos {
+        let mut timer = self.timers.rest_at;
+        if self.is_serving() {
+            let consumers = self.contents.consumers().next_timer();
+            let service = consumers
+                .min(self.contents.next_expiry())
+                .min(self.sources.next_timer());
+            timer = timer.min(service.max(self.timers.resume_at));
+        }
+        if let Some(Reservation::Restore(restore)) = &self.reservation {
+            timer = timer.min(restore.timer());
+        }
+        timer
+            .min(self.backups.next_timer())
+            .min(self.contents.next_id_timer())
+            .min(self.committer.next_commit(&self.contents.unwritten()))
+    }
+
+    /// Panics unless the invariants of the contents and of the committer hold.
+    #[cfg(any(test, feature = "simulated"))]
+    pub(crate) fn check_invariants(&self) {
+        self.contents.check_invariants();
+        let last = self.contents.store().last();
+        self.committer
+            .check_invariants(last, &self.contents.unwritten());
+    }
+
+    #[inline]
+    fn runtime(&self) -> &Runtime {
+        self.contents.runtime()
+    }
+
+    fn directory(&self) -> Option<Directory> {
+        self.contents.store().directory().cloned()
+    }
+
+    #[inline]
     fn is_offline(&self) -> bool {
-        self.summary.borrow().is_offline
+        self.committer.health().is_offline()
     }
 
     fn is_serving(&self) -> bool {
         self.stage == Stage::Serving && !self.is_offline()
     }
 
-    /// Returns whether any answer waits for the disk.
-    pub(crate) fn has_waiting_answers(&self) -> bool {
-        self.gate.held_bytes() > 0
+    #[inline]
+    fn consumers(&mut self) -> ConsumerCalls<'_> {
+        ConsumerCalls {
+            account: &self.account,
+            contents: &mut self.contents,
+            committer: &mut self.committer,
+        }
     }
 
-    /// Returns the number of subjects whose subscribers matter to the consumers.
-    pub(crate) fn receiver_count(&self) -> usize {
-        self.consumers.receiver_count()
-    }
-
-    pub(crate) fn consumer_infos(&self) -> impl Iterator<Item = ConsumerInfo> {
-        self.consumers
-            .visible()
-            .map(|consumer| consumer.info(&self.gate))
-    }
-
-    /// Returns when the stream needs a turn without new input.
-    pub(crate) fn next_timer(&self) -> Nanos {
-        let ids = self.ids.oldest_time().map_or(NEVER, |time| {
-            time.saturating_add(self.config.duplicate_window)
-                .saturating_add(SECOND)
-        });
-        let service = self
-            .consumers
-            .next_timer()
-            .min(self.lifetimes.next_timer())
-            .min(self.feeds.next_timer())
-            .min(self.interest_check_at);
-        let service = if self.is_serving() {
-            service.max(self.resume_at)
-        } else {
-            NEVER
-        };
-        let transfers = self
-            .snapshots
-            .iter()
-            .map(Backup::timer)
-            .chain(self.restore.as_deref().map(Restore::timer));
-        transfers
-            .fold(service, Nanos::min)
-            .min(ids)
-            .min(self.rest_at)
-            .min(self.next_commit())
-    }
+    // The turn
 
     /// Handles the input that has arrived and the timers, delivers messages, and starts a commit.
     pub(crate) async fn turn(&mut self) {
-        self.poll_disk().await;
-        self.ids.forget(
-            self.runtime
-                .now()
-                .saturating_sub(self.config.duplicate_window),
-        );
-        if self.lifetimes.next_timer() <= self.runtime.now() {
+        let prepared = catch_panic(pin!(self.prepare())).await;
+        prepared.unwrap_or_else(|panic| drop(self.contain(panic)));
+        let mut items = self.mailbox.take();
+        if !items.is_empty() {
+            self.timers.rest_at = self.runtime().now() + REST_AFTER;
+            // The input behind a panic is still handled. It may hold the command to stop.
+            let mut input = items.drain();
+            loop {
+                let handled = catch_panic(pin!(self.handle_input(&mut input))).await;
+                let Err(panic) = handled else { break };
+                self.contain(panic);
+            }
+        }
+        self.mailbox.give_back(items);
+        let finished = catch_panic(pin!(self.finish())).await;
+        finished.unwrap_or_else(|panic| drop(self.contain(panic)));
+        self.flush();
+        let uncommitted =
+            self.contents.store().unwritten_bytes() + self.committer.bytes_in_flight();
+        self.mailbox
+            .set_taken(uncommitted + self.committer.held_bytes());
+    }
+
+    /// Catches up with the disk and the time, so that the input sees no expired message or id.
+    async fn prepare(&mut self) {
+        if let Err(fault) = self.poll_disk() {
+            self.handle_fault(fault).await;
+        }
+        self.contents.forget_old_ids();
+        if self.contents.next_expiry() <= self.runtime().now() {
             Box::pin(self.serve()).await;
         }
-        let mut items = self.mailbox.take(std::mem::take(&mut self.used_items));
-        if !items.is_empty() {
-            self.rest_at = self.runtime.now() + REST_AFTER;
-        }
-        for item in items.drain() {
+    }
+
+    async fn handle_input(&mut self, input: &mut impl Iterator<Item = Item<'_>>) {
+        for item in input {
             let result = match item {
+                // The server passes a request behind the deletion to the next stream of this name.
                 Item::Command(command) if self.has_ended() => {
                     self.mailbox.push(*command);
                     continue;
                 }
                 Item::Command(command) => Box::pin(self.obey(*command)).await,
                 Item::Message(address, message) => {
-                    self.runtime
-                        .pace(20 + message.payload.len() / 32 + message.headers.len() / 4)
-                        .await;
+                    let work = 20 + message.payload.len() / 32 + message.headers.len() / 4;
+                    self.runtime().pace(work).await;
                     self.receive(address, message).await
                 }
             };
             if let Err(fault) = result {
-                Box::pin(self.handle_fault(fault)).await;
+                self.handle_fault(fault).await;
             }
+            self.advise_of_removals();
         }
-        self.used_items = items;
-        if self.restore.is_some() {
+    }
+
+    /// Does the work that follows from the input, and starts a commit if one is due.
+    async fn finish(&mut self) {
+        if self.reservation.is_some() {
             Box::pin(self.serve_restore()).await;
         }
-        if !self.snapshots.is_empty() {
-            Box::pin(self.serve_snapshots()).await;
+        if !self.backups.is_empty()
+            && let Err(fault) = Box::pin(
+                self.backups
+                    .serve(&mut self.contents, self.committer.gate()),
+            )
+            .await
+        {
+            self.handle_fault(fault).await;
         }
         if !self.has_ended() {
             self.serve().await;
             self.rest();
-            self.settle().await;
+            if let Err(fault) = self.settle().await {
+                self.handle_fault(fault).await;
+            }
         }
-        self.gate
-            .flush(!self.has_ended() && self.has_uncommitted_changes());
-        self.mailbox
-            .set_taken(self.uncommitted_bytes() + self.gate.held_bytes());
     }
 
+    /// Sends the output that waits for no commit.
+    fn flush(&mut self) {
+        self.advise_of_removals();
+        self.committer
+            .flush(self.contents.store().unwritten_bytes());
+    }
+
+    /// Publishes the advisories for unacknowledged messages that have left the stream.
+    #[inline]
+    fn advise_of_removals(&mut self) {
+        if self.contents.consumers().has_removals_to_advise() {
+            let (consumers, _, mut context) = self
+                .contents
+                .with_consumers(&self.account, self.committer.gate());
+            consumers.advise_of_removals(&mut context);
+        }
+    }
+
+    /// Runs the timers and serves the consumers.
+    async fn serve(&mut self) {
+        while self.is_serving()
+            && self.timers.resume_at <= self.runtime().now()
+            && let Err(fault) = self.try_to_serve().await
+        {
+            self.handle_fault(fault).await;
+        }
+    }
+
+    async fn try_to_serve(&mut self) -> Result<(), Fault> {
+        if self.contents.next_expiry() <= self.runtime().now() {
+            Box::pin(self.expire()).await?;
+        }
+        if self.contents.are_returns_overdue() {
+            Box::pin(self.contents.remove_unneeded()).await?;
+        }
+        self.sources
+            .run_timers(&mut self.contents, self.committer.gate());
+        self.consumers().serve().await
+    }
+
+    async fn expire(&mut self) -> Result<(), Fault> {
+        let must_commit = self.contents.needs_durable_expiry();
+        let before = self.contents.store().messages();
+        self.intake
+            .expire(&mut self.contents, &mut self.committer)
+            .await?;
+        if self.contents.store().messages() < before {
+            self.timers.rest_at = self.timers.rest_at.min(self.runtime().now() + REST_AFTER);
+            if must_commit
+                && self
+                    .intake
+                    .check_accepting(&self.contents, &self.committer)
+                    .is_ok()
+            {
+                self.committer.demand_journal();
+                self.commit_now().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Frees the buffers of an idle stream.
+    fn rest(&mut self) {
+        if self.timers.rest_at <= self.runtime().now() && self.mailbox.is_empty() {
+            self.timers.rest_at = NEVER;
+            self.contents.rest();
+            self.mailbox.rest();
+            self.buffers = Buffers::default();
+        }
+    }
+
+    // Messages and commands
+
     async fn receive(&mut self, address: Address, message: Message<'_>) -> Result<(), Fault> {
+        let id = address.id;
+        let contents = &mut self.contents;
+        let committer = &mut self.committer;
         match address.purpose {
-            Purpose::Publish => return self.publish(message).await,
-            _ if self.has_ended() || self.is_offline() => {}
-            Purpose::Acknowledgement => return self.acknowledge(address.id, message).await,
-            Purpose::DirectGet if self.config.mirror_direct && self.pass_to_origin(message) => {}
-            Purpose::DirectGet => return self.direct_get(message).await,
-            Purpose::Pull => Box::pin(self.pull(address.id, message)).await,
-            Purpose::FlowControl => return Box::pin(self.confirm_flow(address.id, message)).await,
-            Purpose::Source => return self.copy(address.id, message).await,
-            Purpose::SourceAnswer => {
-                Box::pin(self.handle_feed_answer(address.id, message)).await;
-                // The origin may have come or gone, and with it its direct gets.
-                if self.config.mirror_direct && self.config.mirror.is_some() {
-                    self.subscriptions
-                        .update(Some(&self.config), &mut self.gate);
+            Purpose::Publish if self.stage == Stage::Ended => {
+                let reply = publish::reply_subject(contents.config(), message);
+                committer.gate().refuse(reply, &ApiError::STREAM_NOT_FOUND);
+            }
+            Purpose::Publish => {
+                return self
+                    .intake
+                    .publish(contents, committer, message, &mut self.buffers)
+                    .await;
+            }
+            _ if self.stage == Stage::Ended || committer.health().is_offline() => {}
+            Purpose::Acknowledgement => {
+                if let Some(payload) = self.consumers().acknowledge(id, message).await? {
+                    Box::pin(self.pull(id, Message { payload, ..message })).await;
                 }
             }
-            Purpose::Backup => self.confirm_chunk(address.id, message),
+            Purpose::DirectGet => return self.direct_get(message).await,
+            Purpose::Pull => Box::pin(self.pull(id, message)).await,
+            Purpose::FlowControl => {
+                return Box::pin(self.consumers().confirm_flow(id, message)).await;
+            }
+            Purpose::Source => {
+                let buffers = &mut self.buffers;
+                return self
+                    .sources
+                    .copy(id, message, &self.intake, contents, committer, buffers)
+                    .await;
+            }
+            Purpose::SourceAnswer => {
+                self.sources.handle_answer(id, message, contents, committer);
+                // The origin may have come or gone, and with it its direct gets.
+                if contents.config().mirror_direct && contents.config().mirror.is_some() {
+                    self.update_subscriptions();
+                }
+            }
+            Purpose::Backup => self
+                .backups
+                .confirm_chunk(id, message, contents, committer.gate()),
             Purpose::Restore => Box::pin(self.receive_chunk(message)).await,
             Purpose::Api => {}
         }
         Ok(())
     }
 
-    async fn obey(&mut self, command: Command) -> Result<(), Fault> {
-        if matches!(command, Command::Attach | Command::Drain | Command::Stop) {
-            self.abort_transfers().await;
+    async fn pull(&mut self, id: ConsumerId, message: Message<'_>) {
+        self.await_room().await;
+        let is_serving = self.stage == Stage::Serving;
+        self.consumers().pull(id, message, is_serving).await;
+    }
+
+    async fn direct_get(&mut self, message: Message<'_>) -> Result<(), Fault> {
+        let config = self.contents.config();
+        if config.mirror_direct && get::is_for_origin(&self.account, config, message) {
+            // The origin has appeared since the last update, and answers by itself from now on.
+            self.update_subscriptions();
+            message.publish(self.committer.gate().events());
+            return Ok(());
         }
+        self.await_room().await;
+        let mut get = DirectGet::new(message);
+        while let Err(fault) = get
+            .answer(
+                &mut self.contents,
+                self.committer.gate(),
+                &mut self.buffers.headers,
+            )
+            .await
+        {
+            Box::pin(self.lose(fault)).await?;
+        }
+        Ok(())
+    }
+
+    async fn obey(&mut self, command: Command) -> Result<(), Fault> {
         match command {
-            _ if self.has_ended() => {}
             Command::Api(caller, request) => return self.call(caller, request).await,
-            Command::Attach => self.attach(),
             Command::CheckInterest => {
-                let (consumers, context) = self.with_consumers();
-                consumers.ask_all(&context);
+                let (consumers, store, context) = self
+                    .contents
+                    .with_consumers(&self.account, self.committer.gate());
+                consumers.ask_all(store, &context);
+            }
+            Command::Attach => {
+                self.abort_transfers().await;
+                if !self.has_ended() {
+                    self.attach();
+                }
             }
             Command::Drain => {
                 self.stage = Stage::Draining;
-                self.consumers.disconnect(&mut self.gate);
+                self.abort_transfers().await;
+                let (consumers, _, mut context) = self
+                    .contents
+                    .with_consumers(&self.account, self.committer.gate());
+                consumers.disconnect(&mut context);
             }
             Command::Stop => {
-                self.write_everything().await;
+                // The stage comes first, so that the server also stops after a panic.
                 self.stage = Stage::Ended;
+                self.abort_transfers().await;
+                self.await_disk_or_recover().await;
+                if self.committer.demand_everything(&self.contents.unwritten()) {
+                    self.commit_or_recover().await;
+                    self.await_disk_or_recover().await;
+                }
             }
         }
         Ok(())
@@ -399,113 +583,536 @@ impl Stream {
         } else {
             Stage::Detached
         };
-        self.consumers.disconnect(&mut self.gate);
-        self.consumers.reconnect(&mut self.gate);
-        self.consumers.mark_active(self.runtime.now());
-        self.feeds.stop(&mut self.gate);
+        let (consumers, _, mut context) = self
+            .contents
+            .with_consumers(&self.account, self.committer.gate());
+        consumers.reconnect(&mut context);
+        self.sources.stop();
+        self.update_subscriptions();
+    }
+
+    /// Lets all parts of the stream, and the catalogue of its account, follow the configuration.
+    fn apply_config(&mut self) {
+        let config = self.contents.config();
+        self.intake.configure(config);
+        self.sources.configure(config);
+        self.mailbox.set_silent(config.no_ack);
+        let summary = self.committer.summary().clone();
+        self.account.list(self.task(), config.clone(), summary);
+        if self.stage != Stage::Detached {
+            self.update_subscriptions();
+        }
+    }
+
+    fn update_subscriptions(&mut self) {
+        let config = Some(&**self.contents.config());
         self.subscriptions
-            .update(Some(&self.config), &mut self.gate);
-        self.interest_check_at = self.runtime.now() + FEEDS_RETURN_WITHIN;
+            .update(config, &self.account, self.committer.gate());
     }
 
-    /// Runs the timers and serves the consumers.
-    async fn serve(&mut self) {
-        while self.is_serving()
-            && self.resume_at <= self.runtime.now()
-            && let Err(fault) = self.try_to_serve().await
-        {
-            Box::pin(self.handle_fault(fault)).await;
+    // Requests of the API
+
+    async fn call(&mut self, caller: Caller, request: Request) -> Result<(), Fault> {
+        // The request sees the deliveries that earlier input has caused.
+        self.serve().await;
+        self.await_room().await;
+        let work = 3000 + caller.body.len() + 4 * self.contents.config().subjects.len();
+        self.runtime().pace(work).await;
+        let mut new_push_consumer = None;
+        let mut result = Ok(());
+        let answered = catch_panic(pin!(self.answer(&caller, request))).await;
+        let answer = match answered {
+            Ok(Ok(reply)) => {
+                new_push_consumer = reply.new_push_consumer;
+                Ok(reply.body)
+            }
+            Ok(Err(Failure::Fault(fault @ Fault::Commit(_)))) => {
+                self.handle_fault(fault).await;
+                let health = self.committer.health();
+                health.check_changeable().and(Err(ApiError::write_failed()))
+            }
+            Ok(Err(failure)) => {
+                let error;
+                (error, result) = failure.split();
+                Err(error)
+            }
+            Err(panic) => Err(self.contain(panic)),
+        };
+        self.runtime().charge(answer.as_ref().map_or(0, Vec::len));
+        self.committer.gate().answer(caller, answer);
+        if let Some(id) = new_push_consumer {
+            self.commit_now().await?;
+            let (consumers, _, context) = self
+                .contents
+                .with_consumers(&self.account, self.committer.gate());
+            if let Some(consumer) = consumers.wake(id) {
+                consumer.hold_backlog(context.now() + ANSWER_LEAD);
+            }
         }
+        self.flush();
+        self.runtime().pace(0).await;
+        result
     }
 
-    async fn try_to_serve(&mut self) -> Result<(), Fault> {
-        let now = self.runtime.now();
-        if self.lifetimes.next_timer() <= now {
-            Box::pin(self.expire_durably()).await?;
+    async fn answer(&mut self, caller: &Caller, request: Request) -> Result<Reply, Failure> {
+        let kind = caller.kind;
+        if let Some(Reservation::Restore(_)) = self.reservation {
+            let is_creation = matches!(request, Request::StreamCreate(_));
+            refuse_if(is_creation, ApiError::STREAM_NAME_IN_USE)?;
+            return Err(ApiError::STREAM_NOT_FOUND.into());
         }
-        if self.interest_check_at <= now {
-            self.interest_check_at = NEVER;
-            Box::pin(self.remove_unneeded()).await?;
+        if self.is_offline() && !matches!(request, Request::StreamDelete(_)) {
+            self.committer.health().check_changeable()?;
         }
-        self.feeds
-            .run_timers(self.store.last(), self.store.last_time(), &mut self.gate);
-        self.consumers.wake_waiting(now);
-        loop {
-            let (consumers, mut context) = self.with_consumers();
-            let inactive = consumers.serve(&mut context).await?;
-            self.remove_done().await?;
-            let Some(id) = inactive else { return Ok(()) };
-            Box::pin(self.delete_consumer(id)).await?;
-        }
-    }
-
-    /// Frees the buffers of an idle stream.
-    fn rest(&mut self) {
-        if self.rest_at <= self.runtime.now() && self.mailbox.is_empty() {
-            self.rest_at = NEVER;
-            self.store.rest();
-            self.mailbox.take(Items::default());
-            (self.used_items, self.header_buffer, self.done) = Default::default();
-        }
-    }
-
-    /// Returns the state with all changes so far.
-    async fn state(&mut self) -> Result<StreamState, Fault> {
-        let (first, last) = (self.store.first().await?, self.store.last());
-        let first_seq = first.map_or(last + u64::from(last > 0), |first| first.sequence);
-        Ok(StreamState {
-            messages: self.store.messages(),
-            bytes: self.store.bytes(),
-            first_seq,
-            first_ts: Time(first.map_or(0, |first| first.time)),
-            last_seq: last,
-            last_ts: Time(self.store.last_time()),
-            consumer_count: self.consumers.count() as u64,
-            num_subjects: self.store.subjects().count() as u64,
-            num_deleted: first.map_or(0, |_| last + 1 - first_seq - self.store.messages()),
-            lost: (!self.lost.is_empty()).then(|| Lost {
-                msgs: self.lost.clone(),
-                bytes: 0,
-            }),
-            ..StreamState::default()
+        let mut new_push_consumer = None;
+        let body = match request {
+            Request::Stream(_, StreamCall::ConsumerCreate(request)) => {
+                let created = self.consumers().create(*request).await?;
+                new_push_consumer = created.new_push_consumer;
+                api::response(kind, &created.info)
+            }
+            Request::Stream(_, call) => self.answer_call(caller, call).await?,
+            Request::StreamDelete(_) => {
+                self.delete().await?;
+                api::response(kind, &json!({ "success": true }))
+            }
+            Request::StreamCreate(request) => {
+                let differs = request.config != **self.contents.config();
+                refuse_if(differs, ApiError::STREAM_NAME_IN_USE)?;
+                let mut info = self.info().await?;
+                info.did_create = true;
+                api::response(kind, &info)
+            }
+            Request::StreamUpdate(request) => {
+                api::response(kind, &self.update(request.config).await?)
+            }
+            _ => return Err(ApiError::BAD_REQUEST.into()),
+        };
+        Ok(Reply {
+            body,
+            new_push_consumer,
         })
     }
-}
 
-/// Reason for which an operation has not succeeded.
-enum Failure {
-    /// The client gets this error, and nothing has changed.
-    Refused(ApiError),
-    Fault(Fault),
-}
-
-impl From<ApiError> for Failure {
-    fn from(error: ApiError) -> Self {
-        Self::Refused(error)
+    async fn answer_call(&mut self, caller: &Caller, call: StreamCall) -> Result<Vec<u8>, Failure> {
+        let kind = caller.kind;
+        let body = match call {
+            StreamCall::Info(request) => {
+                let mut info = self.info().await?;
+                calls::add_details(&mut info, &self.contents, &request).await;
+                return Ok(api::response(kind, &info));
+            }
+            StreamCall::Consumer(name, call) => {
+                return self.consumers().call(kind, &name, call).await;
+            }
+            StreamCall::ConsumerCreate(_) => return Err(ApiError::BAD_REQUEST.into()),
+            StreamCall::ConsumerNames(offset) => self.consumers().names(offset),
+            StreamCall::ConsumerList(offset) => self.consumers().list(offset).await,
+            StreamCall::Purge(request) => {
+                let purged =
+                    calls::purge(&mut self.contents, &mut self.committer, &request).await?;
+                json!({ "success": true, "purged": purged })
+            }
+            StreamCall::Get(request) => loop {
+                match get::get(self.contents.search(), &request).await {
+                    Ok(found) => {
+                        break json!({ "message": found.ok_or(ApiError::NO_MESSAGE_FOUND)? });
+                    }
+                    Err(fault) => self.lose(fault).await?,
+                }
+            },
+            StreamCall::DeleteMessage(request) => {
+                if !request.no_erase {
+                    // A rewrite would leave a copy of the message.
+                    self.await_disk_or_recover().await;
+                }
+                calls::delete_message(&mut self.contents, &mut self.committer, &request).await?;
+                json!({ "success": true })
+            }
+            StreamCall::Snapshot(request) => {
+                refuse_if(!self.is_serving(), ApiError::TEMPORARILY_UNAVAILABLE)?;
+                let gate = self.committer.gate();
+                self.backups
+                    .start(request, &caller.client, &mut self.contents, gate)
+                    .await?
+            }
+        };
+        Ok(api::response(kind, &body))
     }
-}
 
-impl From<Fault> for Failure {
-    fn from(fault: Fault) -> Self {
-        Self::Fault(fault)
+    async fn info(&mut self) -> Result<StreamInfo, Fault> {
+        let summary = Summary {
+            state: self.contents.state().await?,
+            origins: self.sources.infos(),
+            created: self.contents.created(),
+            ..Summary::default()
+        };
+        Ok(summary.into_info(self.contents.config(), self.account.services()))
     }
-}
 
-impl Failure {
-    /// Returns the error for the client, and the result for the stream.
-    fn split(self) -> (ApiError, Result<(), Fault>) {
-        match self {
-            Self::Refused(error) => (error, Ok(())),
-            Self::Fault(fault) => (
-                ApiError::store_failed("the stream cannot read its files"),
-                Err(fault),
-            ),
+    async fn update(&mut self, mut config: StreamConfig) -> Result<StreamInfo, Failure> {
+        calls::check_update(&self.account, &self.contents, &mut config)?;
+        self.committer.health().check_changeable()?;
+        let old = self.contents.config().clone();
+        self.contents.update(config);
+        self.committer.demand_journal();
+        self.apply_config();
+        self.contents.enforce_update(&old).await?;
+        if self.contents.config().allow_msg_ttl && !old.allow_msg_ttl {
+            let mut from = 0;
+            while let Err(fault) = self.contents.apply_stored_lifetimes(&mut from).await {
+                self.lose(fault).await?;
+            }
+        }
+        if self.contents.config().subject_delete_marker_ttl > 0 {
+            // A marker removes its message, so it must not reach the disk before the new `max_age`.
+            self.commit_now().await?;
+        }
+        while let Err(fault) = self
+            .intake
+            .expire(&mut self.contents, &mut self.committer)
+            .await
+        {
+            self.lose(fault).await?;
+        }
+        self.advise_of_removals();
+        self.committer.gate().advise(StreamEvent::Updated);
+        Ok(self.info().await?)
+    }
+
+    async fn delete(&mut self) -> Result<(), ApiError> {
+        if let Some(Reservation::Go(stream)) = &self.reservation {
+            let stream = stream.clone();
+            let job = self.runtime().spawn(move |disk| stream.write_receipt(disk));
+            let written = job.wait().await;
+            written.map_err(|error| ApiError::stream_delete(error.kind()))?;
+        }
+        // The earlier clients get their answers, and no job may write into a removed directory.
+        self.commit_or_recover().await;
+        self.await_disk_or_recover().await;
+        until(|| (!self.runtime().has_running_jobs()).then_some(())).await;
+        if let Some(directory) = self.directory() {
+            let job = self.runtime().spawn(move |disk| directory.delete(disk));
+            if let Err(error) = job.wait().await {
+                self.go_offline(error.to_string());
+                return Err(ApiError::stream_delete(error.kind()));
+            }
+        }
+        self.end();
+        self.committer.gate().advise(StreamEvent::Deleted);
+        Ok(())
+    }
+
+    /// Ends the consumers and subscriptions, and frees the name.
+    fn end(&mut self) {
+        self.close_clients();
+        self.subscriptions
+            .update(None, &self.account, self.committer.gate());
+        self.account.unlist(&self.contents.config().name);
+        self.committer.close();
+        self.stage = Stage::Ended;
+    }
+
+    /// Ends all backups, consumers and sources.
+    fn close_clients(&mut self) {
+        self.backups.abort(&self.contents, self.committer.gate());
+        let clients = self.contents.take_consumers();
+        let (.., mut context) = self
+            .contents
+            .with_consumers(&self.account, self.committer.gate());
+        clients.close(&mut context);
+        self.sources.stop();
+    }
+
+    // Restores
+
+    fn take_restore(&mut self) -> Option<Box<Restore>> {
+        match self.reservation.take() {
+            Some(Reservation::Restore(restore)) => Some(restore),
+            other => {
+                self.reservation = other;
+                None
+            }
         }
     }
-}
 
-/// Refuses an operation if a condition holds.
-#[inline]
-fn refuse_if(condition: bool, error: ApiError) -> Result<(), ApiError> {
-    if condition { Err(error) } else { Ok(()) }
+    async fn receive_chunk(&mut self, message: Message<'_>) {
+        if let Some(Reservation::Restore(restore)) = &mut self.reservation
+            && let Err(error) = restore.receive(message, self.committer.gate()).await
+        {
+            self.end_restore(Err(error)).await;
+        }
+    }
+
+    /// Unpacks a complete archive, or gives up a silent client.
+    async fn serve_restore(&mut self) {
+        let Some(Reservation::Restore(restore)) = &mut self.reservation else {
+            return;
+        };
+        let result = match restore.next_step() {
+            Step::Wait => return,
+            Step::Fail(error) => Err(error),
+            Step::Unpack(_only_one) => self.unpack().await.map_err(|failure| failure.split().0),
+        };
+        self.end_restore(result).await;
+    }
+
+    async fn unpack(&mut self) -> Result<StreamInfo, Failure> {
+        let restore = self.take_restore().expect("a restore is in progress");
+        let result = async {
+            let (unpacked, files) = restore.unpack(self.contents.definition()).await?;
+            if let Some((directory, found)) = files {
+                self.recover(directory, found, Trust::AsTheyAre).await;
+                self.committer.health().check_changeable()?;
+            }
+            restore.take_over(unpacked, &mut self.contents).await?;
+            Ok(self.info().await?)
+        };
+        let result = result.await;
+        self.reservation = Some(Reservation::Restore(restore));
+        result
+    }
+
+    async fn end_restore(&mut self, result: Result<StreamInfo, ApiError>) {
+        let Some(restore) = self.take_restore() else {
+            return;
+        };
+        let name = self.contents.name();
+        match &result {
+            Ok(info) => {
+                log::info!("{name} is restored with {} message(s)", info.state.messages);
+                self.attach();
+                self.committer.gate().advise(StreamEvent::Created);
+            }
+            Err(error) => {
+                log::warn!("{name} is not restored: {error}");
+                match restore.discard(self.directory()).await {
+                    Ok(()) => self.end(),
+                    Err(error) => self.go_offline(error.to_string()),
+                }
+            }
+        }
+        restore.finish(result, self.committer.gate());
+    }
+
+    /// Ends all backups and the restore, because their links are about to close.
+    async fn abort_transfers(&mut self) {
+        self.backups.abort(&self.contents, self.committer.gate());
+        self.end_restore(Err(ApiError::TEMPORARILY_UNAVAILABLE))
+            .await;
+    }
+
+    // Commits
+
+    /// Shows the state to others, and starts a commit if one is due.
+    async fn settle(&mut self) -> Result<(), Fault> {
+        self.poll_disk()?;
+        self.contents.compact_memory().await;
+        let state = self.contents.state().await?;
+        self.advise_of_removals();
+        self.intake.set_used(state.bytes);
+        let origins = self.sources.infos();
+        if let Some(work) = writing::prepare(
+            &mut self.contents,
+            &mut self.committer,
+            &self.account,
+            state,
+            origins,
+        ) {
+            self.commit_job = Some(self.runtime().spawn(move |disk| work.run(disk)));
+        }
+        Ok(())
+    }
+
+    /// Uses the results of the disk jobs that have ended. Returns whether no job runs any more.
+    fn poll_disk(&mut self) -> Result<bool, Fault> {
+        if let Some(outcome) = self.commit_job.as_ref().and_then(CommitJob::take) {
+            self.commit_job = None;
+            let ended = outcome.apply(&mut self.contents, &mut self.committer, &self.account);
+            ended.map_err(Fault::commit)?;
+        }
+        match self.contents.poll_work() {
+            None => Ok(false),
+            Some(Ok(())) => Ok(self.commit_job.is_none()),
+            Some(Err(failure)) => {
+                self.committer
+                    .note_failed_work(&failure)
+                    .map_err(Fault::commit)?;
+                Ok(self.commit_job.is_none())
+            }
+        }
+    }
+
+    /// Waits until no commit is in flight.
+    async fn await_commit(&mut self) -> Result<(), Fault> {
+        until(|| match self.poll_disk() {
+            Ok(_) if self.commit_job.is_some() => None,
+            result => Some(result.map(drop)),
+        })
+        .await
+    }
+
+    /// Waits until neither a commit nor background work runs.
+    async fn await_disk(&mut self) -> Result<(), Fault> {
+        until(|| match self.poll_disk() {
+            Ok(false) => None,
+            result => Some(result.map(drop)),
+        })
+        .await
+    }
+
+    /// Commits all promises, and sends the output that waits for them.
+    async fn commit_now(&mut self) -> Result<(), Fault> {
+        self.await_commit().await?;
+        self.settle().await?;
+        self.await_commit().await?;
+        self.flush();
+        Ok(())
+    }
+
+    /// Works like [`commit_now`](Self::commit_now), but may replace the contents. The caller must
+    /// not have begun to change them.
+    async fn commit_or_recover(&mut self) {
+        if let Err(fault) = self.commit_now().await {
+            self.handle_fault(fault).await;
+            self.flush();
+        }
+    }
+
+    /// Works like [`await_disk`](Self::await_disk), but may replace the contents. The caller must
+    /// not have begun to change them.
+    async fn await_disk_or_recover(&mut self) {
+        if let Err(fault) = self.await_disk().await {
+            self.handle_fault(fault).await;
+        }
+    }
+
+    /// Waits before a request until the answers so far leave room for another one.
+    async fn await_room(&mut self) {
+        if self.committer.held_bytes() > HELD_BYTES_MAX {
+            Box::pin(self.commit_or_recover()).await;
+        }
+        let links = self.account.services().links();
+        until(|| {
+            if links.is_congested() {
+                links.wake_on_room();
+                return None;
+            }
+            Some(())
+        })
+        .await;
+    }
+
+    // Faults
+
+    /// Makes the contents agree with the files again after a fault.
+    #[cold]
+    fn handle_fault(&mut self, fault: Fault) -> impl Future<Output = ()> {
+        Box::pin(async move {
+            match self.lose(fault).await {
+                Ok(()) | Err(Fault::Damaged(_)) => {}
+                Err(Fault::Commit(error)) => self.recover_again(&error).await,
+                Err(Fault::Disk(error)) => {
+                    log::error!("{} cannot read its files: {error}", self.contents.name());
+                    self.recover_again(&ApiError::read_failed()).await;
+                    // The same read may fail again, and each failure reads all files.
+                    self.timers.resume_at = self.runtime().now() + SECOND;
+                }
+            }
+        })
+    }
+
+    /// Turns a damaged message into a lost one. Any other fault is returned.
+    async fn lose(&mut self, fault: Fault) -> Result<(), Fault> {
+        match fault {
+            Fault::Damaged(sequence) => self.contents.lose(sequence).await,
+            other => Err(other),
+        }
+    }
+
+    /// Gives up the uncommitted changes, answers their clients with `error`, and reads the files.
+    async fn recover_again(&mut self, error: &ApiError) {
+        // The files must be at rest before they are read. A commit that still succeeds releases
+        // its answers, and further failures only change the health.
+        while self.await_disk().await.is_err() {}
+        self.committer.give_up(error);
+        let Some(directory) = self.directory() else {
+            return;
+        };
+        // A failed sync is never repeated: Linux would report a success for pages that it has
+        // dropped. The files are then read as they are, without what that commit has added.
+        let health = self.committer.health();
+        let trust = match health.is_writing() {
+            true => Trust::AfterSync,
+            false => Trust::AsTheyAre,
+        };
+        let end = health.failed_batch();
+        let opened = directory.clone();
+        let job = self
+            .runtime()
+            .spawn(move |disk| files::open_until(disk, &opened, trust, end));
+        let found = job.wait().await;
+        self.recover(directory, found, trust).await;
+    }
+
+    /// Replaces the contents by those of the files. The stream goes offline if they cannot be read.
+    async fn recover(&mut self, directory: Directory, found: io::Result<Found>, trust: Trust) {
+        self.backups.abort(&self.contents, self.committer.gate());
+        self.sources.stop();
+        // The consumers that have clients must not see the removals that recovery repeats.
+        let clients = self.contents.take_consumers();
+        let reading = Reading {
+            trust,
+            written: self.committer.written(),
+        };
+        let mut result = self.contents.recover(directory, found, reading).await;
+        if let Ok(recovery) = &result {
+            self.committer
+                .resume(&recovery.journal, self.contents.store().last());
+            if recovery.has_decisions {
+                self.committer.record_recovery();
+            }
+        }
+        self.apply_config();
+        let (consumers, store, mut context) = self
+            .contents
+            .with_consumers(&self.account, self.committer.gate());
+        if result.is_err() {
+            clients.close(&mut context);
+        } else if let Err(fault) = consumers.take_over(clients, store, &mut context).await {
+            result = Err(fault);
+        }
+        if let Err(fault) = result {
+            self.go_offline(fault.to_string());
+        }
+    }
+
+    /// Refuses everything but the deletion. The files stay as they are.
+    fn go_offline(&mut self, reason: String) {
+        self.committer.go_offline(reason);
+        self.close_clients();
+        self.contents.forget_messages();
+    }
+
+    /// Takes the stream offline after a panic, and returns the error for its clients.
+    ///
+    /// # Panics
+    /// If the panic may have left state that other streams use in disorder.
+    #[cold]
+    fn contain(&mut self, panic: Panic) -> ApiError {
+        if !self.account.is_intact() {
+            panic.resume();
+        }
+        let error = ApiError::stream_offline(&panic);
+        // Nothing that the stream has derived from its state may be trusted, so no job that is
+        // still to start does so, and no waiting answer leaves.
+        self.runtime().cancel_new_jobs();
+        self.commit_job = None;
+        self.go_offline(panic.to_string());
+        self.committer.give_up(&error);
+        if let Some(restore) = self.take_restore() {
+            restore.finish(Err(error.clone()), self.committer.gate());
+        }
+        error
+    }
 }

@@ -1,89 +1,91 @@
-//! Streams whose content comes from a backup or from the store of a nats-server.
+//! Receiving a backup, and unpacking it into a new stream.
 //!
 //! During a restore the stream is empty and detached. It only reserves its name and subjects.
 
 use std::io::{self, ErrorKind};
+use std::rc::Rc;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::backup::{PATIENCE, POLL_PERIOD};
-use super::{Failure, Stream, refuse_if};
-use crate::api::PublishHeaders;
-use crate::api::{self, ApiError, Storage, StreamEvent, StreamInfo};
-use crate::consumer::Consumer;
-use crate::files::{self, Directory, Trust};
+use super::failure::{Failure, refuse_if};
+use crate::api::{
+    self, ApiError, PublishHeaders, Storage, StreamConfig, StreamEvent, StreamInfo, subjects,
+};
+use crate::commit::Gate;
+use crate::contents::Contents;
+use crate::files::{self, Directory, Found, StreamDefinition, Trust};
 use crate::format::Record;
-use crate::go_format::{GoStream, Unpacked, Upload};
+use crate::go_format::{Unpacked, Upload};
 use crate::interface::Nanos;
 use crate::links::protocol::{self, Message};
 use crate::links::{Address, Purpose};
-use crate::runtime::Share;
-use crate::services::Caller;
-use crate::store::{Fault, Store};
-use crate::subjects::Filter;
+use crate::runtime::{Share, TaskId};
+use crate::services::{Account, Caller, Scopes};
+
+/// The directory that an archive has been unpacked into, and what recovery finds there.
+type NewFiles = (Directory, io::Result<Found>);
+
+/// What a restore needs from the turn.
+pub(super) enum Step {
+    Wait,
+    Fail(ApiError),
+    /// The archive is complete. No other one is unpacked while the share exists.
+    Unpack(Share),
+}
 
 /// A restore in progress.
 pub(super) struct Restore {
+    account: Rc<Account>,
+    config: Rc<StreamConfig>,
+    address: Address,
+    /// The header `Nats-Request-Info` of the request, for the advisories.
     client: Vec<u8>,
     started: Nanos,
     upload: Upload,
     /// The bytes of the archive, which count as used by the server and by the account.
-    received: [Share; 2],
+    received: Scopes<Share>,
     /// The reply subject that waits for the result, once the archive is complete.
     last_reply: Option<Vec<u8>>,
     timer: Nanos,
 }
 
 impl Restore {
+    pub(super) fn new(
+        account: Rc<Account>,
+        config: &Rc<StreamConfig>,
+        task: TaskId,
+        caller: &Caller,
+    ) -> Self {
+        let runtime = account.runtime();
+        Self {
+            config: config.clone(),
+            address: Address {
+                purpose: Purpose::Restore,
+                task,
+                id: 0,
+            },
+            client: caller.client.clone(),
+            started: runtime.now(),
+            upload: Upload::new(runtime.random()),
+            received: account.used_shares(config.storage),
+            last_reply: None,
+            timer: runtime.now() + PATIENCE,
+            account,
+        }
+    }
+
     pub(super) fn timer(&self) -> Nanos {
         self.timer
     }
-}
 
-impl Stream {
-    /// Keeps the name of a stream that could not be imported, until a client deletes it.
-    pub(crate) fn reserve(&mut self, go_stream: GoStream, reason: String) {
-        self.go_offline(&io::Error::other(reason));
-        self.go_stream = Some(go_stream);
-    }
-
-    /// Removes what exceeds the limits. Files from elsewhere can have such messages.
-    pub(super) async fn trim(&mut self) -> Result<(), Fault> {
-        if self.config.max_msgs_per_subject > 0 && !self.config.discard_new_per_subject {
-            let (ids, limit) = (
-                self.store.matching_subjects(&Filter::default()).await,
-                self.config.max_msgs_per_subject as u64,
-            );
-            if ids
-                .into_iter()
-                .any(|id| self.store.subjects().get(id).count > limit)
-            {
-                self.enforce_all_subject_limits().await?;
-            }
-        }
-        self.enforce_limits().await
-    }
-
-    fn restore_address(&self) -> Address {
-        Address {
-            purpose: Purpose::Restore,
-            task: self.task,
-            id: 0,
-        }
-    }
-
-    /// Returns the bytes that the limits leave for the stream, apart from its own `shares`.
-    fn room(&self, [of_server, of_account]: &[Share; 2]) -> u64 {
-        let in_server = self
-            .account
-            .services()
-            .limit(self.config.storage)
-            .saturating_sub(of_server.others());
-        in_server.min(
-            self.account
-                .limit(self.config.storage)
-                .saturating_sub(of_account.others()),
-        )
+    /// Returns the bytes that the limits leave for the stream.
+    fn room(&self) -> u64 {
+        let storage = self.config.storage;
+        let in_server = self.account.services().limit(storage);
+        let in_server = in_server.saturating_sub(self.received.server.others());
+        let in_account = self.account.limit(storage);
+        in_server.min(in_account.saturating_sub(self.received.account.others()))
     }
 
     fn lack_of_room(&self) -> ApiError {
@@ -93,7 +95,7 @@ impl Stream {
         }
     }
 
-    fn restore_error(&self, error: io::Error) -> ApiError {
+    fn api_error(&self, error: io::Error) -> ApiError {
         match error.kind() {
             ErrorKind::QuotaExceeded | ErrorKind::StorageFull => self.lack_of_room(),
             ErrorKind::InvalidData => ApiError::restore_failed(error),
@@ -101,157 +103,114 @@ impl Stream {
         }
     }
 
-    /// Answers the request for a restore that announces `bytes` of messages.
-    pub(crate) fn start_restore(&mut self, caller: Caller, bytes: u64) {
-        if bytes > self.room(&self.used) {
-            self.end();
-            return self.gate.answer(caller, Err(self.lack_of_room()));
-        }
-        let subject = format!(
-            "$JS.SNAPSHOT.RESTORE.{}.{}",
-            self.config.name,
-            self.runtime.random_name(22)
-        );
-        self.gate
+    /// Subscribes to the chunks if `bytes` of messages fit. Returns the body of the response.
+    pub(super) fn invite(&self, bytes: u64, gate: &mut Gate) -> Result<Value, ApiError> {
+        refuse_if(bytes > self.room(), self.lack_of_room())?;
+        let token = self.account.runtime().random_name(22);
+        let subject = subjects::restore_chunks(&self.config.name, &token);
+        let link = self.account.control();
+        self.account
+            .services()
             .links()
-            .subscribe(self.gate.control(), &subject, "", self.restore_address());
-        self.gate.confirm_subscriptions(self.gate.control());
-        self.gate.advise(StreamEvent::RestoreCreate {
-            client: &caller.client,
+            .subscribe(link, &subject, "", self.address);
+        gate.confirm_subscriptions(link);
+        gate.advise(StreamEvent::RestoreCreate {
+            client: &self.client,
         });
-        self.restore = Some(Box::new(Restore {
-            client: caller.client.clone(),
-            started: self.runtime.now(),
-            upload: Upload::new(self.runtime.random()),
-            received: self
-                .account
-                .totals(self.config.storage)
-                .map(|totals| Share::new(&totals.used)),
-            last_reply: None,
-            timer: self.runtime.now() + PATIENCE,
-        }));
-        let answer = caller.success(&json!({ "deliver_subject": subject }));
-        self.gate.answer(caller, answer);
+        Ok(json!({ "deliver_subject": subject }))
     }
 
-    /// Handles a part of the archive. An empty one ends it.
-    pub(super) async fn receive_chunk(&mut self, message: Message<'_>) {
-        let Some(mut restore) = self.restore.take_if(|restore| restore.last_reply.is_none()) else {
-            return;
-        };
-        if let Err(error) = self.write_chunk(&mut restore, message).await {
-            restore.last_reply = Some(message.reply.into());
-            return self.end_restore(*restore, Err(error)).await;
-        } else if message.payload.is_empty() {
-            (restore.last_reply, restore.timer) = (Some(message.reply.into()), 0);
-        } else {
-            restore.timer = self.runtime.now() + PATIENCE;
-            protocol::publish(self.gate.events(), message.reply, b"");
-        }
-        self.restore = Some(restore);
-    }
-
-    async fn write_chunk(
-        &self,
-        restore: &mut Restore,
+    /// Handles a part of the archive. An empty one ends it. An error ends the restore.
+    pub(super) async fn receive(
+        &mut self,
         message: Message<'_>,
+        gate: &mut Gate,
     ) -> Result<(), ApiError> {
-        let (upload, offset, chunk) = (
-            restore.upload.clone(),
-            restore.received[0].own(),
-            message.payload.to_vec(),
-        );
-        let end = offset + chunk.len() as u64;
+        if self.last_reply.is_some() {
+            return Ok(());
+        }
+        let written = self.write_chunk(message).await;
+        if written.is_err() || message.payload.is_empty() {
+            self.last_reply = Some(message.reply.into());
+            self.timer = 0;
+        } else {
+            self.timer = self.account.runtime().now() + PATIENCE;
+            protocol::publish(gate.events(), message.reply, b"");
+        }
+        written
+    }
+
+    async fn write_chunk(&mut self, message: Message<'_>) -> Result<(), ApiError> {
+        let offset = self.received.server.own();
+        let end = offset + message.payload.len() as u64;
         refuse_if(
             message.reply.is_empty(),
             ApiError::restore_failed("each chunk needs a reply subject"),
         )?;
-        refuse_if(end > self.room(&restore.received), self.lack_of_room())?;
-        restore.received.iter_mut().for_each(|share| share.set(end));
-        let job = self
-            .runtime
-            .spawn(move |disk| upload.write(disk, offset, &chunk));
-        job.wait().await.map_err(|error| self.restore_error(error))
+        refuse_if(end > self.room(), self.lack_of_room())?;
+        self.received.set(end);
+        let upload = self.upload.clone();
+        let chunk = message.payload.to_vec();
+        let runtime = self.account.runtime();
+        let job = runtime.spawn(move |disk| upload.write(disk, offset, &chunk));
+        job.wait().await.map_err(|error| self.api_error(error))
     }
 
-    /// Unpacks a complete archive, or gives up a silent client.
-    pub(super) async fn serve_restore(&mut self) {
-        let Some(mut restore) = self
-            .restore
-            .take_if(|restore| restore.timer <= self.runtime.now())
-        else {
-            return;
-        };
+    /// Runs the timer.
+    pub(super) fn next_step(&mut self) -> Step {
+        let now = self.account.runtime().now();
         // An archive may fill all free room, so the server unpacks only one at a time.
         let mut unpacking = self.account.services().unpacking_share();
-        if restore.last_reply.is_none() {
-            self.end_restore(
-                *restore,
-                Err(ApiError::restore_failed("the client has stalled")),
-            )
-            .await;
+        if now < self.timer {
+            Step::Wait
+        } else if self.last_reply.is_none() {
+            Step::Fail(ApiError::restore_failed("the client has stalled"))
         } else if unpacking.others() > 0 {
-            restore.timer = self.runtime.now() + POLL_PERIOD;
-            self.restore = Some(restore);
+            self.timer = now + POLL_PERIOD;
+            Step::Wait
         } else {
             unpacking.set(1);
-            let result = self.unpack(&restore).await;
-            self.end_restore(*restore, result.map_err(|failure| failure.split().0))
-                .await;
+            Step::Unpack(unpacking)
         }
     }
 
-    async fn unpack(&mut self, restore: &Restore) -> Result<StreamInfo, Failure> {
-        let (upload, definition, room) = (
-            restore.upload.clone(),
-            self.definition(),
-            self.room(&restore.received),
-        );
-        let consumers_max = self
-            .account
-            .limits()
-            .max_consumers
-            .filter(|max| *max > 0)
-            .unwrap_or(u64::MAX);
-        let directory = (self.config.storage == Storage::File).then(|| {
-            Directory::new(
-                self.account.name(),
-                &self.config.name,
-                self.runtime.random(),
-            )
-        });
-        let job = self.runtime.spawn(move |disk| {
+    /// Unpacks the archive: into a new directory, or into memory for a stream without files.
+    pub(super) async fn unpack(
+        &self,
+        definition: StreamDefinition,
+    ) -> Result<(Unpacked, Option<NewFiles>), ApiError> {
+        let runtime = self.account.runtime();
+        let upload = self.upload.clone();
+        let room = self.room();
+        let consumers_max = self.account.limits().max_consumers;
+        let consumers_max = consumers_max.filter(|max| *max > 0).unwrap_or(u64::MAX);
+        let directory = (self.config.storage == Storage::File)
+            .then(|| Directory::new(self.account.name(), &self.config.name, runtime.random()));
+        let job = runtime.spawn(move |disk| {
             let unpacked =
                 upload.unpack(disk, directory.as_ref(), &definition, room, consumers_max)?;
             upload.remove(disk);
-            Ok((
-                unpacked,
-                directory
-                    .map(|directory| (files::open(disk, &directory, Trust::AsTheyAre), directory)),
-            ))
+            let files = directory.map(|directory| {
+                let found = files::open(disk, &directory, Trust::AsTheyAre);
+                (directory, found)
+            });
+            Ok((unpacked, files))
         });
-        let (unpacked, files) = job
-            .wait()
-            .await
-            .map_err(|error| self.restore_error(error))?;
-        if let Some((found, directory)) = files {
-            self.store = Store::new(self.account.services(), Some(directory));
-            self.recover(found, Trust::AsTheyAre).await;
-            self.check_changeable()?;
-        }
-        self.take_over(unpacked).await?;
-        // Other streams may have grown meanwhile.
-        refuse_if(
-            self.store.bytes() > self.room(&restore.received),
-            self.lack_of_room(),
-        )?;
-        Ok(self.info().await?)
+        job.wait().await.map_err(|error| self.api_error(error))
     }
 
-    /// Adds the messages and consumers that stay in memory.
-    async fn take_over(&mut self, Unpacked { batches, content }: Unpacked) -> Result<(), Fault> {
+    /// Adds the messages and consumers that stay in memory, and checks that the stream fits.
+    pub(super) async fn take_over(
+        &self,
+        unpacked: Unpacked,
+        contents: &mut Contents,
+    ) -> Result<(), Failure> {
+        let Unpacked { batches, content } = unpacked;
         for warning in &content.warnings {
-            log::warn!("{self} comes from an inexact backup: {warning}");
+            log::warn!(
+                "{} comes from an inexact backup: {warning}",
+                contents.name()
+            );
         }
         for batch in batches {
             let mut rest = batch.as_slice();
@@ -259,84 +218,59 @@ impl Stream {
                 rest = &rest[record.length()..];
                 let fields = PublishHeaders::parse(record.headers);
                 record.flags = fields.flags(&self.config);
-                if let Some((key, sequence)) =
-                    fields.origin().filter(|_| !self.config.sources.is_empty())
+                if !self.config.sources.is_empty()
+                    && let Some((key, sequence)) = fields.origin()
                 {
-                    self.feeds.advance(&key, sequence);
+                    contents.positions().advance(&key, sequence);
                 }
-                self.store.append(record);
-                self.remember(record);
-                self.runtime.pace(20 + record.length() / 32).await;
+                contents.append(record);
+                contents.runtime().pace(20 + record.length() / 32).await;
             }
         }
-        self.store.skip_to(content.last_sequence, content.last_time);
-        self.trim().await?;
-        let (consumers, mut context) = self.with_consumers();
+        contents.skip_to(content.last_sequence, content.last_time);
+        contents.trim().await?;
         for saved in content.consumers.into_values() {
-            let consumer = Consumer::new(
-                saved.definition,
-                Some((saved.position, saved.unacknowledged)),
-                &mut context,
-            )
-            .await?;
-            consumers.insert(consumer, context.gate);
+            let progress = (saved.position, saved.unacknowledged);
+            contents
+                .add_consumer(saved.definition, Some(progress))
+                .await?;
         }
-        Ok(())
+        // Other streams may have grown meanwhile.
+        Ok(refuse_if(
+            contents.store().bytes() > self.room(),
+            self.lack_of_room(),
+        )?)
     }
 
-    async fn end_restore(&mut self, restore: Restore, result: Result<StreamInfo, ApiError>) {
-        let Restore {
-            client,
-            started: start,
-            upload,
-            received,
-            last_reply,
-            ..
-        } = restore;
-        let body = match result {
-            Ok(info) => {
-                log::info!("{self} is restored with {} message(s)", info.state.messages);
-                self.attach();
-                self.gate.advise(StreamEvent::Created);
-                api::response("stream_create", &info)
-            }
-            Err(error) => {
-                log::warn!("{self} is not restored: {error}");
-                let directory = self.store.directory().cloned();
-                let job = self.runtime.spawn(move |disk| {
-                    upload.remove(disk);
-                    directory.map_or(Ok(()), |directory| directory.delete(disk))
-                });
-                match job.wait().await {
-                    Ok(()) => self.end(),
-                    Err(error) => self.go_offline(&error),
-                }
-                api::error_response("stream_create", &error)
-            }
-        };
-        self.gate.advise(StreamEvent::RestoreComplete {
-            client: &client,
-            start,
-            bytes: received[0].own(),
+    /// Removes the archive, and the directory that it may have been unpacked into.
+    pub(super) async fn discard(&self, directory: Option<Directory>) -> io::Result<()> {
+        let upload = self.upload.clone();
+        let job = self.account.runtime().spawn(move |disk| {
+            upload.remove(disk);
+            directory.map_or(Ok(()), |directory| directory.delete(disk))
         });
-        if let Some(own) = self.account.links() {
-            let (links, mut out) = (self.gate.links(), Vec::new());
-            links.unsubscribe(own.control, self.restore_address());
-            protocol::publish(&mut out, &last_reply.unwrap_or_default(), &body);
-            links.send_after(
-                vec![links.ping(own.files), links.ping(own.control)],
-                own.control,
-                out,
-            );
-        }
+        job.wait().await
     }
 
-    /// Ends all backups and the restore, because their links are about to close.
-    pub(super) async fn abort_transfers(&mut self) {
-        self.abort_snapshots();
-        if let Some(restore) = self.restore.take() {
-            self.end_restore(*restore, Err(ApiError::TEMPORARILY_UNAVAILABLE))
-                .await;
-        }
+    /// Tells the client the result, as soon as the subscriptions of the stream are in effect.
+    pub(super) fn finish(self, result: Result<StreamInfo, ApiError>, gate: &mut Gate) {
+        gate.advise(StreamEvent::RestoreComplete {
+            client: &self.client,
+            start: self.started,
+            bytes: self.received.server.own(),
+        });
+        let Some(own) = self.account.links() else {
+            return;
+        };
+        let body = match result {
+            Ok(info) => api::response("stream_create", &info),
+            Err(error) => api::error_response("stream_create", &error),
+        };
+        let links = self.account.services().links();
+        links.unsubscribe(own.control, self.address);
+        let mut out = Vec::new();
+        protocol::publish(&mut out, &self.last_reply.unwrap_or_default(), &body);
+        let pings = vec![links.ping(own.files), links.ping(own.control)];
+        links.send_after(pings, own.control, out);
     }
 }

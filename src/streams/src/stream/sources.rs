@@ -1,29 +1,32 @@
 //! Mirrors and sources.
 //!
-//! A *feed* copies one other stream, its *origin*. It is a client of that stream: it creates a push
-//! consumer through the API, also in another account. At any gap it creates a new one that starts
-//! behind the last copy, so each message is copied exactly once.
+//! A [`SourceReader`] copies one other stream, its *origin*. It is a client of that stream: it
+//! creates a push consumer through the API, also in another account. At any gap it creates a new
+//! one that starts behind the last copy, so each message is copied exactly once.
 //!
-//! The consumer has `sourcing` and keeps its name, so the origin replaces the previous one. The feed
-//! confirms its committed copies on the subject for flow control, which needs no further import.
+//! The consumer has `sourcing` and keeps its name, so the origin replaces the previous one. The
+//! reader confirms its committed copies on the subject for flow control, which needs no further
+//! import.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use serde_json::json;
-use sha2::{Digest, Sha256};
 
-use super::{Failure, Stream};
-use crate::api::PublishHeaders;
+use super::failure::Failure;
+use super::publish::{Buffers, Intake};
 use crate::api::{
-    ApiError, ConsumerConfig, ConsumerInfo, DeliverPolicy, MILLISECOND, SECOND, Source, SourceInfo,
-    StreamConfig, SubjectTransform,
+    self, ApiError, ConsumerConfig, ConsumerInfo, DeliverPolicy, MILLISECOND, SECOND, Source,
+    SourceInfo, StreamConfig, SubjectTransform, subjects,
 };
-use crate::commit::Gate;
-use crate::format::{Batch, Flags, Record, SEQUENCE_MAX};
+use crate::commit::{Committer, Gate};
+use crate::contents::{Contents, SourcePosition, source_key};
+use crate::format::{Record, SEQUENCE_MAX};
 use crate::interface::Nanos;
 use crate::links::protocol::{self, Headers, Message};
 use crate::links::{Address, Purpose};
 use crate::runtime::NEVER;
+use crate::services::Account;
 use crate::store::Fault;
 
 /// Time without a message or heartbeat after which the consumer counts as gone.
@@ -35,134 +38,90 @@ const RETRY_DELAY_MIN: Nanos = 100 * MILLISECOND;
 /// Most consumers that one run of the timers creates.
 const STARTS_MAX: usize = 256;
 
+/// The client that fetches the messages of one origin.
 #[derive(Default)]
 struct SourceReader {
     source: Source,
     is_mirror: bool,
-    /// The origin with the filters and destinations, as the header `Nats-Stream-Source` has them.
+    /// See [`source_key`].
     key: String,
     transforms: Vec<SubjectTransform>,
-    /// Sequence in the origin of the last message that has been copied.
-    position: u64,
     /// The position that the current consumer has been told.
     confirmed: u64,
-    /// A time at which the origin that `position` belongs to existed, or 0 if that is unknown.
-    origin_seen: Nanos,
     /// Name of the consumer, or an empty string before the first attempt.
     consumer: String,
     /// Id of the subscriptions for the current consumer.
     attempt: Option<u64>,
+    /// Number of messages that the current consumer has delivered.
     consumer_sequence: u64,
     /// When a new consumer is created.
     due: Nanos,
     retry_delay: Nanos,
+    /// Time of the last message, heartbeat or answer of the origin.
     heard_at: Option<Nanos>,
+    /// Number of messages that the origin still has to deliver.
     lag: u64,
     error: Option<ApiError>,
 }
 
-/// Returns the key of a source. It equals that of nats-server, so an imported stream goes on.
-fn key(source: &Source) -> String {
-    const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-    let mut key = source.name.clone();
-    if let Some(external) = &source.external {
-        key.push(':');
-        key.extend(
-            Sha256::digest(&external.api)[..8]
-                .iter()
-                .map(|byte| char::from(DIGITS[usize::from(byte % 62)])),
-        );
-    }
-    format!(
-        "{key} {}",
-        source.identity().splitn(3, ' ').last().unwrap_or_default()
-    )
-}
-
-/// Returns the key under which the journal has the start of a removed source.
-fn start_key(key: &str) -> String {
-    format!("{key} start")
-}
-
-/// Returns a number that tells the starts of a source apart. It is 0 if there is none.
-fn start_number(source: &Source) -> u64 {
-    let time = source
-        .opt_start_time
-        .map_or(0, |time| time.0.unsigned_abs());
-    source.opt_start_seq.max(time) % SEQUENCE_MAX
+/// Returns the addresses of the deliveries of an attempt, and of the answer to its request.
+fn addresses(id: u64, account: &Account) -> [Address; 2] {
+    [Purpose::Source, Purpose::SourceAnswer].map(|purpose| Address {
+        purpose,
+        task: account.runtime().task(),
+        id,
+    })
 }
 
 impl SourceReader {
-    fn addresses(id: u64, gate: &Gate) -> [Address; 2] {
-        [Purpose::Source, Purpose::SourceAnswer].map(|purpose| Address {
-            purpose,
-            task: gate.runtime().task(),
-            id,
-        })
-    }
-
     /// Leaves the consumer, which the origin then deletes as inactive.
-    fn stop(&mut self, gate: &Gate) {
-        for address in self
-            .attempt
-            .take()
-            .into_iter()
-            .flat_map(|id| Self::addresses(id, gate))
-        {
-            gate.links().unsubscribe(gate.control(), address);
+    fn stop(&mut self, account: &Account) {
+        if let Some(id) = self.attempt.take() {
+            for address in addresses(id, account) {
+                account
+                    .services()
+                    .links()
+                    .unsubscribe(account.control(), address);
+            }
         }
         self.due = 0;
     }
 
-    fn retry(&mut self, error: Option<ApiError>, gate: &Gate) {
-        self.stop(gate);
+    fn retry(&mut self, error: Option<ApiError>, account: &Account) {
+        self.stop(account);
         self.retry_delay = (2 * self.retry_delay).clamp(RETRY_DELAY_MIN, SILENCE_MAX);
-        (self.due, self.error) = (gate.now() + self.retry_delay, error);
+        self.due = account.runtime().now() + self.retry_delay;
+        self.error = error;
     }
 
-    /// Returns the key under which the journal has `origin_seen`.
-    fn created_key(&self) -> String {
-        format!("{} created", self.key)
-    }
-
-    /// Tells the origin the position as soon as the copies up to it are committed.
-    fn confirm(&mut self, gate: &mut Gate) {
-        self.confirmed = self.position;
-        let subject = format!("$JS.FC.{}.{}.copied", self.source.name, self.consumer);
+    /// Tells the origin a sequence as soon as the copies up to it are committed.
+    fn confirm(&mut self, sequence: u64, gate: &mut Gate) {
+        self.confirmed = sequence;
+        let subject = subjects::flow_control(&self.source.name, &self.consumer, "copied");
         Message {
             subject: subject.as_bytes(),
             headers: Headers::copy(&mut Vec::new(), b"", &[])
-                .number("Last-Stream", self.position)
+                .number("Last-Stream", sequence)
                 .end(),
             ..Message::default()
         }
         .publish(gate.events());
     }
 
-    fn start(&mut self, gate: &mut Gate) {
-        self.stop(gate);
+    /// Asks the origin for a new consumer.
+    fn start(&mut self, position: &SourcePosition, account: &Account, gate: &mut Gate) {
+        self.stop(account);
+        let runtime = account.runtime();
         if self.consumer.is_empty() {
-            self.consumer = gate.runtime().random_name(12);
+            self.consumer = runtime.random_name(12);
         }
-        self.confirmed = self.position;
-        let (source, id, name) = (
-            &self.source,
-            gate.runtime().next_id(),
-            gate.runtime().random_name(12),
-        );
+        self.confirmed = position.sequence;
+        let id = runtime.next_id();
+        let token = runtime.random_name(12);
+        let source = &self.source;
         let external = source.external.clone().unwrap_or_default();
-        let api = if external.api.is_empty() {
-            "$JS.API"
-        } else {
-            &external.api
-        };
-        let prefix = if external.deliver.is_empty() {
-            "$JS"
-        } else {
-            &external.deliver
-        };
         let mut config = ConsumerConfig {
-            deliver_subject: format!("{prefix}.{}.{name}", if self.is_mirror { "M" } else { "S" }),
+            deliver_subject: subjects::copies(&external.deliver, self.is_mirror, &token),
             name: self.consumer.clone(),
             max_deliver: 1,
             flow_control: true,
@@ -171,31 +130,31 @@ impl SourceReader {
             sourcing: true,
             ..ConsumerConfig::default()
         };
-        self.set_start(&mut config);
-        if self.position > 0 && self.origin_seen > 0 {
-            config.set_origin_seen(self.origin_seen, self.is_mirror);
+        self.set_start(position.sequence, &mut config);
+        if position.sequence > 0 && position.origin_seen > 0 {
+            config.set_origin_seen(position.origin_seen, self.is_mirror);
         }
-        // An export can restrict the filter, because it is a part of the subject.
-        let mut subject = format!("{api}.CONSUMER.CREATE.{}", source.name);
+        let mut subject = subjects::consumer_create(&external.api, &source.name);
         match source.filters()[..] {
+            // An export can restrict the filter, because it is a part of the subject.
             [filter] => {
-                (subject, config.filter_subject) = (
-                    format!("{subject}.{}.{filter}", self.consumer),
-                    filter.into(),
-                )
+                subject = format!("{subject}.{}.{filter}", self.consumer);
+                config.filter_subject = filter.into();
             }
             ref filters => {
                 config.filter_subjects = filters.iter().map(|filter| (*filter).into()).collect()
             }
         }
-        let reply = format!("$JSC.R.{name}");
+        let reply = subjects::server_reply(&token);
+        let links = account.services().links();
         for (subject, address) in [&config.deliver_subject, &reply]
             .into_iter()
-            .zip(Self::addresses(id, gate))
+            .zip(addresses(id, account))
         {
-            gate.links().subscribe(gate.control(), subject, "", address);
+            links.subscribe(account.control(), subject, "", address);
         }
         let body = json!({ "stream_name": source.name, "config": config }).to_string();
+        // The request confirms the position, so it waits until that is committed.
         Message {
             subject: subject.as_bytes(),
             reply: reply.as_bytes(),
@@ -203,36 +162,44 @@ impl SourceReader {
             payload: body.as_bytes(),
         }
         .publish(gate.events());
-        (self.attempt, self.consumer_sequence, self.due) = (Some(id), 0, gate.now() + SILENCE_MAX);
+        self.attempt = Some(id);
+        self.consumer_sequence = 0;
+        self.due = runtime.now() + SILENCE_MAX;
     }
 
-    /// Lets a new consumer begin after the last copied message, or at the configured start.
-    fn set_start(&self, config: &mut ConsumerConfig) {
+    /// Lets a new consumer begin after the sequence `copied`, or at the configured start.
+    fn set_start(&self, copied: u64, config: &mut ConsumerConfig) {
         let source = &self.source;
-        match (self.position, source.opt_start_seq) {
-            (0, 0) if source.opt_start_time.is_none() => {}
-            (0, 0) => {
-                (config.deliver_policy, config.opt_start_time) =
-                    (DeliverPolicy::ByStartTime, source.opt_start_time)
-            }
-            (last, first) => {
-                (config.deliver_policy, config.opt_start_seq) =
-                    (DeliverPolicy::ByStartSequence, first.max(last + 1))
-            }
+        if copied > 0 || source.opt_start_seq > 0 {
+            config.deliver_policy = DeliverPolicy::ByStartSequence;
+            config.opt_start_seq = source.opt_start_seq.max(copied + 1);
+        } else if source.opt_start_time.is_some() {
+            config.deliver_policy = DeliverPolicy::ByStartTime;
+            config.opt_start_time = source.opt_start_time;
         }
     }
 
     /// Handles a message of the consumer. Returns the sequence and time of one that must be copied.
-    fn receive(&mut self, message: Message, gate: &mut Gate) -> Option<(u64, Nanos)> {
-        (self.heard_at, self.due) = (Some(gate.now()), gate.now() + SILENCE_MAX);
+    ///
+    /// `copied` is the sequence of the last copy.
+    fn receive(
+        &mut self,
+        message: Message,
+        copied: u64,
+        account: &Account,
+        gate: &mut Gate,
+    ) -> Option<(u64, Nanos)> {
+        let now = account.runtime().now();
+        self.heard_at = Some(now);
+        self.due = now + SILENCE_MAX;
         self.error
             .take_if(|error| *error == ApiError::ORIGIN_SILENT);
         if let Some([_, sequence, consumer_sequence, time, pending]) =
-            protocol::delivery_numbers(message.reply)
+            subjects::delivery_numbers(message.reply)
         {
             self.lag = pending;
             if consumer_sequence == self.consumer_sequence + 1
-                && (self.position + 1..SEQUENCE_MAX).contains(&sequence)
+                && (copied + 1..SEQUENCE_MAX).contains(&sequence)
             {
                 self.consumer_sequence = consumer_sequence;
                 return Some((sequence, time.cast_signed()));
@@ -243,7 +210,7 @@ impl SourceReader {
             // The answer waits for the commit, so flow control follows the pace of the disk.
             let subject =
                 protocol::nats_field(message.headers, "Consumer-Stalled").unwrap_or(message.reply);
-            if subject.starts_with(b"$JS.FC.") && crate::api::is_valid_literal(subject) {
+            if subjects::is_flow_control(subject) && api::is_valid_literal(subject) {
                 protocol::publish(gate.events(), subject, b"");
             }
             // A busy origin may have refused the last confirmation.
@@ -252,7 +219,7 @@ impl SourceReader {
             }
             return None;
         }
-        self.retry(None, gate);
+        self.retry(None, account);
         None
     }
 
@@ -261,10 +228,8 @@ impl SourceReader {
         if self.is_mirror {
             return Headers::copy(buffer, message.headers, &["Nats-Expected-"]).end();
         }
-        let ((origin, rules), mut digits) = (
-            self.key.split_once(' ').unwrap_or_default(),
-            itoa::Buffer::new(),
-        );
+        let (origin, rules) = self.key.split_once(' ').unwrap_or_default();
+        let mut digits = itoa::Buffer::new();
         let words = [
             origin.as_bytes(),
             b" ",
@@ -287,176 +252,128 @@ impl SourceReader {
     }
 }
 
-/// The feeds of a stream.
-#[derive(Default)]
+/// The readers of a stream, in the order of its configuration and of its positions.
 pub(super) struct Sources {
-    feeds: Vec<SourceReader>,
-    /// Positions of sources that are no longer configured. One that returns goes on from there,
-    /// unless it has a new start.
-    former: BTreeMap<String, u64>,
+    account: Rc<Account>,
+    readers: Vec<SourceReader>,
 }
 
 impl Sources {
-    /// Starts and stops feeds so that they match a configuration.
-    pub(super) fn configure(&mut self, config: &StreamConfig, gate: &mut Gate) {
-        let mut old =
-            BTreeMap::from_iter(self.feeds.drain(..).map(|feed| (feed.key.clone(), feed)));
+    pub(super) fn new(account: Rc<Account>) -> Self {
+        Self {
+            account,
+            readers: Vec::new(),
+        }
+    }
+
+    /// Starts and stops readers so that they match a configuration.
+    pub(super) fn configure(&mut self, config: &StreamConfig) {
+        let old = self.readers.drain(..).map(|it| (it.key.clone(), it));
+        let mut old = BTreeMap::from_iter(old);
         for source in config.origins() {
-            let key = key(source);
-            let feed = old.remove(&key).unwrap_or_else(|| {
-                let former_start = self.former.remove(&start_key(&key)).unwrap_or(0);
-                let goes_on = [0, former_start].contains(&start_number(source));
-                SourceReader {
-                    position: self.former.remove(&key).filter(|_| goes_on).unwrap_or(0),
-                    key,
-                    ..SourceReader::default()
-                }
-            });
-            let transforms = source
-                .subject_transforms
-                .iter()
-                .filter_map(|rule| rule.compile().ok())
-                .collect();
-            self.feeds.push(SourceReader {
+            let key = source_key(source);
+            let reader = old.remove(&key).unwrap_or_default();
+            let rules = source.subject_transforms.iter();
+            self.readers.push(SourceReader {
                 source: source.clone(),
                 is_mirror: config.mirror.is_some(),
-                transforms,
-                ..feed
+                key,
+                transforms: rules.filter_map(|rule| rule.compile().ok()).collect(),
+                ..reader
             });
         }
-        for (key, mut feed) in old {
-            /// Most sources whose positions are kept after their removal.
-            const FORMER_MAX: usize = 64;
-            feed.stop(gate);
-            while self.former.len() >= 2 * FORMER_MAX {
-                self.former.pop_first();
-            }
-            self.former
-                .insert(start_key(&key), start_number(&feed.source));
-            self.former.insert(key, feed.position);
+        for reader in old.values_mut() {
+            reader.stop(&self.account);
         }
     }
 
     /// Leaves all consumers. The next run of the timers creates new ones.
-    pub(super) fn stop(&mut self, gate: &mut Gate) {
-        self.feeds.iter_mut().for_each(|feed| feed.stop(gate));
-    }
-
-    /// Goes back to the positions in the journal.
-    pub(super) fn resume(&mut self, positions: &BTreeMap<String, u64>, gate: &mut Gate) {
-        self.stop(gate);
-        self.former.clone_from(positions);
-        for feed in &mut self.feeds {
-            feed.origin_seen = self
-                .former
-                .remove(&feed.created_key())
-                .map_or(0, u64::cast_signed);
-        }
-        for feed in &mut self.feeds {
-            // The copies of nats-server 2.9 name only their origin.
-            let origin = feed.key.split(' ').next().unwrap_or_default();
-            let position = self.former.remove(&feed.key);
-            feed.position = position.or_else(|| self.former.remove(origin)).unwrap_or(0);
-        }
-    }
-
-    /// Notes a copy that recovery has found after the mark.
-    pub(super) fn advance(&mut self, key: &str, sequence: u64) {
-        match self.feeds.iter_mut().find(|feed| feed.key == key) {
-            Some(feed) => feed.position = sequence,
-            None => drop(self.former.insert(key.to_owned(), sequence)),
-        }
-    }
-
-    pub(super) fn write(&self, batch: &mut Batch) {
-        let positions = self.feeds.iter().map(|feed| (&feed.key, &feed.position));
-        positions
-            .chain(&self.former)
-            .for_each(|(key, position)| batch.source(key, *position));
-        for feed in &self.feeds {
-            batch.source(&feed.created_key(), feed.origin_seen as u64);
+    pub(super) fn stop(&mut self) {
+        for reader in &mut self.readers {
+            reader.stop(&self.account);
         }
     }
 
     pub(super) fn next_timer(&self) -> Nanos {
-        self.feeds
-            .iter()
-            .map(|feed| feed.due)
-            .min()
-            .unwrap_or(NEVER)
+        let times = self.readers.iter().map(|reader| reader.due);
+        times.min().unwrap_or(NEVER)
     }
 
-    /// Confirms the copies, and creates the consumers that are due. `last` and `last_time` belong
-    /// to the own stream.
-    pub(super) fn run_timers(&mut self, last: u64, last_time: Nanos, gate: &mut Gate) {
+    /// Confirms the copies, and creates the consumers that are due.
+    pub(super) fn run_timers(&mut self, contents: &mut Contents, gate: &mut Gate) {
         let mut starts = 0;
-        for feed in &mut self.feeds {
-            if feed.confirmed < feed.position && !feed.consumer.is_empty() {
-                feed.confirm(gate);
+        for (index, reader) in self.readers.iter_mut().enumerate() {
+            let last = contents.store().last();
+            let last_time = contents.store().last_time();
+            let position = contents.positions().get(index);
+            if reader.confirmed < position.sequence && !reader.consumer.is_empty() {
+                reader.confirm(position.sequence, gate);
             }
-            if feed.due > gate.now() || starts == STARTS_MAX {
+            if reader.due > self.account.runtime().now() || starts == STARTS_MAX {
                 continue;
-            } else if feed.attempt.is_some() {
-                feed.error = Some(ApiError::ORIGIN_SILENT);
+            } else if reader.attempt.is_some() {
+                reader.error = Some(ApiError::ORIGIN_SILENT);
             }
-            if feed.is_mirror {
-                feed.position = last;
+            if reader.is_mirror {
+                position.sequence = last;
             }
-            if feed.position > 0 && (feed.is_mirror || feed.origin_seen == 0) {
-                feed.origin_seen = feed.origin_seen.max(last_time);
+            if position.sequence > 0 && (reader.is_mirror || position.origin_seen == 0) {
+                position.origin_seen = position.origin_seen.max(last_time);
             }
-            feed.start(gate);
+            reader.start(position, &self.account, gate);
             starts += 1;
         }
     }
 
-    pub(super) fn infos(&self, now: Nanos) -> Vec<SourceInfo> {
-        Vec::from_iter(self.feeds.iter().map(|feed| {
-            let Source {
-                name,
-                external,
-                filter_subject,
-                subject_transforms,
-                ..
-            } = feed.source.clone();
-            let active = feed.heard_at.map_or(-1, |time| (now - time).max(1));
-            SourceInfo {
-                name,
-                lag: feed.lag,
-                active,
-                external,
-                error: feed.error.clone(),
-                filter_subject,
-                subject_transforms,
-            }
+    pub(super) fn infos(&self) -> Vec<SourceInfo> {
+        let now = self.account.runtime().now();
+        Vec::from_iter(self.readers.iter().map(|reader| SourceInfo {
+            name: reader.source.name.clone(),
+            lag: reader.lag,
+            active: reader.heard_at.map_or(-1, |time| (now - time).max(1)),
+            external: reader.source.external.clone(),
+            error: reader.error.clone(),
+            filter_subject: reader.source.filter_subject.clone(),
+            subject_transforms: reader.source.subject_transforms.clone(),
         }))
     }
-}
 
-impl Stream {
-    /// Handles the answer to the creation of the consumer of a feed.
-    pub(super) async fn handle_feed_answer(&mut self, id: u64, message: Message<'_>) {
-        self.runtime.pace(1000 + self.feeds.feeds.len()).await;
-        let mut feeds = self.feeds.feeds.iter_mut();
-        let Some(feed) = feeds.find(|feed| feed.attempt == Some(id)) else {
-            return;
-        };
+    /// Returns the index of the reader whose current attempt has this id.
+    fn find(&self, id: u64) -> Option<usize> {
+        self.account.runtime().charge(self.readers.len());
+        self.readers.iter().position(|it| it.attempt == Some(id))
+    }
+
+    /// Handles the answer to the creation of a consumer.
+    pub(super) fn handle_answer(
+        &mut self,
+        id: u64,
+        message: Message,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let Some(index) = self.find(id) else { return };
+        self.account.runtime().charge(1000);
+        let reader = &mut self.readers[index];
+        let is_changeable = !contents.config().sealed;
+        let position = contents.positions().get(index);
         let mut answer =
             serde_json::from_slice::<serde_json::Map<_, _>>(message.payload).unwrap_or_default();
         if answer.contains_key("config") {
-            feed.heard_at = Some(self.runtime.now());
-            feed.error
+            reader.heard_at = Some(self.account.runtime().now());
+            reader
+                .error
                 .take_if(|error| *error != ApiError::ORIGIN_SILENT);
             let info: ConsumerInfo = serde_json::from_value(answer.into()).unwrap_or_default();
             let passed = info.delivered.stream_seq.min(SEQUENCE_MAX / 2);
-            if feed.position > 0 {
-                feed.origin_seen = feed.origin_seen.max(info.created.0);
-            } else if feed.is_mirror && passed > 0 && !self.config.sealed {
+            if position.sequence > 0 {
+                position.origin_seen = position.origin_seen.max(info.created.0);
+            } else if reader.is_mirror && passed > 0 && is_changeable {
                 // A new mirror has the last sequence of its origin even if that has no messages.
-                feed.origin_seen = info.created.0;
-                if self.check_changeable().is_ok() {
-                    self.store.skip_to(passed, 0);
-                    self.demand_journal();
+                position.origin_seen = info.created.0;
+                if committer.health().is_writing() {
+                    contents.skip_to(passed, 0);
+                    committer.demand_journal();
                 }
             }
             return;
@@ -467,104 +384,81 @@ impl Stream {
             .unwrap_or(ApiError::source_setup_failed(
                 "the API of the origin does not answer",
             ));
-        if error == ApiError::ORIGIN_CREATED_ANEW && !feed.is_mirror {
-            feed.stop(&self.gate);
-            feed.position = 0;
-            feed.origin_seen = 0;
-            feed.consumer.clear();
+        if error == ApiError::ORIGIN_CREATED_ANEW && !reader.is_mirror {
+            reader.stop(&self.account);
+            reader.consumer.clear();
+            position.sequence = 0;
+            position.origin_seen = 0;
             // The next request waits until the journal has the new position.
-            self.demand_journal();
+            committer.demand_journal();
+        } else if message.payload.is_empty() && reader.retry_delay < RETRY_DELAY_MIN {
+            // At a start, the request can precede the subscription of the API. Until the consumer
+            // exists, the origin keeps no message for it.
+            reader.stop(&self.account);
+            reader.retry_delay += MILLISECOND + reader.retry_delay;
+            reader.due = self.account.runtime().now() + reader.retry_delay;
         } else {
-            feed.retry(Some(error), &self.gate);
+            reader.retry(Some(error), &self.account);
         }
     }
 
-    /// Handles a message from the consumer of a feed.
-    pub(super) async fn copy(&mut self, id: u64, message: Message<'_>) -> Result<(), Fault> {
-        self.runtime.pace(self.feeds.feeds.len()).await;
-        let Some(place) = self
-            .feeds
-            .feeds
-            .iter()
-            .position(|feed| feed.attempt == Some(id))
-        else {
+    /// Handles a message from the consumer of a reader.
+    pub(super) async fn copy(
+        &mut self,
+        id: u64,
+        message: Message<'_>,
+        intake: &Intake,
+        contents: &mut Contents,
+        committer: &mut Committer,
+        buffers: &mut Buffers,
+    ) -> Result<(), Fault> {
+        let Some(index) = self.find(id) else {
             return Ok(());
         };
-        let Some((sequence, time)) = self.feeds.feeds[place].receive(message, &mut self.gate)
-        else {
+        let runtime = self.account.runtime();
+        let reader = &mut self.readers[index];
+        let copied = contents.positions().get(index).sequence;
+        let received = reader.receive(message, copied, &self.account, committer.gate());
+        let Some((sequence, time)) = received else {
             return Ok(());
         };
-        let (mut renamed, mut subject, mut headers) = (
-            Vec::new(),
-            Vec::new(),
-            std::mem::take(&mut self.header_buffer),
-        );
-        let feed = &self.feeds.feeds[place];
-        self.runtime
-            .pace(feed.transforms.len() * (2 + message.subject.len() / 8))
-            .await;
-        let is_renamed = feed
-            .transforms
-            .iter()
-            .any(|transform| transform.apply(message.subject, self.runtime.random(), &mut renamed));
-        let subject = self.transformed(
-            if is_renamed {
-                &renamed
-            } else {
-                message.subject
-            },
-            &mut subject,
-        );
-        let record = self.next_record(
-            subject,
-            feed.headers(message, sequence, &mut headers),
+        runtime.charge(reader.transforms.len() * (2 + message.subject.len() / 8));
+        let mut renamed = Vec::new();
+        let mut rules = reader.transforms.iter();
+        let is_renamed = rules.any(|it| it.apply(message.subject, runtime.random(), &mut renamed));
+        let subject = if is_renamed {
+            &renamed
+        } else {
+            message.subject
+        };
+        let mut record = contents.next_record(
+            intake.transformed(subject, &mut buffers.subject),
+            reader.headers(message, sequence, &mut buffers.headers),
             message.payload,
         );
-        let result = self
-            .store_copy(if feed.is_mirror {
-                Record {
-                    sequence,
-                    time,
-                    ..record
-                }
-            } else {
-                record
-            })
-            .await;
-        self.header_buffer = headers;
-        let feed = &mut self.feeds.feeds[place];
-        if let Err((error, result)) = result.map_err(Failure::split) {
-            feed.lag += 1;
-            feed.retry(Some(error), &self.gate);
+        if reader.is_mirror {
+            record = Record {
+                sequence,
+                time,
+                ..record
+            };
+        }
+        let accepted = intake.accept_copy(contents, committer, record).await;
+        if let Err((error, result)) = accepted.map_err(Failure::split) {
+            reader.lag += 1;
+            reader.retry(Some(error), &self.account);
             return result;
         }
-        (feed.position, feed.retry_delay) = (sequence, 0);
-        let is_first = feed.origin_seen == 0 && !feed.is_mirror;
-        feed.origin_seen = feed.origin_seen.max(time);
-        if is_first {
-            self.demand_journal();
+        reader.retry_delay = 0;
+        let position = contents.positions().get(index);
+        if position.origin_seen == 0 && !reader.is_mirror {
+            committer.demand_journal();
         }
+        position.sequence = sequence;
+        position.origin_seen = position
+            .origin_seen
+            .max(time)
+            .min(SEQUENCE_MAX.cast_signed());
         Ok(())
-    }
-
-    async fn store_copy(&mut self, mut record: Record<'_>) -> Result<(), Failure> {
-        self.check_accepting()?;
-        if record.sequence <= self.store.last() {
-            // A purge has moved the mirror beyond this message.
-            return Ok(());
-        }
-        self.check_size(&record)?;
-        let fields = PublishHeaders::parse(record.headers);
-        if self.config.mirror.is_none()
-            && !fields.id.is_empty()
-            && self.ids.find(fields.id).is_some()
-        {
-            // Only the journal can tell that the feed has passed this message.
-            self.demand_journal();
-            return Ok(());
-        }
-        record.flags = fields.flags(&self.config) | Flags::COPIED;
-        self.check_limits(&record).await?;
-        Ok(self.append(record).await?)
     }
 }

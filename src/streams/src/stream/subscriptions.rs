@@ -2,55 +2,57 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::{Storage, StreamConfig};
+use crate::api::{Storage, StreamConfig, subjects};
 use crate::commit::Gate;
 use crate::interface::LinkId;
 use crate::links::{Address, Purpose};
+use crate::services::Account;
 
 /// Queue group in which a stream and its mirrors share the direct gets.
 const DIRECT_GROUP: &str = "_sys_";
 
-/// The subscriptions by link, subject and queue group.
+/// Link, subject and queue group of a subscription.
+type Key = (LinkId, String, &'static str);
+
+/// The subscriptions of one stream, without those of its consumers and sources.
 #[derive(Default)]
-pub(super) struct Subscriptions(BTreeMap<(LinkId, String, &'static str), Address>);
+pub(super) struct Subscriptions(BTreeMap<Key, Address>);
+
+/// Returns the subscriptions that a configuration needs.
+fn wanted(config: &StreamConfig, account: &Account) -> BTreeSet<Key> {
+    let Some(links) = account.links() else {
+        return BTreeSet::new();
+    };
+    let link = match config.storage {
+        Storage::File => links.files,
+        Storage::Memory => links.control,
+    };
+    let mut wanted = BTreeSet::from_iter(config.subjects.iter().map(|it| (link, it.clone(), "")));
+    // An origin in the same account answers by itself, and is never behind.
+    let mirrored = config.mirror.iter().filter(|mirror| {
+        config.mirror_direct
+            && (mirror.external.is_some() || !account.streams().contains_key(&mirror.name))
+    });
+    let own = config.allow_direct.then_some(&config.name);
+    for name in mirrored.map(|mirror| &mirror.name).chain(own) {
+        wanted.extend(subjects::direct_gets(name).map(|it| (links.control, it, DIRECT_GROUP)));
+    }
+    wanted
+}
 
 impl Subscriptions {
     /// Subscribes to what a configuration needs, and ends all other subscriptions.
-    pub(super) fn update(&mut self, config: Option<&StreamConfig>, gate: &mut Gate) {
-        let (mut wanted, mut changed) = (BTreeSet::new(), BTreeSet::new());
-        if let Some((config, links)) = config.zip(gate.account().links()) {
-            let link = if config.storage == Storage::File {
-                links.files
-            } else {
-                links.control
-            };
-            wanted.extend(
-                config
-                    .subjects
-                    .iter()
-                    .map(|subject| (link, subject.clone(), "")),
-            );
-            // An origin in the same account answers by itself, and is never behind.
-            let mirrored = config.mirror.iter().filter(|mirror| {
-                config.mirror_direct
-                    && (mirror.external.is_some()
-                        || !gate.account().streams().contains_key(&mirror.name))
-            });
-            for name in mirrored
-                .map(|mirror| &mirror.name)
-                .chain(config.allow_direct.then_some(&config.name))
-            {
-                wanted.extend(["", ".>"].map(|end| {
-                    (
-                        links.control,
-                        format!("$JS.API.DIRECT.GET.{name}{end}"),
-                        DIRECT_GROUP,
-                    )
-                }));
-            }
-        }
+    pub(super) fn update(
+        &mut self,
+        config: Option<&StreamConfig>,
+        account: &Account,
+        gate: &mut Gate,
+    ) {
+        let links = account.services().links();
+        let mut wanted = config.map(|it| wanted(it, account)).unwrap_or_default();
+        let mut changed = BTreeSet::new();
         for ((link, ..), address) in self.0.extract_if(.., |key, _| !wanted.remove(key)) {
-            gate.links().unsubscribe(link, address);
+            links.unsubscribe(link, address);
             changed.insert(link);
         }
         for (link, subject, queue) in wanted {
@@ -61,15 +63,15 @@ impl Subscriptions {
             };
             let address = Address {
                 purpose,
-                task: gate.runtime().task(),
-                id: gate.runtime().next_id(),
+                task: account.runtime().task(),
+                id: account.runtime().next_id(),
             };
-            gate.links().subscribe(link, &subject, queue, address);
+            links.subscribe(link, &subject, queue, address);
             self.0.insert((link, subject, queue), address);
             changed.insert(link);
         }
-        changed
-            .into_iter()
-            .for_each(|link| gate.confirm_subscriptions(link));
+        for link in changed {
+            gate.confirm_subscriptions(link);
+        }
     }
 }

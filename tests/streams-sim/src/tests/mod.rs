@@ -11,6 +11,7 @@ mod direct_gets;
 mod disk;
 mod format;
 mod histories;
+mod isolation;
 mod lifetimes;
 mod limits;
 mod priorities;

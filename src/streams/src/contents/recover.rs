@@ -1,89 +1,120 @@
-//! Loading a stream from its files: at the start, and again after an error of the disk.
+//! Rebuilding the contents from the files: at the start, and again after an error of the disk.
 
-use std::collections::BTreeMap;
 use std::io;
 
 use gnatsd_core::quote::Printable;
 
-use super::Stream;
-use super::retention::Cause;
-use crate::api::PublishHeaders;
-use crate::api::{AckPolicy, ApiError, Retention, SECOND};
-use crate::consumer::Consumer;
+use super::write::Unjournaled;
+use super::{Cause, Contents, Ids, Lifetimes, Positions};
+use crate::api::{AckPolicy, PublishHeaders, Retention};
 use crate::files::{
     self, ConsumerDefinition, Directory, Found, FoundSegment, SegmentName, Survey, Trust, Verdicts,
 };
 use crate::format::{Entry, Flags, Journal, Losses, Position, Record, Runs, Unacknowledged};
-use crate::runtime::until;
 use crate::store::{Fault, Store};
 use crate::subjects::Filter;
 
 /// Most sequences in the list of lost messages.
 const LOST_MAX: usize = 1000;
 
-impl Stream {
-    /// Replaces the state by that of the files. The stream goes offline if they cannot be read.
-    pub(crate) async fn recover(&mut self, found: io::Result<Found>, trust: Trust) {
-        let result = match found {
-            Ok(found) => self.load(found, trust).await,
-            Err(error) => Err(Fault::Disk(error)),
-        };
-        if let Err(Fault::Disk(error)) = result {
-            self.go_offline(&error);
+/// How far recovery believes the files.
+#[derive(Clone, Copy)]
+pub(crate) struct Reading {
+    pub(crate) trust: Trust,
+    /// Highest sequence that a commit has written. Without a sync, later records do not count.
+    pub(crate) written: u64,
+}
+
+/// What the committer must know of a recovery.
+pub(crate) struct Recovery {
+    /// The journal, without its consumers.
+    pub(crate) journal: Journal,
+    /// Whether recovery has decided something that must be written before the next message.
+    pub(crate) has_decisions: bool,
+}
+
+impl Contents {
+    /// Replaces everything by what the files in `directory` have. The consumers must have been
+    /// [taken](Self::take_consumers) away.
+    pub(crate) async fn recover(
+        &mut self,
+        directory: Directory,
+        found: io::Result<Found>,
+        reading: Reading,
+    ) -> Result<Recovery, Fault> {
+        // The old messages go first, so that memory never holds both.
+        self.reset(Some(directory.clone()));
+        let Found {
+            definition,
+            mut journal,
+            consumers,
+            segments,
+        } = found.map_err(Fault::Disk)?;
+        let name = &self.name;
+        if journal.missing_batches > 0 {
+            log::error!(
+                "{name} has lost {} entries of its journal: removed or acknowledged messages may return",
+                journal.missing_batches
+            );
+        } else if journal.has_flaws {
+            log::warn!("{name} has a torn or damaged entry in its journal");
         }
-    }
-
-    fn forget_messages(&mut self) {
-        self.abort_snapshots();
-        self.store = Store::new(self.account.services(), self.store.directory().cloned());
-        (self.ids, self.lifetimes, self.done) = Default::default();
-    }
-
-    /// Refuses everything but the deletion until a restart. The files stay as they are.
-    pub(super) fn go_offline(&mut self, error: &io::Error) {
-        log::error!("{self} is offline: {error}");
-        self.close_consumers();
-        self.feeds.stop(&mut self.gate);
-        self.forget_messages();
-        self.committer.refuse(ApiError::stream_offline(error));
-        let mut summary = self.summary.borrow_mut();
-        (summary.is_offline, summary.failure) = (true, Some(error.to_string()));
-    }
-
-    /// Gives up the uncommitted changes, answers their clients with `error`, and reads the files.
-    pub(super) async fn reload(&mut self, error: ApiError) {
-        until(|| self.collect_results(&mut None).then_some(())).await;
-        self.gate.fail(&error);
-        let trust = if self.check_changeable().is_ok() {
-            Trust::AfterSync
-        } else {
-            Trust::AsTheyAre
-        };
-        if let Some(directory) = self.store.directory().cloned() {
-            let end = self.committer.failed_batch();
-            let found = self
-                .runtime
-                .spawn(move |disk| files::open_until(disk, &directory, trust, end))
-                .wait()
-                .await;
-            self.recover(found, trust).await;
+        // The rules that are repeated for the messages after the mark need the configuration.
+        self.positions = Positions::default();
+        self.set_config(definition.config);
+        self.positions.resume(&journal.sources);
+        self.lost.clone_from(&journal.lost);
+        self.unjournaled.mark = journal.mark;
+        let verdicts = self
+            .load_messages(directory, &journal, &segments, reading)
+            .await?;
+        // The consumers come after the messages, because they count those that remain for them.
+        let states = std::mem::take(&mut journal.consumers);
+        for ((name, mut state), mut definition) in states.into_iter().zip(consumers) {
+            definition.config.name = name;
+            // These streams keep a message only while a consumer needs it.
+            if self.config.retention != Retention::Limits {
+                let reopened = reopen(
+                    &verdicts.returned,
+                    &definition,
+                    state.position,
+                    &mut self.store,
+                )
+                .await?;
+                state.unacknowledged.extend(reopened);
+            }
+            self.add_consumer(definition, Some((state.position, state.unacknowledged)))
+                .await?;
         }
-    }
-
-    pub(super) async fn handle_fault(&mut self, fault: Fault) {
-        if let Err(Fault::Disk(error)) = self.lose(fault).await {
-            log::error!("{self} cannot read its files: {error}");
-            self.reload(ApiError::store_failed("the stream cannot read its files"))
-                .await;
-            self.resume_at = self.runtime.now() + SECOND;
+        // Only an import or a restore puts messages into the first batch.
+        if journal.number == 1 && journal.mark > 0 {
+            self.trim().await?;
         }
+        // The next message must not reach the disk without these decisions. A later recovery would
+        // otherwise drop it with the copies behind the gap, or use a reported sequence again.
+        let changes = [&verdicts.lost, &verdicts.torn, &verdicts.returned];
+        Ok(Recovery {
+            journal,
+            has_decisions: verdicts.fetched_again > 0
+                || changes.iter().any(|runs| !runs.is_empty()),
+        })
     }
 
-    /// Removes and reports a damaged message. Any other fault is returned.
-    pub(super) async fn lose(&mut self, fault: Fault) -> Result<(), Fault> {
-        let Fault::Damaged(sequence) = fault else {
-            return Err(fault);
-        };
+    /// Drops all messages and all uncommitted changes, because the stream goes offline.
+    pub(crate) fn forget_messages(&mut self) {
+        self.reset(self.store.directory().cloned());
+    }
+
+    fn reset(&mut self, directory: Option<Directory>) {
+        self.store = Store::new(&self.services, directory);
+        self.ids = Ids::default();
+        self.lifetimes = Lifetimes::default();
+        self.done = Vec::new();
+        self.unjournaled = Unjournaled::default();
+    }
+
+    /// Removes a damaged message, and reports it as lost.
+    pub(crate) async fn lose(&mut self, sequence: u64) -> Result<(), Fault> {
         if let Some(entry) = self.store.entry(sequence).await? {
             self.remove(&entry, Cause::Single).await;
             self.report_loss(&Runs::from(sequence..sequence + 1));
@@ -96,84 +127,28 @@ impl Stream {
             return;
         };
         log::error!(
-            "{self} has lost {} damaged or missing message(s), from sequence {} on",
+            "{} has lost {} damaged or missing message(s), from sequence {} on",
+            self.name,
             lost.count(),
             first.start
         );
-        self.account.services().count_lost_messages(lost.count());
+        self.services.count_lost_messages(lost.count());
         self.store.note_lost(lost);
         self.lost.extend(lost.iter().flatten().take(LOST_MAX));
         self.lost.drain(..self.lost.len().saturating_sub(LOST_MAX));
-        self.committer.batch().lost(&self.lost);
-        self.committer.note_unrepeatable_removal();
+        self.unjournaled.batch.lost(&self.lost);
+        self.unjournaled.has_unrepeatable_removals = true;
     }
 
-    async fn load(&mut self, found: Found, trust: Trust) -> Result<(), Fault> {
-        let Found {
-            definition,
-            journal,
-            consumers: definitions,
-            segments,
-        } = found;
-        let Some(directory) = self.store.directory().cloned() else {
-            return Ok(());
-        };
-        if journal.missing_batches > 0 {
-            log::error!(
-                "{self} has lost {} entries of its journal: removed or acknowledged messages may return",
-                journal.missing_batches
-            );
-        } else if journal.has_flaws {
-            log::warn!("{self} has a torn or damaged entry in its journal");
-        }
-        self.forget_messages();
-        self.set_config(definition.config);
-        self.feeds.resume(&journal.sources, &mut self.gate);
-        self.resume_journal(&journal);
-        self.lost.clone_from(&journal.lost);
-        // The consumers are counted afterwards, so they must not see the repeated removals.
-        let consumers = std::mem::take(&mut self.consumers);
-        let loaded = self
-            .load_messages(directory, &journal, &segments, trust)
-            .await;
-        self.consumers = consumers;
-        let returned = loaded?;
-        self.gate.set_committed(self.store.last());
-        let ((consumers, mut context), mut stored) = (self.with_consumers(), BTreeMap::new());
-        for ((name, mut state), mut definition) in journal.consumers.into_iter().zip(definitions) {
-            definition.config.name.clone_from(&name);
-            // These streams keep a message only while a consumer needs it.
-            if context.stream.retention != Retention::Limits {
-                let reopened =
-                    reopen(&returned, &definition, state.position, context.store).await?;
-                state.unacknowledged.extend(reopened);
-            }
-            stored.insert(
-                name,
-                Consumer::new(
-                    definition,
-                    Some((state.position, state.unacknowledged)),
-                    &mut context,
-                )
-                .await?,
-            );
-        }
-        consumers.revert_to(stored, &mut context).await?;
-        // Only an import or a restore puts messages into the first batch.
-        if journal.number == 1 && journal.mark > 0 {
-            self.trim().await?;
-        }
-        Ok(())
-    }
-
-    /// Fills the store from the segments. Returns the messages that are no longer lost.
+    /// Fills the store from the segments.
     async fn load_messages(
         &mut self,
         directory: Directory,
         journal: &Journal,
         names: &[SegmentName],
-        trust: Trust,
-    ) -> Result<Runs, Fault> {
+        reading: Reading,
+    ) -> Result<Verdicts, Fault> {
+        let trust = reading.trust;
         let runtime = self.runtime.clone();
         let mut survey = Survey::new(journal, &self.config, names);
         // Messages whose index entry is intact, but not their record.
@@ -196,7 +171,7 @@ impl Stream {
                 // After a failed sync, later records may be only in the page cache.
                 segment
                     .listing
-                    .hide_after(self.gate.committed().max(journal.mark));
+                    .hide_after(reading.written.max(journal.mark));
             }
             let kept = survey.sift(&segment.listing);
             self.load_segment(name, &segment, &kept, journal.mark, &mut damaged)
@@ -210,12 +185,12 @@ impl Stream {
         self.store.skip_to(verdicts.last, 0);
         self.report_verdicts(&verdicts);
         for sequence in damaged {
-            self.lose(Fault::Damaged(sequence)).await?;
+            self.lose(sequence).await?;
         }
         if !verdicts.returned.is_empty() || journal.missing_batches > 0 {
             self.repeat_removals(&journal.notes.losses).await?;
         }
-        Ok(verdicts.returned)
+        Ok(verdicts)
     }
 
     /// Sets the doubtful segments aside, and erases the copies that a mirror fetches again.
@@ -242,7 +217,8 @@ impl Stream {
             };
             let text = format!("{segment}. {outcome}");
             log::warn!(
-                "{self} does not serve some intact messages of {}",
+                "{} does not serve some intact messages of {}",
+                self.name,
                 Printable(text.as_bytes())
             );
         }
@@ -261,42 +237,40 @@ impl Stream {
     fn report_verdicts(&mut self, verdicts: &Verdicts) {
         for run in verdicts.torn.iter() {
             log::warn!(
-                "{self} drops {} incomplete message(s) of an interrupted write, from sequence {} on",
+                "{} drops {} incomplete message(s) of an interrupted write, from sequence {} on",
+                self.name,
                 run.end - run.start,
                 run.start
             );
         }
         if verdicts.fetched_again > 0 {
             log::warn!(
-                "{self} fetches {} message(s) behind a damaged one again",
+                "{} fetches {} message(s) behind a damaged one again",
+                self.name,
                 verdicts.fetched_again
             );
         }
         if let Some(first) = verdicts.still_lost.iter().next() {
             log::warn!(
-                "{self} still lacks {} lost message(s), from sequence {} on",
+                "{} still lacks {} lost message(s), from sequence {} on",
+                self.name,
                 verdicts.still_lost.count(),
                 first.start
             );
         }
         if !verdicts.returned.is_empty() {
             log::info!(
-                "{self} has found {} lost message(s) again",
+                "{} has found {} lost message(s) again",
+                self.name,
                 verdicts.returned.count()
             );
             self.store.note_returned(&verdicts.returned);
             self.lost
                 .retain(|it| !verdicts.returned.overlaps(*it..it.saturating_add(1)));
-            self.committer.batch().lost(&self.lost);
+            self.unjournaled.batch.lost(&self.lost);
         }
         self.report_loss(&verdicts.lost);
         self.store.leave_room_for_losses();
-        // The next message must not reach the disk without these decisions. A later recovery would
-        // otherwise drop it with the copies behind the gap, or use a reported sequence again.
-        let changes = [&verdicts.lost, &verdicts.torn, &verdicts.returned];
-        if verdicts.fetched_again > 0 || changes.iter().any(|runs| !runs.is_empty()) {
-            self.record_recovery();
-        }
     }
 
     /// Applies to the returned messages what has happened to the stream without them.
@@ -354,8 +328,7 @@ impl Stream {
         is_after_mark: bool,
         damaged: &mut Vec<u64>,
     ) -> Result<(), Fault> {
-        let mut headers = std::mem::take(&mut self.header_buffer);
-        headers.clear();
+        let mut headers = Vec::new();
         if entry
             .flags
             .has(Flags::ID | Flags::TIMED | Flags::REMOVES | Flags::COPIED)
@@ -374,17 +347,16 @@ impl Stream {
             headers: &headers,
             payload: b"",
         };
+        self.remember(record);
         if is_after_mark {
             if entry.flags.has(Flags::COPIED)
                 && let Some((key, sequence)) = PublishHeaders::parse(&headers).origin()
             {
-                self.feeds.advance(&key, sequence);
+                self.positions.advance(&key, sequence);
             }
-            self.apply_rules(entry, record).await?;
-        } else {
-            self.remember(record);
+            self.displace(entry, record).await?;
         }
-        self.header_buffer = headers;
+
         Ok(())
     }
 }

@@ -1,0 +1,99 @@
+//! The subjects of JetStream. Clients, permissions and imports depend on them.
+
+use crate::links::protocol::number;
+
+/// Start of all subjects of the API, without its last dot.
+pub(crate) const API: &str = "$JS.API";
+
+/// Pattern of all subjects of the API.
+pub(crate) const ALL_OF_API: &str = "$JS.API.>";
+
+/// Pattern of the API in any domain.
+pub(crate) const API_OF_DOMAINS: &str = "$JS.*.API";
+
+/// Pattern of all advisories and metrics.
+pub(crate) const ALL_EVENTS: &str = "$JS.EVENT.>";
+
+/// Patterns of the subjects on which servers answer requests.
+pub(crate) const ANSWERED: [&str; 3] = ["$JS.>", "$JSC.>", "$NRG.>"];
+
+/// Start of the reply subject of a delivery.
+pub(crate) const ACK: &str = "$JS.ACK.";
+
+/// Start of the subjects for flow control.
+const FLOW_CONTROL: &str = "$JS.FC.";
+
+/// Returns the part of a subject after `$JS.API.`.
+pub(crate) fn api_call(subject: &[u8]) -> Option<&[u8]> {
+    subject.strip_prefix(API.as_bytes())?.strip_prefix(b".")
+}
+
+/// Returns the subject of an event. `kind` is `ADVISORY` or `METRIC`.
+pub(crate) fn event(kind: &str, rest: &str) -> String {
+    format!("$JS.EVENT.{kind}.{rest}")
+}
+
+/// Returns the subjects of the direct gets of a stream, without and with a subject at the end.
+pub(crate) fn direct_gets(stream: &str) -> [String; 2] {
+    ["", ".>"].map(|end| format!("{API}.DIRECT.GET.{stream}{end}"))
+}
+
+/// Returns the subject of the pull requests of a consumer.
+pub(crate) fn pulls(stream: &str, consumer: &str) -> String {
+    format!("{API}.CONSUMER.MSG.NEXT.{stream}.{consumer}")
+}
+
+/// Returns the pattern of the acknowledgements for a consumer.
+pub(crate) fn acknowledgements(stream: &str, consumer: &str) -> String {
+    format!("{ACK}{stream}.{consumer}.>")
+}
+
+/// Returns a subject for the flow control of a consumer.
+pub(crate) fn flow_control(stream: &str, consumer: &str, token: &str) -> String {
+    format!("{FLOW_CONTROL}{stream}.{consumer}.{token}")
+}
+
+pub(crate) fn is_flow_control(subject: &[u8]) -> bool {
+    subject.starts_with(FLOW_CONTROL.as_bytes())
+}
+
+/// Returns the subject that creates a consumer. An empty `api` stands for that of the own account.
+pub(crate) fn consumer_create(api: &str, stream: &str) -> String {
+    let api = if api.is_empty() { API } else { api };
+    format!("{api}.CONSUMER.CREATE.{stream}")
+}
+
+/// Returns the deliver subject of a mirror or source. `prefix` may be empty.
+pub(crate) fn copies(prefix: &str, is_mirror: bool, token: &str) -> String {
+    let prefix = if prefix.is_empty() { "$JS" } else { prefix };
+    let kind = if is_mirror { "M" } else { "S" };
+    format!("{prefix}.{kind}.{token}")
+}
+
+/// Returns the reply subject for a request of the server itself.
+pub(crate) fn server_reply(token: &str) -> String {
+    format!("$JSC.R.{token}")
+}
+
+/// Returns the start of the reply subjects for the chunks of a backup.
+pub(crate) fn backup_replies(stream: &str, token: &str) -> String {
+    format!("$JS.SNAPSHOT.ACK.{stream}.{token}")
+}
+
+/// Returns the subject to which a client sends the chunks of a restore.
+pub(crate) fn restore_chunks(stream: &str, token: &str) -> String {
+    format!("$JS.SNAPSHOT.RESTORE.{stream}.{token}")
+}
+
+/// Returns the first `N` numbers of the reply subject of a delivery: deliveries, stream sequence,
+/// consumer sequence, time and pending messages.
+#[inline]
+pub(crate) fn delivery_numbers<const N: usize>(reply: &[u8]) -> Option<[u64; N]> {
+    let rest = reply.strip_prefix(ACK.as_bytes())?;
+    let mut tokens = rest.split(|byte| *byte == b'.').skip(2);
+    let mut numbers = [0; N];
+    for place in &mut numbers {
+        *place = number(tokens.next()?)?;
+    }
+    Some(numbers)
+}

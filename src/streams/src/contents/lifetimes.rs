@@ -1,0 +1,302 @@
+//! Messages that expire or become due: `max_age`, lifetimes of single messages, and schedules.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Cause, Contents};
+use crate::api::{
+    self, Discard, GoDuration, MILLISECOND, PublishHeaders, SECOND, StreamConfig, Ttl,
+};
+use crate::format::{Entry, Flags, Record};
+use crate::interface::Nanos;
+use crate::links::protocol::Headers;
+use crate::runtime::NEVER;
+use crate::store::Fault;
+use crate::subjects::Filter;
+
+/// Shortest time between two runs of the expiry, so that it removes many messages at once.
+const PERIOD: Nanos = 10 * MILLISECOND;
+
+/// A message that takes the place of an expired message or of a schedule.
+///
+/// Its headers remove its cause, so no crash can separate the two changes.
+pub(crate) struct Successor {
+    pub(crate) subject: Vec<u8>,
+    pub(crate) headers: Vec<u8>,
+    pub(crate) payload: Vec<u8>,
+}
+
+/// The times of a message that has its own lifetime, or is a schedule.
+#[derive(Clone, Copy)]
+struct Timed {
+    expires_at: Nanos,
+    fires_at: Nanos,
+    /// Whether not even `max_age` removes the message.
+    is_eternal: bool,
+}
+
+/// The times at which a stream must look at its messages.
+#[derive(Default)]
+pub(super) struct Lifetimes {
+    timed: BTreeMap<u64, Timed>,
+    /// The earlier time of each message in `timed`, with its sequence.
+    queue: BTreeSet<(Nanos, u64)>,
+    /// No message reaches `max_age` before this time.
+    aged_at: Nanos,
+    /// All messages below this sequence are eternal.
+    aged_from: u64,
+    /// Earliest time of the next run of the expiry.
+    not_before: Nanos,
+}
+
+impl Lifetimes {
+    fn next_timer(&self) -> Nanos {
+        self.queue
+            .first()
+            .map_or(NEVER, |(time, _)| *time)
+            .min(self.aged_at)
+            .max(self.not_before)
+    }
+
+    /// Lets the next run look at the oldest message, because `max_age` may have changed.
+    pub(super) fn check_ages_again(&mut self) {
+        self.aged_at = 0;
+    }
+
+    /// Notes the time of a new message.
+    #[inline]
+    pub(super) fn note_time(&mut self, time: Nanos, max_age: Nanos) {
+        if max_age > 0 {
+            self.aged_at = self.aged_at.min(time.saturating_add(max_age));
+        }
+    }
+
+    pub(super) fn add(&mut self, record: &Record, fields: &PublishHeaders, config: &StreamConfig) {
+        let ttl = Ttl::parse(fields.ttl).ok().filter(|_| config.allow_msg_ttl);
+        let expires_at = if let Some(Ttl::After(ttl)) = ttl {
+            record.time.saturating_add(ttl)
+        } else {
+            NEVER
+        };
+        let is_schedule =
+            config.allow_msg_schedules && api::is_valid_literal(fields.schedule_target);
+        let fires_at = api::parse_schedule(fields.schedule)
+            .ok()
+            .filter(|_| is_schedule)
+            .unwrap_or(NEVER);
+        if ttl.is_none() && fires_at == NEVER {
+            return;
+        }
+        self.timed.insert(
+            record.sequence,
+            Timed {
+                expires_at,
+                fires_at,
+                is_eternal: ttl == Some(Ttl::Never),
+            },
+        );
+        self.queue
+            .insert((expires_at.min(fires_at), record.sequence));
+    }
+
+    pub(super) fn remove(&mut self, sequence: u64) {
+        if let Some(timed) = self.timed.remove(&sequence) {
+            self.queue
+                .remove(&(timed.expires_at.min(timed.fires_at), sequence));
+        }
+    }
+
+    pub(super) fn has_timed_messages(&self) -> bool {
+        !self.timed.is_empty()
+    }
+
+    /// Makes a schedule an ordinary message, because a later one has its subject.
+    pub(super) fn cancel_schedule(&mut self, sequence: u64) {
+        if let Some(timed) = self.timed.get_mut(&sequence) {
+            self.queue
+                .remove(&(timed.expires_at.min(timed.fires_at), sequence));
+            timed.fires_at = NEVER;
+            self.queue.insert((timed.expires_at, sequence));
+        }
+    }
+
+    fn is_schedule(&self, sequence: u64) -> bool {
+        self.timed
+            .get(&sequence)
+            .is_some_and(|timed| timed.fires_at != NEVER)
+    }
+}
+
+impl Contents {
+    /// Returns when [`expire`](Self::expire) has work.
+    #[inline]
+    pub(crate) fn next_expiry(&self) -> Nanos {
+        self.lifetimes.next_timer()
+    }
+
+    /// Returns whether a message is a schedule that has not fired.
+    pub(crate) fn is_schedule(&self, sequence: u64) -> bool {
+        self.lifetimes.is_schedule(sequence)
+    }
+
+    /// Returns whether an expiry must be written before the next message.
+    ///
+    /// That is so if a message can leave before older ones. Recovery would still count it, and a
+    /// limit would then take another message.
+    pub(crate) fn needs_durable_expiry(&self) -> bool {
+        let config = &self.config;
+        let has_limits = config.max_msgs_per_subject > 1
+            || (config.discard == Discard::Old && (config.max_msgs > 0 || config.max_bytes > 0));
+        has_limits && self.lifetimes.has_timed_messages()
+    }
+
+    /// Notes the lifetimes of the messages from the sequence `from` on, because `allow_msg_ttl` has
+    /// been turned on. After a fault, `from` is where a further call goes on.
+    pub(crate) async fn apply_stored_lifetimes(&mut self, from: &mut u64) -> Result<(), Fault> {
+        let last = self.store.last();
+        let is_timed = |entry: &Entry, _: &_| entry.flags.has(Flags::TIMED);
+        while let Some(entry) = self.store.scan(*from..=last, 1, is_timed).await? {
+            *from = entry.sequence + 1;
+            if !self.lifetimes.timed.contains_key(&entry.sequence) {
+                let record = self.store.read(&entry).await?;
+                let fields = PublishHeaders::parse(record.headers);
+                self.lifetimes.add(&record, &fields, &self.config);
+            }
+            self.runtime.pace(50 + entry.length as usize / 32).await;
+        }
+        Ok(())
+    }
+
+    /// Lets the next run of the expiry wait a little.
+    pub(crate) fn postpone_expiry(&mut self) {
+        self.lifetimes.not_before = self.runtime.now() + PERIOD;
+    }
+
+    /// Removes the expired messages, until one of them or a schedule needs a [`Successor`].
+    ///
+    /// The caller must store that message and call again. Without `may_append`, expired messages
+    /// leave no markers, and schedules wait.
+    pub(crate) async fn expire(&mut self, may_append: bool) -> Result<Option<Successor>, Fault> {
+        if self.config.sealed {
+            self.lifetimes = Lifetimes::default();
+        }
+        match self.expire_timed(may_append).await? {
+            None => self.expire_aged(may_append).await,
+            successor => Ok(successor),
+        }
+    }
+
+    async fn expire_timed(&mut self, may_append: bool) -> Result<Option<Successor>, Fault> {
+        let now = self.runtime.now();
+        while let Some(&(time, sequence)) = self.lifetimes.queue.first()
+            && time <= now
+        {
+            let successor = match self.store.entry(sequence).await? {
+                Some(entry) if self.lifetimes.timed[&sequence].fires_at != time => {
+                    self.remove_expired(&entry, Cause::Single, may_append)
+                        .await?
+                }
+                // Recovery and imports do not repeat the cancellation.
+                Some(entry) if self.store.subjects().get(entry.subject).count > 1 => {
+                    self.lifetimes.cancel_schedule(sequence);
+                    self.runtime.pace(20).await;
+                    continue;
+                }
+                Some(entry) if may_append => Some(self.scheduled_message(&entry).await?),
+                Some(_) => break,
+                None => None,
+            };
+            self.lifetimes.remove(sequence);
+            if successor.is_some() {
+                return Ok(successor);
+            }
+        }
+        Ok(None)
+    }
+
+    async fn expire_aged(&mut self, may_append: bool) -> Result<Option<Successor>, Fault> {
+        let now = self.runtime.now();
+        let max_age = self.config.max_age;
+        let all = Filter::default();
+        while max_age > 0
+            && let Some(entry) = self.store.next(self.lifetimes.aged_from, &all).await?
+        {
+            self.lifetimes.aged_from = entry.sequence;
+            self.lifetimes.aged_at = entry.time.saturating_add(max_age);
+            if self.lifetimes.aged_at > now {
+                return Ok(None);
+            }
+            let timed = self.lifetimes.timed.get(&entry.sequence);
+            let mut successor = None;
+            if !timed.is_some_and(|timed| timed.is_eternal) {
+                // Behind an eternal message, this is not the oldest one, which a limit would take.
+                let cause = match self.lifetimes.has_timed_messages() {
+                    true => Cause::Single,
+                    false => Cause::Limit,
+                };
+                successor = self.remove_expired(&entry, cause, may_append).await?;
+            }
+            self.lifetimes.aged_from += 1;
+            if successor.is_some() {
+                return Ok(successor);
+            }
+        }
+        self.lifetimes.aged_at = NEVER;
+        Ok(None)
+    }
+
+    /// Removes a message, or returns the marker that replaces the last message of a subject.
+    async fn remove_expired(
+        &mut self,
+        entry: &Entry,
+        cause: Cause,
+        may_append: bool,
+    ) -> Result<Option<Successor>, Fault> {
+        let ttl = self.config.subject_delete_marker_ttl / SECOND * SECOND;
+        if ttl > 0 && may_append && self.store.subjects().get(entry.subject).count == 1 {
+            let record = self.store.read(entry).await?;
+            let is_purge =
+                memchr::memmem::find(record.headers, b"\nKV-Operation: PURGE\r").is_some();
+            if !is_purge
+                && PublishHeaders::parse(record.headers)
+                    .marker_reason
+                    .is_empty()
+            {
+                let mut buffer = Vec::new();
+                let headers = Headers::copy(&mut buffer, b"", &[])
+                    .text("Marker-Reason", "MaxAge")
+                    .text("TTL", GoDuration(ttl).to_string())
+                    .text("Rollup", "sub");
+                return Ok(Some(Successor {
+                    subject: record.subject.to_vec(),
+                    headers: headers.end().to_vec(),
+                    payload: Vec::new(),
+                }));
+            }
+        }
+        self.remove(entry, cause).await;
+        Ok(None)
+    }
+
+    /// Returns the message that a schedule stores under its target.
+    async fn scheduled_message(&mut self, entry: &Entry) -> Result<Successor, Fault> {
+        const DROPPED: [&str; 5] = [
+            "Nats-Schedule",
+            "Nats-Expected-",
+            "Nats-Msg-Id:",
+            "Nats-TTL:",
+            "Nats-Rollup:",
+        ];
+        let record = self.store.read(entry).await?;
+        let fields = PublishHeaders::parse(record.headers);
+        let mut buffer = Vec::new();
+        let headers = Headers::copy(&mut buffer, record.headers, &DROPPED)
+            .text("Scheduler", record.subject)
+            .text("Schedule-Next", "purge")
+            .text("TTL", fields.schedule_ttl);
+        Ok(Successor {
+            subject: fields.schedule_target.to_vec(),
+            headers: headers.end().to_vec(),
+            payload: record.payload.to_vec(),
+        })
+    }
+}

@@ -1,0 +1,418 @@
+//! The contents of a stream: all that recovery rebuilds from its files.
+//!
+//! A change of the contents causes no output and no write. The caller tells the clients through the
+//! gate, and takes the changes for a commit.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `mod.rs` | the configuration, and adding or removing one message |
+//! | `retention.rs`, `lifetimes.rs` | removing messages by limits, requests and time |
+//! | `ids.rs`, `positions.rs` | ids of recent messages, and how far each source has been copied |
+//! | `write.rs`, `recover.rs` | the way to the files, and back |
+
+mod ids;
+mod lifetimes;
+mod positions;
+mod recover;
+mod retention;
+#[cfg(test)]
+mod tests;
+mod write;
+
+use std::rc::Rc;
+
+use self::ids::Ids;
+use self::lifetimes::Lifetimes;
+pub(crate) use self::lifetimes::Successor;
+pub(crate) use self::positions::{Positions, SourcePosition, source_key};
+pub(crate) use self::recover::Reading;
+use self::write::Unjournaled;
+use crate::api::{
+    Compression, ConsumerConfig, Lost, PublishHeaders, Retention, SECOND, StreamConfig,
+    StreamState, Time,
+};
+use crate::commit::Gate;
+use crate::consumer::{Consumer, ConsumerId, Consumers, Context, Progress};
+use crate::files::{ConsumerDefinition, Directory};
+use crate::format::{Entry, Flags, Record};
+use crate::interface::Nanos;
+use crate::runtime::{NEVER, Runtime};
+use crate::services::{Account, Services, StreamName};
+use crate::store::{Fault, Store};
+
+/// The limits of a stream. [`u64::MAX`] stands for "no limit", which the API writes as -1.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Limits {
+    pub(crate) messages: u64,
+    pub(crate) bytes: u64,
+    pub(crate) messages_per_subject: u64,
+    /// Bytes in the headers and the payload of one message.
+    pub(crate) message_bytes: u64,
+}
+
+impl Limits {
+    fn new(config: &StreamConfig) -> Self {
+        let limit = |value: i64| u64::try_from(value).unwrap_or(u64::MAX);
+        Self {
+            messages: limit(config.max_msgs),
+            bytes: limit(config.max_bytes),
+            messages_per_subject: limit(config.max_msgs_per_subject),
+            message_bytes: limit(config.max_msg_size.into()),
+        }
+    }
+}
+
+/// Reason for a removal.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    /// A limit of the stream. Recovery repeats the removal, so it needs no write of its own.
+    Limit,
+    /// A rollup. Recovery repeats the removal, so it needs no write of its own.
+    Rollup,
+    /// A purge, or consumers that are done with the message.
+    Finished,
+    /// A request for this message, its own lifetime, or damage.
+    Single,
+}
+
+/// The configuration, messages and consumers of one stream, with all uncommitted changes.
+pub(crate) struct Contents {
+    services: Rc<Services>,
+    runtime: Rc<Runtime>,
+    name: StreamName,
+    created: Nanos,
+    config: Rc<StreamConfig>,
+    limits: Limits,
+    store: Store,
+    consumers: Consumers,
+    ids: Ids,
+    lifetimes: Lifetimes,
+    positions: Positions,
+    /// The last sequences that were found damaged or missing.
+    lost: Vec<u64>,
+    /// Messages that consumers are done with, and that retention may remove.
+    done: Vec<u64>,
+    unjournaled: Unjournaled,
+}
+
+impl Contents {
+    /// Creates the contents of a stream without messages. A stream in memory has no directory.
+    pub(crate) fn new(
+        account: &Account,
+        created: Nanos,
+        config: StreamConfig,
+        directory: Option<Directory>,
+    ) -> Self {
+        let services = account.services();
+        let mut contents = Self {
+            services: services.clone(),
+            runtime: services.runtime().clone(),
+            name: StreamName::new(account.name(), &config.name),
+            created,
+            config: Rc::default(),
+            limits: Limits::default(),
+            store: Store::new(services, directory),
+            consumers: Consumers::default(),
+            ids: Ids::default(),
+            lifetimes: Lifetimes::default(),
+            positions: Positions::default(),
+            lost: Vec::new(),
+            done: Vec::new(),
+            unjournaled: Unjournaled::default(),
+        };
+        contents.set_config(config);
+        contents
+    }
+
+    fn set_config(&mut self, config: StreamConfig) {
+        self.limits = Limits::new(&config);
+        self.store.configure(
+            config.compression != Compression::None,
+            config.max_msgs_per_subject > 1,
+        );
+        self.positions.configure(&config);
+        self.lifetimes.check_ages_again();
+        self.config = Rc::new(config);
+    }
+
+    /// Replaces the configuration by one that has passed the checks for an update.
+    pub(crate) fn update(&mut self, config: StreamConfig) {
+        self.set_config(config);
+        let definition = self.definition().encode();
+        self.unjournaled.batch.define_stream(&definition);
+    }
+
+    pub(crate) fn name(&self) -> &StreamName {
+        &self.name
+    }
+
+    pub(crate) fn created(&self) -> Nanos {
+        self.created
+    }
+
+    #[inline]
+    pub(crate) fn runtime(&self) -> &Runtime {
+        &self.runtime
+    }
+
+    #[inline]
+    pub(crate) fn config(&self) -> &Rc<StreamConfig> {
+        &self.config
+    }
+
+    #[inline]
+    pub(crate) fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
+    #[inline]
+    pub(crate) fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// Returns the store for searching and reading. Only the contents add and remove messages.
+    #[inline]
+    pub(crate) fn search(&mut self) -> &mut Store {
+        &mut self.store
+    }
+
+    #[inline]
+    pub(crate) fn consumers(&self) -> &Consumers {
+        &self.consumers
+    }
+
+    pub(crate) fn positions(&mut self) -> &mut Positions {
+        &mut self.positions
+    }
+
+    /// Returns the consumers with all that they need to serve their clients.
+    #[inline]
+    pub(crate) fn with_consumers<'a>(
+        &'a mut self,
+        account: &'a Account,
+        gate: &'a mut Gate,
+    ) -> (&'a mut Consumers, &'a mut Store, Context<'a>) {
+        let context = Context::new(account, &self.config, gate, &mut self.done);
+        (&mut self.consumers, &mut self.store, context)
+    }
+
+    /// Returns the state with all changes so far.
+    pub(crate) async fn state(&mut self) -> Result<StreamState, Fault> {
+        let first = self.store.first().await?;
+        let last = self.store.last();
+        let first_seq = first.map_or(last + u64::from(last > 0), |first| first.sequence);
+        Ok(StreamState {
+            messages: self.store.messages(),
+            bytes: self.store.bytes(),
+            first_seq,
+            first_ts: Time(first.map_or(0, |first| first.time)),
+            last_seq: last,
+            last_ts: Time(self.store.last_time()),
+            consumer_count: self.consumers.count() as u64,
+            num_subjects: self.store.subjects().count() as u64,
+            num_deleted: first.map_or(0, |_| last + 1 - first_seq - self.store.messages()),
+            lost: (!self.lost.is_empty()).then(|| Lost {
+                msgs: self.lost.clone(),
+                bytes: 0,
+            }),
+            ..StreamState::default()
+        })
+    }
+
+    /// Gives a message the next sequence, and a time after that of the last message.
+    #[inline]
+    pub(crate) fn next_record<'a>(
+        &self,
+        subject: &'a [u8],
+        headers: &'a [u8],
+        payload: &'a [u8],
+    ) -> Record<'a> {
+        let earliest = self.store.last_time().saturating_add(1);
+        Record {
+            sequence: self.store.last() + 1,
+            time: self.runtime.now().max(earliest),
+            flags: Flags::default(),
+            subject,
+            headers,
+            payload,
+        }
+    }
+
+    /// Returns whether a message only uses up its sequence, because no consumer wants it.
+    #[inline]
+    pub(crate) fn lacks_interest(&mut self, subject: &[u8]) -> bool {
+        self.config.retention == Retention::Interest && !self.consumers.is_needed(u64::MAX, subject)
+    }
+
+    /// Stores a message, and counts it for its consumers.
+    ///
+    /// The caller must go on with [`displace`](Self::displace).
+    #[inline]
+    pub(crate) fn append(&mut self, record: Record) -> Entry {
+        let entry = self.store.append(record);
+        self.remember(record);
+        let work = self.consumers.note_added(record.sequence, record.subject);
+        self.runtime.charge(work);
+        entry
+    }
+
+    /// Uses up the sequence of a message without storing it. Its id still counts.
+    pub(crate) fn skip(&mut self, record: Record) {
+        self.skip_to(record.sequence, record.time);
+        self.runtime.charge(self.consumers.search_work());
+        self.remember(Record {
+            flags: Flags::ID.when(record.flags.has(Flags::ID)),
+            ..record
+        });
+    }
+
+    /// Uses up all sequences to `last` without messages.
+    pub(crate) fn skip_to(&mut self, last: u64, time: Nanos) {
+        self.store.skip_to(last, time);
+    }
+
+    /// Notes the age, id, lifetime and schedule of a message.
+    #[inline]
+    fn remember(&mut self, record: Record) {
+        self.lifetimes.note_time(record.time, self.config.max_age);
+        if record.flags.has(Flags::ID | Flags::TIMED) {
+            let fields = PublishHeaders::parse(record.headers);
+            if record.flags.has(Flags::ID) {
+                let is_in_window = self.is_in_duplicate_window(record.time);
+                self.ids
+                    .add(fields.id, record.sequence, record.time, is_in_window);
+            }
+            if record.flags.has(Flags::TIMED) {
+                self.lifetimes.add(&record, &fields, &self.config);
+            }
+        }
+    }
+
+    /// Removes the message that the last search of the store has returned.
+    async fn remove(&mut self, entry: &Entry, cause: Cause) {
+        let subject = self.store.subjects().name(entry.subject);
+        let is_advised = matches!(cause, Cause::Limit | Cause::Single);
+        let work = self
+            .consumers
+            .note_removed(entry.sequence, subject, is_advised);
+        self.store.remove(entry);
+        if entry.flags.has(Flags::TIMED) {
+            self.lifetimes.remove(entry.sequence);
+        }
+        if matches!(cause, Cause::Finished | Cause::Single) {
+            self.unjournaled.has_unrepeatable_removals = true;
+        }
+        self.runtime.pace(8 + work).await;
+    }
+
+    fn is_in_duplicate_window(&self, time: Nanos) -> bool {
+        self.config.duplicate_window > self.runtime.now().saturating_sub(time).max(0)
+    }
+
+    /// Returns the sequence of the message in the duplicate window that has this id.
+    pub(crate) fn find_id(&self, id: &[u8]) -> Option<u64> {
+        if id.is_empty() {
+            None
+        } else {
+            self.ids.find(id)
+        }
+    }
+
+    /// Returns the id of the message with the last sequence, which may be empty.
+    pub(crate) fn last_id(&self) -> &[u8] {
+        self.ids.last(self.store.last())
+    }
+
+    /// Forgets the ids that have left the duplicate window.
+    pub(crate) fn forget_old_ids(&mut self) {
+        let now = self.runtime.now();
+        self.ids
+            .forget(now.saturating_sub(self.config.duplicate_window));
+    }
+
+    /// Returns when [`forget_old_ids`](Self::forget_old_ids) has work for a second of messages.
+    pub(crate) fn next_id_timer(&self) -> Nanos {
+        let delay = self.config.duplicate_window.saturating_add(SECOND);
+        let oldest = self.ids.oldest_time();
+        oldest.map_or(NEVER, |time| time.saturating_add(delay))
+    }
+
+    /// Adds a consumer at its stored progress, or else at the start that its policy selects.
+    pub(crate) async fn add_consumer(
+        &mut self,
+        definition: ConsumerDefinition,
+        progress: Option<Progress>,
+    ) -> Result<ConsumerId, Fault> {
+        let is_new = progress.is_none();
+        let now = self.runtime.now();
+        let consumer = Consumer::new(definition, progress, &self.config, &mut self.store, now);
+        let consumer = consumer.await?;
+        let id = self.consumers.insert(consumer);
+        if is_new {
+            self.define_consumer(id);
+        }
+        Ok(id)
+    }
+
+    /// Replaces the configuration of a consumer by one that has passed the checks for an update.
+    pub(crate) async fn update_consumer(
+        &mut self,
+        id: ConsumerId,
+        config: ConsumerConfig,
+    ) -> Result<(), Fault> {
+        let update = self
+            .consumers
+            .update(id, config, &mut self.store, &self.runtime);
+        update.await?;
+        self.define_consumer(id);
+        Ok(())
+    }
+
+    fn define_consumer(&mut self, id: ConsumerId) {
+        let consumer = self.consumers.get(id);
+        if consumer.is_stored() {
+            let definition = consumer.definition().encode();
+            let batch = &mut self.unjournaled.batch;
+            batch.define_consumer(&consumer.config().name, &definition);
+        }
+    }
+
+    /// Removes a consumer that exists. The caller must [close](Consumer::close) it.
+    pub(crate) fn remove_consumer(&mut self, id: ConsumerId) -> Consumer {
+        let consumer = self.consumers.remove(id);
+        if consumer.is_stored() {
+            let batch = &mut self.unjournaled.batch;
+            batch.delete_consumer(&consumer.config().name);
+        }
+        consumer
+    }
+
+    /// Takes all consumers away, without recording their deletion.
+    pub(crate) fn take_consumers(&mut self) -> Consumers {
+        self.consumers.take()
+    }
+
+    /// Returns `true` once, when mirrors and sources have had their time to return.
+    #[inline]
+    pub(crate) fn are_returns_overdue(&mut self) -> bool {
+        self.consumers.are_returns_overdue(self.runtime.now())
+    }
+
+    /// Frees the memory and the space that only a busy stream needs.
+    pub(crate) fn rest(&mut self) {
+        self.store.rest();
+        self.consumers.rest();
+        self.done = Vec::new();
+    }
+
+    /// Panics unless the invariants of the store and the consumers hold.
+    #[cfg(any(test, feature = "simulated"))]
+    pub(crate) fn check_invariants(&self) {
+        self.store.check_invariants();
+        self.consumers.check_invariants(&self.store);
+        assert!(
+            self.unjournaled.mark <= self.store.last(),
+            "the mark exceeds the last sequence"
+        );
+    }
+}

@@ -1,0 +1,143 @@
+//! How far a stream has copied its mirrored stream or its sources.
+
+use std::collections::BTreeMap;
+
+use sha2::{Digest, Sha256};
+
+use crate::api::{Source, StreamConfig};
+use crate::format::{Batch, SEQUENCE_MAX};
+use crate::interface::Nanos;
+
+/// Most sources whose positions are kept after their removal.
+const FORMER_MAX: usize = 64;
+
+/// Returns the *key* of a source: its name with its filters and destinations.
+///
+/// The key equals that of nats-server, so an imported stream goes on where it was.
+pub(crate) fn source_key(source: &Source) -> String {
+    const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+    let mut key = source.name.clone();
+    if let Some(external) = &source.external {
+        key.push(':');
+        key.extend(
+            Sha256::digest(&external.api)[..8]
+                .iter()
+                .map(|byte| char::from(DIGITS[usize::from(byte % 62)])),
+        );
+    }
+    format!(
+        "{key} {}",
+        source.identity().splitn(3, ' ').last().unwrap_or_default()
+    )
+}
+
+/// Returns the key under which the journal has the start of a removed source.
+fn start_key(key: &str) -> String {
+    format!("{key} start")
+}
+
+/// Returns the key under which the journal has [`SourcePosition::origin_seen`].
+fn created_key(key: &str) -> String {
+    format!("{key} created")
+}
+
+/// Returns a number that tells the configured starts of a source apart. It is 0 if there is none.
+fn start_number(source: &Source) -> u64 {
+    let time = source
+        .opt_start_time
+        .map_or(0, |time| time.0.unsigned_abs());
+    source.opt_start_seq.max(time) % SEQUENCE_MAX
+}
+
+/// The progress of one mirror or source. The stream that it copies is its *origin*.
+#[derive(Default)]
+pub(crate) struct SourcePosition {
+    key: String,
+    /// See [`start_number`].
+    start: u64,
+    /// Sequence in the origin of the last message that has been copied.
+    pub(crate) sequence: u64,
+    /// A time at which the origin that `sequence` belongs to existed, or 0 if that is unknown.
+    pub(crate) origin_seen: Nanos,
+}
+
+/// The positions of all sources of a stream.
+#[derive(Default)]
+pub(crate) struct Positions {
+    /// One position for each origin, in the order of the configuration.
+    current: Vec<SourcePosition>,
+    /// Positions and starts of sources that are no longer configured. A source that returns goes
+    /// on from there, unless it has a new start.
+    former: BTreeMap<String, u64>,
+}
+
+impl Positions {
+    /// Adds and removes positions so that they match a configuration.
+    pub(super) fn configure(&mut self, config: &StreamConfig) {
+        let old = self.current.drain(..).map(|it| (it.key.clone(), it));
+        let mut old = BTreeMap::from_iter(old);
+        for source in config.origins() {
+            let key = source_key(source);
+            let start = start_number(source);
+            let position = old.remove(&key).unwrap_or_else(|| {
+                let former_start = self.former.remove(&start_key(&key)).unwrap_or(0);
+                let goes_on = [0, former_start].contains(&start);
+                SourcePosition {
+                    sequence: self.former.remove(&key).filter(|_| goes_on).unwrap_or(0),
+                    key,
+                    ..SourcePosition::default()
+                }
+            });
+            self.current.push(SourcePosition { start, ..position });
+        }
+        for (key, position) in old {
+            while self.former.len() >= 2 * FORMER_MAX {
+                self.former.pop_first();
+            }
+            self.former.insert(start_key(&key), position.start);
+            self.former.insert(key, position.sequence);
+        }
+    }
+
+    /// Returns the position of the origin with this index in the configuration.
+    #[inline]
+    pub(crate) fn get(&mut self, index: usize) -> &mut SourcePosition {
+        &mut self.current[index]
+    }
+
+    /// Takes over the positions that the journal has.
+    pub(super) fn resume(&mut self, stored: &BTreeMap<String, u64>) {
+        self.former.clone_from(stored);
+        for position in &mut self.current {
+            let seen = self.former.remove(&created_key(&position.key));
+            position.origin_seen = seen.map_or(0, u64::cast_signed);
+        }
+        for position in &mut self.current {
+            // The copies of nats-server 2.9 name only their origin.
+            let origin = position.key.split(' ').next().unwrap_or_default();
+            let sequence = self.former.remove(&position.key);
+            position.sequence = sequence.or_else(|| self.former.remove(origin)).unwrap_or(0);
+        }
+    }
+
+    /// Notes a stored copy that the journal does not know.
+    pub(crate) fn advance(&mut self, key: &str, sequence: u64) {
+        match self.current.iter_mut().find(|it| it.key == key) {
+            Some(position) => position.sequence = sequence,
+            None => drop(self.former.insert(key.to_owned(), sequence)),
+        }
+    }
+
+    /// Adds all positions to a batch of the journal.
+    pub(super) fn write(&self, batch: &mut Batch) {
+        for position in &self.current {
+            batch.source(&position.key, position.sequence);
+        }
+        for (key, number) in &self.former {
+            batch.source(key, *number);
+        }
+        for position in &self.current {
+            batch.source(&created_key(&position.key), position.origin_seen as u64);
+        }
+    }
+}

@@ -1,0 +1,254 @@
+//! Removing messages by limits, acknowledgements and requests.
+
+use super::lifetimes::Lifetimes;
+use super::{Cause, Contents};
+use crate::api::{Discard, PublishHeaders, PurgeRequest, Retention, StreamConfig};
+use crate::format::{Entry, Flags, Record, SEQUENCE_MAX};
+use crate::store::{Fault, SubjectId};
+use crate::subjects::Filter;
+
+impl Contents {
+    /// Removes what a new message displaces. Recovery repeats this for the messages after the mark.
+    pub(crate) async fn displace(
+        &mut self,
+        entry: &Entry,
+        record: Record<'_>,
+    ) -> Result<(), Fault> {
+        if self.config.allow_msg_schedules && self.lifetimes.has_timed_messages() {
+            // A schedule is a rollup, so it is the oldest message of its subject.
+            let oldest = Box::pin(self.store.first_of(entry.subject)).await?;
+            if oldest.sequence != entry.sequence {
+                self.lifetimes.cancel_schedule(oldest.sequence);
+            }
+        }
+        // A marker or a scheduled message takes the place of its cause, and displaces no other.
+        let removes = record.flags.has(Flags::REMOVES);
+        if removes && PublishHeaders::parse(record.headers).is_successor() {
+            self.roll_up(record).await?;
+        }
+        if self.store.subjects().get(entry.subject).count > self.limits.messages_per_subject
+            && !self.config.discard_new_per_subject
+        {
+            self.enforce_subject_limit(entry.subject).await?;
+        }
+        if self.must_discard() {
+            self.enforce_limits().await?;
+        }
+        if removes {
+            self.roll_up(record).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the earlier messages that the headers of a message name.
+    pub(crate) async fn roll_up(&mut self, record: Record<'_>) -> Result<(), Fault> {
+        if !record.flags.has(Flags::REMOVES) {
+            return Ok(());
+        }
+        let fields = PublishHeaders::parse(record.headers);
+        // As in nats-server, a client's rollup with wildcards removes all that match. The rollup of
+        // a marker or of a schedule replaces only its own subject.
+        let is_pattern = fields.marker_reason.is_empty() && fields.schedule.is_empty();
+        let own = fields.rolls_up_subject().then(|| match is_pattern {
+            true => Filter::new([record.subject]),
+            false => Filter::literal(record.subject),
+        });
+        let schedule = fields
+            .ends_schedule()
+            .then(|| Filter::literal(fields.scheduler));
+        let all = fields.rolls_up_all().then(Filter::default);
+        for filter in [own, schedule, all].into_iter().flatten() {
+            Box::pin(self.remove_matching(&filter, record.sequence, u64::MAX, Cause::Rollup))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn enforce_subject_limit(&mut self, id: SubjectId) -> Result<(), Fault> {
+        while self.store.subjects().get(id).count > self.limits.messages_per_subject.max(1) {
+            let oldest = self.store.first_of(id).await?;
+            self.remove(&oldest, Cause::Limit).await;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the oldest message must go, because the stream exceeds a limit.
+    #[inline]
+    fn must_discard(&self) -> bool {
+        self.config.discard == Discard::Old
+            && (self.store.messages() > self.limits.messages
+                || self.store.bytes() > self.limits.bytes)
+    }
+
+    async fn enforce_limits(&mut self) -> Result<(), Fault> {
+        while self.must_discard()
+            && let Some(oldest) = self.store.first().await?
+        {
+            self.remove(&oldest, Cause::Limit).await;
+        }
+        Ok(())
+    }
+
+    /// Applies the limit for each subject to all subjects, in one pass over the messages.
+    async fn enforce_all_subject_limits(&mut self) -> Result<(), Fault> {
+        let last = self.store.last();
+        let limit = self.limits.messages_per_subject;
+        let mut from = 0;
+        while let Some(entry) = self
+            .store
+            .scan(from..=last, 1, |entry, subjects| {
+                subjects.get(entry.subject).count > limit
+            })
+            .await?
+        {
+            self.remove(&entry, Cause::Limit).await;
+            from = entry.sequence + 1;
+        }
+        Ok(())
+    }
+
+    /// Removes what the `old` configuration has allowed, and the current one does not.
+    pub(crate) async fn enforce_update(&mut self, old: &StreamConfig) -> Result<(), Fault> {
+        self.enforce_limits().await?;
+        if self.limits.messages_per_subject < super::Limits::new(old).messages_per_subject {
+            self.enforce_all_subject_limits().await?;
+        }
+        if self.config.retention != old.retention {
+            self.consumers.adapt_to(self.config.retention);
+            self.remove_unneeded().await?;
+        }
+        Ok(())
+    }
+
+    /// Removes what exceeds the limits. Files from elsewhere can have such messages.
+    pub(crate) async fn trim(&mut self) -> Result<(), Fault> {
+        if self.config.max_msgs_per_subject > 0 && !self.config.discard_new_per_subject {
+            let ids = self.store.matching_subjects(&Filter::default()).await;
+            let count = |id| self.store.subjects().get(id).count;
+            if ids
+                .into_iter()
+                .any(|id| count(id) > self.limits.messages_per_subject)
+            {
+                self.enforce_all_subject_limits().await?;
+            }
+        }
+        self.enforce_limits().await
+    }
+
+    /// Returns whether [`remove_done`](Self::remove_done) has work.
+    #[inline]
+    pub(crate) fn has_done_messages(&self) -> bool {
+        !self.done.is_empty()
+    }
+
+    /// Removes the messages that consumers are done with, if the retention policy says so.
+    pub(crate) async fn remove_done(&mut self) -> Result<(), Fault> {
+        for place in 0..self.done.len() {
+            if let Some(entry) = self.store.entry(self.done[place]).await?
+                && self.consumers.release(
+                    entry.sequence,
+                    self.store.subjects().name(entry.subject),
+                    self.config.retention,
+                )
+            {
+                self.remove(&entry, Cause::Finished).await;
+            }
+            self.runtime.pace(self.consumers.search_work()).await;
+        }
+        self.done.clear();
+        Ok(())
+    }
+
+    /// Removes the messages that were kept only for consumers that are gone.
+    pub(crate) async fn remove_unneeded(&mut self) -> Result<(), Fault> {
+        let mut from = 0;
+        while self.config.retention == Retention::Interest
+            && let Some(entry) = self.store.next(from, &Filter::default()).await?
+        {
+            let subject = self.store.subjects().name(entry.subject);
+            if !self.consumers.is_needed(entry.sequence, subject) {
+                self.remove(&entry, Cause::Finished).await;
+            }
+            self.runtime.pace(self.consumers.search_work()).await;
+            from = entry.sequence + 1;
+        }
+        self.done.extend(self.consumers.take_held_jobs());
+        self.remove_done().await
+    }
+
+    /// Removes the `most` oldest matching messages below the sequence `end`.
+    pub(super) async fn remove_matching(
+        &mut self,
+        filter: &Filter,
+        end: u64,
+        most: u64,
+        cause: Cause,
+    ) -> Result<(), Fault> {
+        let mut from = 0;
+        for _ in 0..most {
+            let next = self.store.next(from, filter).await?;
+            let Some(entry) = next.filter(|entry| entry.sequence < end) else {
+                break;
+            };
+            self.remove(&entry, cause).await;
+            from = entry.sequence + 1;
+        }
+        Ok(())
+    }
+
+    /// Removes the messages that a request selects, and returns their number.
+    pub(crate) async fn purge(&mut self, request: &PurgeRequest) -> Result<u64, Fault> {
+        let filter = Filter::new([&request.filter]);
+        let before = self.store.messages();
+        let end = if request.seq == 0 {
+            u64::MAX
+        } else {
+            request.seq
+        };
+        if filter.is_everything() && request.keep == 0 && end > self.store.last() {
+            self.store.clear();
+            // As in nats-server, the next message gets the sequence of the request.
+            let last = request.seq.saturating_sub(1).min(SEQUENCE_MAX / 2);
+            self.store.skip_to(last, 0);
+            self.lifetimes = Lifetimes::default();
+            self.lost.clear();
+            self.unjournaled.batch.lost(&[]);
+        } else {
+            let count = self.store.count(0, &filter).await?;
+            let most = count.saturating_sub(request.keep);
+            self.remove_matching(&filter, end, most, Cause::Finished)
+                .await?;
+        }
+        let first = self.store.first().await?;
+        let first_matching = self.store.next(0, &filter).await?;
+        let before_entry = |it: Option<Entry>| it.map_or(self.store.last(), |it| it.sequence - 1);
+        let all = before_entry(first);
+        let matching = before_entry(first_matching);
+        self.consumers
+            .note_purge(
+                &request.filter,
+                all,
+                matching,
+                first.is_none(),
+                &self.runtime,
+            )
+            .await;
+        self.store.reclaim();
+        Ok(before - self.store.messages())
+    }
+
+    /// Removes the message that the last search has returned, because a client asks for that.
+    ///
+    /// With `is_erased`, its record is overwritten. No background work may run then, because a
+    /// rewrite would leave a copy of the message.
+    pub(crate) async fn delete(&mut self, entry: &Entry, is_erased: bool) {
+        self.remove(entry, Cause::Single).await;
+        if is_erased {
+            self.store.erase(entry);
+            if self.config.mirror.is_some() && self.store.is_last_record(entry) {
+                // Recovery would take the zeros before the next copy for a torn write.
+                self.store.seal();
+            }
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Requests of the API that wait for their answer.
+
+use std::rc::Rc;
+
+use super::account::Account;
+use crate::api::{self, Advisory, ApiError};
+use crate::links::{Ping, protocol};
+
+/// The JSON of a successful request, or the error.
+pub(crate) type Answer = Result<Vec<u8>, ApiError>;
+
+/// A request of the API that waits for its answer.
+#[derive(Default)]
+pub(crate) struct Caller {
+    /// The kind of the response, such as `stream_info`.
+    pub(crate) kind: &'static str,
+    pub(crate) reply: Vec<u8>,
+    pub(crate) subject: Vec<u8>,
+    /// The value of the header `Nats-Request-Info`.
+    pub(crate) client: Vec<u8>,
+    pub(crate) body: Vec<u8>,
+    /// For the deletion of a stream, the request to purge its account, and the asking account.
+    pub(crate) purge: Option<Rc<(Rc<Account>, Caller)>>,
+}
+
+impl Caller {
+    /// Returns about how many bytes the request takes while it waits.
+    pub(crate) fn weight(&self) -> usize {
+        1024 + self.reply.len() + self.subject.len() + self.client.len() + 2 * self.body.len()
+    }
+
+    /// Returns the successful answer with a body.
+    pub(crate) fn success(&self, body: &impl serde::Serialize) -> Answer {
+        Ok(api::response(self.kind, body))
+    }
+
+    /// Sends the answer as soon as `pings` are confirmed, and publishes its audit in `account`.
+    pub(crate) fn answer(&self, account: &Account, answer: Answer, pings: Vec<Ping>) {
+        if let Some(purge) = &self.purge {
+            // The requester takes the first answer: an error, or the success of the last deletion.
+            if answer.is_err() || Rc::strong_count(purge) == 1 {
+                let (account, caller) = &**purge;
+                let success = caller.success(&serde_json::json!({ "initiated": true }));
+                caller.answer(account, answer.and(success), pings);
+            }
+            return;
+        }
+        // As in nats-server, reading a message is neither counted nor audited.
+        let is_audited = self.kind != "stream_msg_get" || answer.is_err();
+        if is_audited {
+            account.count_request(answer.is_err());
+        }
+        let services = account.services();
+        let response = answer.unwrap_or_else(|error| api::error_response(self.kind, &error));
+        let mut out = Vec::new();
+        protocol::publish(&mut out, &self.reply, &response);
+        services.links().send_after(pings, services.api_link(), out);
+        if is_audited && let Some(links) = account.links() {
+            let audit = Advisory::Api {
+                server: services.runtime().server_name(),
+                client: &self.client,
+                subject: &self.subject,
+                request: &self.body,
+                response: &response,
+            };
+            services.advise(links.control, audit);
+        }
+    }
+}
