@@ -455,10 +455,7 @@ impl Sources {
             committer.demand_journal();
         }
         position.sequence = sequence;
-        position.origin_seen = position
-            .origin_seen
-            .max(time)
-            .min(SEQUENCE_MAX.cast_signed());
+        position.origin_seen = position.origin_seen.max(time);
         Ok(())
     }
 }
