@@ -74,8 +74,9 @@ impl Changes {
             remote_syslog: _,
             traced_bytes_max: _,
             error_reports: _,
-            // The flag that names the file cannot change, and the other field is no option.
+            // The flag that names the file cannot change, and the other fields are no options.
             config_file: _,
+            unserved_streams: _,
             empty_files: _,
             max_connections,
             authorization,

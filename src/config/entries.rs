@@ -11,7 +11,7 @@ use super::values;
 pub(super) use repeated::is_same_value;
 use repeated::{merge_blocks, warn_about_duplicates};
 use unknown::split_name;
-pub(super) use unknown::{Unknown, lost_login, named_account};
+pub(super) use unknown::{STRICT, Unknown, lost_login, named_account};
 
 mod repeated;
 mod unknown;

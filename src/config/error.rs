@@ -45,6 +45,8 @@ pub enum Reason {
     Strict(String),
     /// This version does not support the option.
     Unsupported(String),
+    /// A block that allows only its own options has this key.
+    UnknownKey(String),
     /// An unknown key looks like a misspelled or misplaced option.
     Misspelled {
         /// Base message reporting the unknown key.
@@ -174,6 +176,7 @@ impl fmt::Display for Reason {
                 _ => write!(f, "{key}: {reason}"),
             },
             Reason::Strict(text) => f.write_str(text),
+            Reason::UnknownKey(key) => write!(f, "unknown field {key:?}"),
             Reason::Unsupported(key) => {
                 write!(f, "{key:?} is not supported: remove it, or use nats-server")
             }

@@ -351,7 +351,14 @@ fn valid(
     notes: &[String],
 ) -> Outcome {
     let said = |warning: &String| format!("{program}: {warning}\n");
-    let mut stderr: String = prepared.warnings.iter().map(said).collect();
+    let streams = prepared.options.jetstream.as_ref();
+    let of_store = streams.and_then(|options| options.directory_warning());
+    let mut stderr: String = prepared
+        .warnings
+        .iter()
+        .chain(&of_store)
+        .map(said)
+        .collect();
     let but = match ignored {
         0 => String::new(),
         _ => format!(", but {} will be ignored", settings(ignored)),

@@ -23,7 +23,7 @@ pub use crate::tls::{HandshakeFirst, TlsOptions};
 pub use address::PortAddress;
 pub use advertise::Advertise;
 pub use cluster::ClusterOptions;
-pub use jetstream::{JETSTREAM_API_LEVEL, JetStreamOptions};
+pub use jetstream::{JETSTREAM_API_LEVEL, JetStreamOptions, UnservedStreams};
 pub use monitoring::MonitoringOptions;
 pub use websocket::WebSocketOptions;
 
@@ -170,6 +170,8 @@ with_defaults! {
         pub cluster: Option<ClusterOptions>,
         /// Options of the streams, or `None` if this server stores none.
         pub jetstream: Option<JetStreamOptions>,
+        /// Why this server stores no streams although its configuration enables JetStream.
+        pub unserved_streams: Option<UnservedStreams>,
     }
 }
 

@@ -62,6 +62,12 @@ pub(super) fn is_false_or_0(value: &Value) -> bool {
     matches!(value, Value::Bool(false) | Value::Integer(0))
 }
 
+/// Returns whether the value enables a service, as in `jetstream: enabled`.
+pub(super) fn is_enabled(value: &Value) -> bool {
+    let is_on = |text: &str| ["enable", "enabled"].contains(&text.to_lowercase().as_str());
+    matches!(value, Value::String(text) if is_on(text)) || *unquoted(value) == Value::Bool(true)
+}
+
 /// Returns whether the value disables a service, as in `jetstream: disabled`.
 pub(super) fn is_disabled(value: &Value) -> bool {
     let is_off = |text: &str| ["disable", "disabled"].contains(&text.to_lowercase().as_str());

@@ -43,8 +43,6 @@ pub(in crate::config) struct AccountDraft {
     pub(in crate::config) positions: Vec<(Part, Position)>,
     /// Limits in the `jetstream` block.
     pub(in crate::config) stream_limits: Option<gnatsd_streams::interface::AccountLimits>,
-    /// Whether that block has a mistake.
-    pub(in crate::config) has_stream_mistake: bool,
 }
 
 impl AccountsDraft {

@@ -6,7 +6,7 @@ use gnatsd_core::accounts::DEFAULT_SYSTEM_ACCOUNT;
 use gnatsd_core::conf::Position;
 
 use crate::config::findings::Findings;
-use crate::config::settings::{JetStreamOptions, Options};
+use crate::config::settings::{JetStreamOptions, Options, UnservedStreams};
 
 /// Warning text for JetStream on a member of a cluster.
 const IN_CLUSTER: &str = "a member of a cluster stores nothing, so streams, key-value stores and \
@@ -23,9 +23,6 @@ pub(in crate::config) struct JetStreamDraft {
     pub(in crate::config) domain: Option<(String, Position)>,
     /// Whether the file asks for encryption.
     pub(in crate::config) is_encrypted: bool,
-    /// Whether a `jetstream` block has a mistake. Without the setting, messages could be stored in
-    /// the wrong place or without their limit.
-    pub(in crate::config) has_mistake: bool,
 }
 
 impl JetStreamDraft {
@@ -43,11 +40,10 @@ impl JetStreamDraft {
             }
         } else if options.cluster.is_some() {
             findings.missing(origin, IN_CLUSTER);
-        } else if self.has_mistake {
-            findings.warnings.push(format!(
-                "{origin}: JetStream stays off until its settings are valid"
-            ));
-        } else if !self.is_encrypted {
+            options.unserved_streams = Some(UnservedStreams::InCluster);
+        } else if self.is_encrypted {
+            options.unserved_streams = Some(UnservedStreams::Encrypted);
+        } else {
             // The requests of all accounts reach the streams through the system account.
             let accounts = Arc::make_mut(&mut options.accounts);
             if accounts.system.is_none() {

@@ -11,6 +11,7 @@ use gnatsd_core::conf::{Entry, Map, Value};
 use crate::config::block::{NameOf, Opt, find_option};
 use crate::config::error::Reason;
 use crate::config::findings::Findings;
+use crate::config::values;
 
 /// Merges repeated blocks, such as two `authorization` blocks. Reports an error if their values
 /// conflict.
@@ -134,10 +135,12 @@ pub(super) fn warn_about_duplicates<T>(
 ///
 /// This is the case if the first value was used as a variable, or if another file overrides a
 /// simple value. Overriding a block or list always causes a warning, because it may remove more
-/// than intended.
+/// than intended. A block also agrees with an `enabled` before it.
 fn is_harmless(lost: &Entry, again: &Entry) -> bool {
     let is_simple = !matches!(lost.value.value, Value::Map(_) | Value::Array(_));
-    lost.is_variable || is_simple && lost.key_position.file != again.key_position.file
+    let agrees =
+        values::is_enabled(&lost.value.value) && matches!(again.value.value, Value::Map(_));
+    lost.is_variable || agrees || is_simple && lost.key_position.file != again.key_position.file
 }
 
 #[cfg(test)]

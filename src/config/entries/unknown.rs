@@ -32,6 +32,10 @@ pub(in crate::config) enum Unknown {
     Refuse(fn(&str) -> Reason),
 }
 
+/// Rule for the blocks of accounts and of JetStream, in which each unknown key is an error.
+pub(in crate::config) const STRICT: Unknown =
+    Unknown::Refuse(|key| Reason::UnknownKey(key.to_owned()));
+
 /// Security options, each with the name of its block. The block name is empty for top-level
 /// options.
 const SECURITY: [(&str, &str); 28] = [

@@ -10,14 +10,14 @@ use super::{logins, permissions};
 use crate::config::block::{self, Change, Effect, Opt};
 use crate::config::draft::Draft;
 use crate::config::draft::accounts::AccountDraft;
-use crate::config::entries;
+use crate::config::entries::{self, STRICT};
 use crate::config::error::Reason;
 use crate::config::findings::Findings;
 use crate::config::settings::Options;
 #[cfg(test)]
 use crate::config::test_support::{does_nothing, fails, reads, warns};
 use crate::config::values;
-use blocks::{NO_TRACING, STRICT, read_block};
+use blocks::{NO_TRACING, read_block};
 
 mod blocks;
 pub(in crate::config) mod exports;
@@ -332,7 +332,6 @@ fn read_accounts(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
                     .stream_limits
                     .map(|it| (account.spec.name.clone(), it));
                 draft.jetstream.options.accounts.extend(limits);
-                draft.jetstream.has_mistake |= account.has_stream_mistake;
                 draft.accounts.add(account, findings);
             }
         }

@@ -1,7 +1,7 @@
 //! Options of JetStream for the whole server.
 //!
-//! A mistake in them does not keep the server from starting. It is a warning, and JetStream stays
-//! off.
+//! An unknown key is an error. Without the setting, messages could be stored in the wrong place or
+//! without their limit.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::config::block::{self, Change, Effect, Opt};
 use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
 use crate::config::draft::jetstream::JetStreamDraft;
-use crate::config::entries::{self, Unknown};
+use crate::config::entries::{self, STRICT};
 use crate::config::error::Reason;
 use crate::config::findings::Findings;
 use crate::config::flag::{Flag, Section};
@@ -36,7 +36,6 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         keys: &["jetstream"],
         about: "Whether the server stores streams. A block means `enabled`.",
         is_unset: values::is_zero_value,
-        ignores_invalid: true,
         effect: Effect::Read(read_server),
         #[cfg(test)]
         tests: &[
@@ -48,13 +47,10 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
                 o.jetstream.is_none()
             }),
             reads("jetstream { key: k }", |o| o.jetstream.is_none()),
-            reads("jetstream { encrytpion_key: k }", |o| o.jetstream.is_none()),
             warns(
                 "jetstream {}; cluster { port: 1 }",
                 "1:1: \"jetstream\" is not supported: ",
             ),
-            warns("jetstream { max_file: much }", "JetStream stays off"),
-            warns("jetstream: maybe", "the value is ignored"),
             does_nothing("jetstream: false"),
             does_nothing("jetstream: disabled"),
         ],
@@ -135,9 +131,8 @@ pub(in crate::config) const BLOCK: &[Opt<JetStreamDraft>] = &[
         example: "1GB",
         is_unset: values::is_empty_or_false,
         change: Change::Live,
-        effect: Effect::Set(|jetstream, value| {
-            jetstream.options.max_memory = size(value)?;
-            Ok(())
+        effect: Effect::Read(|jetstream, entry, findings| {
+            jetstream.options.max_memory = size(entry, findings);
         }),
         #[cfg(test)]
         tests: &[reads("jetstream { max_mem: 0 }", |o| {
@@ -151,9 +146,8 @@ pub(in crate::config) const BLOCK: &[Opt<JetStreamDraft>] = &[
         example: "10GB",
         is_unset: values::is_empty_or_false,
         change: Change::Live,
-        effect: Effect::Set(|jetstream, value| {
-            jetstream.options.max_storage = size(value)?;
-            Ok(())
+        effect: Effect::Read(|jetstream, entry, findings| {
+            jetstream.options.max_storage = size(entry, findings);
         }),
         #[cfg(test)]
         tests: &[reads("jetstream { max_file: '2G' }", |o| {
@@ -209,15 +203,9 @@ pub(in crate::config) const BLOCK: &[Opt<JetStreamDraft>] = &[
             jetstream.domain = domain.map(|domain| (domain.to_owned(), position.clone()));
         }),
         #[cfg(test)]
-        tests: &[
-            reads("jetstream { domain: hub }", |o| {
-                o.accounts.jetstream_domain.as_deref() == Some("hub")
-            }),
-            warns(
-                "jetstream { enabled: false, domain: a.b }",
-                "the domain \"a.b\" is not a token of a subject; the value is ignored",
-            ),
-        ],
+        tests: &[reads("jetstream { domain: hub }", |o| {
+            o.accounts.jetstream_domain.as_deref() == Some("hub")
+        })],
         ..Opt::NEW
     },
     Opt {
@@ -229,7 +217,7 @@ pub(in crate::config) const BLOCK: &[Opt<JetStreamDraft>] = &[
             {
                 entries::apply(
                     &[LIMITS],
-                    Unknown::Warn,
+                    STRICT,
                     map,
                     &mut jetstream.options.limits,
                     findings,
@@ -373,10 +361,9 @@ pub(in crate::config) const LIMITS: &[Opt<ServerLimits>] = &[
 
 /// Reads the value of a key `jetstream`.
 pub(super) fn is_enabled(value: &Value) -> Result<bool, Reason> {
-    let is_on = |word: &str| ["enable", "enabled"].contains(&word.to_lowercase().as_str());
     match value {
         Value::Map(_) => Ok(true),
-        Value::String(word) if is_on(word) => Ok(true),
+        _ if values::is_enabled(value) => Ok(true),
         _ if values::is_disabled(value) => Ok(false),
         _ => values::bool(value).map_err(|_| {
             values::wrong_value(value, "true or false, a string such as enabled, or a block")
@@ -384,15 +371,18 @@ pub(super) fn is_enabled(value: &Value) -> Result<bool, Reason> {
     }
 }
 
-/// Reads a limit in bytes. A negative one is `None`. As in nats-server, `"1G"` in quotes is 1 GiB.
-pub(super) fn size(value: &Value) -> Result<Option<u64>, Reason> {
-    let binary = match value {
-        Value::String(text) if text.ends_with(['K', 'M', 'G', 'T']) => {
+/// Reads a limit in bytes. A negative or invalid one is `None`. As in nats-server, `"1G"` in quotes
+/// is 1 GiB.
+pub(super) fn size(entry: &Entry, findings: &mut Findings) -> Option<u64> {
+    let found = &entry.value;
+    let binary = match &found.value {
+        Value::String(text) if found.is_quoted && text.ends_with(['K', 'M', 'G', 'T']) => {
             values::bytes(&Value::String(format!("{text}B"))).ok()
         }
         _ => None,
     };
-    Ok(u64::try_from(binary.map_or_else(|| values::bytes(value), Ok)?).ok())
+    let bytes = binary.map_or_else(|| values::bytes(&found.value), Ok);
+    u64::try_from(findings.take(&found.position, bytes)?).ok()
 }
 
 /// Reads a limit for a number of things. 0 and below mean no limit.
@@ -430,9 +420,7 @@ fn read_server(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
     };
     jetstream.origin = format!("{}: {:?}", entry.key_position, entry.key);
     if let Value::Map(map) = &entry.value.value {
-        let errors = findings.errors.len();
-        entries::apply(&[BLOCK], Unknown::Warn, map, jetstream, findings);
-        jetstream.has_mistake |= findings.errors.len() > errors;
+        entries::apply(&[BLOCK], STRICT, map, jetstream, findings);
         jetstream.is_encrypted |= map.iter().any(|entry| {
             let value = &entry.value.value;
             block::option_name(&[BLOCK], &entry.key) == Some("key")
@@ -445,4 +433,98 @@ fn read_server(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
 #[cfg(test)]
 fn of(options: &crate::config::Options) -> &crate::config::JetStreamOptions {
     options.jetstream.as_ref().unwrap()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::of;
+    use crate::config::UnservedStreams;
+    use crate::config::test_support::{errors, read_options, warnings};
+
+    #[test]
+    fn mistake_is_an_error_with_its_place_and_a_suggestion() {
+        for (text, expected) in [
+            (
+                "jetstream {\nstore_directory: d }",
+                "did you mean \"store_dir\"",
+            ),
+            ("jetstream {\nmax_fiel: 1GB }", "did you mean \"max_file\""),
+            (
+                "jetstream {\nencrytpion_key: k }",
+                "did you mean \"encryption_key\"",
+            ),
+            (
+                "jetstream { limits {\nmax_msgs: 5 } }",
+                "unknown field \"max_msgs\"",
+            ),
+            (
+                "jetstream {\nmax_file: 1.5G }",
+                "max_file must be a whole number of bytes",
+            ),
+            (
+                "jetstream { enabled: false,\ndomain: a.b }",
+                "not a token of a subject",
+            ),
+            ("\njetstream: maybe", "jetstream must be true or false"),
+            (
+                "accounts { A { jetstream {\nmax_stream: 1 } } }",
+                "did you mean \"max_streams\"",
+            ),
+            (
+                "accounts { A { jetstream {\nmem: x } } }",
+                "mem must be a whole number of bytes",
+            ),
+        ] {
+            let errors = errors(text);
+            let is_right =
+                |error: &String| error.starts_with("t.conf:2:") && error.contains(expected);
+            assert!(
+                matches!(&errors[..], [error] if is_right(error)),
+                "{text}: {errors:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn switch_before_a_block_is_no_mistake() {
+        for switch in ["enabled", "true"] {
+            let text = format!("jetstream: {switch}\njetstream {{ store_dir: d }}");
+            assert_eq!(warnings(&text), [""; 0]);
+            assert_eq!(of(&read_options(&text)).store_dir, Some("d".into()));
+        }
+        assert_eq!(
+            warnings("jetstream { store_dir: d }\njetstream: enabled").len(),
+            1
+        );
+    }
+
+    #[test]
+    fn only_a_size_in_quotes_has_powers_of_1024() {
+        for (text, bytes) in [
+            ("jetstream { max_mem: 1T }", 10_u64.pow(12)),
+            ("jetstream { max_mem: '1T' }", 1 << 40),
+            ("SIZE: 1T\njetstream { max_mem: $SIZE }", 10_u64.pow(12)),
+            ("SIZE: \"1T\"\njetstream { max_mem: $SIZE }", 1 << 40),
+        ] {
+            assert_eq!(of(&read_options(text)).max_memory, Some(bytes), "{text}");
+        }
+    }
+
+    #[test]
+    fn options_say_why_enabled_streams_are_not_served() {
+        for (text, reason) in [
+            (
+                "jetstream {}; cluster { port: 1 }",
+                Some(UnservedStreams::InCluster),
+            ),
+            ("jetstream { key: k }", Some(UnservedStreams::Encrypted)),
+            ("jetstream { enabled: false }; cluster { port: 1 }", None),
+            (
+                "accounts { A { jetstream: on } }; cluster { port: 1 }",
+                None,
+            ),
+        ] {
+            assert_eq!(read_options(text).unserved_streams, reason, "{text}");
+        }
+    }
 }

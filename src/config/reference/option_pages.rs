@@ -29,7 +29,7 @@ This page lists the keys for [accounts](accounts.md), in the form of [options.md
 const STREAMS_HEAD: &str = "\
 # Options for streams
 
-This page has the form of [options.md](options.md). With a mistake in a `jetstream` block, the server warns and starts without JetStream.
+This page has the form of [options.md](options.md). An unknown key in a `jetstream` block is an error.
 ";
 
 /// Text at the top of `options-missing.md`, up to the rows of its table.

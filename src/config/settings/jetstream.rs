@@ -2,13 +2,23 @@
 
 use std::collections::BTreeMap;
 use std::env;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use gnatsd_streams::interface::{AccountLimits, Durability, ServerLimits};
+use rustix::fs::Access;
 
 /// Level of the JetStream API that the server announces.
 pub const JETSTREAM_API_LEVEL: u8 = 1;
+
+/// Reason why a server cannot serve the JetStream that its configuration enables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UnservedStreams {
+    /// The server is a member of a cluster.
+    InCluster,
+    /// The configuration asks for encrypted files.
+    Encrypted,
+}
 
 /// Options of JetStream. Its domain and the accounts that have it are part of the accounts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,5 +67,28 @@ impl JetStreamOptions {
     pub fn directory(&self) -> PathBuf {
         self.lasting_directory()
             .unwrap_or_else(|| env::temp_dir().join("nats"))
+    }
+
+    /// Returns a warning if this user cannot create the store directory. It changes no file.
+    pub(in crate::config) fn directory_warning(&self) -> Option<String> {
+        let directory = std::path::absolute(self.directory()).ok()?;
+        let existing = directory
+            .ancestors()
+            .find(|it| it.symlink_metadata().is_ok())?;
+        let is_writable = |path: &Path| {
+            path.is_dir() && rustix::fs::access(path, Access::WRITE_OK | Access::EXEC_OK).is_ok()
+        };
+        // The files are in a directory below this one, which can be a volume of its own.
+        let mut below = directory.read_dir().into_iter().flatten().flatten();
+        if is_writable(existing) || below.any(|entry| is_writable(&entry.path())) {
+            return None;
+        }
+        let fault = match existing.is_dir() {
+            true => "this user cannot write to",
+            false => "there is no directory at",
+        };
+        Some(format!(
+            "the store in store_dir {directory:?} cannot be created: {fault} {existing:?}"
+        ))
     }
 }

@@ -4,14 +4,10 @@ use gnatsd_core::accounts::Kind;
 use gnatsd_core::conf::{Entry, Located, Map, Position, Value};
 
 use crate::config::block::Opt;
-use crate::config::entries::{self, Unknown};
+use crate::config::entries::{self, STRICT};
 use crate::config::error::Reason;
 use crate::config::findings::Findings;
 use crate::config::values;
-
-/// Rule for unknown keys in all blocks of an account.
-pub(super) const STRICT: Unknown =
-    Unknown::Refuse(|key| Reason::Account(format!("unknown field {key:?}")));
 
 /// Warning text for the options of message tracing.
 pub(super) const NO_TRACING: &str = "the server sends no traces of messages";

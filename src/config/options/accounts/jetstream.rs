@@ -24,10 +24,6 @@ pub(super) const ACCOUNT: Opt<AccountDraft> = Opt {
         reads("accounts { A { jetstream { max_mem: 1G } } }", |o| {
             o.accounts.accounts[0].uses_jetstream
         }),
-        reads(
-            "accounts { A { jetstream { mem: x } } }; jetstream: on",
-            |o| o.jetstream.is_none(),
-        ),
         warns("accounts { A { jetstream: enabled } }", "has no JetStream"),
     ],
     ..Opt::NEW
@@ -39,9 +35,8 @@ pub(in crate::config) const LIMITS: &[Opt<AccountLimits>] = &[
         keys: &["max_memory", "max_mem", "mem", "memory"],
         about: "Bytes of all streams in memory.",
         change: Change::Live,
-        effect: Effect::Set(|limits, value| {
-            limits.max_memory = size(value)?;
-            Ok(())
+        effect: Effect::Read(|limits, entry, findings| {
+            limits.max_memory = size(entry, findings);
         }),
         #[cfg(test)]
         tests: &[reads(
@@ -54,9 +49,8 @@ pub(in crate::config) const LIMITS: &[Opt<AccountLimits>] = &[
         keys: &["max_store", "max_file", "max_disk", "store", "disk"],
         about: "Bytes of all streams in files.",
         change: Change::Live,
-        effect: Effect::Set(|limits, value| {
-            limits.max_storage = size(value)?;
-            Ok(())
+        effect: Effect::Read(|limits, entry, findings| {
+            limits.max_storage = size(entry, findings);
         }),
         #[cfg(test)]
         tests: &[reads(
@@ -114,9 +108,8 @@ pub(in crate::config) const LIMITS: &[Opt<AccountLimits>] = &[
         keys: &["memory_max_stream_bytes", "mem_max_stream_bytes"],
         about: "Largest `max_bytes` of a stream in memory.",
         change: Change::Live,
-        effect: Effect::Set(|limits, value| {
-            limits.memory_max_stream_bytes = size(value)?.filter(|&it| it > 0);
-            Ok(())
+        effect: Effect::Read(|limits, entry, findings| {
+            limits.memory_max_stream_bytes = size(entry, findings).filter(|&it| it > 0);
         }),
         #[cfg(test)]
         tests: &[reads(
@@ -129,9 +122,8 @@ pub(in crate::config) const LIMITS: &[Opt<AccountLimits>] = &[
         keys: &["store_max_stream_bytes", "disk_max_stream_bytes"],
         about: "Largest `max_bytes` of a stream in files.",
         change: Change::Live,
-        effect: Effect::Set(|limits, value| {
-            limits.storage_max_stream_bytes = size(value)?.filter(|&it| it > 0);
-            Ok(())
+        effect: Effect::Read(|limits, entry, findings| {
+            limits.storage_max_stream_bytes = size(entry, findings).filter(|&it| it > 0);
         }),
         #[cfg(test)]
         tests: &[reads(
@@ -171,12 +163,8 @@ fn read(account: &mut AccountDraft, entry: &Entry, findings: &mut Findings) {
     let is_enabled = findings.take(&entry.value.position, is_enabled(&entry.value.value));
     account.spec.uses_jetstream = is_enabled.unwrap_or_default();
     if let Value::Map(_) = entry.value.value {
-        let (first, limits) = (
-            findings.errors.len(),
-            account.stream_limits.insert(AccountLimits::default()),
-        );
-        account.has_stream_mistake = !read_block(LIMITS, &entry.value, limits, findings);
-        findings.ignore_errors(first);
+        let limits = account.stream_limits.insert(AccountLimits::default());
+        read_block(LIMITS, &entry.value, limits, findings);
     }
 }
 

@@ -344,6 +344,7 @@ impl Parser<'_> {
         }
         let start = document.lexer.mark();
         let mut written = None;
+        let mut is_quoted = matches!(document.lexer.peek(), Some(b'"' | b'\''));
         let mut is_variable = false;
         let value = match document.lexer.peek() {
             Some(b'[') => Value::Array(self.array(document, depth + 1, is_text)?),
@@ -357,6 +358,7 @@ impl Parser<'_> {
                 Scalar::Variable(name) => {
                     let found = self.resolve(document, name, &position, depth)?;
                     written = found.written;
+                    is_quoted = found.is_quoted;
                     is_variable = true;
                     found.value
                 }
@@ -366,6 +368,7 @@ impl Parser<'_> {
             value,
             position,
             written,
+            is_quoted,
             is_variable,
         })
     }

@@ -110,6 +110,8 @@ pub struct Located {
     /// If a comment directly follows a number, as in `3#4`, it is included up to the next
     /// whitespace.
     pub written: Option<String>,
+    /// Whether the value is a string in quotes.
+    pub is_quoted: bool,
     /// Whether the value comes from a variable.
     pub is_variable: bool,
 }

@@ -29,6 +29,7 @@ impl Parser<'_> {
                     value: Value::String(name),
                     position: position.clone(),
                     written: None,
+                    is_quoted: false,
                     is_variable: true,
                 })
             }
@@ -109,6 +110,7 @@ impl Parser<'_> {
             value,
             position,
             written: Some(text.to_owned()),
+            is_quoted: false,
             is_variable: true,
         })
     }
