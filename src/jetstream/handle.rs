@@ -4,18 +4,27 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::Thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Sender, bounded};
+use crossbeam_channel::{Receiver, Sender, bounded};
 use gnatsd_streams::interface::{Input, Options, Report, ReportRequest};
 
 use super::disk::{RealDisk, SyncStats};
+use super::gauges::{FreeSpace, JobTimes};
 use crate::published::Published;
 
 /// Longest wait for a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pauses before a request is repeated.
+/// Most requests for reports that wait.
+const QUERIES_MAX: usize = 32;
+/// Most streams and consumers that the stream thread lists at a time. It spends 1 to 2 µs on each.
+const PART_ITEMS: usize = 2000;
+/// The number in place of [`PART_ITEMS`] for items with their info, which takes about 15 µs.
+const PART_INFOS: usize = 200;
+/// Pauses before the request for a part is repeated.
 const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(50)];
+/// Time from the start of a report after which no request is repeated.
+const RETRY_TIME: Duration = Duration::from_millis(500);
 
 /// Request for a report, with the channel for the answer.
 pub(super) type ReportQuery = (ReportRequest, Sender<Report>);
@@ -26,6 +35,8 @@ pub struct StreamsHandle {
     queries: Sender<ReportQuery>,
     thread: Thread,
     disk: Arc<RealDisk>,
+    jobs: Arc<JobTimes>,
+    space: FreeSpace,
     options: Published<Options>,
     is_loading: AtomicBool,
 }
@@ -35,6 +46,8 @@ impl StreamsHandle {
         (inputs, queries): (Sender<Input>, Sender<ReportQuery>),
         thread: Thread,
         disk: Arc<RealDisk>,
+        jobs: Arc<JobTimes>,
+        space: FreeSpace,
         options: Options,
     ) -> Self {
         StreamsHandle {
@@ -42,6 +55,8 @@ impl StreamsHandle {
             queries,
             thread,
             disk,
+            jobs,
+            space,
             options: Published::new(options),
             is_loading: AtomicBool::new(true),
         }
@@ -73,6 +88,22 @@ impl StreamsHandle {
         self.disk.sync_stats()
     }
 
+    /// Returns the age of the oldest running disk job, which is zero without one.
+    pub fn oldest_job_age(&self) -> Duration {
+        self.jobs.oldest_age()
+    }
+
+    /// Returns whether a disk job has been running for [`SLOW_JOB`](super::SLOW_JOB), or such a job
+    /// has just ended.
+    pub fn is_disk_slow(&self) -> bool {
+        self.jobs.is_slow()
+    }
+
+    /// Returns the free space of the disk in bytes, or `None` if the disk does not tell it at once.
+    pub fn free_bytes(&self) -> Option<u64> {
+        self.space.measure()
+    }
+
     /// Returns whether the client port still waits for the streams.
     pub fn is_loading(&self) -> bool {
         self.is_loading.load(Relaxed)
@@ -83,27 +114,60 @@ impl StreamsHandle {
         self.is_loading.store(false, Relaxed);
     }
 
-    /// Returns the state of the streams, or `None` if their thread does not answer in time.
+    /// Returns the state of the streams, or `None` if their thread does not answer in time. The
+    /// state includes the effects of all options that were set before.
     ///
-    /// A busy stream cannot list its consumers, so the request may be repeated a few times.
+    /// A list is read in parts, so that the streams do not wait for it.
     pub fn report(&self, request: &ReportRequest) -> Option<Report> {
-        let mut report = self.ask(request.clone())?;
-        for pause in RETRY_PAUSES {
-            let mut streams = report.accounts.iter().flat_map(|account| &account.streams);
-            if request.with_consumers
-                && streams.any(|it| it.consumers.is_none() && it.failure.is_none())
-            {
-                std::thread::sleep(pause);
-                report = self.ask(request.clone())?;
-            }
+        let retry_until = Instant::now() + RETRY_TIME;
+        let mut request = ReportRequest {
+            items_max: Some(if request.with_infos {
+                PART_INFOS
+            } else {
+                PART_ITEMS
+            }),
+            ..request.clone()
+        };
+        let mut report = self.part(&request, retry_until)?;
+        while let Some(rest) = report.rest.take() {
+            request.from = Some(rest);
+            report.append(self.part(&request, retry_until)?);
         }
         Some(report)
     }
 
-    fn ask(&self, request: ReportRequest) -> Option<Report> {
+    /// Asks for the totals without waiting, however many requests wait already.
+    pub fn probe(&self) -> Receiver<Report> {
+        self.ask(ReportRequest::default())
+    }
+
+    /// Returns one part of a list. A busy stream cannot list its consumers, so the request may be
+    /// repeated a few times.
+    fn part(&self, request: &ReportRequest, retry_until: Instant) -> Option<Report> {
+        let mut pauses = RETRY_PAUSES.into_iter();
+        while self.queries.len() < QUERIES_MAX {
+            let report = self
+                .ask(request.clone())
+                .recv_timeout(REPORT_TIMEOUT)
+                .ok()?;
+            let mut streams = report.accounts.iter().flat_map(|account| &account.streams);
+            let lacks_consumers = request.with_consumers
+                && streams.any(|it| it.consumers.is_none() && it.failure.is_none());
+            match pauses.next() {
+                Some(pause) if lacks_consumers && Instant::now() < retry_until => {
+                    std::thread::sleep(pause)
+                }
+                _ => return Some(report),
+            }
+        }
+        None
+    }
+
+    fn ask(&self, request: ReportRequest) -> Receiver<Report> {
         let (to, answer) = bounded(1);
-        self.queries.try_send((request, to)).ok()?;
+        // Sending fails only if the thread has ended, and then there is no answer.
+        let _ = self.queries.send((request, to));
         self.thread.unpark();
-        answer.recv_timeout(REPORT_TIMEOUT).ok()
+        answer
     }
 }

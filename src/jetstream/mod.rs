@@ -10,10 +10,12 @@
 //! - `pool` has the disk threads. `disk` makes their calls, on the files in `open_files`.
 //! - `place` finds, creates and locks the directory, and `store` opens it.
 //! - `handle` is what other threads can ask.
+//! - `gauges` measures the disk for monitoring.
 //!
 //! All these threads descend from the main thread, so they may use every CPU of the process.
 
 mod disk;
+mod gauges;
 mod handle;
 mod open_files;
 mod place;
@@ -34,6 +36,7 @@ use crate::shard::control::Control;
 use crate::shard::links::LinkControl;
 use crate::text::{duration_text, error_text};
 pub use disk::{SYNC_LIMITS, SyncStats};
+pub use gauges::SLOW_JOB;
 pub use handle::StreamsHandle;
 pub use place::Place;
 pub use store::{Store, check};

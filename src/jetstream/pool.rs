@@ -9,6 +9,8 @@ use std::thread::{self, Thread};
 use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded};
 use gnatsd_streams::interface::{Disk, DiskJob, DiskResult, Input};
 
+use super::gauges::JobTimes;
+
 /// Most disk threads.
 const THREADS_MAX: usize = 16;
 
@@ -18,6 +20,7 @@ type Finished = (usize, thread::Result<DiskResult>);
 /// The disk threads, and the jobs that wait for one.
 pub(super) struct DiskPool {
     disk: Arc<dyn Disk>,
+    times: Arc<JobTimes>,
     threads: Vec<(Sender<DiskJob>, Thread)>,
     /// Numbers of the threads without a job.
     idle: Vec<usize>,
@@ -30,11 +33,16 @@ impl DiskPool {
     pub(super) fn new(disk: Arc<dyn Disk>) -> Self {
         DiskPool {
             disk,
+            times: Arc::new(JobTimes::new(THREADS_MAX)),
             threads: Vec::new(),
             idle: Vec::new(),
             waiting: VecDeque::new(),
             finished: bounded(THREADS_MAX),
         }
+    }
+
+    pub(super) fn times(&self) -> &Arc<JobTimes> {
+        &self.times
     }
 
     /// Starts or queues all `jobs`. The end of each unparks the calling thread.
@@ -48,6 +56,7 @@ impl DiskPool {
             && let Some(job) = self.waiting.pop_front()
         {
             let (to, thread) = &self.threads[number];
+            self.times.start(number);
             assert!(to.try_send(job).is_ok(), "an idle disk thread takes a job");
             thread.unpark();
         }
@@ -68,15 +77,15 @@ impl DiskPool {
     fn spawn(&mut self) -> Option<usize> {
         let number = Some(self.threads.len()).filter(|&count| count < THREADS_MAX)?;
         let (to, jobs) = bounded::<DiskJob>(1);
-        let (disk, finished, owner) = (
-            Arc::clone(&self.disk),
-            self.finished.0.clone(),
-            thread::current(),
-        );
+        let disk = Arc::clone(&self.disk);
+        let times = Arc::clone(&self.times);
+        let finished = self.finished.0.clone();
+        let owner = thread::current();
         let work = move || loop {
             match jobs.try_recv() {
                 Ok(job) => {
                     let result = catch_unwind(AssertUnwindSafe(|| job.run(&*disk)));
+                    times.end(number);
                     let _ = finished.send((number, result));
                     owner.unpark();
                 }

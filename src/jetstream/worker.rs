@@ -8,19 +8,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use std::{io, mem, thread};
 
-use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
+use crossbeam_channel::{Receiver, Sender, unbounded};
 use gnatsd_shards::Handle;
 use gnatsd_streams::Streams;
 use gnatsd_streams::interface::{Input, Nanos, Options, Output, Phase, Setup};
 
 use super::disk::RealDisk;
+use super::gauges::FreeSpace;
 use super::handle::{ReportQuery, StreamsHandle};
 use super::pool::DiskPool;
 use crate::shard::control::Control;
 use crate::shard::links::{LinkControl, LinkPort, WaitingBytes};
-
-/// Most requests for reports that wait.
-const QUERIES_MAX: usize = 32;
 
 /// Starts the stream thread. The channel gets each new phase, and disconnects when the thread ends.
 pub(super) fn spawn(
@@ -29,7 +27,8 @@ pub(super) fn spawn(
     server_name: &str,
     shard: &Handle<Control>,
 ) -> io::Result<(StreamsHandle, Receiver<Phase>)> {
-    let ((to_inputs, inputs), (to_queries, queries)) = (unbounded(), bounded(QUERIES_MAX));
+    let (to_inputs, inputs) = unbounded();
+    let (to_queries, queries) = unbounded();
     let (to_main, phases) = unbounded();
     let setup = Setup {
         disk: disk.clone(),
@@ -47,6 +46,8 @@ pub(super) fn spawn(
         waiting: WaitingBytes::default(),
         pool: DiskPool::new(disk.clone()),
     };
+    let jobs = Arc::clone(worker.pool.times());
+    let space = FreeSpace::start(disk.root().to_owned())?;
     let (from_shard, first_options) = (to_inputs.clone(), options.clone());
     let thread = thread::Builder::new()
         .name("streams".to_owned())
@@ -59,6 +60,8 @@ pub(super) fn spawn(
         (to_inputs, to_queries),
         thread.thread().clone(),
         Arc::clone(disk),
+        jobs,
+        space,
         options,
     );
     Ok((handle, phases))
@@ -67,6 +70,7 @@ pub(super) fn spawn(
 struct Worker {
     /// Input from shard 0, whose bytes `waiting` limits, and from the main thread.
     inputs: Receiver<Input>,
+    /// Requests for reports, whose number the handle limits.
     queries: Receiver<ReportQuery>,
     phases: Sender<Phase>,
     shard: Handle<Control>,
@@ -78,6 +82,7 @@ impl Worker {
     fn run(mut self, streams: &mut Streams) {
         let (mut input, mut output) = (Vec::new(), Output::default());
         let (mut clock, mut phase) = (WallClock::new(), Phase::Loading);
+        let mut query: Option<ReportQuery> = None;
         loop {
             let bytes = input.iter().map(WaitingBytes::of).sum();
             streams.step(clock.now(), &mut input, &mut output);
@@ -91,30 +96,30 @@ impl Worker {
             if phase == Phase::Stopped {
                 return;
             }
-            self.wait(streams, &mut clock, output.wake_at.take(), &mut input);
+            if let Some((request, to)) = query {
+                let _ = to.try_send(streams.report(&request));
+            }
+            query = self.wait(&mut clock, output.wake_at.take(), &mut input);
         }
     }
 
-    /// Collects the input of the next step, and waits for some until `wake_at`.
+    /// Collects the input of the next step, and waits for some until `wake_at`. Returns a request
+    /// for a report, which is answered after that step. It thus sees all earlier input.
     fn wait(
         &mut self,
-        streams: &Streams,
         clock: &mut WallClock,
         wake_at: Option<Nanos>,
         input: &mut Vec<Input>,
-    ) {
+    ) -> Option<ReportQuery> {
         loop {
-            if let Ok((request, to)) = self.queries.try_recv() {
-                let _ = to.try_send(streams.report(&request));
-            }
+            let query = self.queries.try_recv().ok();
             self.pool.take_results(input);
             input.extend(self.inputs.try_iter());
-            if !input.is_empty() {
-                return;
+            if query.is_some() || !input.is_empty() {
+                return query;
             }
             match wake_at.map(|at| at.saturating_sub(clock.now())) {
-                Some(..=0) => return,
-                _ if !self.queries.is_empty() => {}
+                Some(..=0) => return None,
                 Some(nanos) => thread::park_timeout(Duration::from_nanos(nanos.unsigned_abs())),
                 None => thread::park(),
             }

@@ -8,7 +8,8 @@
 //! - `pages` creates the pages, also for the system account. `assets` has the files of the start
 //!   page.
 //! - `history.rs` keeps the rates of ten minutes, and `survey.rs` adds up users and routes.
-//! - `shards.rs` queries the shards. Long lists come in parts. `health.rs` finds a silent shard.
+//! - `shards.rs` queries the shards. Long lists come in parts.
+//! - `health` finds the causes that keep the server from doing its job.
 
 mod format;
 mod health;
@@ -35,6 +36,7 @@ use gnatsd_core::time::Time;
 use crate::auth::Authenticator;
 use crate::config::Options;
 use crate::tls::TlsServer;
+pub use health::Health;
 pub use http::Port;
 pub use pages::{AccountStats, Messages, Pages, type_name};
 pub use query::Query;

@@ -465,22 +465,25 @@ fn other_origins_can_read_all_json_pages_but_that_of_the_start_page() {
 
 #[test]
 fn health_fails_while_a_shard_is_silent() {
-    let (addr, fake) = serve(FakeShards {
+    let fake = Arc::new(FakeShards {
         stats: vec![ShardReport::default()],
         fault: Some(Fault::Unavailable).into(),
         ..FakeShards::default()
     });
+    let config = Arc::new(Published::new(config()));
+    let pages = Pages::new(config, Clock::start(), Box::new(Arc::clone(&fake)));
+    let health = Arc::clone(pages.health());
+    let addr = listen(pages);
     let start = std::time::Instant::now();
     while get(addr, "/healthz").0 == 200 {
         assert!(start.elapsed() < Duration::from_secs(60));
+        health.check();
         std::thread::sleep(Duration::from_millis(50));
     }
-    assert!(start.elapsed() > Duration::from_secs(4));
-    let want = r#"{"status":"unavailable","error":"shard 0 does not answer"}"#;
-    assert_eq!(
-        get(addr, "/healthz"),
-        (503, "application/json".into(), want.into())
-    );
+    assert!(start.elapsed() > Duration::from_secs(4) && !health.is_alive());
+    let (status, _, body) = get(addr, "/healthz?js-enabled-only=true");
+    let want = r#"{"status":"unavailable","error":"a shard does not answer. "#;
+    assert!(status == 503 && body.starts_with(want), "{body}");
     *fake.fault.lock().unwrap() = None;
     let probe = fake.probes.lock().unwrap().remove(0);
     probe.send(ShardReport::default()).unwrap();
@@ -490,7 +493,7 @@ fn health_fails_while_a_shard_is_silent() {
 #[test]
 fn health_fails_when_the_server_stops() {
     let pages = pages();
-    pages.announce_stop();
+    pages.health().announce_stop();
     let (status, _, body) = get(listen(pages), "/healthz");
     assert_eq!((status, body.contains("stopping")), (503, true));
 }

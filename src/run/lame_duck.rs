@@ -75,12 +75,11 @@ impl Server {
             return;
         }
         info!("Entering lame duck mode, stop accepting new clients");
-        self.service_manager
-            .notify("STOPPING=1\nSTATUS=Lame duck mode, closing all clients");
         self.listeners.close(PortKind::has_clients);
         // A configuration that is being read must not replace the options below.
         self.reloads.cancel();
         self.announce_lame_duck();
+        self.notify_with_status("STOPPING=1");
         self.system.announce_lame_duck();
         let total = self.options.lame_duck_duration;
         let (grace, drain_time) = match self.counts.total() {

@@ -4,6 +4,7 @@ mod acceptors;
 mod arguments;
 mod cluster;
 mod forced_moves;
+mod health;
 mod interfaces;
 mod lame_duck;
 mod listeners;
@@ -49,6 +50,7 @@ use crate::text::{SyslogAddress, error_text, log_error_line};
 use crate::tls::WatchThread;
 use acceptors::Acceptors;
 use cluster::{OtherServers, cluster_config};
+use health::HealthThread;
 use lame_duck::LameDuck;
 use listeners::Listeners;
 use monitoring::{Monitor, active_config};
@@ -133,6 +135,7 @@ struct Server {
     /// Current configuration shared with the shards.
     config: Arc<ShardConfig>,
     monitor: Monitor,
+    health_thread: HealthThread,
     system: System,
     /// `None` if the server stores no streams.
     jetstream: Option<JetStream>,
@@ -184,6 +187,7 @@ impl Server {
             reloads,
             options: Arc::clone(options),
             config,
+            health_thread: HealthThread::start(monitor.health())?,
             monitor,
             system,
             counts,
@@ -211,9 +215,8 @@ impl Server {
             return Ok(0);
         };
         self.open_ports(prepared)?;
-        self.service_manager
-            .notify("READY=1\nSTATUS=Serving clients");
-        self.service_manager.start_watchdog(self.runtime.handles());
+        self.notify_with_status("READY=1");
+        self.service_manager.start_watchdog(self.monitor.health());
         if wants_reload {
             self.request_reload(None);
         }
@@ -229,6 +232,7 @@ impl Server {
         if let Some(jetstream) = &self.jetstream {
             jetstream.handle().end_loading();
         }
+        self.monitor.health().check();
         // Until here, a request for `/healthz` waits in the backlog, except during a long load.
         listeners.serve(|kind| kind == PortKind::Monitor, acceptors, ports)?;
         write_process_id(&self.options)?;
@@ -284,6 +288,7 @@ impl Server {
                     self.abandon_reload();
                     self.notify_reload_end();
                 }
+                recv(self.health_thread.checked) -> _ => self.notify_new_status(),
                 recv(announced) -> _ => self.other_servers.finish_rollout(),
                 recv(changes) -> change => {
                     if let Ok(change) = change {
@@ -309,9 +314,9 @@ impl Server {
     }
 
     /// Tells the service manager that the server is ready again, unless it reloads or stops.
-    fn notify_reload_end(&self) {
+    fn notify_reload_end(&mut self) {
         if !self.reloads.is_running && !self.lame_duck.is_active() {
-            self.service_manager.notify("READY=1");
+            self.notify_with_status("READY=1");
         }
     }
 }

@@ -10,7 +10,7 @@ use gnatsd_shards::Handle;
 
 use super::shards::closed_max;
 use crate::config::Prepared;
-use crate::monitor::{ActiveConfig, ActivePort, Pages};
+use crate::monitor::{ActiveConfig, ActivePort, Health, Pages};
 use crate::published::Published;
 use crate::shard::clock::Clock;
 use crate::shard::control::Control;
@@ -33,6 +33,10 @@ impl Monitor {
             pages: Arc::new(pages),
             shards: shards.to_vec(),
         }
+    }
+
+    pub(super) fn health(&self) -> &Arc<Health> {
+        self.pages.health()
     }
 
     /// Switches to a reloaded configuration.

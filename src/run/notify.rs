@@ -11,14 +11,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crossbeam_channel::bounded;
-use gnatsd_shards::Handle;
 use log::warn;
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::shard::control::Control;
+use crate::monitor::Health;
 
 /// Connection to a service manager such as systemd.
 #[derive(Clone, Debug, Default)]
@@ -64,23 +62,22 @@ impl ServiceManager {
 
     /// Spawns a thread that sends watchdog keep-alives, if the service manager expects them.
     ///
-    /// Keep-alives stop while any shard is stuck, so that the service manager restarts the server.
-    pub(super) fn start_watchdog(&self, shards: &[Handle<Control>]) {
+    /// Keep-alives stop while a thread hangs, so that the service manager restarts the server.
+    pub(super) fn start_watchdog(&self, health: &Arc<Health>) {
         let Some(timeout) = watchdog_timeout(|name| env::var(name).ok()) else {
             return;
         };
         if self.socket.is_none() {
             return;
         }
-        let (manager, shards) = (self.clone(), shards.to_vec());
+        let manager = self.clone();
+        let health = Arc::clone(health);
         let run = move || {
-            let interval = timeout / 2;
             loop {
-                let next = Instant::now() + interval;
-                if are_working(&shards, next) {
+                if health.is_alive() {
                     manager.notify("WATCHDOG=1");
                 }
-                thread::sleep(next.saturating_duration_since(Instant::now()));
+                thread::sleep(timeout / 2);
             }
         };
         let started = thread::Builder::new()
@@ -113,75 +110,9 @@ fn watchdog_timeout(variable: impl Fn(&str) -> Option<String>) -> Option<Duratio
     (micros > 0 && is_for_us).then(|| Duration::from_micros(micros))
 }
 
-/// Returns whether all shards respond to a liveness check before `deadline`.
-fn are_working(shards: &[Handle<Control>], deadline: Instant) -> bool {
-    let (to, answers) = bounded(shards.len());
-    for shard in shards {
-        // Sending fails only if the shard has ended, and then there is no answer.
-        shard.offer(Control::Stats(to.clone()));
-    }
-    shards
-        .iter()
-        .all(|_| answers.recv_deadline(deadline).is_ok())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gnatsd_shards::{Config, DriverChoice, Io, Next, Service, ShardId};
-
-    use crate::shard::control::ShardReport;
-
-    /// Test shard that can simulate a hang by not responding.
-    struct TestShard {
-        is_stuck: bool,
-        is_stopping: bool,
-    }
-
-    impl Service for TestShard {
-        type Control = Control;
-        type Batch = ();
-
-        fn control(&mut self, _: &mut impl Io, message: Control) {
-            match message {
-                Control::Stats(to) if !self.is_stuck => to.send(ShardReport::default()).unwrap(),
-                Control::Stop => self.is_stopping = true,
-                _ => {}
-            }
-        }
-
-        fn turn(&mut self, _: &mut impl Io) -> Next {
-            if self.is_stopping {
-                Next::Stop
-            } else {
-                Next::Park(None)
-            }
-        }
-    }
-
-    #[test]
-    fn one_stuck_shard_is_noticed() {
-        for is_one_stuck in [false, true] {
-            let config = Config {
-                shards: 2,
-                driver: DriverChoice::Epoll,
-                pin: false,
-                ..Config::default()
-            };
-            let make = move |shard: ShardId, _| TestShard {
-                is_stuck: is_one_stuck && shard.0 == 1,
-                is_stopping: false,
-            };
-            let runtime = gnatsd_shards::start(config, make).unwrap();
-            let patience = if is_one_stuck { 50 } else { 10_000 };
-            let deadline = Instant::now() + Duration::from_millis(patience);
-            assert_eq!(are_working(runtime.handles(), deadline), !is_one_stuck);
-            for shard in runtime.handles() {
-                shard.send(Control::Stop).unwrap();
-            }
-            runtime.join().unwrap();
-        }
-    }
 
     #[test]
     fn watchdog_is_only_for_the_named_process() {

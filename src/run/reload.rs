@@ -268,6 +268,7 @@ impl Server {
             jetstream.reconfigure(options);
         }
         self.monitor.set_load_time(self.clock.now());
+        self.health_thread.check_soon();
         info!("Reloaded server configuration");
         self.system.reconfigure();
         self.reloads.answer(&Ok(()));

@@ -17,9 +17,10 @@ const STOP_TIMEOUT: Duration = STOP_MAX.saturating_add(Duration::from_millis(500
 
 impl Server {
     /// Stops the server and returns the process exit code.
-    pub(super) fn exit(self) -> u8 {
+    pub(super) fn exit(mut self) -> u8 {
         info!("Server Exiting..");
-        self.service_manager.notify("STOPPING=1\nSTATUS=Stopping");
+        self.monitor.health().announce_stop();
+        self.notify_with_status("STOPPING=1");
         let options = Arc::clone(&self.options);
         let is_complete = self.stop();
         if let Some(path) = &options.pid_file {
@@ -35,7 +36,6 @@ impl Server {
     ///
     /// Returns `false` if the streams could not finish their writes.
     fn stop(mut self) -> bool {
-        self.monitor.pages.announce_stop();
         drop(self.ports_file);
         self.listeners.close(PortKind::has_clients);
         drop(self.placement);

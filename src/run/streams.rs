@@ -15,7 +15,7 @@ use crate::logging::Log;
 /// Time after which a load counts as long, and between two notices to the service manager.
 const NOTICE_INTERVAL: Duration = Duration::from_millis(500);
 /// Notice that gives the start another 30 s.
-const LOADING: &str = "EXTEND_TIMEOUT_USEC=30000000\nSTATUS=Loading streams";
+const LOADING: &str = "EXTEND_TIMEOUT_USEC=30000000";
 
 /// Fatal error after a panic of the stream thread or of a disk thread.
 pub(super) const FAILED: &str = "a thread of JetStream has failed";
@@ -47,7 +47,7 @@ impl Server {
             &self.runtime.handles()[0],
         );
         let jetstream = JetStream::start(Store::open(options)?, prepared, name, shard)?;
-        self.monitor.pages.watch_streams(jetstream.handle());
+        self.monitor.health().watch_streams(jetstream.handle());
         self.jetstream = Some(jetstream);
         let (phases, notices) = (self.stream_phases(), tick(NOTICE_INTERVAL));
         loop {
@@ -66,7 +66,7 @@ impl Server {
                     return Err(failure.map_or("a shard has ended".into(), |it| it.to_string()));
                 }
                 recv(notices) -> _ => {
-                    self.service_manager.notify(LOADING);
+                    self.notify_with_status(LOADING);
                     let is_monitor = |kind| kind == PortKind::Monitor;
                     self.listeners.serve(is_monitor, &mut self.acceptors, &prepared.ports)?;
                 }

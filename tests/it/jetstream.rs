@@ -54,7 +54,7 @@ impl Store {
 }
 
 /// Logs in, and subscribes to the inbox `r`.
-fn login(server: &Server, user: &str) -> RawClient {
+pub(crate) fn login(server: &Server, user: &str) -> RawClient {
     let connect = json!({"user": user, "pass": "p", "verbose": false, "headers": true, "no_responders": true});
     let mut client = server.login(&connect.to_string());
     client.subscribe("r", 1);
@@ -63,7 +63,7 @@ fn login(server: &Server, user: &str) -> RawClient {
 
 /// Returns the answer to a request, or `null` if that is a status.
 #[track_caller]
-fn request(client: &mut RawClient, subject: &str, body: &str) -> Value {
+pub(crate) fn request(client: &mut RawClient, subject: &str, body: &str) -> Value {
     client.send(format!("PUB {subject} r {}\r\n{body}\r\n", body.len()));
     serde_json::from_slice(&client.message().payload).unwrap_or_default()
 }
@@ -82,7 +82,7 @@ fn try_stream(client: &mut RawClient, name: &str) -> Value {
 
 /// Creates the stream `S` with the consumer `c`, and stores messages in it.
 #[track_caller]
-fn fill(client: &mut RawClient, payloads: &[&str]) {
+pub(crate) fn fill(client: &mut RawClient, payloads: &[&str]) {
     assert_eq!(try_stream(client, "S"), Value::Null);
     let body = r#"{"stream_name":"S","config":{"durable_name":"c","ack_policy":"explicit"}}"#;
     assert_eq!(

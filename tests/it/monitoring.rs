@@ -2,6 +2,7 @@
 
 mod access;
 mod accounts;
+mod causes;
 mod certificates;
 mod counters;
 mod fields;

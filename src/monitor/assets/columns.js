@@ -54,15 +54,18 @@ export function number(label, value, format, options = {}) {
   return { label, value, mount, isNumber: true, width: 5.5, ...options };
 }
 
-/** Column of bars for shares between 0 and 1. */
+/** Column of bars. `value` returns a share between 0 and 1, or nothing. */
 export function share(label, value, options = {}) {
   const mount = (cell) => {
     const [bar, figure] = [element("span"), element("span")];
     const track = element("span", { className: "track" }, bar);
     cell.append(element("div", { className: "share" }, track, figure));
     return (row) => {
-      bar.style.width = `${Math.min(value(row), 1) * 100}%`;
-      setText(figure, percent(value(row)));
+      const isKnown = value(row) != null;
+      track.style.visibility = isKnown ? "" : "hidden";
+      bar.style.width = `${Math.min(value(row) ?? 0, 1) * 100}%`;
+      setText(figure, isKnown ? percent(value(row)) : UNKNOWN);
+      figure.classList.toggle("zero", !isKnown);
     };
   };
   return { label, value, mount, minWidth: 7, isDescending: true, ...options };

@@ -36,7 +36,7 @@ export class Feed {
     this.#polls += 1;
   }
 
-  /** Makes the next polls ask for the connections that match `text`. */
+  /** Makes the next polls ask for the connections and streams that match `text`. */
   set search(text) {
     this.#search = text;
   }

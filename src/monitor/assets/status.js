@@ -14,19 +14,6 @@ const STATES = {
   paused: ["Paused", "neutral"],
 };
 
-/** Section of the page with the details of a kind of cause. */
-const SECTIONS = {
-  member_missing: "routes",
-  route_down: "routes",
-  slow_consumers: "closed",
-  connection_limit: "connections",
-  disk_full: "streams",
-  streams_failed: "streams",
-  messages_lost: "streams",
-  messages_refused: "streams",
-  storage_limit: "streams",
-};
-
 /** Counters since the start of the server that point to a client with a problem. */
 const TROUBLES = [
   ["Slow consumers", "slow_consumers"],
@@ -63,8 +50,14 @@ export function showStatus(snapshot) {
   for (const value of setTerms(byId("troubles"), troubles)) {
     value.classList.toggle("zero", value.textContent === "0");
   }
-  const causes = snapshot.causes.map(({ kind, text }) => ({ text, section: SECTIONS[kind] }));
-  const notes = [...causes, ...slowClients(snapshot), ...saturatedShards(snapshot)];
+  // Of several causes of one kind, only the last shows their remedy.
+  const causes = snapshot.causes.map(({ kind, text, remedy, section }, at, all) => ({
+    text,
+    section,
+    remedy: all[at + 1]?.kind === kind ? "" : remedy,
+  }));
+  const hints = [slowClients, stuckConsumers, saturatedShards].flatMap((find) => find(snapshot));
+  const notes = [...causes, ...hints];
   show(snapshot.state, notes.length > 0 ? notes : [{ text: summary(snapshot) }]);
 }
 
@@ -110,6 +103,15 @@ function slowClients({ connections }) {
   return [{ text, section: "connections" }];
 }
 
+function stuckConsumers({ jetstream }) {
+  const stuck = jetstream?.consumers.filter((consumer) => consumer.is_stuck) ?? [];
+  if (stuck.length === 0) return [];
+  const isNamed = stuck.length === 1 && stuck[0].name.length <= NAME_LENGTH_MAX;
+  const one = isNamed ? `The consumer “${stuck[0].name}”` : "A consumer";
+  const who = stuck.length === 1 ? `${one} has` : "Several consumers have";
+  return [{ text: `${who} a backlog, but no progress.`, section: "consumers" }];
+}
+
 function saturatedShards({ history }) {
   const seconds = history.busiest_shard.slice(-SATURATED_SECONDS).filter((busy) => busy > BUSY_MAX);
   const text = `A shard is busy for more than ${percent(BUSY_MAX)} of its time.`;
@@ -126,7 +128,10 @@ function show(state, notes) {
   document.title = `${word} · ${byId("name").textContent}`;
   if (shownNotes === JSON.stringify(notes)) return;
   shownNotes = JSON.stringify(notes);
-  const item = ({ text, section }) =>
-    element("li", {}, element(section ? "a" : "span", { href: `#${section}` }, printable(text)));
+  const item = ({ text, section, remedy }) => {
+    const note = element(section ? "a" : "span", { href: `#${section}` }, printable(text));
+    const rest = remedy ? [" ", element("span", { className: "remedy" }, remedy)] : [];
+    return element("li", {}, note, ...rest);
+  };
   byId("causes").replaceChildren(...notes.map(item));
 }

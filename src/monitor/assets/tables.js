@@ -278,11 +278,16 @@ const accounts = ({ searchFor }) => ({
   }),
 });
 
-/** Says how many streams or consumers there are, and whether `rows` has all of them. */
-const listed = (rows, total, noun) =>
-  counted(total, noun) + (rows.length < total ? `, of which ${exact(rows.length)} are listed` : "");
+/** Says how many streams or consumers there are, and which of them are in `rows`. */
+function listed(rows, total, noun, search) {
+  const part = search ? "found" : "listed by trouble and size";
+  return counted(total, noun) + (rows.length < total ? `, ${exact(rows.length)} ${part}` : "");
+}
 
-const isHurt = (row) => Boolean(row.failure) || row.has_lost;
+/** Returns the word for what is wrong with a stream, or nothing. */
+const trouble = (row) =>
+  (row.failure && "failed") || (row.has_lost && "damaged") || (row.origin_error && "no origin");
+const isHurt = (row) => Boolean(trouble(row));
 
 const streams = ({ searchFor }) => ({
   title: "Streams",
@@ -292,23 +297,37 @@ const streams = ({ searchFor }) => ({
   isMarked: isHurt,
   columns: [
     name("Stream", field("name"), {
-      badge: (row) => (row.failure ? "failed" : row.has_lost && "damaged"),
-      remark: (row) => [row.account, row.failure].filter(Boolean).join(" · "),
+      badge: trouble,
+      remark: (row) => [row.account, row.failure ?? row.origin_error].filter(Boolean).join(" · "),
       onClick: (row) => searchFor(row.name),
     }),
-    word("Storage", (row) => row.storage ?? "", { width: 5.5, from: "large" }),
-    number("Consumers", field("consumers"), exact, { width: 7, from: "large" }),
+    word("Storage", (row) => row.storage ?? "", { width: 5.5, from: "wide" }),
+    share("Full", field("full"), {
+      width: 11,
+      from: "large",
+      hint: "Share of max_bytes or max_msgs that is in use",
+    }),
+    number("Lag", field("lag"), count, {
+      from: "large",
+      hint: "Messages that its mirror or its sources have not copied yet",
+    }),
+    number("Consumers", field("consumers"), exact, { width: 7, from: "wide" }),
     number("Messages", field("messages"), count, { width: 7, from: "medium" }),
     number("Size", field("bytes"), bytes),
     number("In/s", field("rate"), count, { hint: "Messages per second that are stored" }),
   ],
   select: ({ jetstream: all }, search) => {
     if (!all) return { rows: [], empty: "", isHidden: true };
+    const rows = all.streams.filter((row) => matches(search, row.id));
     const files = `${bytes(all.storage)} of ${bytes(all.max_storage)} in files`;
-    const sizes = `${files}, ${bytes(all.memory)} in memory`;
+    const notes = [
+      listed(rows, all.stream_count, "stream", search),
+      `${files}, ${bytes(all.memory)} in memory`,
+      all.free != null && `${bytes(all.free)} free on the disk`,
+    ];
     return {
-      rows: all.streams.filter((row) => matches(search, row.name, row.account)),
-      note: `${listed(all.streams, all.stream_count, "stream")} · ${sizes}`,
+      rows,
+      note: notes.filter(Boolean).join(" · "),
       empty: "There is no stream. “nats stream add” creates one.",
     };
   },
@@ -318,10 +337,11 @@ const consumers = () => ({
   title: "Consumers",
   limit: 6,
   key: field("id"),
-  order: by(field("backlog"), true),
+  order: (a, b) => b.is_stuck - a.is_stuck || b.backlog - a.backlog || b.rate - a.rate,
+  isMarked: field("is_stuck"),
   columns: [
     name("Consumer", field("name"), {
-      badge: (row) => row.is_paused && "paused",
+      badge: (row) => (row.is_paused ? "paused" : row.is_stuck && "stuck"),
       remark: (row) => [row.account, row.stream].filter(Boolean).join("/"),
     }),
     number("Redelivered", field("redelivered"), count, { width: 7, from: "large" }),
@@ -331,14 +351,22 @@ const consumers = () => ({
       hint: "Delivered messages that wait for their acknowledgement",
     }),
     number("Backlog", field("backlog"), count, { hint: "Messages that are not delivered yet" }),
+    number("No progress", (row) => (row.is_stuck ? row.waiting_ms : null), duration, {
+      width: 8,
+      from: "large",
+      hint: "Time for which it has had messages, but has acknowledged none",
+    }),
     number("Out/s", field("rate"), count, { hint: "Deliveries per second" }),
   ],
-  select: ({ jetstream: all }, search) => ({
-    rows: (all?.consumers ?? []).filter((row) => matches(search, row.id)),
-    note: all ? listed(all.consumers, all.consumer_count, "consumer") : "",
-    empty: "No consumer is listed.",
-    isHidden: !all?.stream_count,
-  }),
+  select: ({ jetstream: all }, search) => {
+    const rows = (all?.consumers ?? []).filter((row) => matches(search, row.id));
+    return {
+      rows,
+      note: all ? listed(rows, all.consumer_count, "consumer", search) : "",
+      empty: "No consumer is listed.",
+      isHidden: !all?.stream_count,
+    };
+  },
 });
 
 const closed = (actions) => ({

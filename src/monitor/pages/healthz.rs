@@ -1,14 +1,13 @@
 //! `/healthz`: whether the server should get clients, or whether a stream or consumer works. The
 //! answer never waits for a shard.
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use gnatsd_streams::interface::ReportRequest;
 use serde::Serialize;
 
 use super::jsz::name_in;
 use super::{Content, PageError, Pages, Request};
 use crate::jetstream::StreamsHandle;
+use crate::monitor::health::Gravity;
 use crate::monitor::query::Query;
 
 /// Content of the page if a check has failed, in the format of nats-server 2.x.
@@ -45,17 +44,25 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
 
 /// Makes the checks that the parameters select.
 pub(super) fn check(pages: &Pages, query: &Query) -> Result<(), Unhealthy> {
-    pages.health().or_else(|error| fail(503, error))?;
-    // A probe with one of these parameters only asks whether the process is alive.
     let is_set = |name| query.boolean(name).unwrap_or_default();
-    match pages
-        .streams
-        .get()
-        .filter(|_| !is_set("js-enabled-only") && !is_set("js-enabled"))
-    {
-        Some(streams) if streams.is_loading() => fail(503, "JetStream is loading its streams"),
-        Some(streams) => check_named(streams, query),
-        None => Ok(()),
+    let is_named = query.text("account").is_some();
+    let least = if is_set("js-enabled-only") || is_set("js-enabled") {
+        Gravity::Down
+    } else if is_set("js-server-only") || is_set("js-meta-only") || is_named {
+        Gravity::NotReady
+    } else {
+        Gravity::StreamDown
+    };
+    // The text of a cause has names, which strangers must not find out.
+    if let Some(kind) = pages.health.causes_from(least).first().map(|it| it.kind) {
+        return match kind.remedy {
+            "" => fail(503, kind.title),
+            remedy => fail(503, format!("{}. {remedy}", kind.title)),
+        };
+    }
+    match pages.health.streams() {
+        Some(streams) if least < Gravity::Down => check_named(streams, query),
+        _ => Ok(()),
     }
 }
 
@@ -74,7 +81,7 @@ fn check_named(streams: &StreamsHandle, query: &Query) -> Result<(), Unhealthy> 
         stream,
         with_streams: true,
         with_consumers: consumer.is_some(),
-        items_max: None,
+        ..ReportRequest::default()
     };
     let Some(report) = streams.report(&request) else {
         return fail(503, "JetStream does not respond");
@@ -93,29 +100,9 @@ fn check_named(streams: &StreamsHandle, query: &Query) -> Result<(), Unhealthy> 
     match (account.streams.first().map(|it| &it.consumers), consumer) {
         (None, _) if request.stream.is_some() => fail(404, "JetStream stream not found"),
         (Some(None), Some(_)) => fail(503, "JetStream stream is busy"),
-        (Some(Some(all)), Some(name)) if all.iter().all(|it| it["name"] != name) => {
+        (Some(Some(all)), Some(name)) if all.iter().all(|it| it.name != name) => {
             fail(404, "JetStream consumer not found")
         }
         _ => Ok(()),
-    }
-}
-
-impl Pages {
-    /// Makes the server unhealthy for the rest of its life. Call this before its ports are closed.
-    pub fn announce_stop(&self) {
-        self.is_stopping.store(true, Relaxed);
-    }
-
-    /// Returns an error with the reason if the server should get no clients.
-    pub(super) fn health(&self) -> Result<(), String> {
-        if self.config.read().info.ldm {
-            Err("lame duck mode".into())
-        } else if self.is_stopping.load(Relaxed) {
-            Err("the server is stopping".into())
-        } else if let Some(shard) = self.silent_shard() {
-            Err(format!("shard {shard} does not answer"))
-        } else {
-            Ok(())
-        }
     }
 }

@@ -12,9 +12,6 @@ use crate::jetstream::StreamsHandle;
 use crate::monitor::http::Effort;
 use crate::monitor::query::{InvalidParameter, Query};
 
-/// Most streams, and most consumers, in the pages that are read all the time.
-const WATCHED_MAX: usize = 1000;
-
 /// What the server or an account uses.
 #[derive(Default, Serialize)]
 struct Stats {
@@ -108,15 +105,12 @@ fn stream_detail(mut stream: StreamReport, with_config: bool) -> Value {
     {
         detail[key] = stream.info[key].take();
     }
-    for info in stream
-        .consumers
-        .iter_mut()
-        .flatten()
-        .filter_map(Value::as_object_mut)
-    {
+    let consumers = stream.consumers.into_iter().flatten();
+    let mut infos = Vec::from_iter(consumers.map(|consumer| consumer.info));
+    for info in infos.iter_mut().filter_map(Value::as_object_mut) {
         info.retain(|key, _| key != "type" && (with_config || key != "config"));
     }
-    detail["consumer_detail"] = stream.consumers.filter(|all| !all.is_empty()).into();
+    detail["consumer_detail"] = Some(infos).filter(|all| !all.is_empty()).into();
     without_nulls(detail)
 }
 
@@ -157,7 +151,7 @@ fn limits(streams: &StreamsHandle) -> Value {
 /// Returns the object `jetstream` of `/varz` and STATSZ. It is empty without JetStream, and has no
 /// `stats` if the stream thread does not respond.
 pub(super) fn summary(pages: &Pages) -> Map<String, Value> {
-    let Some(streams) = pages.streams.get() else {
+    let Some(streams) = pages.health.streams() else {
         return Map::new();
     };
     let report = streams.report(&ReportRequest::default());
@@ -166,16 +160,6 @@ pub(super) fn summary(pages: &Pages) -> Map<String, Value> {
         .into_iter()
         .chain(stats);
     fields.map(|(key, value)| (key.to_owned(), value)).collect()
-}
-
-/// Returns the first [`WATCHED_MAX`] streams and consumers.
-pub(super) fn watched(streams: &StreamsHandle) -> Option<Report> {
-    streams.report(&ReportRequest {
-        with_streams: true,
-        with_consumers: true,
-        items_max: Some(WATCHED_MAX),
-        ..ReportRequest::default()
-    })
 }
 
 /// Returns a parameter as text.
@@ -191,6 +175,7 @@ fn selection(query: &Query) -> Result<ReportRequest, InvalidParameter> {
         account: name_in(query, "acc"),
         with_streams: with_streams || with_consumers,
         with_consumers,
+        with_infos: true,
         ..ReportRequest::default()
     })
 }
@@ -205,7 +190,7 @@ pub(super) fn effort(query: &Query) -> Effort {
 
 /// Creates the `/jsz` page.
 pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
-    let (query, streams) = (request.query, request.pages.streams.get());
+    let (query, streams) = (request.query, request.pages.health.streams());
     let (with_accounts, selection) = (query.boolean("accounts")?, selection(query)?);
     query.boolean("direct-consumers")?;
     let (with_config, window) = (query.boolean("config")?, query.window()?);
@@ -257,8 +242,8 @@ pub(super) fn account(request: &Request<'_>) -> Result<Content, PageError> {
     let disabled = |text: &str| InvalidParameter(text.into());
     let streams = request
         .pages
-        .streams
-        .get()
+        .health
+        .streams()
         .ok_or_else(|| disabled("jetstream not enabled"))?;
     let report = streams.report(&selection(request.query)?);
     let account = report.ok_or(PageError::StreamsUnavailable)?.accounts.pop();

@@ -21,23 +21,23 @@ mod subjectz;
 mod subsz;
 mod system;
 mod varz;
+mod watched;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 use gnatsd_core::time::Time;
 use gnatsd_shards::Handle;
 use serde::Serialize;
 
-use super::health::Probes;
+use super::health::Health;
 use super::history::{History, ProcessUse};
 use super::http::Effort;
 use super::query::{InvalidParameter, Query};
 use super::shards::{ShardQueries, ShardUnavailable};
 use super::{ActiveConfig, format, json, process};
-use crate::jetstream::StreamsHandle;
 use crate::published::Published;
 use crate::shard::clock::Clock;
 use crate::shard::control::Control;
@@ -262,15 +262,11 @@ impl From<serde_json::Error> for PageError {
 pub struct Pages {
     config: Arc<Published<ActiveConfig>>,
     clock: Clock,
-    shards: Box<dyn ShardQueries>,
-    /// Empty if the server stores no streams.
-    streams: OnceLock<Arc<StreamsHandle>>,
+    shards: Arc<dyn ShardQueries>,
+    health: Arc<Health>,
     /// Number of logical CPUs available to the process at the start.
     cores: usize,
     history: Mutex<History>,
-    probes: Mutex<Probes>,
-    /// Whether the server has begun to stop.
-    is_stopping: AtomicBool,
     /// Number of requests with wrong credentials.
     refused_logins: AtomicU64,
     sample: statez::SharedSample,
@@ -297,15 +293,15 @@ impl Pages {
         clock: Clock,
         shards: Box<dyn ShardQueries>,
     ) -> Self {
+        let shards = Arc::from(shards);
+        let health = Health::new(Arc::clone(&config), clock.clone(), Arc::clone(&shards));
         Pages {
             config,
             clock,
             shards,
-            streams: OnceLock::new(),
+            health: Arc::new(health),
             cores: thread::available_parallelism().map_or(1, usize::from),
             history: Mutex::default(),
-            probes: Mutex::default(),
-            is_stopping: AtomicBool::new(false),
             refused_logins: AtomicU64::new(0),
             sample: statez::SharedSample::default(),
             labelled_users: metrics::Labelled::default(),
@@ -315,9 +311,9 @@ impl Pages {
         }
     }
 
-    /// Adds the streams to the pages.
-    pub fn watch_streams(&self, streams: &Arc<StreamsHandle>) {
-        self.streams.get_or_init(|| Arc::clone(streams));
+    /// Returns the health of the server, which also knows its streams.
+    pub fn health(&self) -> &Arc<Health> {
+        &self.health
     }
 
     /// Returns the configuration that the server uses now.
@@ -369,31 +365,11 @@ impl Pages {
         })
     }
 
-    /// Adds a point to the history of rates, and probes the shards if one does not answer. Call
-    /// this once a second.
+    /// Adds a point to the history of rates. Call this once a second.
     pub(super) fn record_history(&self) {
         let reports = self.shards.stats().ok();
-        if reports.is_none() {
-            self.probe_shards();
-        } else {
-            // This logs the end of a silence.
-            self.silent_shard();
-        }
         let process = self.process_use();
         self.history().record(process, reports);
-    }
-
-    fn probe_shards(&self) {
-        self.probes().send(&*self.shards, self.clock.now());
-    }
-
-    /// Returns the index of a shard that has not answered for several seconds.
-    fn silent_shard(&self) -> Option<usize> {
-        self.probes().silent_shard(self.clock.now())
-    }
-
-    fn probes(&self) -> MutexGuard<'_, Probes> {
-        self.probes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn process_use(&self) -> ProcessUse {

@@ -56,13 +56,11 @@ impl Pages {
         Ok(self.run(&Query::default(), make)?.body)
     }
 
-    /// Returns the result of `/healthz`. It also probes the shards for the next call, because
-    /// nothing else watches them on a server without a monitoring port.
+    /// Returns the result of `/healthz`.
     ///
     /// # Errors
     /// Returns the reason why the server should get no clients.
     pub fn check_health(&self, query: &Query) -> Result<(), Unhealthy> {
-        self.probe_shards();
         healthz::check(self, query)
     }
 

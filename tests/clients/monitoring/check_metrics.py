@@ -28,7 +28,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from installs import debian_program
-from sample_clients import HOSTILE_NAMES, Client, Stream, Traffic, add_stream, authorization, flood
+from sample_clients import HOSTILE_NAMES, Client, Stream, Traffic, add_stream, authorization, call, flood, new_stream
 from sample_network import Link
 from sample_servers import ConfiguredServer, cluster, configured, wait_for
 from server_process import TIMEOUT
@@ -45,8 +45,13 @@ TOKEN = "scraper"
 CONNECTIONS_MAX = 100
 # Users with hostile names. Long names are left out, because labels have a length limit.
 HOSTILE_USERS = [name for name in HOSTILE_NAMES if len(name.encode()) < 100]
-# Alert that this script does not cause, because it takes minutes of full load.
-SATURATED = "GnatsdShardSaturated"
+# Alerts that this script causes in a cluster. A test of the server provokes all causes, and looks for their rules.
+ALERTS = [
+    *["Down", "RefusedLogins", "MemberMissing", "RouteDown"],
+    *["SlowConsumers", "ConnectionLimit", "ReloadFailed", "CertificateExpiring"],
+]
+# Title of the last row of our board. Its queries need a server with streams.
+STREAMS_ROW = "Streams"
 # Seconds for which a server or a member must be missing until its alert fires.
 ALERT_DELAY = 60
 
@@ -74,9 +79,9 @@ class Prometheus:
         """Waits until an expression has samples, and returns them."""
         return wait_for(f"data of {expression}", lambda: self.query(expression))
 
-    def rules(self, name: str = "gnatsd") -> list[dict[str, Any]]:
-        """Returns the alert rules of a group with their state."""
-        return [rule for group in self.get("rules")["groups"] if group["name"] == name for rule in group["rules"]]
+    def rules(self) -> list[dict[str, Any]]:
+        """Returns the alert rules with their state."""
+        return [rule for group in self.get("rules")["groups"] for rule in group["rules"]]
 
     def expect_firing(self, summaries: set[str]) -> None:
         """Waits until the alerts that fire have exactly these summaries."""
@@ -144,14 +149,21 @@ def check_boards(prometheus: Prometheus, servers: list[ConfiguredServer], prefix
     # Only a close that Prometheus has not seen yet has a rate.
     with Client(servers[0], "visitor", "shop"):
         pass
-    board = json.loads((CONFIGS / "grafana-board.json").read_text())
+    count = check_panels(prometheus, prefix, of_streams=False)
+    print(f"ok  {len(STOCK_BOARD)} queries of the stock board and {count} of ours have data with {prefix}_")
+
+
+def check_panels(prometheus: Prometheus, prefix: str, *, of_streams: bool) -> int:
+    """Expects data for each query in the row for streams of our board, or before it. Returns their number."""
+    panels = json.loads((CONFIGS / "grafana-board.json").read_text())["panels"]
+    row = [panel["title"] for panel in panels].index(STREAMS_ROW)
     variables = {"prefix": prefix, "server": ".*", "__rate_interval": "5m", "__range": "1h"}
-    targets = [target for panel in board["panels"] for target in panel.get("targets", [])]
+    targets = [target for panel in (panels[row:] if of_streams else panels[:row]) for target in panel.get("targets", [])]
     for target in targets:
         samples = prometheus.expect(string.Template(target["expr"]).substitute(variables))
         for label in re.findall(r"{{(\w+)}}", target.get("legendFormat", "")):
             assert all(label in sample["metric"] for sample in samples), f"{target} lacks the label {label}"
-    print(f"ok  {len(STOCK_BOARD)} queries of the stock board and {len(targets)} of ours have data with {prefix}_")
+    return len(targets)
 
 
 def check_users(prometheus: Prometheus) -> None:
@@ -164,14 +176,14 @@ def check_users(prometheus: Prometheus) -> None:
 def check_no_alerts(prometheus: Prometheus) -> None:
     """Expects that each rule has series to look at, and that none is active."""
     for rule in prometheus.rules():
-        for name in re.findall(r"gnatsd_\w+", rule["query"]):
+        for name in re.findall(r"gnatsd_\w+(?:{.*?})?", rule["query"]):
             prometheus.expect(name)
     wait_for("quiet rules", lambda: all((r["health"], r["state"]) == ("ok", "inactive") for r in prometheus.rules()))
     print("ok  a healthy cluster causes no alert")
 
 
 def check_alerts(prometheus: Prometheus, servers: list[ConfiguredServer], folder: pathlib.Path) -> None:
-    """Causes a fault for each rule, and expects its alert."""
+    """Causes a fault for each of the ALERTS, and expects it."""
     first, second, third = servers
     with Client(third, "stuck", "shop").subscribe("bulk"):
         flood(third, "bulk", 32, "shop")
@@ -185,13 +197,12 @@ def check_alerts(prometheus: Prometheus, servers: list[ConfiguredServer], folder
     with contextlib.ExitStack() as stack:
         for _ in range(CONNECTIONS_MAX - 5):
             stack.enter_context(Client(second, "crowd", "shop"))
-        names = [rule["name"] for rule in prometheus.rules() if rule["name"] != SATURATED]
-        for name in names:
-            prometheus.expect(f'ALERTS{{alertname="{name}"}}')
+        for name in ALERTS:
+            prometheus.expect(f'ALERTS{{alertname="Gnatsd{name}"}}')
     for alert in prometheus.get("alerts")["alerts"]:
         summary = alert["annotations"]["summary"]
         assert re.search(r"east-\d|127\.0\.0\.1", summary) and "  " not in summary, summary
-    print(f"ok  faults cause {len(names)} alerts, which name their server")
+    print(f"ok  faults cause {len(ALERTS)} alerts, which name their server")
 
 
 def check_outage(program: str) -> None:
@@ -216,7 +227,7 @@ def check_outage(program: str) -> None:
         third.stop()
         links[0].is_cut = links[1].is_cut = True
         pairs = [(1, 2), (1, 3), (2, 1), (2, 3)]
-        summaries = {f"east-{own} cannot reach the member east-{other}." for own, other in pairs}
+        summaries = {f"east-{own}: A member of the cluster is missing (east-{other})." for own, other in pairs}
         prometheus.expect_firing({*summaries, f"127.0.0.1:{third.http_port} does not answer."})
         print(f"ok  a dead member and a partition fire 5 alerts after {time.monotonic() - start:.0f} s")
 
@@ -230,7 +241,7 @@ def check_outage(program: str) -> None:
 
 
 def check_streams(program: str) -> None:
-    """Expects valid series for streams, for each of their rules, and an alert for a damaged message."""
+    """Expects valid series for streams, data in their row of the board, and an alert for a damaged message."""
     with tempfile.TemporaryDirectory() as name:
         folder = pathlib.Path(name)
         text = f'jetstream {{ store_dir: "{folder}/store" }}, http_authorization {{ token: {TOKEN} }}'
@@ -241,13 +252,15 @@ def check_streams(program: str) -> None:
         for file in filter(pathlib.Path.is_file, folder.rglob("*")):
             file.write_bytes(file.read_bytes().replace(b"the second", b"the secund"))
         with configured(program, text) as server, scraping([server], folder) as prometheus:
+            call(server, [new_stream("EMPTY"), new_stream("COPY", mirror={"name": "EMPTY"})])
             check_format([server])
             prometheus.expect('jetstream_consumer_num_pending{stream_name="ORDERS"}')
-            for rule in prometheus.rules("gnatsd-streams"):
-                for series in re.findall(r"gnatsd_\w+", rule["query"]):
-                    prometheus.expect(series)
             assert [alert["metric"]["alertname"] for alert in prometheus.expect("ALERTS")] == ["GnatsdMessagesLost"]
-    print("ok  the rules for streams have their series, and a damaged message causes its alert")
+            count = check_panels(prometheus, "gnatsd", of_streams=True)
+            server.reload("metrics_prefix: nats")
+            prometheus.expect("nats_stream_total_bytes")
+            check_panels(prometheus, "nats", of_streams=True)
+    print(f"ok  {count} queries for streams have data with both prefixes, and a damaged message causes its alert")
 
 
 def main() -> None:

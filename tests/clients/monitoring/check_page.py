@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from browser import TIMEOUT_MS, chromium, watch
 from installs import npm_packages
 from playwright.sync_api import Browser, Locator, Page, Response, expect
-from sample_clients import HOSTILE_NAMES, Client, Stream, Traffic, add_stream, authorization, flood
+from sample_clients import HOSTILE_NAMES, Client, Stream, Traffic, add_stream, authorization, call, flood, new_stream
 from sample_servers import cluster, configured, wait_for
 from server_process import Server
 
@@ -365,6 +365,26 @@ def streams_show_their_size_and_consumers_their_backlog(browser: Browser, progra
         assert_fits(page)
 
 
+def trouble_is_found_among_many_streams(browser: Browser, program: str) -> None:
+    with (
+        tempfile.TemporaryDirectory() as store,
+        configured(program, f'jetstream {{ store_dir: "{store}" }}') as server,
+    ):
+        add_stream(server, "ORDERS", ["four"] * 7)
+        call(server, [new_stream(f"IDLE{number}", storage="memory") for number in range(1000, 2100)])
+        call(server, [new_stream("SMALL", max_msgs=4), ("SMALL", "x"), new_stream("COPY", mirror={"name": "GONE"})])
+        with opened(browser, server) as page:
+            expect(page.locator("#causes")).to_contain_text(re.compile("COPY cannot copy .* Make its origin available"))
+            expect(page.locator("#streams .head")).to_contain_text(re.compile("1,103 streams, 1,000 .* free on"))
+            expect(page.locator("#streams .marked .title")).to_have_text(["COPY"])
+            expect(rows(page, "streams").filter(has_text="SMALL")).to_contain_text("25 %")
+            expect(page.locator("#consumers .marked .badge")).to_have_text(["stuck"])
+            assert_accessible(page)
+            assert_fits(page)
+            page.fill("#search", "idle2099")
+            expect(titles(page, "streams")).to_have_text(["IDLE2099"])
+
+
 def page_works_with_a_base_path_and_a_login(browser: Browser, program: str) -> None:
     text = 'http_base_path: "/bus/east", http_authorization { user: ops, password: secret }'
     with (
@@ -388,6 +408,7 @@ CHECKS = [
     state_names_its_causes,
     accounts_stay_apart_and_each_text_finds_its_row,
     streams_show_their_size_and_consumers_their_backlog,
+    trouble_is_found_among_many_streams,
     page_works_with_a_base_path_and_a_login,
 ]
 

@@ -2,35 +2,49 @@
 
   scripts/browser tests/clients/monitoring/page_screenshot.py [--minutes 10] SERVER configs/manual/page.png
 
-The page shows a member of a cluster with the traffic of a small shop, and one client that has stopped reading.
+The page shows a server with the traffic and the streams of a small shop, and one consumer that is stuck.
 """
 
 import argparse
 import contextlib
+import tempfile
 import time
 
 from browser import chromium
-from sample_clients import Client, Stream, Traffic, authorization
-from sample_servers import cluster
+from sample_clients import Client, Stream, Traffic, authorization, call, new_consumer, new_stream
+from sample_servers import configured
 
-# Publishers: member of the cluster, name, user, subject, messages per second, and bytes per message.
+# Publishers: name, user, subject, messages per second, and bytes per message.
 PUBLISHERS = [
-    (0, "price-feed", "market", "prices.eu", 9000, 60),
-    (0, "checkout-api", "shop", "orders.new", 2600, 420),
-    (0, "storefront", "shop", "clicks.web", 5200, 180),
-    (1, "warehouse", "shop", "stock.level", 1500, 90),
-    (2, "payments", "billing", "invoices.paid", 400, 900),
+    ("price-feed", "market", "prices.eu", 9000, 60),
+    ("checkout-api", "shop", "orders.new", 2600, 420),
+    ("storefront", "shop", "clicks.web", 5200, 180),
+    ("warehouse", "shop", "stock.level", 1500, 90),
+    ("payments", "billing", "invoices.paid", 400, 900),
 ]
-# Subscribers: member of the cluster, name, user, and subject.
+# Subscribers: name, user, and subject.
 SUBSCRIBERS = [
-    (0, "search-indexer", "shop", "prices.*"),
-    (0, "recommender", "market", "clicks.*"),
-    (0, "invoicing", "billing", "orders.*"),
-    (0, "fraud-check", "billing", "orders.*"),
-    (0, "storefront-cache", "shop", "stock.*"),
-    (0, "mailer", "billing", "invoices.*"),
-    (1, "packing", "shop", "orders.*"),
-    (2, "analytics", "market", "clicks.*"),
+    ("search-indexer", "shop", "prices.*"),
+    ("recommender", "market", "clicks.*"),
+    ("invoicing", "billing", "orders.*"),
+    ("fraud-check", "billing", "orders.*"),
+    ("storefront-cache", "shop", "stock.*"),
+    ("mailer", "billing", "invoices.*"),
+    ("packing", "shop", "orders.*"),
+    ("analytics", "market", "clicks.*"),
+    # These receive the messages of the consumers below.
+    ("billing-worker", "billing", "deliver.billing"),
+    ("stock-sync", "shop", "deliver.stock"),
+]
+# Requests that create the streams and their consumers. Nobody reads from the last consumer.
+STREAMS = [
+    new_stream("ORDERS", subjects=["orders.*"], max_bytes=1 << 30),
+    new_stream("STOCK", subjects=["stock.*"], storage="memory", max_msgs=100_000),
+    new_stream("INVOICES", subjects=["invoices.*"], max_bytes=1 << 29),
+    new_stream("INVOICES_COPY", mirror={"name": "INVOICES"}),
+    new_consumer("ORDERS", "billing", deliver_subject="deliver.billing", ack_policy="none"),
+    new_consumer("STOCK", "stock-sync", deliver_subject="deliver.stock", ack_policy="none"),
+    new_consumer("INVOICES", "audit-archive"),
 ]
 
 
@@ -41,24 +55,23 @@ def main() -> None:
     parser.add_argument("program", metavar="SERVER")
     parser.add_argument("file", metavar="PNG")
     options = parser.parse_args()
-    text = f"sample_subjects: true, write_deadline: 1h\n{authorization(['shop', 'billing', 'market'])}"
+    text = f"server_name: shop-1, sample_subjects: true\n{authorization(['shop', 'billing', 'market'])}"
     with contextlib.ExitStack() as stack:
         # The browser starts first, so that its start does not show in the charts.
-        page = stack.enter_context(chromium()).new_page(viewport={"width": 1440, "height": 950})
-        servers = stack.enter_context(cluster(options.program, 3, text, shards=4))
-        streams = [
-            Stream(Client(servers[at], name, user), subject, rate, size)
-            for at, name, user, subject, rate, size in PUBLISHERS
-        ]
-        readers = [Client(servers[at], name, user).subscribe(subject) for at, name, user, subject in SUBSCRIBERS]
+        page = stack.enter_context(chromium()).new_page(viewport={"width": 1440, "height": 1160})
+        store = stack.enter_context(tempfile.TemporaryDirectory())
+        text += f'jetstream {{ store_dir: "{store}", max_file: 4GB }}'
+        server = stack.enter_context(configured(options.program, text, shards=2))
+        call(server, STREAMS, "shop")
+        streams = [Stream(Client(server, name, user), subject, rate, size) for name, user, subject, rate, size in PUBLISHERS]
+        readers = [Client(server, name, user).subscribe(subject) for name, user, subject in SUBSCRIBERS]
         stack.enter_context(Traffic(streams, readers))
-        page.goto(f"http://127.0.0.1:{servers[0].http_port}/")
+        page.goto(f"http://127.0.0.1:{server.http_port}/")
         end = time.monotonic() + 60 * options.minutes
         while time.monotonic() < end:
-            with Client(servers[0], "cron-job", "shop"):
+            with Client(server, "cron-job", "shop"):
                 time.sleep(2)
-        stack.enter_context(Client(servers[0], "audit-archive", "billing")).subscribe("orders.*")
-        page.locator("#connections .marked").wait_for()
+        page.locator("#consumers .marked").wait_for()
         page.screenshot(path=options.file)
 
 

@@ -135,17 +135,27 @@ class Traffic(contextlib.AbstractContextManager["Traffic"]):
                         selector.unregister(key.fileobj)
 
 
-def add_stream(server: Server, name: str, payloads: list[str]) -> None:
-    """Creates a JetStream stream on the subject `name` with the consumer `worker`, and stores messages in it."""
-    consumer = {"stream_name": name, "config": {"durable_name": "worker", "ack_policy": "explicit"}}
-    requests = [
-        (f"$JS.API.STREAM.CREATE.{name}", json.dumps({"name": name})),
-        (f"$JS.API.CONSUMER.CREATE.{name}.worker", json.dumps(consumer)),
-        *((name, payload) for payload in payloads),
-    ]
-    with socket.create_connection(("127.0.0.1", server.port), TIMEOUT) as link, link.makefile("rb") as lines:
-        link.sendall(b"SUB answers 1\r\n")
+def call(server: Server, requests: Iterable[tuple[str, object]], user: str | None = None) -> None:
+    """Sends requests to JetStream, one after the other. A body that is no text is sent as JSON."""
+    with Client(server, "setup", user).subscribe("answers") as client, client.socket.makefile("rb") as lines:
         for subject, body in requests:
-            link.sendall(f"PUB {subject} answers {len(body.encode())}\r\n{body}\r\n".encode())
+            text = body if isinstance(body, str) else json.dumps(body)
+            client.socket.sendall(f"PUB {subject} answers {len(text.encode())}\r\n{text}\r\n".encode())
             answer = json.loads(next(line for line in lines if line.startswith(b"{")))
             assert "error" not in answer, answer
+
+
+def new_stream(name: str, **settings: object) -> tuple[str, object]:
+    """Returns the request that creates a stream. Its subject is its name by default."""
+    return f"$JS.API.STREAM.CREATE.{name}", {"name": name, **settings}
+
+
+def new_consumer(stream: str, name: str, **settings: object) -> tuple[str, object]:
+    """Returns the request that creates a durable consumer."""
+    config = {"durable_name": name, "ack_policy": "explicit", **settings}
+    return f"$JS.API.CONSUMER.CREATE.{stream}.{name}", {"stream_name": stream, "config": config}
+
+
+def add_stream(server: Server, name: str, payloads: list[str]) -> None:
+    """Creates a JetStream stream on the subject `name` with the consumer `worker`, and stores messages in it."""
+    call(server, [new_stream(name), new_consumer(name, "worker"), *((name, payload) for payload in payloads)])

@@ -3,7 +3,7 @@
 //! The series of the server and of its shards come from the table in `figures.rs`, which also feeds
 //! `/varz`. Those of users, accounts and routes come from [`OWNER_SERIES`]. No label has the id of
 //! a connection or a text that a client can choose, so the number of series is limited. The
-//! exception are the names of streams and consumers, of which only the first are listed.
+//! exception are the names of streams and consumers, of which only some are listed.
 
 mod exporter;
 mod exposition;
@@ -21,6 +21,7 @@ use serde_json::Value;
 use super::accounts::{named_usages, server_usage};
 use super::figures::{Figure, Series, Source, Varz};
 use super::{Content, Kind, PageError, Request};
+use crate::monitor::health::{Cause, KINDS};
 use crate::monitor::history::busy_time;
 use crate::monitor::process;
 use crate::monitor::survey::{Survey, Usage, Usages};
@@ -97,6 +98,7 @@ impl Labelled {
 pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
     let survey = Survey::take(&*request.pages.shards)?;
     let varz = Varz::new(request)?;
+    request.pages.health.observe();
     // Without a configured name, the name is the id.
     let mut out = Exposition::new(
         &varz.options.monitoring.metrics_prefix,
@@ -107,6 +109,7 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
         write_figure(&mut out, &varz, figure);
     }
     write_state(&mut out, &varz, &survey);
+    write_causes(&mut out, &request.pages.health.causes());
     write_turns(&mut out, &varz);
     write_owners(
         &mut out,
@@ -206,6 +209,26 @@ fn write_state(out: &mut Exposition, varz: &Varz<'_>, survey: &Survey) {
     out.metric("certificate_expiry_timestamp_seconds", Type::Gauge, help);
     for (listener, tls) in varz.request.config.certificates() {
         out.series(&[("listener", listener)], tls.not_after());
+    }
+}
+
+/// Writes a series for each cause, and one with the value 0 for each kind without a cause.
+fn write_causes(out: &mut Exposition, causes: &[Cause]) {
+    let help =
+        "Whether this cause makes the server degraded. The label item names what it concerns.";
+    out.metric("health_cause", Type::Gauge, help);
+    for kind in KINDS {
+        let mut own = causes
+            .iter()
+            .filter(|it| it.kind.name == kind.name)
+            .peekable();
+        if own.peek().is_none() {
+            out.series(&[("cause", kind.name)], 0);
+        }
+        for cause in own {
+            let labels = [("cause", kind.name), ("item", &*cause.item)];
+            out.series(&labels[..1 + usize::from(!cause.item.is_empty())], 1);
+        }
     }
 }
 

@@ -1,60 +1,91 @@
 //! Series of JetStream: its health and its syncs, and those that prometheus-nats-exporter makes of
 //! `/jsz`.
 
-use gnatsd_streams::interface::Report;
-use serde_json::Value;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use gnatsd_streams::interface::{AccountReport, ConsumerReport, Nanos, Report, StreamReport};
 
 use super::exporter::FIELD_HELP;
 use super::exposition::{Exposition, Type};
 use crate::config::MonitoringOptions;
 use crate::jetstream::{SYNC_LIMITS, StreamsHandle, SyncStats};
 use crate::monitor::pages::figures::Varz;
-use crate::monitor::pages::jsz;
+use crate::monitor::pages::watched::{self, WATCHED_MAX};
 use crate::monitor::shards::sum;
 
-/// Series of each stream, with the place of the value in its info.
-const STREAM_SERIES: [(&str, &str); 8] = [
-    ("stream_total_messages", "/state/messages"),
-    ("stream_total_bytes", "/state/bytes"),
-    ("stream_first_seq", "/state/first_seq"),
-    ("stream_last_seq", "/state/last_seq"),
-    ("stream_consumer_count", "/state/consumer_count"),
-    ("stream_subject_count", "/state/num_subjects"),
-    ("stream_limit_messages", "/config/max_msgs"),
-    ("stream_limit_bytes", "/config/max_bytes"),
+/// Name of a series of each `T`, and the function that returns its value.
+type Series<T, V> = (&'static str, fn(&T) -> V);
+
+/// Series of each account. As in nats-server, the largest number stands for no limit.
+const ACCOUNT_SERIES: [Series<AccountReport, u64>; 4] = [
+    ("account_max_memory", |it| {
+        it.limits.max_memory.unwrap_or(u64::MAX)
+    }),
+    ("account_max_storage", |it| {
+        it.limits.max_storage.unwrap_or(u64::MAX)
+    }),
+    ("account_memory_used", |it| it.usage.memory),
+    ("account_storage_used", |it| it.usage.storage),
 ];
-/// Series of each consumer, with the place of the value in its info.
-const CONSUMER_SERIES: [(&str, &str); 8] = [
-    ("consumer_delivered_consumer_seq", "/delivered/consumer_seq"),
-    ("consumer_delivered_stream_seq", "/delivered/stream_seq"),
-    ("consumer_ack_floor_consumer_seq", "/ack_floor/consumer_seq"),
-    ("consumer_ack_floor_stream_seq", "/ack_floor/stream_seq"),
-    ("consumer_num_ack_pending", "/num_ack_pending"),
-    ("consumer_num_redelivered", "/num_redelivered"),
-    ("consumer_num_waiting", "/num_waiting"),
-    ("consumer_num_pending", "/num_pending"),
+/// Series of each stream.
+const STREAM_SERIES: [Series<StreamReport, i128>; 8] = [
+    ("stream_total_messages", |it| it.messages.into()),
+    ("stream_total_bytes", |it| it.bytes.into()),
+    ("stream_first_seq", |it| it.first_sequence.into()),
+    ("stream_last_seq", |it| it.last_sequence.into()),
+    ("stream_consumer_count", |it| it.consumer_count.into()),
+    ("stream_subject_count", |it| it.subject_count.into()),
+    ("stream_limit_messages", |it| it.max_messages.into()),
+    ("stream_limit_bytes", |it| it.max_bytes.into()),
+];
+/// Series of each consumer.
+const CONSUMER_SERIES: [Series<ConsumerReport, u64>; 8] = [
+    ("consumer_delivered_consumer_seq", |it| {
+        it.delivered.consumer_sequence
+    }),
+    ("consumer_delivered_stream_seq", |it| {
+        it.delivered.stream_sequence
+    }),
+    ("consumer_ack_floor_consumer_seq", |it| {
+        it.ack_floor.consumer_sequence
+    }),
+    ("consumer_ack_floor_stream_seq", |it| {
+        it.ack_floor.stream_sequence
+    }),
+    ("consumer_num_ack_pending", |it| it.unacknowledged),
+    ("consumer_num_redelivered", |it| it.redelivered),
+    ("consumer_num_waiting", |it| it.waiting_pulls),
+    ("consumer_num_pending", |it| it.pending),
+];
+/// Series with the seconds since an activity of a consumer, and the time of that activity.
+const CONSUMER_AGES: [Series<ConsumerReport, Nanos>; 2] = [
+    ("consumer_last_delivery_seconds", |it| {
+        it.delivered.active_at
+    }),
+    ("consumer_last_ack_seconds", |it| it.ack_floor.active_at),
 ];
 
 /// Names and values of the labels of a series.
 type Labels<'a> = Vec<(&'a str, &'a str)>;
 
-/// Writes all series if the server stores streams. They must be the last of a scrape.
+/// Writes all series if the configuration enables JetStream. They must be the last of a scrape.
 pub(super) fn write(out: &mut Exposition, varz: &Varz<'_>) {
-    let Some(streams) = varz.request.pages.streams.get() else {
+    let health = &varz.request.pages.health;
+    let report = health.answering_streams().and_then(watched::all);
+    if health.streams().is_none() && varz.options.unserved_streams.is_none() {
         return;
-    };
-    write_syncs(out, streams.sync_stats());
-    let report = jsz::watched(streams);
-    out.metric(
-        "jetstream_up",
-        Type::Gauge,
-        "Whether the thread of the streams responds.",
-    )
-    .series(&[], u8::from(report.is_some()));
-    let Some(report) = report else {
-        return;
-    };
-    write_health(out, varz, &report);
+    }
+    let help = "Whether the thread of the streams runs and responds.";
+    out.metric("jetstream_up", Type::Gauge, help)
+        .series(&[], u8::from(report.is_some()));
+    if let Some(streams) = health.streams() {
+        write_disk(out, streams);
+    }
+    if let Some(report) = &report {
+        write_faults(out, varz, report);
+    }
     // The exporter has another default for this page, but a configured prefix replaces both.
     if varz.options.monitoring.metrics_prefix == MonitoringOptions::default().metrics_prefix {
         out.set_prefix("jetstream");
@@ -64,8 +95,26 @@ pub(super) fn write(out: &mut Exposition, varz: &Varz<'_>) {
         ("domain", &varz.info.domain),
         ("is_meta_leader", "true"),
     ];
-    write_totals(out, &server, streams, &report);
-    write_items(out, &server, &report);
+    out.metric("server_jetstream_disabled", Type::Gauge, FIELD_HELP)
+        .series(&server, u8::from(health.streams().is_none()));
+    if let Some((streams, report)) = health.streams().zip(report) {
+        write_totals(out, &server, streams, &report);
+        write_accounts(out, &server, &report);
+        write_streams(out, &server, &varz.info.server_name, &report);
+        write_consumers(out, &server, &varz.info.server_name, &report);
+    }
+}
+
+fn write_disk(out: &mut Exposition, streams: &StreamsHandle) {
+    write_syncs(out, streams.sync_stats());
+    let help = "Age of the oldest running disk job, or 0.";
+    out.metric("jetstream_disk_job_age_seconds", Type::Gauge, help)
+        .series(&[], streams.oldest_job_age().as_secs_f64());
+    if let Some(bytes) = streams.free_bytes() {
+        let help = "Free space in the file system of the store.";
+        out.metric("jetstream_disk_free_bytes", Type::Gauge, help)
+            .series(&[], bytes);
+    }
 }
 
 fn write_syncs(out: &mut Exposition, syncs: SyncStats) {
@@ -86,7 +135,7 @@ fn write_syncs(out: &mut Exposition, syncs: SyncStats) {
     out.part("_count", &[], syncs.count);
 }
 
-fn write_health(out: &mut Exposition, varz: &Varz<'_>, report: &Report) {
+fn write_faults(out: &mut Exposition, varz: &Varz<'_>, report: &Report) {
     let mut write = |name, kind, help, value: u64| {
         out.metric(&format!("jetstream_{name}"), kind, help)
             .series(&[], value)
@@ -110,7 +159,6 @@ fn write_totals(
 ) {
     let (options, usage) = (streams.options(), report.usage);
     for (name, value) in [
-        ("server_jetstream_disabled", 0),
         ("server_max_memory", options.max_memory),
         ("server_max_storage", options.max_storage),
         ("server_total_streams", usage.streams),
@@ -123,33 +171,118 @@ fn write_totals(
     }
 }
 
-/// Writes the series of the streams and consumers.
-fn write_items(out: &mut Exposition, server: &Labels<'_>, report: &Report) {
-    let (mut streams, mut consumers) = (Vec::new(), Vec::new());
-    for account in &report.accounts {
-        for stream in account.streams.iter().filter(|it| !it.info.is_null()) {
-            let mut labels: Labels<'_> = server.clone();
-            labels.extend(["account", "account_id"].map(|label| (label, &*account.name)));
-            labels.extend([("stream_name", &*stream.name), ("is_stream_leader", "true")]);
-            for info in stream.consumers.iter().flatten() {
-                let name = info["name"].as_str().unwrap_or_default();
-                let own = [("consumer_name", name), ("is_consumer_leader", "true")];
-                consumers.push(([&labels[..], &own].concat(), info));
-            }
-            streams.push((labels, &stream.info));
+/// Writes each of the `series` for each of the `items`.
+fn write_each<T, V: Display>(
+    out: &mut Exposition,
+    series: &[Series<T, V>],
+    items: &[(Labels<'_>, &T)],
+) {
+    for (name, read) in series {
+        let kind = match name.ends_with("_count") {
+            true => Type::Untyped,
+            false => Type::Gauge,
+        };
+        out.metric(name, kind, FIELD_HELP);
+        for (labels, item) in items {
+            out.series(labels, read(item));
         }
     }
-    for (series, items) in [(STREAM_SERIES, streams), (CONSUMER_SERIES, consumers)] {
-        for (name, place) in series {
-            let kind = if name.ends_with("_count") {
-                Type::Untyped
-            } else {
-                Type::Gauge
-            };
-            out.metric(name, kind, FIELD_HELP);
-            for (labels, info) in &items {
-                out.series(labels, info.pointer(place).unwrap_or(&Value::from(0)));
+}
+
+fn account_labels<'a>(server: &Labels<'a>, account: &'a str) -> Labels<'a> {
+    let own = ["account", "account_name", "account_id"].map(|label| (label, account));
+    [&server[..], &own].concat()
+}
+
+fn stream_labels<'a>(
+    server: &Labels<'a>,
+    leader: &'a str,
+    account: &'a str,
+    stream: &'a StreamReport,
+) -> Labels<'a> {
+    let mut labels = account_labels(server, account);
+    labels.extend([
+        ("stream_name", &*stream.name),
+        ("stream_leader", leader),
+        ("is_stream_leader", "true"),
+    ]);
+    labels
+}
+
+/// Writes the series of the accounts that use most.
+fn write_accounts(out: &mut Exposition, server: &Labels<'_>, report: &Report) {
+    let mut accounts = Vec::from_iter(&report.accounts);
+    accounts.sort_by_key(|it| Reverse(it.usage.storage + it.usage.memory));
+    let chosen = accounts.into_iter().take(WATCHED_MAX);
+    let items = Vec::from_iter(chosen.map(|it| (account_labels(server, &it.name), it)));
+    write_each(out, &ACCOUNT_SERIES, &items);
+}
+
+/// Writes the series of the watched streams, and of their mirrors and sources.
+fn write_streams(out: &mut Exposition, server: &Labels<'_>, leader: &str, report: &Report) {
+    let online = watched::streams(report)
+        .into_iter()
+        .filter(|(_, it)| !it.is_offline);
+    let labelled = online
+        .take(WATCHED_MAX)
+        .map(|(account, it)| (stream_labels(server, leader, account, it), it));
+    let items = Vec::from_iter(labelled);
+    write_each(out, &STREAM_SERIES, &items);
+    for (kind, is_mirror, names) in [
+        (
+            "mirror",
+            true,
+            ["mirror_name", "mirror_api", "mirror_deliver"],
+        ),
+        (
+            "source",
+            false,
+            ["source_name", "source_api", "source_deliver"],
+        ),
+    ] {
+        // Sources that differ only in their filters have the same labels, and are added up.
+        let mut origins: BTreeMap<Labels<'_>, (u64, Nanos)> = BTreeMap::new();
+        for (labels, stream) in items.iter().filter(|(_, it)| it.is_mirror == is_mirror) {
+            for origin in &stream.origins {
+                let values = [&*origin.name, &origin.api_prefix, &origin.deliver_prefix];
+                let labels = labels.iter().copied().chain(names.into_iter().zip(values));
+                let (lag, active) = origins.entry(labels.collect()).or_insert((0, -1));
+                *lag = lag.saturating_add(origin.lag);
+                *active = origin.active.max(*active);
             }
+        }
+        out.metric(&format!("stream_{kind}_lag"), Type::Gauge, FIELD_HELP);
+        origins
+            .iter()
+            .for_each(|(labels, (lag, _))| out.series(labels, lag));
+        out.metric(
+            &format!("stream_{kind}_active_duration_ns"),
+            Type::Gauge,
+            FIELD_HELP,
+        );
+        origins
+            .iter()
+            .for_each(|(labels, (_, active))| out.series(labels, active));
+    }
+}
+
+/// Writes the series of the watched consumers.
+fn write_consumers(out: &mut Exposition, server: &Labels<'_>, leader: &str, report: &Report) {
+    let chosen = watched::consumers(report).into_iter().take(WATCHED_MAX);
+    let items = Vec::from_iter(chosen.map(|(account, stream, consumer)| {
+        let mut labels = stream_labels(server, leader, account, stream);
+        labels.extend([
+            ("consumer_name", &*consumer.name),
+            ("is_consumer_leader", "true"),
+            ("consumer_desc", &consumer.description),
+        ]);
+        (labels, consumer)
+    }));
+    write_each(out, &CONSUMER_SERIES, &items);
+    for (name, read) in CONSUMER_AGES {
+        out.metric(name, Type::Gauge, FIELD_HELP);
+        for (labels, consumer) in items.iter().filter(|(_, it)| read(it) > 0) {
+            out.series(labels, (report.now - read(consumer)).max(0) as f64 / 1e9);
         }
     }
 }

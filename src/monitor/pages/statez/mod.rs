@@ -3,19 +3,17 @@
 //! Each open page asks once a second. All of them share one *sample*, which is only renewed when
 //! somebody asks. Times are milliseconds since 1970, and texts of clients are cut.
 
-mod causes;
 mod readings;
 mod rows;
 mod search;
 mod streams;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use gnatsd_core::engine::snapshot::{ConnLoad, ConnQuery, ConnSnapshot};
-use gnatsd_core::route::{DownRoute, Membership};
 use gnatsd_core::time::Time;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -26,21 +24,21 @@ use super::metrics::NO_USER;
 use super::subjectz::{self, BY_MSGS_RATE, SubjectInfo};
 use super::{Content, PageError, Request, accounts};
 use crate::monitor::format::rounded;
+use crate::monitor::health::{self, unexplained_routes};
 use crate::monitor::history::COLUMNS;
 use crate::monitor::shards::sum;
 use crate::monitor::survey::{Survey, Usages};
-use causes::{Cause, Facts};
 use readings::{LISTED_MAX, Reading};
 use rows::{ConnRow, Link, OwnerRow, Rates};
 use search::Search;
-use streams::StreamReading;
+use streams::{StreamLists, StreamReading};
 
 /// Age from which the sample of a server without clients is renewed. A single page that asks every
 /// second then always gets a new one.
 const SAMPLE_AGE_MIN: Duration = Duration::from_millis(900);
-/// Time by which each client makes a sample last longer. Reading one costs up to 2 µs, so sampling
-/// takes less than 1 % of a CPU.
-const SAMPLE_AGE_PER_CLIENT: Duration = Duration::from_micros(300);
+/// Time by which each client, stream and consumer makes a sample last longer. Reading one costs
+/// about 2 µs, so sampling takes less than 1 % of a CPU.
+const SAMPLE_AGE_PER_ITEM: Duration = Duration::from_micros(300);
 /// Age from which a sample is renewed, however many clients there are.
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(10);
 /// Number of closed connections in the list.
@@ -87,8 +85,6 @@ struct Sample {
 #[derive(Serialize)]
 struct Overview<'a> {
     server: Value,
-    state: &'static str,
-    causes: Vec<Cause>,
     totals: BTreeMap<&'static str, Value>,
     shards: Vec<Value>,
     routes: Vec<OwnerRow<'a>>,
@@ -98,8 +94,6 @@ struct Overview<'a> {
     /// `None` unless accounts are configured.
     accounts: Option<Vec<OwnerRow<'a>>>,
     subjects: Option<Vec<SubjectInfo>>,
-    #[serde(skip_serializing_if = "Value::is_null")]
-    jetstream: Value,
 }
 
 /// Part of the response that a search replaces.
@@ -107,25 +101,29 @@ struct Overview<'a> {
 struct Lists<'a> {
     connections: Vec<ConnRow<'a>>,
     closed: Vec<ConnRow<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    jetstream: Option<StreamLists<'a>>,
 }
 
 /// Creates the `/statez` page.
 pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
     let since = request.query.int("since")?;
     // Open pages would otherwise wait for the shard one after the other, and give up.
-    if request.pages.silent_shard().is_some() {
+    if request.pages.health.has_silent_shard() {
         return Err(PageError::Unavailable);
     }
     let sample = request.pages.sample.current(request)?;
     let found = match request.query.text("search") {
-        Some(text) => Some(search(request, &sample.reading, text)?),
+        Some(text) => Some(search(request, &sample, text)?),
         None => None,
     };
     let history = history(request, since)?;
+    let state = state(request)?;
     let mut body = Vec::new();
     for object in [
         &sample.overview,
         found.as_ref().unwrap_or(&sample.lists),
+        &state,
         &history,
     ] {
         body.push(if body.is_empty() { b'{' } else { b',' });
@@ -153,8 +151,9 @@ impl SharedSample {
 impl Sample {
     /// Returns the age from which this sample is renewed.
     fn lifetime(&self) -> Duration {
-        let clients = u32::try_from(self.reading.client_count()).unwrap_or(u32::MAX);
-        SAMPLE_AGE_MAX.min(SAMPLE_AGE_MIN + SAMPLE_AGE_PER_CLIENT * clients)
+        let items = self.reading.client_count() + self.streams.item_count();
+        let items = u32::try_from(items).unwrap_or(u32::MAX);
+        SAMPLE_AGE_MAX.min(SAMPLE_AGE_MIN + SAMPLE_AGE_PER_ITEM * items)
     }
 
     /// Asks the shards. Rates are those since the `last` sample.
@@ -167,30 +166,18 @@ impl Sample {
         if has_accounts {
             reading.accounts = accounts::named_usages(request, &survey.loads)?;
         }
-        let down_routes = unexplained(&survey.membership);
+        let down_routes = unexplained_routes(&survey.membership);
         let members = survey.membership.members.iter();
         let open = shards.open_connections(&selected)?;
         let closed = newest(shards.last_closed(CLOSED_MAX, CLOSED_SLOW_MAX)?);
-        let (streams, jetstream) = StreamReading::take(&varz, &last.streams);
-        let facts = Facts {
-            of_streams: streams.causes(),
-            config: &request.config,
-            now: varz.now,
-            connections: sum(&varz.reports, |r| r.engine.connections),
-            members: &survey.membership.members,
-            down_routes: &down_routes,
-            closed: &closed,
-        };
-        let (state, causes) = facts.state();
+        request.pages.health.observe();
+        let streams = StreamReading::take(&varz, &last.streams);
         let subjects = match varz.options.monitoring.samples_subjects {
             true => Some(subjectz::busiest(request, BY_MSGS_RATE)?),
             false => None,
         };
         let overview = serde_json::to_vec(&Overview {
             server: server(&varz),
-            state,
-            causes,
-            jetstream,
             totals: totals(&varz),
             shards: shard_rows(&varz),
             routes: routes(request, &survey.loads, previous, &reading)?,
@@ -212,8 +199,8 @@ impl Sample {
         })?;
         Ok(Sample {
             overview,
+            lists: lists(request, &reading, &open, &closed, streams.lists(None))?,
             streams,
-            lists: lists(request, &reading, &open, &closed)?,
             reading,
         })
     }
@@ -298,14 +285,6 @@ fn routes<'a>(
     Ok(rows.collect())
 }
 
-/// Returns the configured routes that are down, except those that a lost member explains.
-fn unexplained(membership: &Membership) -> Vec<&DownRoute> {
-    let explained: HashSet<_> = membership.members.iter().flat_map(|m| &m.urls).collect();
-    let down = membership.down_routes.iter();
-    down.filter(|route| !explained.contains(&route.address))
-        .collect()
-}
-
 /// Returns the busiest of the users or accounts that `owners` selects from a reading.
 fn busiest<'a>(
     previous: &Reading,
@@ -346,6 +325,7 @@ fn lists(
     reading: &Reading,
     open: &[ConnSnapshot],
     closed: &[ConnSnapshot],
+    jetstream: Option<StreamLists<'_>>,
 ) -> serde_json::Result<Vec<u8>> {
     let connections = open.iter().map(|conn| {
         let (rates, is_slow) = reading.of_connection(conn.cid);
@@ -357,11 +337,13 @@ fn lists(
     serde_json::to_vec(&Lists {
         connections: connections.collect(),
         closed: closed.collect(),
+        jetstream,
     })
 }
 
-/// Encodes the [`Lists`] of the connections that match `text`.
-fn search(request: &Request<'_>, reading: &Reading, text: &[u8]) -> Result<Vec<u8>, PageError> {
+/// Encodes the [`Lists`] of the connections, streams and consumers that match `text`.
+fn search(request: &Request<'_>, sample: &Sample, text: &[u8]) -> Result<Vec<u8>, PageError> {
+    let reading = &sample.reading;
     let search = Search::new(&String::from_utf8_lossy(text));
     let matches = |conn: &ConnSnapshot| {
         let is_slow = is_closed_as_slow(conn) || reading.of_connection(conn.cid).1;
@@ -384,7 +366,23 @@ fn search(request: &Request<'_>, reading: &Reading, text: &[u8]) -> Result<Vec<u
             closed = newest(std::mem::take(&mut closed));
         }
     })?;
-    Ok(lists(request, reading, &open, &newest(closed))?)
+    let jetstream = sample.streams.lists(Some(&search));
+    Ok(lists(request, reading, &open, &newest(closed), jetstream)?)
+}
+
+/// Encodes the current `state` and its `causes`.
+fn state(request: &Request<'_>) -> serde_json::Result<Vec<u8>> {
+    let causes = request.pages.health.causes();
+    let rows = causes.iter().map(|cause| {
+        json!({
+            "kind": cause.kind.name,
+            "text": cause.text,
+            "remedy": cause.kind.remedy,
+            "section": cause.kind.section,
+        })
+    });
+    let rows: Value = rows.collect();
+    serde_json::to_vec(&json!({"state": health::state(&causes), "causes": rows}))
 }
 
 /// Encodes the fields that are always current: `now`, and `history` with the points after the time

@@ -64,8 +64,13 @@ impl Search {
                 reason => reason.text(),
             }),
         ];
-        let is_found = |text: String| self.forms.iter().any(|form| text.contains(form));
-        self.is_for_id(conn.cid) || texts.into_iter().map(lowercase).any(is_found)
+        self.is_for_id(conn.cid) || texts.into_iter().any(|text| self.is_in(text))
+    }
+
+    /// Returns whether `text` contains what is searched for, in any case.
+    pub(super) fn is_in(&self, text: &str) -> bool {
+        let text = lowercase(text);
+        self.forms.iter().any(|form| text.contains(form))
     }
 }
 

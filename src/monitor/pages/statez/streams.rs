@@ -1,212 +1,312 @@
-//! The streams and consumers of the start page, and what is wrong with them.
+//! The streams and consumers of the start page.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::time::Duration;
 
 use gnatsd_core::time::Time;
-use gnatsd_streams::interface::{Options, Report, StreamReport};
-use serde_json::{Value, json};
+use gnatsd_streams::interface::{ConsumerReport, Nanos, StreamReport};
+use serde::Serialize;
 
+use super::search::Search;
 use crate::monitor::format::{self, rounded};
 use crate::monitor::pages::figures::Varz;
-use crate::monitor::pages::jsz;
-use crate::monitor::shards::sum;
+use crate::monitor::pages::watched::{self, WATCHED_MAX};
 
-/// Time for which refused messages are a cause.
-const REFUSAL_TIME: Duration = Duration::from_secs(60);
-/// Share of a limit of the server from which its use is a cause, in percent.
-const LIMIT_PERCENT: u64 = 90;
+/// Nanoseconds in a millisecond.
+const MILLISECOND: Nanos = 1_000_000;
+/// Time without progress from which a consumer with open messages is stuck, in milliseconds.
+const STUCK_MS: Nanos = 10_000;
 
-/// State of the streams at one time, for the live page.
+/// State of all streams and consumers at one time.
 #[derive(Debug, Default)]
 pub(super) struct StreamReading {
     at: Time,
-    /// Last sequence of each stream and consumer, by the `id` of its row.
-    sequences: HashMap<String, u64>,
-    /// Number of refused messages, and when it was last seen to grow.
-    refused: (u64, Option<Time>),
-    causes: Vec<(&'static str, String)>,
+    /// `None` if the server stores no streams, or their thread does not answer.
+    totals: Option<Totals>,
+    /// All streams, with those first that are listed.
+    streams: Vec<StreamRow>,
+    /// All consumers, with those first that are listed.
+    consumers: Vec<ConsumerRow>,
+}
+
+#[derive(Debug, Serialize)]
+struct Totals {
+    stream_count: u64,
+    consumer_count: u64,
+    storage: u64,
+    max_storage: u64,
+    memory: u64,
+    /// Free space of the disk, if it is known.
+    free: Option<u64>,
+}
+
+#[derive(Debug, Serialize)]
+struct StreamRow {
+    id: String,
+    /// `None` unless accounts are configured.
+    account: Option<String>,
+    name: String,
+    /// `None` if the stream is offline.
+    storage: Option<&'static str>,
+    messages: u64,
+    bytes: u64,
+    consumers: u64,
+    /// Highest share of a limit of the stream that is in use. `None` without limits.
+    full: Option<f64>,
+    /// Messages that its mirror or sources have not copied yet. `None` without origins.
+    lag: Option<u64>,
+    has_lost: bool,
+    failure: Option<String>,
+    origin_error: Option<String>,
+    /// Stored messages per second. A new row has none yet.
+    rate: Option<f64>,
+    #[serde(skip)]
+    sequence: u64,
+}
+
+#[derive(Debug, Serialize)]
+struct ConsumerRow {
+    id: String,
+    /// `None` unless accounts are configured.
+    account: Option<String>,
+    stream: String,
+    name: String,
+    backlog: u64,
+    unacknowledged: u64,
+    redelivered: u64,
+    is_paused: bool,
+    /// Time in which it has had open messages but no progress, as far as that is known.
+    waiting_ms: Nanos,
+    is_stuck: bool,
+    /// Deliveries per second. A new row has none yet.
+    rate: Option<f64>,
+    #[serde(skip)]
+    sequence: u64,
+    #[serde(skip)]
+    wait: Option<Wait>,
+}
+
+/// A time in which a consumer has open messages, but makes no progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Wait {
+    /// Time of the last progress.
+    progress_at: Nanos,
+    /// Earliest time at which the consumer is known to have had open messages after that.
+    since: Nanos,
+}
+
+impl Wait {
+    /// Returns the wait of a consumer, which may continue the one in the previous reading.
+    fn of(consumer: &ConsumerReport, stream: &StreamReport, before: Option<Wait>) -> Option<Wait> {
+        // A delivery is progress only if it needs no acknowledgement, or has got it.
+        let delivered_at = match consumer.unacknowledged {
+            0 => consumer.delivered.active_at,
+            _ => 0,
+        };
+        let progress_at = consumer
+            .ack_floor
+            .active_at
+            .max(delivered_at)
+            .max(consumer.created);
+        let is_waiting = watched::open_messages(consumer) > 0 && !consumer.is_paused;
+        let continued = before.filter(|wait| wait.progress_at == progress_at);
+        // No open message is younger than the last one of the stream.
+        let since = progress_at.max(stream.last_time);
+        is_waiting.then(|| continued.unwrap_or(Wait { progress_at, since }))
+    }
+}
+
+/// The field `jetstream` of the response.
+#[derive(Serialize)]
+pub(super) struct StreamLists<'a> {
+    #[serde(flatten)]
+    totals: &'a Totals,
+    streams: Vec<&'a StreamRow>,
+    consumers: Vec<&'a ConsumerRow>,
 }
 
 impl StreamReading {
-    /// Returns the reading that follows `previous`, and the field `jetstream` of the response.
-    pub(super) fn take(varz: &Varz<'_>, previous: &Self) -> (Self, Value) {
-        let mut reading = StreamReading {
+    /// Returns the reading that follows `previous`.
+    pub(super) fn take(varz: &Varz<'_>, previous: &Self) -> Self {
+        let handle = varz.request.pages.health.answering_streams();
+        let Some((handle, report)) = handle.and_then(|it| Some((it, watched::all(it)?))) else {
+            return Self::default();
+        };
+        let seconds = varz.now.since(previous.at).as_secs_f64();
+        let rate = |now: u64, before: Option<u64>| {
+            Some(rounded(now.checked_sub(before?)? as f64 / seconds))
+        };
+        let has_accounts = varz.request.config.accounts.is_configured();
+        let shown = |account: &str| has_accounts.then(|| account.to_owned());
+
+        let known: HashMap<_, _> = previous.streams.iter().map(|row| (&*row.id, row)).collect();
+        let streams = watched::streams(&report)
+            .into_iter()
+            .map(|(account, stream)| {
+                let mut row = StreamRow::new(shown(account), stream);
+                row.rate = rate(row.sequence, known.get(&*row.id).map(|it| it.sequence));
+                row
+            });
+        let streams = streams.collect();
+
+        let known: HashMap<_, _> = previous
+            .consumers
+            .iter()
+            .map(|row| (&*row.id, row))
+            .collect();
+        let consumers =
+            watched::consumers(&report)
+                .into_iter()
+                .map(|(account, stream, consumer)| {
+                    let mut row = ConsumerRow::new(shown(account), stream, consumer);
+                    let before = known.get(&*row.id);
+                    row.rate = rate(row.sequence, before.map(|it| it.sequence));
+                    row.wait = Wait::of(consumer, stream, before.and_then(|it| it.wait));
+                    row.waiting_ms = row
+                        .wait
+                        .map_or(0, |it| (report.now - it.since).max(0) / MILLISECOND);
+                    row.is_stuck = row.waiting_ms >= STUCK_MS;
+                    row
+                });
+        let mut consumers: Vec<_> = consumers.collect();
+        consumers.sort_by_key(|row| Reverse(row.is_stuck));
+        StreamReading {
             at: varz.now,
-            refused: previous.refused,
-            ..Self::default()
-        };
-        let Some(handle) = varz.request.pages.streams.get() else {
-            return (reading, Value::Null);
-        };
-        if handle.is_loading() {
-            reading.add(
-                "streams_loading",
-                "The streams are being loaded. Clients cannot connect yet.",
-            );
-        }
-        let (Some(report), options) = (jsz::watched(handle), handle.options()) else {
-            reading.add(
-                "streams_failed",
-                "The thread of the streams does not answer.",
-            );
-            return (reading, Value::Null);
-        };
-        let refused = report.refused_messages + sum(&varz.reports, |r| r.engine.dropped_by_links);
-        if refused > previous.refused.0 {
-            reading.refused = (refused, Some(varz.now));
-        }
-        reading.find_causes(&report, &options);
-        let (mut streams, mut consumers) = (Vec::new(), Vec::new());
-        for account in &report.accounts {
-            let name =
-                Some(&*account.name).filter(|_| varz.request.config.accounts.is_configured());
-            for stream in &account.streams {
-                streams.push(reading.stream_row(previous, name, stream));
-                let infos = stream.consumers.iter().flatten();
-                consumers.extend(infos.map(|info| reading.consumer_row(previous, name, info)));
-            }
-        }
-        let mut field = json!({
-            "stream_count": report.usage.streams,
-            "consumer_count": report.usage.consumers,
-            "storage": report.usage.storage,
-            "max_storage": options.max_storage,
-            "memory": report.usage.memory,
-        });
-        (field["streams"], field["consumers"]) = (streams.into(), consumers.into());
-        (reading, field)
-    }
-
-    /// Returns the kind and the text of each reason why the streams are not well.
-    pub(super) fn causes(&self) -> &[(&'static str, String)] {
-        &self.causes
-    }
-
-    fn add(&mut self, kind: &'static str, text: impl Into<String>) {
-        self.causes.push((kind, text.into()));
-    }
-
-    fn find_causes(&mut self, report: &Report, options: &Options) {
-        if report.is_disk_full {
-            self.add(
-                "disk_full",
-                "The disk is full, so streams refuse messages. Free space, or purge a stream.",
-            );
-        }
-        if let count @ 1.. = report.failed_streams {
-            self.add(
-                "streams_failed",
-                format!("Streams that have failed: {count}. The log has the reasons."),
-            );
-        }
-        if let count @ 1.. = report.lost_messages {
-            self.add(
-                "messages_lost",
-                format!("Stored messages that are damaged or missing: {count}."),
-            );
-        }
-        if self
-            .refused
-            .1
-            .is_some_and(|at| self.at.since(at) <= REFUSAL_TIME)
-        {
-            self.add(
-                "messages_refused",
-                "Streams have refused messages, because too many were waiting.",
-            );
-        }
-        for (used, max, option) in [
-            (report.usage.storage, options.max_storage, "max_file_store"),
-            (report.usage.memory, options.max_memory, "max_memory_store"),
-        ] {
-            if used > 0 && used >= max / 100 * LIMIT_PERCENT {
-                self.add(
-                    "storage_limit",
-                    format!("Streams use at least {LIMIT_PERCENT} % of {option}."),
-                );
-            }
+            totals: Some(Totals {
+                stream_count: report.usage.streams,
+                consumer_count: report.usage.consumers,
+                storage: report.usage.storage,
+                max_storage: handle.options().max_storage,
+                memory: report.usage.memory,
+                free: handle.free_bytes(),
+            }),
+            streams,
+            consumers,
         }
     }
 
-    /// Records a sequence, and returns its growth in a second. A new row has none yet.
-    fn rate(&mut self, previous: &Self, id: &str, sequence: &Value) -> Option<f64> {
-        let sequence = sequence.as_u64()?;
-        self.sequences.insert(id.to_owned(), sequence);
-        let growth = sequence.checked_sub(*previous.sequences.get(id)?)?;
-        Some(rounded(
-            growth as f64 / self.at.since(previous.at).as_secs_f64(),
-        ))
+    /// Returns the number of streams and consumers.
+    pub(super) fn item_count(&self) -> usize {
+        self.streams.len() + self.consumers.len()
     }
 
-    fn stream_row(
-        &mut self,
-        previous: &Self,
-        account: Option<&str>,
-        stream: &StreamReport,
-    ) -> Value {
-        let id = format!("{} {}", account.unwrap_or_default(), stream.name);
-        let state = &stream.info["state"];
-        json!({
-            "rate": self.rate(previous, &id, &state["last_seq"]),
-            "id": id,
-            "account": account,
-            "name": stream.name,
-            "storage": stream.info["config"]["storage"],
-            "messages": state["messages"],
-            "bytes": state["bytes"],
-            "consumers": state["consumer_count"],
-            "has_lost": !state["lost"].is_null(),
-            "failure": stream.failure.as_deref().map(format::cut),
+    /// Returns the first streams and consumers of all, or of those that `search` finds.
+    pub(super) fn lists(&self, search: Option<&Search>) -> Option<StreamLists<'_>> {
+        let is_found = |id: &str| search.is_none_or(|search| search.is_in(id));
+        let streams = self.streams.iter().filter(|row| is_found(&row.id));
+        let consumers = self.consumers.iter().filter(|row| is_found(&row.id));
+        Some(StreamLists {
+            totals: self.totals.as_ref()?,
+            streams: streams.take(WATCHED_MAX).collect(),
+            consumers: consumers.take(WATCHED_MAX).collect(),
         })
     }
+}
 
-    fn consumer_row(&mut self, previous: &Self, account: Option<&str>, info: &Value) -> Value {
-        let [stream, name] =
-            ["stream_name", "name"].map(|key| info[key].as_str().unwrap_or_default());
-        let id = format!("{} {stream} {name}", account.unwrap_or_default());
-        json!({
-            "rate": self.rate(previous, &id, &info["delivered"]["consumer_seq"]),
-            "id": id,
-            "account": account,
-            "stream": stream,
-            "name": name,
-            "backlog": info["num_pending"],
-            "unacknowledged": info["num_ack_pending"],
-            "redelivered": info["num_redelivered"],
-            "is_paused": info["paused"] == true,
-        })
+/// Returns the names of an item as a path, which also serves the search. No name of a stream or
+/// consumer has a slash.
+fn id(account: Option<&str>, names: &[&str]) -> String {
+    [account.as_slice(), names].concat().join("/")
+}
+
+impl StreamRow {
+    fn new(account: Option<String>, stream: &StreamReport) -> Self {
+        let limits = [
+            (stream.messages, stream.max_messages),
+            (stream.bytes, stream.max_bytes),
+        ];
+        let shares = limits
+            .into_iter()
+            .filter(|(_, max)| *max > 0)
+            .map(|(used, max)| used as f64 / max as f64);
+        let cut = |text: &str| format::cut(text).into_owned();
+        let origin_error = stream.origins.iter().find_map(|it| it.error.as_deref());
+        StreamRow {
+            id: id(account.as_deref(), &[&stream.name]),
+            account,
+            name: stream.name.clone(),
+            storage: (!stream.is_offline).then_some(if stream.is_in_memory {
+                "memory"
+            } else {
+                "file"
+            }),
+            messages: stream.messages,
+            bytes: stream.bytes,
+            consumers: stream.consumer_count,
+            full: shares.reduce(f64::max).map(rounded),
+            lag: stream
+                .origins
+                .iter()
+                .map(|it| it.lag)
+                .reduce(u64::saturating_add),
+            has_lost: stream.has_lost,
+            failure: stream.failure.as_deref().map(cut),
+            origin_error: origin_error.map(cut),
+            rate: None,
+            sequence: stream.last_sequence,
+        }
+    }
+}
+
+impl ConsumerRow {
+    fn new(account: Option<String>, stream: &StreamReport, consumer: &ConsumerReport) -> Self {
+        ConsumerRow {
+            id: id(account.as_deref(), &[&stream.name, &consumer.name]),
+            account,
+            stream: stream.name.clone(),
+            name: consumer.name.clone(),
+            backlog: consumer.pending,
+            unacknowledged: consumer.unacknowledged,
+            redelivered: consumer.redelivered,
+            is_paused: consumer.is_paused,
+            waiting_ms: 0,
+            is_stuck: false,
+            rate: None,
+            sequence: consumer.delivered.consumer_sequence,
+            wait: None,
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use gnatsd_streams::interface::Durability;
-
     use super::*;
 
     #[test]
-    fn each_fault_of_the_store_is_a_cause() {
-        let options = Options {
-            system_account: String::new(),
-            accounts: [].into(),
-            max_memory: 0,
-            max_storage: 1000,
-            durability: Durability::Always,
-            is_strict: true,
-            domain: String::new(),
-            limits: Default::default(),
+    fn consumer_waits_from_its_first_open_message_until_it_makes_progress() {
+        let mut consumer = ConsumerReport {
+            created: 1,
+            ..ConsumerReport::default()
         };
-        let kinds = |change: fn(&mut Report)| {
-            let (mut report, mut reading) = (Report::default(), StreamReading::default());
-            change(&mut report);
-            reading.find_causes(&report, &options);
-            Vec::from_iter(reading.causes.iter().map(|(kind, _)| *kind))
+        let mut wait = None;
+        let mut since = |consumer: &ConsumerReport, last_time| {
+            let stream = StreamReport {
+                last_time,
+                ..StreamReport::default()
+            };
+            wait = Wait::of(consumer, &stream, wait);
+            wait.map(|it| it.since)
         };
-        assert_eq!(kinds(|it| it.usage.storage = 899), [""; 0]);
-        assert_eq!(kinds(|it| it.usage.storage = 900), ["storage_limit"]);
-        assert_eq!(kinds(|it| it.is_disk_full = true), ["disk_full"]);
-        assert_eq!(kinds(|it| it.failed_streams = 1), ["streams_failed"]);
-        assert_eq!(kinds(|it| it.lost_messages = 1), ["messages_lost"]);
+        assert_eq!(since(&consumer, 0), None);
+        consumer.pending = 2;
+        assert_eq!(
+            since(&consumer, 100),
+            Some(100),
+            "the idle time does not count"
+        );
+        consumer.unacknowledged = 1;
+        consumer.delivered.active_at = 150;
+        assert_eq!(
+            since(&consumer, 200),
+            Some(100),
+            "a delivery alone is no progress"
+        );
+        consumer.ack_floor.active_at = 300;
+        assert_eq!(since(&consumer, 200), Some(300));
+        consumer.unacknowledged = 0;
+        consumer.delivered.active_at = 400;
+        assert_eq!(since(&consumer, 200), Some(400));
+        consumer.is_paused = true;
+        assert_eq!(since(&consumer, 200), None);
     }
 }

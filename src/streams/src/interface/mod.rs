@@ -9,7 +9,10 @@ pub(crate) use disk::JobValue;
 pub use disk::{Disk, DiskJob, DiskResult};
 pub use links::{LinkCommand, LinkEvent, LinkId, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX};
 pub use options::{AccountLimits, Durability, Mutant, Options, ServerLimits, Setup};
-pub use report::{AccountReport, Report, ReportRequest, StreamReport, Usage};
+pub use report::{
+    AccountReport, ConsumerPosition, ConsumerReport, OriginReport, Report, ReportPlace,
+    ReportRequest, StreamFault, StreamFaults, StreamReport, Usage,
+};
 
 /// Nanoseconds since 1970 in UTC, or a duration in nanoseconds.
 pub type Nanos = i64;

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::AccountLimits;
+use super::{AccountLimits, Nanos};
 
 /// Selects the details of a [`Report`]. Totals always cover everything.
 #[derive(Clone, Debug, Default)]
@@ -15,19 +15,41 @@ pub struct ReportRequest {
     pub with_streams: bool,
     /// Whether the consumers of the listed streams are listed.
     pub with_consumers: bool,
-    /// Most streams, and most consumers in all, that are listed.
+    /// Whether the listed items have their `info`, which is most of the cost of a list.
+    pub with_infos: bool,
+    /// Number of accounts, streams and consumers after which a list of streams ends. The report
+    /// then has the place of the [`rest`](Report::rest).
     pub items_max: Option<usize>,
+    /// Place at which the list starts. Such a report has no totals and no faults.
+    pub from: Option<ReportPlace>,
+}
+
+/// Place in the list of all accounts, streams and consumers, which is ordered by their names.
+#[derive(Clone, Debug, Default)]
+pub struct ReportPlace {
+    /// First account.
+    pub account: String,
+    /// First stream in that account.
+    pub stream: String,
+    /// First consumer in that stream.
+    pub consumer: String,
 }
 
 /// State of all streams.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
+    /// Time of the last step.
+    pub now: Nanos,
     /// Totals of all accounts.
     pub usage: Usage,
     /// Number of accounts with JetStream.
     pub account_count: usize,
     /// The selected accounts, ordered by name.
     pub accounts: Vec<AccountReport>,
+    /// Start of the items that the list has left out.
+    pub rest: Option<ReportPlace>,
+    /// Whether the streams cannot be listed on the disk, so that none is served.
+    pub is_store_unreadable: bool,
     /// Whether messages for files are refused because the disk is full.
     pub is_disk_full: bool,
     /// Number of streams that cannot be opened, or that refuse changes after an error of the disk.
@@ -36,6 +58,58 @@ pub struct Report {
     pub lost_messages: u64,
     /// Messages and requests that were refused since the start, because too many were waiting.
     pub refused_messages: u64,
+    /// The failed streams of the accounts that have JetStream.
+    pub failures: StreamFaults,
+    /// The streams in those accounts whose mirror or source has an error.
+    pub origin_errors: StreamFaults,
+    /// Name and number of streams of each account that has streams, but no JetStream.
+    pub unserved_accounts: Vec<(String, usize)>,
+}
+
+impl Report {
+    /// Appends the list of a report that starts at the [`rest`](Self::rest) of this one.
+    pub fn append(&mut self, next: Report) {
+        self.rest = next.rest;
+        for account in next.accounts {
+            let Some(known) = self
+                .accounts
+                .last_mut()
+                .filter(|it| it.name == account.name)
+            else {
+                self.accounts.push(account);
+                continue;
+            };
+            for stream in account.streams {
+                match known.streams.last_mut().filter(|it| it.name == stream.name) {
+                    Some(known) => known
+                        .consumers
+                        .get_or_insert_default()
+                        .extend(stream.consumers.into_iter().flatten()),
+                    None => known.streams.push(stream),
+                }
+            }
+        }
+    }
+}
+
+/// The streams that have one kind of fault.
+#[derive(Clone, Debug, Default)]
+pub struct StreamFaults {
+    /// Number of these streams.
+    pub count: usize,
+    /// The first few of them.
+    pub first: Vec<StreamFault>,
+}
+
+/// A stream with a fault.
+#[derive(Clone, Debug)]
+pub struct StreamFault {
+    /// Name of the account.
+    pub account: String,
+    /// Name of the stream.
+    pub stream: String,
+    /// The error, as a text for people.
+    pub reason: String,
 }
 
 /// What an account or the whole server uses.
@@ -75,15 +149,98 @@ pub struct AccountReport {
 }
 
 /// State of a stream.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct StreamReport {
     /// Name of the stream.
     pub name: String,
-    /// The answer to `STREAM.INFO`, or `null` if the stream cannot be opened.
+    /// The answer to `STREAM.INFO`, or `null` if it was not requested or the stream is offline.
     pub info: Value,
-    /// The answers to `CONSUMER.INFO`, ordered by name. It is `None` if they were not requested, or
-    /// while the stream waits for the disk or works through a long scan.
-    pub consumers: Option<Vec<Value>>,
+    /// The consumers, ordered by name. It is `None` if they were not requested, or while the stream
+    /// waits for the disk or works through a long scan.
+    pub consumers: Option<Vec<ConsumerReport>>,
     /// Why the stream cannot be opened, or refuses changes.
     pub failure: Option<String>,
+    /// Whether the stream cannot be opened. Its figures then mean nothing.
+    pub is_offline: bool,
+    /// Whether the messages are in memory, and not in files.
+    pub is_in_memory: bool,
+    /// Whether messages were found damaged or missing.
+    pub has_lost: bool,
+    /// Number of stored messages.
+    pub messages: u64,
+    /// Limit of `messages`, or -1.
+    pub max_messages: i64,
+    /// Bytes of the stored messages.
+    pub bytes: u64,
+    /// Limit of `bytes`, or -1.
+    pub max_bytes: i64,
+    /// Sequence of the first message.
+    pub first_sequence: u64,
+    /// Sequence of the last message.
+    pub last_sequence: u64,
+    /// Time of the last message.
+    pub last_time: Nanos,
+    /// Number of subjects that have messages.
+    pub subject_count: u64,
+    /// Number of consumers.
+    pub consumer_count: u64,
+    /// Whether the only one of `origins` is mirrored. Otherwise they are sources.
+    pub is_mirror: bool,
+    /// The streams from which this one copies.
+    pub origins: Vec<OriginReport>,
+}
+
+/// Progress of a mirror or source.
+#[derive(Clone, Debug, Default)]
+pub struct OriginReport {
+    /// Name of the stream that is copied.
+    pub name: String,
+    /// Prefix of the API if that stream is in another account or domain, or an empty string.
+    pub api_prefix: String,
+    /// Prefix of the deliveries from such a stream, or an empty string.
+    pub deliver_prefix: String,
+    /// Number of messages that are not copied yet.
+    pub lag: u64,
+    /// Time since the last contact, or -1.
+    pub active: Nanos,
+    /// Why the stream cannot be copied.
+    pub error: Option<String>,
+}
+
+/// State of a consumer.
+#[derive(Clone, Debug, Default)]
+pub struct ConsumerReport {
+    /// Name of the consumer.
+    pub name: String,
+    /// Its `description`.
+    pub description: String,
+    /// The answer to `CONSUMER.INFO`, or `null` if it was not requested.
+    pub info: Value,
+    /// Time of the creation.
+    pub created: Nanos,
+    /// The last delivery.
+    pub delivered: ConsumerPosition,
+    /// The message up to which all are acknowledged, with the time of the last acknowledgement.
+    pub ack_floor: ConsumerPosition,
+    /// Number of messages that are not delivered yet.
+    pub pending: u64,
+    /// Number of delivered messages that wait for their acknowledgement.
+    pub unacknowledged: u64,
+    /// Number of those that were delivered more than once.
+    pub redelivered: u64,
+    /// Number of waiting pull requests.
+    pub waiting_pulls: u64,
+    /// Whether deliveries are paused.
+    pub is_paused: bool,
+}
+
+/// A position of a consumer.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ConsumerPosition {
+    /// Sequence among the deliveries of the consumer.
+    pub consumer_sequence: u64,
+    /// Sequence in the stream.
+    pub stream_sequence: u64,
+    /// Time of the last activity, or 0 if there was none.
+    pub active_at: Nanos,
 }

@@ -1,17 +1,37 @@
 //! Collecting the state for monitoring.
 
+use std::ops::Bound::{Included, Unbounded};
+
 use serde_json::{Value, json};
 
 use super::Streams;
-use crate::interface::{AccountReport, Report, ReportRequest, StreamReport, Usage};
-use crate::services::Listed;
+use crate::services::{Account, Listed};
+use crate::api::{ConsumerInfo, SequenceInfo, SourceInfo, Storage};
+use crate::interface::{
+    AccountReport, ConsumerPosition, ConsumerReport, OriginReport, Report, ReportPlace,
+    ReportRequest, StreamFault, StreamFaults, StreamReport,
+};
+
+/// Number of streams that a report names for each kind of fault.
+const NAMED_FAULTS_MAX: usize = 16;
 
 impl Streams {
-    /// Returns the state for monitoring.
+    /// Returns the state for monitoring. The totals cost a look at each stream, and
+    /// [`items_max`](ReportRequest::items_max) bounds the cost of the list.
     pub fn report(&self, request: &ReportRequest) -> Report {
-        let options = self.services.options();
+        let mut report = match request.from {
+            None => self.totals(),
+            Some(_) => Report::default(),
+        };
+        report.rest = self.list_accounts(request, &mut report.accounts).err();
+        report
+    }
+
+    fn totals(&self) -> Report {
         let mut report = Report {
-            account_count: options.accounts.len(),
+            now: self.services.runtime().now(),
+            account_count: self.services.options().accounts.len(),
+            is_store_unreadable: self.start.has_failed(),
             is_disk_full: self.services.is_disk_full(),
             failed_streams: self.start.has_failed().into(),
             lost_messages: self.services.lost_messages(),
@@ -20,72 +40,201 @@ impl Streams {
         };
         for account in self.accounts.all() {
             account.add_usage(&mut report.usage);
-            report.failed_streams += account
-                .streams()
-                .values()
-                .filter(|listed| listed.summary.borrow().failure.is_some())
-                .count() as u64;
-        }
-        let is_selected = |wanted: &Option<String>, name: &str| {
-            wanted.as_ref().is_none_or(|wanted| wanted == name)
-        };
-        let most = request.items_max.unwrap_or(usize::MAX);
-        let (mut streams_left, mut consumers_left) = (
-            if request.with_streams { most } else { 0 },
-            request.with_consumers.then_some(most),
-        );
-        for (name, limits) in options
-            .accounts
-            .iter()
-            .filter(|(name, _)| is_selected(&request.account, name))
-        {
-            let (mut usage, mut streams) = (Usage::default(), Vec::new());
-            if let Some(account) = self.accounts.find(name) {
-                account.add_usage(&mut usage);
-                for listed in account
-                    .streams()
-                    .values()
-                    .filter(|listed| is_selected(&request.stream, &listed.config.name))
-                    .take(streams_left)
-                {
-                    streams.push(self.stream_report(listed, consumers_left.as_mut()));
-                }
-                streams_left -= streams.len();
-            }
-            report.accounts.push(AccountReport {
-                name: name.clone(),
-                usage,
-                limits: *limits,
-                streams,
-            });
+            add_faults(&account, &mut report);
         }
         report
     }
 
-    fn stream_report(&self, listed: &Listed, consumers_left: Option<&mut usize>) -> StreamReport {
-        let summary = listed.summary.borrow().clone();
-        let consumers = self
-            .tasks
-            .stream(listed.task)
-            .zip(consumers_left)
-            .map(|(stream, left)| {
-                Vec::from_iter(
-                    stream
-                        .consumer_infos()
-                        .take(*left)
-                        .inspect(|_| *left -= 1)
-                        .map(|info| json!(info)),
-                )
-            });
+    /// Lists the selected accounts. The error is the place at which the list is full.
+    fn list_accounts(
+        &self,
+        request: &ReportRequest,
+        list: &mut Vec<AccountReport>,
+    ) -> Result<(), ReportPlace> {
+        let options = self.services.options();
+        let mut from = request.from.clone().unwrap_or_default();
+        let mut room = request.items_max.unwrap_or(usize::MAX);
+        let first = request.account.as_ref().unwrap_or(&from.account).clone();
+        for (name, limits) in options.accounts.range(first..) {
+            if request.account.as_ref().is_some_and(|only| only != name) {
+                break;
+            } else if *name != from.account {
+                from = ReportPlace {
+                    account: name.clone(),
+                    ..ReportPlace::default()
+                };
+            }
+            if room == 0 {
+                return Err(from);
+            }
+            let mut report = AccountReport {
+                name: name.clone(),
+                usage: Default::default(),
+                limits: *limits,
+                streams: Vec::new(),
+            };
+            let mut result = Ok(());
+            if let Some(account) = self.accounts.find(name) {
+                // An account that is continued has its usage in the previous report.
+                if from.stream.is_empty() {
+                    account.add_usage(&mut report.usage);
+                }
+                if request.with_streams {
+                    result = self.list_streams(&account, request, &from, &mut room, &mut report);
+                }
+            }
+            list.push(report);
+            result?;
+            room = room.saturating_sub(request.with_streams.into());
+        }
+        Ok(())
+    }
+
+    /// Lists the selected streams of an account. Each listed item takes one from `room`.
+    fn list_streams(
+        &self,
+        account: &Account,
+        request: &ReportRequest,
+        from: &ReportPlace,
+        room: &mut usize,
+        report: &mut AccountReport,
+    ) -> Result<(), ReportPlace> {
+        let place = |stream: &str, consumer: String| ReportPlace {
+            account: account.name().to_owned(),
+            stream: stream.to_owned(),
+            consumer,
+        };
+        let first = request.stream.as_deref().unwrap_or(&from.stream);
+        for (name, listed) in account
+            .streams()
+            .range::<str, _>((Included(first), Unbounded))
+        {
+            if request.stream.as_ref().is_some_and(|only| only != name) {
+                break;
+            } else if *room == 0 {
+                return Err(place(name, String::new()));
+            }
+            let mut stream = self.stream_report(listed, request.with_infos);
+            let mut rest = None;
+            if let Some(idle) = self
+                .tasks
+                .stream(listed.task)
+                .filter(|_| request.with_consumers)
+            {
+                let first = if *name == from.stream {
+                    &*from.consumer
+                } else {
+                    ""
+                };
+                let mut infos = idle.consumer_infos().skip_while(|info| *info.name < *first);
+                let taken = infos.by_ref().take(*room);
+                let consumers =
+                    Vec::from_iter(taken.map(|it| consumer_report(it, request.with_infos)));
+                *room -= consumers.len();
+                stream.consumers = Some(consumers);
+                rest = infos.next();
+            }
+            *room = room.saturating_sub(1);
+            report.streams.push(stream);
+            if let Some(info) = rest {
+                return Err(place(name, info.name));
+            }
+        }
+        Ok(())
+    }
+
+    fn stream_report(&self, listed: &Listed, with_info: bool) -> StreamReport {
+        let summary = listed.summary.borrow();
+        let state = &summary.state;
         StreamReport {
             name: listed.config.name.clone(),
-            failure: summary.failure.clone(),
-            info: if summary.is_offline {
-                Value::Null
-            } else {
-                json!(summary.into_info(&listed.config, &self.services))
+            info: match with_info && !summary.is_offline {
+                true => json!(summary.clone().into_info(&listed.config, &self.services)),
+                false => Value::Null,
             },
-            consumers,
+            consumers: None,
+            failure: summary.failure.clone(),
+            is_offline: summary.is_offline,
+            is_in_memory: listed.config.storage == Storage::Memory,
+            has_lost: state.lost.is_some(),
+            messages: state.messages,
+            max_messages: listed.config.max_msgs,
+            bytes: state.bytes,
+            max_bytes: listed.config.max_bytes,
+            first_sequence: state.first_seq,
+            last_sequence: state.last_seq,
+            last_time: state.last_ts.0,
+            subject_count: state.num_subjects,
+            consumer_count: state.consumer_count,
+            is_mirror: listed.config.mirror.is_some(),
+            origins: summary.origins.iter().map(origin_report).collect(),
         }
+    }
+}
+
+/// Adds what is wrong with the streams of an account to `report`.
+fn add_faults(account: &Account, report: &mut Report) {
+    let streams = account.streams();
+    if !account.is_enabled() && !streams.is_empty() {
+        report
+            .unserved_accounts
+            .push((account.name().to_owned(), streams.len()));
+    }
+    for (name, listed) in streams.iter() {
+        let summary = listed.summary.borrow();
+        let add = |faults: &mut StreamFaults, reason: &str| {
+            faults.count += 1;
+            if faults.first.len() < NAMED_FAULTS_MAX {
+                faults.first.push(StreamFault {
+                    account: account.name().to_owned(),
+                    stream: name.clone(),
+                    reason: reason.to_owned(),
+                });
+            }
+        };
+        report.failed_streams += u64::from(summary.failure.is_some());
+        if !account.is_enabled() {
+            continue;
+        } else if let Some(failure) = &summary.failure {
+            add(&mut report.failures, failure);
+        } else if let Some(error) = summary.origins.iter().find_map(|it| it.error.as_ref()) {
+            add(&mut report.origin_errors, &error.description);
+        }
+    }
+}
+
+fn origin_report(info: &SourceInfo) -> OriginReport {
+    let external = info.external.clone().unwrap_or_default();
+    OriginReport {
+        name: info.name.clone(),
+        api_prefix: external.api,
+        deliver_prefix: external.deliver,
+        lag: info.lag,
+        active: info.active,
+        error: info
+            .error
+            .as_ref()
+            .map(|error| error.description.to_string()),
+    }
+}
+
+fn consumer_report(info: ConsumerInfo, with_info: bool) -> ConsumerReport {
+    let position = |of: &SequenceInfo| ConsumerPosition {
+        consumer_sequence: of.consumer_seq,
+        stream_sequence: of.stream_seq,
+        active_at: of.last_active.0,
+    };
+    ConsumerReport {
+        info: if with_info { json!(info) } else { Value::Null },
+        created: info.created.0,
+        delivered: position(&info.delivered),
+        ack_floor: position(&info.ack_floor),
+        pending: info.num_pending,
+        unacknowledged: info.num_ack_pending,
+        redelivered: info.num_redelivered,
+        waiting_pulls: info.num_waiting,
+        is_paused: info.paused,
+        description: info.config.description,
+        name: info.name,
     }
 }

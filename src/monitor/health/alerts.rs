@@ -1,0 +1,54 @@
+//! Writes the alert rules for the causes into `configs/prometheus-alerts.yml`.
+
+use std::path::Path;
+use std::{env, fs};
+
+use super::KINDS;
+use super::kind::Gravity;
+
+/// Start of the part of the file that is written.
+const HEAD: &str = "  # The server's list of causes is the source of these rules.\n  - name: gnatsd-causes\n    rules:";
+
+fn rules() -> String {
+    let mut text = HEAD.to_owned();
+    for kind in KINDS {
+        let Some((alert, delay)) = kind.alert else {
+            continue;
+        };
+        let severity = match kind.gravity {
+            Gravity::Warning => "warning",
+            _ => "critical",
+        };
+        let item = "{{ with $labels.item }} ({{ . }}){{ end }}";
+        let summary = format!("{{{{ $labels.server_id }}}}: {}{item}.", kind.heading());
+        text += &format!(
+            "
+      - alert: {alert}
+        expr: gnatsd_health_cause{{cause={:?}}} == 1
+        for: {delay}
+        labels: {{ severity: {severity} }}
+        annotations:
+          summary: {summary:?}
+          description: {:?}
+",
+            kind.name, kind.remedy
+        );
+    }
+    text
+}
+
+#[test]
+fn alerts_are_up_to_date() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("configs/prometheus-alerts.yml");
+    let text = fs::read_to_string(&path).unwrap();
+    let (own, _) = text.split_once(HEAD).expect("the group for the causes");
+    let wanted = format!("{own}{}", rules());
+    if env::var_os("UPDATE_PAGES").is_some() {
+        fs::write(&path, wanted).unwrap();
+    } else {
+        assert!(
+            text == wanted,
+            "run UPDATE_PAGES=1 cargo test --workspace --lib alerts"
+        );
+    }
+}

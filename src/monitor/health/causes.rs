@@ -1,0 +1,493 @@
+//! The list of all kinds of causes.
+//!
+//! A new cause is one entry in [`KINDS`]. If it needs a new fact, the fact becomes a field in
+//! `facts.rs`. `UPDATE_PAGES=1 cargo test --workspace --lib alerts` then writes its alert rule.
+//!
+//! A text should not change while its cause lasts, so that it stands still on the page.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use gnatsd_core::route::{DownRoute, MemberState, Membership};
+use gnatsd_streams::interface::StreamFaults;
+use jiff::Timestamp;
+
+use super::facts::Facts;
+use super::kind::{Found, Gravity, Kind};
+use crate::config::UnservedStreams;
+use crate::jetstream::SLOW_JOB;
+use crate::monitor::format::cut;
+use crate::text::host_port;
+
+/// Time before its expiry from which a certificate is a cause, in seconds.
+const CERTIFICATE_TIME_S: i64 = 30 * 24 * 60 * 60;
+/// Share of a limit from which its use is a cause, in percent.
+const LIMIT_PERCENT: u64 = 90;
+/// Value of [`Kind::log_after`] for the causes that are not logged at once.
+const A_WHILE: Duration = Duration::from_secs(5);
+
+/// All kinds of causes. The gravest are first, which is the order in which causes are shown.
+pub(in crate::monitor) const KINDS: &[Kind] = &[
+    Kind {
+        name: "shard_silent",
+        gravity: Gravity::Hung,
+        title: "a shard does not answer",
+        remedy: "It is frozen, or gets no CPU time. Restart the server if that lasts.",
+        // A scrape fails without the shard, so `GnatsdDown` fires.
+        alert: None,
+        find: |facts, found| {
+            if let Some(shard) = facts.silent_shard {
+                found.add(
+                    "",
+                    format!("Shard {shard} does not answer, so /healthz fails."),
+                );
+            }
+        },
+        ..Kind::NEW
+    },
+    Kind {
+        name: "streams_silent",
+        gravity: Gravity::Hung,
+        title: "the stream thread does not answer",
+        remedy: "It is frozen, or gets no CPU time. Restart the server if that lasts.",
+        alert: Some(("GnatsdStreamsSilent", "0m")),
+        find: |facts, found| {
+            let text = "The stream thread does not answer, so /healthz fails.";
+            found.add_if(facts.are_streams_silent, text);
+        },
+        ..Kind::NEW
+    },
+    Kind {
+        name: "stopping",
+        gravity: Gravity::Down,
+        title: "the server is stopping",
+        find: |facts, found| found.add_if(facts.is_stopping, "The server is stopping."),
+        ..Kind::NEW
+    },
+    Kind {
+        name: "lame_duck",
+        gravity: Gravity::Down,
+        title: "lame duck mode",
+        find: |facts, found| {
+            let text = "The server is in lame duck mode. It closes its clients and stops.";
+            found.add_if(facts.config.info.ldm, text);
+        },
+        ..Kind::NEW
+    },
+    Kind {
+        name: "jetstream_in_cluster",
+        gravity: Gravity::Down,
+        title: "JetStream is enabled, but a member of a cluster stores no streams",
+        remedy: "Remove the cluster block to store them here. If nats-server members store them, \
+                 set \"enabled: false\" in the jetstream block, and leave out -js.",
+        alert: Some(("GnatsdJetStreamInCluster", "0m")),
+        find: |facts, found| {
+            found.add_if(
+                facts.config.options.unserved_streams == Some(UnservedStreams::InCluster),
+                "JetStream is enabled, but a member of a cluster stores no streams, so /healthz fails.",
+            );
+        },
+        ..Kind::NEW
+    },
+    Kind {
+        name: "jetstream_encrypted",
+        gravity: Gravity::Down,
+        title: "JetStream is off, because its files cannot be encrypted",
+        remedy: "Remove the key and the cipher from the jetstream block, use an encrypted volume, \
+                 and restart the server.",
+        alert: Some(("GnatsdJetStreamEncrypted", "0m")),
+        find: |facts, found| {
+            found.add_if(
+                facts.config.options.unserved_streams == Some(UnservedStreams::Encrypted),
+                "JetStream is off, because the configuration asks for encryption, so /healthz fails.",
+            );
+        },
+        ..Kind::NEW
+    },
+    Kind {
+        name: "store_unreadable",
+        gravity: Gravity::Down,
+        title: "JetStream cannot read its store",
+        remedy: "The log has the reason. Repair the store directory, and restart the server.",
+        alert: Some(("GnatsdStoreUnreadable", "0m")),
+        find: |facts, found| {
+            let text = "The store cannot be read, and no stream is served, so /healthz fails.";
+            found.add_if(facts.report.is_store_unreadable, text);
+        },
+        ..Kind::NEW
+    },
+    Kind {
+        name: "streams_loading",
+        gravity: Gravity::NotReady,
+        title: "JetStream is loading its streams",
+        find: |facts, found| {
+            found.add_if(
+                facts.streams.is_some() && !facts.has_report,
+                "The streams are being loaded. Clients cannot connect yet.",
+            );
+        },
+        ..Kind::NEW
+    },
+    Kind {
+        name: "streams_failed",
+        gravity: Gravity::StreamDown,
+        title: "a stream is offline or refuses changes",
+        remedy: "The log has the reason. Repair the disk or the files and restart the server, or \
+                 delete the stream and restore a backup.",
+        section: "streams",
+        alert: Some(("GnatsdStreamFailed", "1m")),
+        find: |facts, found| add_streams(facts, &facts.report.failures, "has failed", found),
+        ..Kind::NEW
+    },
+    Kind {
+        name: "disk_full",
+        gravity: Gravity::Critical,
+        title: "the disk is full",
+        remedy: "Free space, or purge a stream. No restart is needed.",
+        section: "streams",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdDiskFull", "0m")),
+        find: |facts, found| {
+            let text = "The disk is full, so streams refuse messages.";
+            found.add_if(facts.report.is_disk_full, text);
+        },
+    },
+    Kind {
+        name: "disk_slow",
+        gravity: Gravity::Critical,
+        title: "the disk hangs or is very slow",
+        remedy: "Check the device of the store directory. A restart does not help.",
+        section: "streams",
+        alert: Some(("GnatsdDiskSlow", "0m")),
+        find: |facts, found| {
+            // An import at the start is one long job.
+            if facts.has_report && facts.streams.is_some_and(|it| it.is_disk_slow()) {
+                let text =
+                    format!("A disk job has taken more than {SLOW_JOB:?}, so publishers wait.");
+                found.add("", text);
+            }
+        },
+        ..Kind::NEW
+    },
+    Kind {
+        name: "messages_lost",
+        gravity: Gravity::Critical,
+        title: "stored messages are damaged or missing",
+        remedy: "The log names them. Check the disk.",
+        section: "streams",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdMessagesLost", "0m")),
+        find: |facts, found| {
+            if let count @ 1.. = facts.report.lost_messages {
+                found.add(
+                    "",
+                    format!("Stored messages that are damaged or missing: {count}."),
+                );
+            }
+        },
+    },
+    Kind {
+        name: "member_missing",
+        gravity: Gravity::Critical,
+        title: "a member of the cluster is missing",
+        remedy: "Clients miss the messages of that server. If it was removed for good, reload the \
+                 configuration.",
+        section: "routes",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdMemberMissing", "1m")),
+        find: missing_members,
+    },
+    Kind {
+        name: "route_down",
+        gravity: Gravity::Critical,
+        title: "a configured route is down",
+        remedy: "Start that server, or correct the routes in the configuration.",
+        section: "routes",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdRouteDown", "2m")),
+        find: |facts, found| {
+            for route in unexplained_routes(&facts.shards.membership) {
+                let url = host_port(&route.address.host, route.address.port);
+                let end = sentence_end(route.last_error.as_deref());
+                found.add(&url, format!("The route to {url} is down{end}"));
+            }
+        },
+    },
+    Kind {
+        name: "certificate_expired",
+        gravity: Gravity::Critical,
+        title: "a certificate has expired",
+        remedy: "Replace its files, and reload the configuration.",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdCertificateExpired", "0m")),
+        find: |facts, found| add_certificates(facts, |left| left <= 0, "has expired", found),
+        ..Kind::NEW
+    },
+    Kind {
+        name: "account_unserved",
+        title: "an account with streams has no JetStream",
+        remedy: "The files are kept. Enable JetStream for the account, or remove the directories \
+                 of its streams while the server is stopped.",
+        alert: Some(("GnatsdAccountUnserved", "0m")),
+        find: |facts, found| {
+            for (name, count) in &facts.report.unserved_accounts {
+                let text = "does not have JetStream, so its streams are kept but not served";
+                found.add(name, format!("Account '{}' {text}: {count}.", cut(name)));
+            }
+        },
+        ..Kind::NEW
+    },
+    Kind {
+        name: "storage_limit",
+        title: "streams are at a limit of the server",
+        remedy: "Raise the limit and reload the configuration, or purge a stream.",
+        section: "streams",
+        alert: Some(("GnatsdStorageLimit", "0m")),
+        find: server_limits,
+        ..Kind::NEW
+    },
+    Kind {
+        name: "account_limit",
+        title: "streams are at a limit of their account",
+        remedy: "Raise the limit and reload the configuration, or purge a stream.",
+        section: "streams",
+        alert: Some(("GnatsdAccountLimit", "0m")),
+        find: account_limits,
+        ..Kind::NEW
+    },
+    Kind {
+        name: "messages_refused",
+        title: "streams have refused messages",
+        remedy: "The disk hangs, or is too slow for the publishers. Check it, or publish less.",
+        section: "streams",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdMessagesRefused", "0m")),
+        find: |facts, found| {
+            found.add_if(
+                facts.refused.are_recent(facts.now) || facts.shards.dropped.are_recent(facts.now),
+                "Streams have refused messages in the last minute, because too many were waiting.",
+            );
+        },
+        ..Kind::NEW
+    },
+    Kind {
+        name: "origin_failed",
+        title: "a mirror or source has an error",
+        remedy: "Make its origin available, or remove it from the stream.",
+        section: "streams",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdOriginFailed", "1m")),
+        find: |facts, found| {
+            add_streams(
+                facts,
+                &facts.report.origin_errors,
+                "cannot copy from its origin",
+                found,
+            );
+        },
+        ..Kind::NEW
+    },
+    Kind {
+        name: "reload_failed",
+        title: "the last reload has failed",
+        // The errors may quote the file, so only the log has them.
+        remedy: "The log names the mistake. Correct it, or the server may not start again.",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdReloadFailed", "5m")),
+        find: |facts, found| {
+            let text = "The last reload has failed, so the previous configuration is in use.";
+            found.add_if(facts.config.has_failed_reload, text);
+        },
+        ..Kind::NEW
+    },
+    Kind {
+        name: "certificate_expiring",
+        title: "a certificate has less than 30 days left",
+        remedy: "Replace its files, and reload the configuration.",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdCertificateExpiring", "5m")),
+        find: |facts, found| {
+            let is_near = |left| (1..=CERTIFICATE_TIME_S).contains(&left);
+            add_certificates(facts, is_near, "expires", found);
+        },
+        ..Kind::NEW
+    },
+    Kind {
+        name: "slow_consumers",
+        title: "slow consumers were closed",
+        remedy: "It has lost messages. Let it read faster, or raise max_pending.",
+        section: "closed",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdSlowConsumers", "0m")),
+        find: slow_consumers,
+        ..Kind::NEW
+    },
+    Kind {
+        name: "connection_limit",
+        title: "the server is near max_connections",
+        remedy: "Raise max_connections, or add a server.",
+        section: "connections",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdConnectionLimit", "5m")),
+        find: |facts, found| {
+            if let Ok(max) = u64::try_from(facts.config.options.max_connections)
+                && is_near(facts.shards.connections, max)
+            {
+                let text = format!("At least {LIMIT_PERCENT} % of the {max} allowed connections");
+                found.add("", format!("{text} are in use."));
+            }
+        },
+        ..Kind::NEW
+    },
+];
+
+/// Returns the configured routes that are down, except those that a lost member explains.
+pub(in crate::monitor) fn unexplained_routes(membership: &Membership) -> Vec<&DownRoute> {
+    let explained: HashSet<_> = membership.members.iter().flat_map(|m| &m.urls).collect();
+    let down = membership.down_routes.iter();
+    down.filter(|route| !explained.contains(&route.address))
+        .collect()
+}
+
+fn missing_members(facts: &Facts<'_>, found: &mut Found) {
+    for member in &facts.shards.membership.members {
+        let what = match member.state {
+            MemberState::Up | MemberState::Leaving | MemberState::Left => continue,
+            MemberState::Silent => "does not answer",
+            MemberState::Lost => "is lost",
+            MemberState::Unreachable => "has routes to other members, but none to this one",
+        };
+        let name = &member.identity.name;
+        let address = member.identity.address.as_ref();
+        let place = address.map_or_else(String::new, |at| {
+            format!(" at {}", host_port(&at.host, at.port))
+        });
+        // The error of an attempt tells what to mend. The reason for the end of a route rarely
+        // does.
+        let is_dialled = member.state == MemberState::Unreachable || !member.urls.is_empty();
+        let end = sentence_end(member.last_error.as_deref().filter(|_| is_dialled));
+        found.add(name, format!("The member {name}{place} {what}{end}"));
+    }
+}
+
+/// Adds the certificates for whose remaining seconds `is_cause` holds.
+fn add_certificates(facts: &Facts<'_>, is_cause: fn(i64) -> bool, what: &str, found: &mut Found) {
+    for (listener, tls) in facts.config.certificates() {
+        if is_cause(tls.not_after().saturating_sub(Timestamp::now().as_second())) {
+            let at = tls.not_after_text();
+            found.add(
+                listener,
+                format!("The {listener} certificate {what} at {at}."),
+            );
+        }
+    }
+}
+
+fn slow_consumers(facts: &Facts<'_>, found: &mut Found) {
+    if facts.shards.slow_consumers.are_recent(facts.now) {
+        let who = match &facts.shards.last_slow_consumer {
+            None => "A slow consumer".to_owned(),
+            Some((cid, name)) if name.is_empty() => format!("The slow consumer with the id {cid}"),
+            Some((_, name)) => format!("The slow consumer \"{}\"", cut(name)),
+        };
+        found.add("", format!("{who} was closed in the last minute."));
+    }
+}
+
+/// Adds a cause for each stream. `what` is the verb of its sentence.
+fn add_streams(facts: &Facts<'_>, faults: &StreamFaults, what: &str, found: &mut Found) {
+    for fault in &faults.first {
+        let name = match facts.config.accounts.is_configured() {
+            true => format!("{}/{}", fault.account, fault.stream),
+            false => fault.stream.clone(),
+        };
+        let end = sentence_end(Some(&fault.reason));
+        found.add(&name, format!("The stream {} {what}{end}", cut(&name)));
+    }
+    found.add_unnamed(faults.count - faults.first.len());
+}
+
+fn server_limits(facts: &Facts<'_>, found: &mut Found) {
+    let Some(options) = facts.streams.map(|streams| streams.options()) else {
+        return;
+    };
+    for (used, max, option) in [
+        (
+            facts.report.usage.storage,
+            options.max_storage,
+            "max_file_store",
+        ),
+        (
+            facts.report.usage.memory,
+            options.max_memory,
+            "max_memory_store",
+        ),
+    ] {
+        if is_near(used, max) {
+            found.add(
+                option,
+                format!("Streams use at least {LIMIT_PERCENT} % of {option}."),
+            );
+        }
+    }
+}
+
+fn account_limits(facts: &Facts<'_>, found: &mut Found) {
+    for account in &facts.report.accounts {
+        let limits = [
+            (
+                account.usage.storage,
+                account.limits.max_storage,
+                "max_file",
+            ),
+            (
+                account.usage.memory,
+                account.limits.max_memory,
+                "max_memory",
+            ),
+        ];
+        let mut reached = limits.into_iter();
+        if let Some((.., option)) =
+            reached.find(|(used, max, _)| max.is_some_and(|max| is_near(*used, max)))
+        {
+            let name = cut(&account.name);
+            let text = format!("Account '{name}' uses at least {LIMIT_PERCENT} % of its {option}.");
+            found.add(&name, text);
+        }
+    }
+}
+
+/// Returns whether at least [`LIMIT_PERCENT`] of a limit are in use.
+fn is_near(used: u64, max: u64) -> bool {
+    used > 0 && u128::from(used) * 100 >= u128::from(max) * u128::from(LIMIT_PERCENT)
+}
+
+/// Returns the end of a sentence, with the error behind a colon if there is one.
+fn sentence_end(error: Option<&str>) -> String {
+    error.map_or(".".into(), |error| {
+        format!(": {}.", cut(error).trim_end_matches('.'))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kinds_are_complete_unique_and_ordered_by_gravity() {
+        assert!(KINDS.is_sorted_by(|a, b| a.gravity >= b.gravity));
+        let names: HashSet<_> = KINDS.iter().map(|kind| kind.name).collect();
+        assert_eq!(names.len(), KINDS.len());
+        for kind in KINDS {
+            assert!(!kind.name.is_empty() && !kind.title.is_empty(), "{kind:?}");
+            let needs_alert = !kind.is_planned() && kind.name != "shard_silent";
+            assert_eq!(kind.alert.is_some(), needs_alert, "{kind:?}");
+        }
+    }
+
+    #[test]
+    fn limit_is_near_from_90_percent() {
+        assert!(!is_near(899, 1000) && is_near(900, 1000) && is_near(1, 0));
+        assert!(!is_near(0, 0) && !is_near(u64::MAX / 2, u64::MAX));
+    }
+}

@@ -1,0 +1,233 @@
+//! The health of the server, as one list of *causes*. A cause keeps the server from doing all that
+//! its configuration asks for.
+//!
+//! ```text
+//!   shards, streams, configuration ──> Facts ──> KINDS ──> causes ──> /healthz, page, /metrics,
+//!                                                                     log, service manager
+//! ```
+//!
+//! - `causes.rs` has [`KINDS`], with one entry for each kind of cause. Nothing else decides whether
+//!   the server is well. `kind.rs` defines an entry and the effects of its [`Gravity`].
+//! - `facts.rs` has what the parts report, and `probes.rs` finds a part that has stopped answering.
+//! - `cause_log.rs` logs the changes. `alerts.rs` writes the rules for Prometheus.
+//!
+//! Only [`Health::check`] and [`Health::observe`] wait for other threads. All other methods use the
+//! last answers, so they also work while a thread hangs.
+
+#[cfg(test)]
+mod alerts;
+mod cause_log;
+mod causes;
+mod facts;
+mod kind;
+mod probes;
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use gnatsd_streams::interface::{Report, ReportRequest};
+
+use super::ActiveConfig;
+use super::shards::{ShardQueries, ShardUnavailable, sum};
+use crate::jetstream::StreamsHandle;
+use crate::published::Published;
+use crate::shard::clock::Clock;
+use crate::shard::control::ShardReport;
+use cause_log::CauseLog;
+pub(super) use causes::{KINDS, unexplained_routes};
+use facts::{Events, Facts, ShardFacts};
+pub(super) use kind::{Cause, Gravity, state};
+use probes::Probes;
+
+/// Finds the causes of a server.
+pub struct Health {
+    config: Arc<Published<ActiveConfig>>,
+    clock: Clock,
+    shards: Arc<dyn ShardQueries>,
+    /// Empty if the server stores no streams.
+    streams: OnceLock<Arc<StreamsHandle>>,
+    is_stopping: AtomicBool,
+    /// Nobody waits for another thread while holding this lock.
+    answers: Mutex<Answers>,
+    log: Mutex<CauseLog>,
+}
+
+/// The last answers of the shards and of the stream thread, and their unanswered probes.
+#[derive(Default)]
+struct Answers {
+    shards: ShardFacts,
+    shard_probes: Probes<ShardReport>,
+    /// `None` until the streams are loaded.
+    report: Option<Report>,
+    refused: Events,
+    stream_probes: Probes<Report>,
+}
+
+impl Health {
+    pub(super) fn new(
+        config: Arc<Published<ActiveConfig>>,
+        clock: Clock,
+        shards: Arc<dyn ShardQueries>,
+    ) -> Self {
+        Health {
+            config,
+            clock,
+            shards,
+            streams: OnceLock::new(),
+            is_stopping: AtomicBool::new(false),
+            answers: Mutex::default(),
+            log: Mutex::default(),
+        }
+    }
+
+    /// Adds the streams to the parts that are watched.
+    pub fn watch_streams(&self, streams: &Arc<StreamsHandle>) {
+        self.streams.get_or_init(|| Arc::clone(streams));
+    }
+
+    /// Makes the server unhealthy for the rest of its life. Call this before its ports are closed.
+    pub fn announce_stop(&self) {
+        self.is_stopping.store(true, Relaxed);
+    }
+
+    /// Asks all parts, and logs the causes that have begun or ended. Call this once a second. It
+    /// waits a few seconds for a part that hangs.
+    pub fn check(&self) {
+        self.observe();
+        let mut log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
+        if !self.is_stopping.load(Relaxed) {
+            for (level, line) in log.changes(&self.causes(), self.clock.now()) {
+                log::log!(level, "{line}");
+            }
+        }
+    }
+
+    /// Returns whether no thread of the server hangs.
+    pub fn is_alive(&self) -> bool {
+        self.causes_from(Gravity::Hung).is_empty()
+    }
+
+    /// Returns the state of the server in one line, for a service manager.
+    pub fn status(&self) -> String {
+        let causes = self.causes();
+        match causes.as_slice() {
+            [] => "Serving clients".to_owned(),
+            [first, ..] if first.kind.is_planned() => first.kind.heading(),
+            [only] => format!("Degraded: {}", only.line()),
+            [first, rest @ ..] => {
+                format!("Degraded: {} Further causes: {}.", first.line(), rest.len())
+            }
+        }
+    }
+
+    /// Returns the streams, if the server stores any.
+    pub(super) fn streams(&self) -> Option<&StreamsHandle> {
+        self.streams.get().map(|streams| &**streams)
+    }
+
+    /// Returns the streams, unless their thread still owes the answer to a probe.
+    pub(super) fn answering_streams(&self) -> Option<&StreamsHandle> {
+        self.streams()
+            .filter(|_| self.answers().stream_probes.first_unanswered().is_none())
+    }
+
+    /// Returns whether a shard has stopped answering.
+    pub(super) fn has_silent_shard(&self) -> bool {
+        self.answers()
+            .shard_probes
+            .silent(self.clock.now())
+            .is_some()
+    }
+
+    /// Returns all causes, with the gravest first.
+    pub(super) fn causes(&self) -> Vec<Cause> {
+        self.causes_from(Gravity::Warning)
+    }
+
+    /// Returns the causes that have at least this gravity, with the gravest first.
+    pub(super) fn causes_from(&self, least: Gravity) -> Vec<Cause> {
+        let config = self.config.read();
+        let now = self.clock.now();
+        let is_stopping = self.is_stopping.load(Relaxed);
+        let answers = &mut *self.answers();
+        let empty = Report::default();
+        // The threads of a server that stops have ended on purpose.
+        let facts = Facts {
+            now,
+            config: &config,
+            is_stopping,
+            silent_shard: answers.shard_probes.silent(now).filter(|_| !is_stopping),
+            are_streams_silent: answers.stream_probes.silent(now).is_some() && !is_stopping,
+            streams: self.streams(),
+            shards: &answers.shards,
+            report: answers.report.as_ref().unwrap_or(&empty),
+            has_report: answers.report.is_some(),
+            refused: answers.refused,
+        };
+        let kinds = KINDS.iter().filter(|kind| kind.gravity >= least);
+        kinds.flat_map(|kind| kind.causes(&facts)).collect()
+    }
+
+    /// Renews the answers of all parts. A part that does not answer in time gets a probe, and is
+    /// not asked again before it has answered that.
+    pub(super) fn observe(&self) {
+        let owes_answer = self.answers().shard_probes.first_unanswered().is_some();
+        if !owes_answer && self.observe_shards().is_err() {
+            self.answers()
+                .shard_probes
+                .send(self.clock.now(), || self.shards.probe());
+        }
+        let Some(streams) = self.answering_streams().filter(|it| !it.is_loading()) else {
+            return;
+        };
+        let report = streams.report(&ReportRequest::default());
+        let now = self.clock.now();
+        let answers = &mut *self.answers();
+        match report {
+            // Another thread may have stored a later answer meanwhile.
+            Some(report)
+                if answers
+                    .report
+                    .as_ref()
+                    .is_some_and(|it| it.now > report.now) => {}
+            Some(report) => {
+                answers.refused = answers.refused.after(report.refused_messages, now);
+                answers.report = Some(report);
+            }
+            None => answers.stream_probes.send(now, || vec![streams.probe()]),
+        }
+    }
+
+    fn observe_shards(&self) -> Result<(), ShardUnavailable> {
+        let reports = self.shards.stats()?;
+        let membership = match self.config.read().options.cluster {
+            Some(_) => self.shards.routes()?.membership,
+            None => Default::default(),
+        };
+        let now = self.clock.now();
+        let slow_count = sum(&reports, |r| r.engine.slow_consumers);
+        let slow_consumers = self.answers().shards.slow_consumers.after(slow_count, now);
+        let slow = match slow_consumers.are_recent(now) {
+            true => self.shards.last_closed(0, 1)?,
+            false => Vec::new(),
+        };
+        let last_slow = slow
+            .into_iter()
+            .max_by_key(|conn| conn.stop.map(|(at, _)| at));
+        let facts = &mut self.answers().shards;
+        *facts = ShardFacts {
+            connections: sum(&reports, |r| r.engine.connections),
+            membership,
+            slow_consumers,
+            last_slow_consumer: last_slow.map(|conn| (conn.cid, (*conn.name).into())),
+            dropped: facts
+                .dropped
+                .after(sum(&reports, |r| r.engine.dropped_by_links), now),
+        };
+        Ok(())
+    }
+
+    fn answers(&self) -> MutexGuard<'_, Answers> {
+        self.answers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
