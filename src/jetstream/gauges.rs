@@ -1,12 +1,13 @@
 //! Measurements of the disk that other threads can read while it hangs: the age of its running
 //! jobs, and its free space.
 
-use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use crossbeam_channel::{Sender, bounded};
+use gnatsd_streams::interface::Disk;
 
 /// Time from which a disk job counts as slow. Most clients wait 5 s for an answer.
 pub const SLOW_JOB: Duration = Duration::from_secs(3);
@@ -69,13 +70,12 @@ impl JobTimes {
 pub(super) struct FreeSpace(Sender<Sender<u64>>);
 
 impl FreeSpace {
-    /// Starts the thread for the file system of `directory`.
-    pub(super) fn start(directory: PathBuf) -> io::Result<Self> {
+    pub(super) fn start(disk: Arc<dyn Disk>) -> io::Result<Self> {
         let (to, requests) = bounded::<Sender<u64>>(2);
         let answer = move || {
             for to in requests {
-                if let Ok(space) = rustix::fs::statvfs(&directory) {
-                    let _ = to.send(space.f_bavail.saturating_mul(space.f_frsize));
+                if let Ok(bytes) = disk.free_bytes() {
+                    let _ = to.send(bytes);
                 }
             }
         };

@@ -47,7 +47,7 @@ pub(super) fn spawn(
         pool: DiskPool::new(disk.clone()),
     };
     let jobs = Arc::clone(worker.pool.times());
-    let space = FreeSpace::start(disk.root().to_owned())?;
+    let space = FreeSpace::start(disk.clone())?;
     let (from_shard, first_options) = (to_inputs.clone(), options.clone());
     let thread = thread::Builder::new()
         .name("streams".to_owned())

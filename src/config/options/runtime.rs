@@ -78,8 +78,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             "    --cores <number>",
             "Number of shards, 1 to 64 (default: all CPUs)",
         )),
-        about: "Number of shards, 1 to 64. Without this key, there is one for each CPU that the process may use. \
-                A member of a cluster gives one of them to the routes, unless it has only one.",
+        about: "Number of shards, 1 to 64. The default is one for each CPU that the process may use.",
         example: "4",
         effect: Effect::Set(|draft, value| {
             let number = int(value)?;
@@ -109,7 +108,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             "Pin each shard to a CPU: on, off, auto (default: auto)",
         )),
         about: "Whether each shard is pinned to a CPU of its own: on, off or auto. `auto` pins the shards \
-                if they use all CPUs that the process may use (or 64 of them), no CPU quota applies, \
+                if they use all CPUs that the process may use, no CPU quota applies, \
                 and no filter for system calls forbids it.",
         default: "auto",
         is_unset: values::is_empty_or_0,

@@ -29,7 +29,7 @@ This page lists the keys for [accounts](accounts.md), in the form of [options.md
 const STREAMS_HEAD: &str = "\
 # Options for streams
 
-This page has the form of [options.md](options.md). An unknown key in a `jetstream` block is an error.
+This page has the form of [options.md](options.md). An unknown key in a `jetstream` block is an error. In quotes, a size such as `\"10G\"` means 10 GiB here.
 ";
 
 /// Text at the top of `options-missing.md`, up to the rows of its table.
@@ -92,8 +92,11 @@ fn page(head: &str, tables: &[Table]) -> String {
     for section in tables.chunk_by(|a, b| a.title == b.title) {
         let mut rows = Vec::new();
         for table in section {
-            let block = table.path.trim_start_matches("accounts.NAME");
-            let block = block.trim_start_matches('.');
+            // On the page for streams, `jetstream` alone means the block of the server.
+            let block = match table.path.strip_prefix("accounts.NAME") {
+                Some(".jetstream") | None => table.path,
+                Some(inner) => inner.trim_start_matches('.'),
+            };
             let supported = table.rows.iter().filter(|r| r.support == Support::Works);
             rows.extend(supported.map(|row| cells(row, block)));
         }

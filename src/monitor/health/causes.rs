@@ -12,7 +12,7 @@ use gnatsd_core::route::{DownRoute, MemberState, Membership};
 use gnatsd_streams::interface::StreamFaults;
 use jiff::Timestamp;
 
-use super::facts::Facts;
+use super::facts::{EVENT_TIME, Facts};
 use super::kind::{Found, Gravity, Kind};
 use crate::config::UnservedStreams;
 use crate::jetstream::SLOW_JOB;
@@ -433,24 +433,17 @@ fn server_limits(facts: &Facts<'_>, found: &mut Found) {
 }
 
 fn account_limits(facts: &Facts<'_>, found: &mut Found) {
+    let is_recent = |at| Duration::from_nanos(facts.report.now.abs_diff(at)) <= EVENT_TIME;
     for account in &facts.report.accounts {
+        let name = cut(&account.name);
         let limits = [
-            (
-                account.usage.storage,
-                account.limits.max_storage,
-                "max_file",
-            ),
-            (
-                account.usage.memory,
-                account.limits.max_memory,
-                "max_memory",
-            ),
+            (account.usage.storage, account.limits.max_storage, "max_file"),
+            (account.usage.memory, account.limits.max_memory, "max_memory"),
         ];
-        let mut reached = limits.into_iter();
-        if let Some((.., option)) =
-            reached.find(|(used, max, _)| max.is_some_and(|max| is_near(*used, max)))
-        {
-            let name = cut(&account.name);
+        let near = limits.iter().find(|(used, max, _)| max.is_some_and(|max| is_near(*used, max)));
+        if account.refused_at.is_some_and(is_recent) {
+            found.add(&name, format!("Account '{name}' refuses messages that exceed its limit."));
+        } else if let Some((.., option)) = near {
             let text = format!("Account '{name}' uses at least {LIMIT_PERCENT} % of its {option}.");
             found.add(&name, text);
         }

@@ -11,7 +11,7 @@ use crate::jetstream::StreamsHandle;
 use crate::monitor::ActiveConfig;
 
 /// Time for which an event, such as a refused message, is a cause.
-const EVENT_TIME: Duration = Duration::from_secs(60);
+pub(super) const EVENT_TIME: Duration = Duration::from_secs(60);
 
 /// What is known about the server at one time.
 pub(super) struct Facts<'a> {

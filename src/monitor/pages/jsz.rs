@@ -81,7 +81,7 @@ struct AccountDetail {
 }
 
 impl AccountDetail {
-    fn new(account: AccountReport, with_config: bool) -> Self {
+    fn new(account: AccountReport, leader: &str, with_config: bool) -> Self {
         let streams = account.streams.into_iter();
         AccountDetail {
             id: account.name.clone(),
@@ -92,14 +92,15 @@ impl AccountDetail {
                 reserved_storage: account.limits.max_storage.unwrap_or(u64::MAX),
                 ..Stats::new(&account.usage, 0)
             },
-            stream_detail: streams.map(|it| stream_detail(it, with_config)).collect(),
+            stream_detail: streams.map(|it| stream_detail(it, leader, with_config)).collect(),
         }
     }
 }
 
-fn stream_detail(mut stream: StreamReport, with_config: bool) -> Value {
-    let mut detail = json!({"name": stream.name, "error": stream.failure});
-    for key in ["created", "cluster", "state", "mirror", "sources"]
+/// Describes a stream. As in nats-server, a single server names itself as the `leader`.
+fn stream_detail(mut stream: StreamReport, leader: &str, with_config: bool) -> Value {
+    let mut detail = json!({"name": stream.name, "error": stream.failure, "cluster": {"leader": leader}});
+    for key in ["created", "state", "mirror", "sources"]
         .into_iter()
         .chain(with_config.then_some("config"))
     {
@@ -231,7 +232,7 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
         messages: usage.messages,
         bytes: usage.memory + usage.storage,
         account_details: accounts
-            .map(|it| AccountDetail::new(it, with_config))
+            .map(|it| AccountDetail::new(it, &request.config.info.server_name, with_config))
             .collect(),
         total: report.account_count,
     })
@@ -250,6 +251,7 @@ pub(super) fn account(request: &Request<'_>) -> Result<Content, PageError> {
     let account = account.ok_or_else(|| disabled("jetstream not enabled for this account"))?;
     request.json(&AccountDetail::new(
         account,
+        &request.config.info.server_name,
         request.query.boolean("config")?,
     ))
 }

@@ -32,6 +32,7 @@ fn pages_show_streams_and_consumers_but_no_links() {
         ],
         [2; 2]
     );
+    assert_eq!(stream["cluster"]["leader"], varz["server_name"]);
     let page = server.http("/statez").json();
     assert_eq!(page["state"], "ok");
     assert_eq!(page["jetstream"]["consumers"][0]["backlog"], 2);
@@ -203,6 +204,22 @@ fn check_of_a_file_warns_about_the_store_directory_but_leaves_it_alone() {
         assert_eq!(text.contains("cannot be created"), is_warned, "{text}");
         assert_eq!(folder.path().read_dir().unwrap().count(), 1);
     }
+}
+
+#[test]
+fn account_that_refuses_large_messages_is_a_cause_until_it_has_room() {
+    let store = Store::new();
+    let conf = ACCOUNTS.replace("max_streams: 1", "max_file: 1000");
+    let server = store.server(Driver::Epoll).conf(&conf).monitor().start();
+    let mut client = login(&server, "b");
+    let large = "x".repeat(600);
+    fill(&mut client, &[&large]);
+    let cause = || crate::monitoring::metrics(&server).remove("health_cause{cause=\"account_limit\",item=\"B\"}");
+    assert_eq!(cause(), None);
+    assert_eq!(request(&mut client, "S", &large)["error"]["err_code"], 10002);
+    assert_eq!(cause(), Some(1.0));
+    request(&mut client, "$JS.API.STREAM.PURGE.S", "");
+    assert_eq!(cause(), None);
 }
 
 /// Returns the value of the first series with this name.

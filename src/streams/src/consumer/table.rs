@@ -79,9 +79,14 @@ impl Consumers {
 
     /// Returns the consumers that clients see, ordered by name.
     pub(crate) fn visible(&self) -> impl Iterator<Item = &Consumer> {
+        self.visible_from("")
+    }
+
+    /// Returns the [`visible`](Self::visible) consumers whose names are not before `first`.
+    pub(crate) fn visible_from(&self, first: &str) -> impl Iterator<Item = &Consumer> + use<'_> {
         self.names
-            .values()
-            .map(|id| self.get(*id))
+            .range(first.to_owned()..)
+            .map(|(_, id)| self.get(*id))
             .filter(|consumer| !consumer.config().direct)
     }
 

@@ -144,6 +144,8 @@ pub struct AccountReport {
     pub usage: Usage,
     /// What the account may use.
     pub limits: AccountLimits,
+    /// Time at which a limit has last refused a message, if that message would still not fit.
+    pub refused_at: Option<Nanos>,
     /// The selected streams, ordered by name.
     pub streams: Vec<StreamReport>,
 }

@@ -71,10 +71,12 @@ impl Streams {
                 name: name.clone(),
                 usage: Default::default(),
                 limits: *limits,
+                refused_at: None,
                 streams: Vec::new(),
             };
             let mut result = Ok(());
             if let Some(account) = self.accounts.find(name) {
+                report.refused_at = account.lasting_refusal();
                 // An account that is continued has its usage in the previous report.
                 if from.stream.is_empty() {
                     account.add_usage(&mut report.usage);
@@ -126,7 +128,7 @@ impl Streams {
                 } else {
                     ""
                 };
-                let mut infos = idle.consumer_infos().skip_while(|info| *info.name < *first);
+                let mut infos = idle.consumer_infos(first);
                 let taken = infos.by_ref().take(*room);
                 let consumers =
                     Vec::from_iter(taken.map(|it| consumer_report(it, request.with_infos)));

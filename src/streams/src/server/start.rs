@@ -205,12 +205,6 @@ impl Streams {
         let mut usage = Usage::default();
         for account in self.accounts.all() {
             account.add_usage(&mut usage);
-            if !account.is_enabled() {
-                log::warn!(
-                    "Account '{}' does not have JetStream, so its streams are kept but not served",
-                    Printable(account.name().as_bytes())
-                );
-            }
         }
         let Usage {
             streams,

@@ -83,6 +83,8 @@ pub(crate) struct Account {
     totals: [Totals; 2],
     api_requests: Cell<u64>,
     api_errors: Cell<u64>,
+    /// Time, storage and size of the last message that a limit of the account has refused.
+    refusal: Cell<Option<(Nanos, Storage, u64)>>,
 }
 
 impl Account {
@@ -96,6 +98,7 @@ impl Account {
             totals: Default::default(),
             api_requests: Cell::new(0),
             api_errors: Cell::new(0),
+            refusal: Cell::new(None),
         };
         account.apply_options();
         account
@@ -266,6 +269,18 @@ impl Account {
         let prefixes = &self.catalogue.get().prefixes;
         let names = prefixes.candidates(&config.subjects).into_iter();
         config.check_overlap(names.map(|name| &*streams[name].config))
+    }
+
+    /// Records that a message of `size` bytes exceeds a limit of the account, and returns the error.
+    pub(crate) fn refuse_message(&self, storage: Storage, size: u64) -> ApiError {
+        self.refusal.set(Some((self.services.runtime().now(), storage, size)));
+        ApiError::ACCOUNT_RESOURCES_EXCEEDED
+    }
+
+    /// Returns the time of the last refused message, unless there is room for it now.
+    pub(crate) fn lasting_refusal(&self) -> Option<Nanos> {
+        let (time, storage, size) = self.refusal.get()?;
+        (self.totals[storage as usize].used.get() + size > self.limit(storage)).then_some(time)
     }
 
     /// Adds what the account uses to `usage`.

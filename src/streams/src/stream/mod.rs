@@ -245,8 +245,9 @@ impl Stream {
         self.contents.consumers().receiver_count()
     }
 
-    pub(crate) fn consumer_infos(&self) -> impl Iterator<Item = ConsumerInfo> {
-        let consumers = self.contents.consumers().visible();
+    /// Returns the state of the consumers whose names are not before `first`.
+    pub(crate) fn consumer_infos(&self, first: &str) -> impl Iterator<Item = ConsumerInfo> {
+        let consumers = self.contents.consumers().visible_from(first);
         consumers.map(|it| it.info(&self.contents.config().name, self.runtime().now()))
     }
 

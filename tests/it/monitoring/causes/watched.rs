@@ -1,5 +1,6 @@
 //! A server together with all places in which it shows its health.
 
+use std::fs;
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixDatagram;
 use std::sync::{Arc, Mutex};
@@ -10,7 +11,8 @@ use serde_json::Value;
 
 use crate::support::{Builder, Response, Server, TIMEOUT, http, reserve_port, wait_until};
 
-const RULES: &str = include_str!("../../../../configs/prometheus-alerts.yml");
+/// Path of the alert rules.
+const RULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/configs/prometheus-alerts.yml");
 /// The probes, with the strictest first.
 const PROBES: [&str; 3] = [
     "/healthz",
@@ -106,7 +108,7 @@ impl Watched {
         let shown = self.expect_on_pages(cause, "degraded");
         assert!(shown["remedy"].as_str().unwrap().ends_with(end), "{shown}");
         let rule = format!("expr: gnatsd_health_cause{{cause={cause:?}}} == 1");
-        assert!(RULES.contains(&rule), "{rule}");
+        assert!(fs::read_to_string(RULES).unwrap().contains(&rule), "{rule}");
     }
 
     /// Waits until a planned phase is shown in the probes and in the status.
