@@ -29,3 +29,162 @@ groups:
   # The server's list of causes is the source of these rules.
   - name: gnatsd-causes
     rules:
+      - alert: GnatsdStreamsSilent
+        expr: gnatsd_health_cause{cause="streams_silent"} == 1
+        for: 0m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: The stream thread does not answer{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "It is frozen, or gets no CPU time. Restart the server if that lasts."
+
+      - alert: GnatsdJetStreamInCluster
+        expr: gnatsd_health_cause{cause="jetstream_in_cluster"} == 1
+        for: 0m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: JetStream is enabled, but a member of a cluster stores no streams{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Remove the cluster block to store them here. If nats-server members store them, set \"enabled: false\" in the jetstream block, and leave out -js."
+
+      - alert: GnatsdJetStreamEncrypted
+        expr: gnatsd_health_cause{cause="jetstream_encrypted"} == 1
+        for: 0m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: JetStream is off, because its files cannot be encrypted{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Remove the key and the cipher from the jetstream block, use an encrypted volume, and restart the server."
+
+      - alert: GnatsdStoreUnreadable
+        expr: gnatsd_health_cause{cause="store_unreadable"} == 1
+        for: 0m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: JetStream cannot read its store{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "The log has the reason. Repair the store directory, and restart the server."
+
+      - alert: GnatsdStreamFailed
+        expr: gnatsd_health_cause{cause="streams_failed"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: A stream is offline or refuses changes{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "The log has the reason. Repair the disk or the files and restart the server, or delete the stream and restore a backup."
+
+      - alert: GnatsdDiskFull
+        expr: gnatsd_health_cause{cause="disk_full"} == 1
+        for: 0m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: The disk is full{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Free space, or purge a stream. No restart is needed."
+
+      - alert: GnatsdDiskSlow
+        expr: gnatsd_health_cause{cause="disk_slow"} == 1
+        for: 0m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: The disk hangs or is very slow{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Check the device of the store directory. A restart does not help."
+
+      - alert: GnatsdMessagesLost
+        expr: gnatsd_health_cause{cause="messages_lost"} == 1
+        for: 0m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: Stored messages are damaged or missing{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "The log names them. Check the disk."
+
+      - alert: GnatsdMemberMissing
+        expr: gnatsd_health_cause{cause="member_missing"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: A member of the cluster is missing{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Clients miss the messages of that server. If it was removed for good, reload the configuration."
+
+      - alert: GnatsdRouteDown
+        expr: gnatsd_health_cause{cause="route_down"} == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: A configured route is down{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Start that server, or correct the routes in the configuration."
+
+      - alert: GnatsdCertificateExpired
+        expr: gnatsd_health_cause{cause="certificate_expired"} == 1
+        for: 0m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: A certificate has expired{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Replace its files, and reload the configuration."
+
+      - alert: GnatsdAccountUnserved
+        expr: gnatsd_health_cause{cause="account_unserved"} == 1
+        for: 0m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: An account with streams has no JetStream{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "The files are kept. Enable JetStream for the account, or remove the directories of its streams while the server is stopped."
+
+      - alert: GnatsdStorageLimit
+        expr: gnatsd_health_cause{cause="storage_limit"} == 1
+        for: 0m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: Streams are at a limit of the server{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Raise the limit and reload the configuration, or purge a stream."
+
+      - alert: GnatsdAccountLimit
+        expr: gnatsd_health_cause{cause="account_limit"} == 1
+        for: 0m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: Streams are at a limit of their account{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Raise the limit and reload the configuration, or purge a stream."
+
+      - alert: GnatsdMessagesRefused
+        expr: gnatsd_health_cause{cause="messages_refused"} == 1
+        for: 0m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: Streams have refused messages{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "The disk hangs, or is too slow for the publishers. Check it, or publish less."
+
+      - alert: GnatsdOriginFailed
+        expr: gnatsd_health_cause{cause="origin_failed"} == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: A mirror or source has an error{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Make its origin available, or remove it from the stream."
+
+      - alert: GnatsdReloadFailed
+        expr: gnatsd_health_cause{cause="reload_failed"} == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: The last reload has failed{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "The log names the mistake. Correct it, or the server may not start again."
+
+      - alert: GnatsdCertificateExpiring
+        expr: gnatsd_health_cause{cause="certificate_expiring"} == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: A certificate has less than 30 days left{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Replace its files, and reload the configuration."
+
+      - alert: GnatsdSlowConsumers
+        expr: gnatsd_health_cause{cause="slow_consumers"} == 1
+        for: 0m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: Slow consumers were closed{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "It has lost messages. Let it read faster, or raise max_pending."
+
+      - alert: GnatsdConnectionLimit
+        expr: gnatsd_health_cause{cause="connection_limit"} == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: The server is near max_connections{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Raise max_connections, or add a server."

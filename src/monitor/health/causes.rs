@@ -437,12 +437,25 @@ fn account_limits(facts: &Facts<'_>, found: &mut Found) {
     for account in &facts.report.accounts {
         let name = cut(&account.name);
         let limits = [
-            (account.usage.storage, account.limits.max_storage, "max_file"),
-            (account.usage.memory, account.limits.max_memory, "max_memory"),
+            (
+                account.usage.storage,
+                account.limits.max_storage,
+                "max_file",
+            ),
+            (
+                account.usage.memory,
+                account.limits.max_memory,
+                "max_memory",
+            ),
         ];
-        let near = limits.iter().find(|(used, max, _)| max.is_some_and(|max| is_near(*used, max)));
+        let near = limits
+            .iter()
+            .find(|(used, max, _)| max.is_some_and(|max| is_near(*used, max)));
         if account.refused_at.is_some_and(is_recent) {
-            found.add(&name, format!("Account '{name}' refuses messages that exceed its limit."));
+            found.add(
+                &name,
+                format!("Account '{name}' refuses messages that exceed its limit."),
+            );
         } else if let Some((.., option)) = near {
             let text = format!("Account '{name}' uses at least {LIMIT_PERCENT} % of its {option}.");
             found.add(&name, text);

@@ -92,14 +92,17 @@ impl AccountDetail {
                 reserved_storage: account.limits.max_storage.unwrap_or(u64::MAX),
                 ..Stats::new(&account.usage, 0)
             },
-            stream_detail: streams.map(|it| stream_detail(it, leader, with_config)).collect(),
+            stream_detail: streams
+                .map(|it| stream_detail(it, leader, with_config))
+                .collect(),
         }
     }
 }
 
 /// Describes a stream. As in nats-server, a single server names itself as the `leader`.
 fn stream_detail(mut stream: StreamReport, leader: &str, with_config: bool) -> Value {
-    let mut detail = json!({"name": stream.name, "error": stream.failure, "cluster": {"leader": leader}});
+    let mut detail =
+        json!({"name": stream.name, "error": stream.failure, "cluster": {"leader": leader}});
     for key in ["created", "state", "mirror", "sources"]
         .into_iter()
         .chain(with_config.then_some("config"))
@@ -110,6 +113,7 @@ fn stream_detail(mut stream: StreamReport, leader: &str, with_config: bool) -> V
     let mut infos = Vec::from_iter(consumers.map(|consumer| consumer.info));
     for info in infos.iter_mut().filter_map(Value::as_object_mut) {
         info.retain(|key, _| key != "type" && (with_config || key != "config"));
+        info.insert("cluster".into(), detail["cluster"].clone());
     }
     detail["consumer_detail"] = Some(infos).filter(|all| !all.is_empty()).into();
     without_nulls(detail)

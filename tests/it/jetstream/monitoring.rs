@@ -214,9 +214,15 @@ fn account_that_refuses_large_messages_is_a_cause_until_it_has_room() {
     let mut client = login(&server, "b");
     let large = "x".repeat(600);
     fill(&mut client, &[&large]);
-    let cause = || crate::monitoring::metrics(&server).remove("health_cause{cause=\"account_limit\",item=\"B\"}");
+    let cause = || {
+        crate::monitoring::metrics(&server)
+            .remove("health_cause{cause=\"account_limit\",item=\"B\"}")
+    };
     assert_eq!(cause(), None);
-    assert_eq!(request(&mut client, "S", &large)["error"]["err_code"], 10002);
+    assert_eq!(
+        request(&mut client, "S", &large)["error"]["err_code"],
+        10002
+    );
     assert_eq!(cause(), Some(1.0));
     request(&mut client, "$JS.API.STREAM.PURGE.S", "");
     assert_eq!(cause(), None);

@@ -273,6 +273,7 @@ fn write_consumers(out: &mut Exposition, server: &Labels<'_>, leader: &str, repo
         let mut labels = stream_labels(server, leader, account, stream);
         labels.extend([
             ("consumer_name", &*consumer.name),
+            ("consumer_leader", leader),
             ("is_consumer_leader", "true"),
             ("consumer_desc", &consumer.description),
         ]);

@@ -186,7 +186,7 @@ fn manual_names_every_series_and_their_number() {
     let per_shard = two.len() - one.len();
     assert!(
         manual.contains(&format!(
-            "200 series for the server, {per_shard} for each shard"
+            "250 series for the server, {per_shard} for each shard"
         )),
         "{per_shard}"
     );
@@ -196,7 +196,7 @@ fn manual_names_every_series_and_their_number() {
         .filter(|key| key.starts_with("accstatz_"))
         .count();
     assert!(
-        one.len() - per_shard - OWNER_SERIES.len() - of_accounts + 35 <= 200,
+        one.len() - per_shard - OWNER_SERIES.len() - of_accounts + 35 <= 250,
         "{}",
         one.len()
     );

@@ -5,12 +5,12 @@ use std::ops::Bound::{Included, Unbounded};
 use serde_json::{Value, json};
 
 use super::Streams;
-use crate::services::{Account, Listed};
 use crate::api::{ConsumerInfo, SequenceInfo, SourceInfo, Storage};
 use crate::interface::{
     AccountReport, ConsumerPosition, ConsumerReport, OriginReport, Report, ReportPlace,
     ReportRequest, StreamFault, StreamFaults, StreamReport,
 };
+use crate::services::{Account, Listed};
 
 /// Number of streams that a report names for each kind of fault.
 const NAMED_FAULTS_MAX: usize = 16;

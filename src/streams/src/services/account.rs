@@ -273,7 +273,8 @@ impl Account {
 
     /// Records that a message of `size` bytes exceeds a limit of the account, and returns the error.
     pub(crate) fn refuse_message(&self, storage: Storage, size: u64) -> ApiError {
-        self.refusal.set(Some((self.services.runtime().now(), storage, size)));
+        self.refusal
+            .set(Some((self.services.runtime().now(), storage, size)));
         ApiError::ACCOUNT_RESOURCES_EXCEEDED
     }
 

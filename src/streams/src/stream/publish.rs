@@ -214,8 +214,9 @@ impl Intake {
         let limits = contents.limits();
         let store = contents.store();
         let size = store.size(record.length(), !record.headers.is_empty());
-        if self.used.account.others() + limits.bytes.min(bytes + size) > self.account.limit(storage) {
-            return Err(self.account.refuse_message(storage, size));
+        if self.used.account.others() + limits.bytes.min(bytes + size) > self.account.limit(storage)
+        {
+            return Err(self.account.refuse_message(storage, size).into());
         }
         let is_full = store.messages() >= limits.messages;
         let is_too_large = bytes + size > limits.bytes;
