@@ -20,6 +20,8 @@ use crate::config::flag::{Flag, Section};
 #[cfg(test)]
 use crate::config::test_support::{does_nothing, reads, warns};
 use crate::config::values;
+#[cfg(test)]
+use tests::of;
 
 /// Warning text for the options of encryption.
 const NOT_ENCRYPTED: &str = "files cannot be encrypted, so JetStream stays off and stores nothing";
@@ -431,15 +433,13 @@ fn read_server(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
 }
 
 #[cfg(test)]
-fn of(options: &crate::config::Options) -> &crate::config::JetStreamOptions {
-    options.jetstream.as_ref().unwrap()
-}
-
-#[cfg(test)]
 mod tests {
-    use super::of;
-    use crate::config::UnservedStreams;
     use crate::config::test_support::{errors, read_options, warnings};
+    use crate::config::{JetStreamOptions, Options, UnservedStreams};
+
+    pub(super) fn of(options: &Options) -> &JetStreamOptions {
+        options.jetstream.as_ref().unwrap()
+    }
 
     #[test]
     fn mistake_is_an_error_with_its_place_and_a_suggestion() {

@@ -50,6 +50,8 @@ ALERTS = [
     *["Down", "RefusedLogins", "MemberMissing", "RouteDown"],
     *["SlowConsumers", "ConnectionLimit", "ReloadFailed", "CertificateExpiring"],
 ]
+# Remark of `promtool` about a name that the exporter has chosen.
+EXPORTER_REMARK = "jetstream_stream_mirror_active_duration_ns metric names should not contain abbreviated units"
 # Title of the last row of our board. Its queries need a server with streams.
 STREAMS_ROW = "Streams"
 # Seconds for which a server or a member must be missing until its alert fires.
@@ -138,7 +140,10 @@ def check_format(servers: list[ConfiguredServer]) -> None:
         url = f"http://127.0.0.1:{server.http_port}/metrics"
         request = urllib.request.Request(url, headers={"Authorization": f"Bearer {TOKEN}"})
         with OPENER.open(request, timeout=TIMEOUT) as page:
-            subprocess.run(["promtool", "check", "metrics"], input=page.read(), check=True)
+            text = page.read()
+        done = subprocess.run(["promtool", "check", "metrics"], input=text, capture_output=True, check=False)
+        remarks = done.stderr.decode().splitlines()
+        assert done.returncode == 0 or remarks == [EXPORTER_REMARK], remarks
     print("ok  promtool accepts /metrics")
 
 
@@ -158,7 +163,8 @@ def check_panels(prometheus: Prometheus, prefix: str, *, of_streams: bool) -> in
     panels = json.loads((CONFIGS / "grafana-board.json").read_text())["panels"]
     row = [panel["title"] for panel in panels].index(STREAMS_ROW)
     variables = {"prefix": prefix, "server": ".*", "__rate_interval": "5m", "__range": "1h"}
-    targets = [target for panel in (panels[row:] if of_streams else panels[:row]) for target in panel.get("targets", [])]
+    chosen = panels[row:] if of_streams else panels[:row]
+    targets = [target for panel in chosen for target in panel.get("targets", [])]
     for target in targets:
         samples = prometheus.expect(string.Template(target["expr"]).substitute(variables))
         for label in re.findall(r"{{(\w+)}}", target.get("legendFormat", "")):

@@ -63,7 +63,9 @@ def main() -> None:
         text += f'jetstream {{ store_dir: "{store}", max_file: 4GB }}'
         server = stack.enter_context(configured(options.program, text, shards=2))
         call(server, STREAMS, "shop")
-        streams = [Stream(Client(server, name, user), subject, rate, size) for name, user, subject, rate, size in PUBLISHERS]
+        streams = [
+            Stream(Client(server, name, user), subject, rate, size) for name, user, subject, rate, size in PUBLISHERS
+        ]
         readers = [Client(server, name, user).subscribe(subject) for name, user, subject in SUBSCRIBERS]
         stack.enter_context(Traffic(streams, readers))
         page.goto(f"http://127.0.0.1:{server.http_port}/")

@@ -271,7 +271,7 @@ impl Account {
         config.check_overlap(names.map(|name| &*streams[name].config))
     }
 
-    /// Records that a message of `size` bytes exceeds a limit of the account, and returns the error.
+    /// Records that a message of `size` bytes exceeds the account's limit. Returns the error.
     pub(crate) fn refuse_message(&self, storage: Storage, size: u64) -> ApiError {
         self.refusal
             .set(Some((self.services.runtime().now(), storage, size)));
