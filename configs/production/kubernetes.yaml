@@ -41,7 +41,7 @@ spec:
     spec:
       # This must be longer than lame_duck_duration.
       terminationGracePeriodSeconds: 45
-      securityContext: {runAsNonRoot: true, fsGroup: 65534}
+      securityContext: {runAsNonRoot: true, runAsUser: 65534, fsGroup: 65534}
       containers:
         - name: gnatsd
           # Replace this with the name under which you have pushed the image.
@@ -63,11 +63,11 @@ spec:
           livenessProbe:
             httpGet: {path: "/healthz?js-enabled-only=true", port: 8222, scheme: HTTPS}
             failureThreshold: 6
-          # The hook starts the lame duck mode, and has to wait: SIGTERM follows as soon as it returns.
+          # The hook starts the lame duck mode, in which the server ignores the SIGTERM that follows.
           lifecycle:
             preStop:
               exec:
-                command: [sh, -c, "gnatsd -sl ldm=1 && sleep 40"]
+                command: [gnatsd, -sl, ldm=1]
           volumeMounts:
             - {name: config, mountPath: /etc/gnatsd/config}
             - {name: certs, mountPath: /etc/gnatsd/certs}

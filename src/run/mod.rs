@@ -24,6 +24,7 @@ mod signals;
 mod stop;
 mod streams;
 mod surplus;
+mod user;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -69,6 +70,7 @@ use streams::Load;
 ///
 /// `prepared` is the initial configuration, loaded from `source`. Each reload reads `source` again.
 pub fn run(prepared: &Prepared, source: Arc<ConfigSource>, early_signals: &EarlySignals) -> u8 {
+    let left_root = user::leave_root(prepared, &source);
     // Memory of a large backlog must return to the system once the backlog is sent or dropped.
     gnatsd_shards::set_mmap_threshold(BACKLOG_CHUNK_BYTES);
     gnatsd_shards::avoid_allocator_pauses();
@@ -85,6 +87,9 @@ pub fn run(prepared: &Prepared, source: Arc<ConfigSource>, early_signals: &Early
     if let Err(error) = hidden {
         let error = error_text(&error);
         warn!("Other users can see the secrets on the command line: cannot hide them ({error})");
+    }
+    if let Err(reason) = left_root {
+        warn!("The server keeps running as root, because {reason}");
     }
     let reloads = Reloads::new(source, log.clone());
     // Signals that arrive during the start are handled after it.

@@ -139,21 +139,17 @@ fn repository_file(path: &str) -> String {
 }
 
 /// Tests the container image's parts separately, since building the image would require a container
-/// engine.
+/// engine. `scripts/check-image` starts its last stage.
 #[test]
 fn container_image_uses_existing_files_and_notices_a_stopped_server() {
     let image = repository_file("configs/Dockerfile");
     let rust = concat!("FROM rust:", env!("CARGO_PKG_RUST_VERSION"));
     let package = concat!("--package ", env!("CARGO_PKG_NAME"), " ");
-    let link = "ln -s gnatsd /usr/local/bin/nats-server ";
-    let (program, user) = ("/target/release/gnatsd ", "\nUSER 65534\n");
-    for part in [rust, package, program, link, user] {
+    for part in [rust, package, "/target/release/gnatsd "] {
         assert!(image.contains(part), "no {part}: {image}");
     }
 
-    let health_check = image
-        .lines()
-        .find_map(|line| line.trim().strip_prefix("CMD "));
+    let health_check = image.lines().find_map(|line| line.strip_prefix("  CMD "));
     let words: Vec<String> = serde_json::from_str(health_check.expect("a health check")).unwrap();
     let mut server = Server::with(Driver::Epoll).port(reserve_port()).start();
     let port = format!("/{} ", server.port());
