@@ -57,8 +57,9 @@ spec:
           # The server starts one shard for each CPU of the limit, and keeps its clients within the memory.
           resources:
             limits: {cpu: "4", memory: 2Gi}
+          # With this parameter, one offline stream does not take the server out of the service.
           readinessProbe:
-            httpGet: {path: /healthz, port: 8222, scheme: HTTPS}
+            httpGet: {path: "/healthz?js-server-only=true", port: 8222, scheme: HTTPS}
           # With this parameter, a server that is still loading streams counts as alive.
           livenessProbe:
             httpGet: {path: "/healthz?js-enabled-only=true", port: 8222, scheme: HTTPS}
